@@ -114,7 +114,8 @@ fn change(is_new: bool, is_gone: bool, [create, update, delete]: [Act; 3]) -> Ac
     }
 }
 
-/// Records an act. One that is asked for again, since its user was changed, is not: nothing came of it.
+/// Appends an audit record. A command refused because its user changed is not recorded: it had no
+/// effect and will be retried.
 pub(crate) fn record<S: Store>(
     tx: &mut Tx<'_, S>,
     act: Recorded,

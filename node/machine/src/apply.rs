@@ -19,25 +19,25 @@ use crate::versions::{self, ApplyError, Versions};
 use crate::work::{Budget, Step};
 use crate::{acts, ops};
 
-/// What an entry brought about.
+/// The result of applying an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
-    /// One answer for each command, in their order.
+    /// One reply per command, in command order.
     pub replies: Vec<Outcome>,
-    /// What the leader's shell has to do, in this order.
+    /// The side effects for the leader to perform, in order.
     pub effects: Vec<Effect>,
-    /// The ids of the queues that it may have changed or deleted.
+    /// The ids of the queues that the entry may have changed or deleted.
     pub queues: Vec<u64>,
-    /// When the next tick has something to do, by replicated time in milliseconds: in the past if it has
-    /// already.
+    /// When the next tick has work, in milliseconds of replicated time. In the past if work is
+    /// already due.
     pub next_deadline_ms: Option<u64>,
-    /// The active version, if a command was about it.
+    /// The active version, if the entry had a `RaiseVersion` command.
     pub version: Option<u32>,
-    /// What it carried out of what was due, in this order.
+    /// The background work that the entry performed, in order.
     pub steps: Vec<Step>,
     /// The steps that were rolled back, each with the index of its command. A refusal can depend on them.
     pub undone: Vec<(usize, Step)>,
-    /// How many rows it read and wrote, long ones counted as several.
+    /// The number of rows read and written. A long row counts as several.
     pub rows: u64,
 }
 
@@ -52,14 +52,14 @@ impl Applied {
     }
 }
 
-/// [`apply_as`] a program of [`Versions::OWN`].
+/// Calls [`apply_as`] with this build's versions, [`Versions::OWN`].
 pub fn apply<S: Store>(store: &mut S, entry: &Bytes) -> Result<Applied, ApplyError> {
     apply_as(Versions::OWN, store, entry)
 }
 
-/// Applies one entry, an encoded [`Batch`](crate::command::Batch), as a program of these versions. Total:
-/// whatever the bytes are, it answers and never panics. See [`ApplyError`] for what is to be done with the
-/// store then.
+/// Applies one entry, an encoded [`Batch`](crate::command::Batch), as a build that supports
+/// `versions`. Never panics, whatever the bytes. See [`ApplyError`] for the state of the store
+/// after an error.
 pub fn apply_as<S: Store>(
     versions: Versions,
     store: &mut S,
@@ -73,8 +73,8 @@ pub fn apply_as<S: Store>(
     )
 }
 
-/// Applies one entry with another bound of what it may do than [`ENTRY_ROWS`], for tests: all replicas have
-/// to have the same.
+/// Applies one entry with a work budget other than [`ENTRY_ROWS`], for tests. All replicas must use
+/// the same budget.
 pub fn apply_within<S: Store>(
     store: &mut S,
     entry: &Bytes,
@@ -101,7 +101,7 @@ fn within<S: Store>(
     let mut replies = Vec::with_capacity(batch.commands.len());
     let mut version = None;
     let mut undone = Vec::new();
-    // Each command has a verb, or the batch could not have been read.
+    // Every command has an operation; otherwise reading the batch would have failed.
     for Command { op, caller, by } in batch.commands {
         let Some(op) = op else { continue };
         let act = audit_record(by, &op, tx.version);
@@ -163,18 +163,18 @@ fn audit_record(by: Option<Actor>, op: &Op, version: u32) -> Option<Recorded> {
     })
 }
 
-/// Whether the caller is still the one by whose revision the command was permitted.
+/// Whether the caller's user still has the revision under which the command was authorized.
 fn is_permitted<S: Store>(tx: &mut Tx<'_, S>, caller: Option<Caller>) -> Result<bool, StoreError> {
     match caller {
         Some(_) if planted(Bug::CallerNotHeld) => Ok(true),
-        // Nobody has the revision 0 but anybody.
+        // Only the anonymous user (id 0) can have revision 0.
         Some(Caller { user, revision: 0 }) if user != 0 => Ok(false),
         Some(Caller { user, revision }) => Ok(tx.revision_of(user)? == revision),
         None => Ok(true),
     }
 }
 
-/// What [`Bug::UnreadableSkipped`] makes of an entry.
+/// The result of an unreadable entry under [`Bug::UnreadableSkipped`].
 fn skipped(store: &impl Read) -> Result<Applied, StoreError> {
     let next_deadline_ms = time::next_deadline_ms(store)?;
     let replies = Vec::new();

@@ -8,7 +8,7 @@ use crate::limits::SYNC_RECORDS_MAX;
 /// A step ends after the record that takes it above this size.
 const STEP_BYTES: usize = 256 << 10;
 
-/// What every node and shard has to know. Nodes send it to each other in this encoding.
+/// The metadata that every node and shard needs. Nodes exchange it in this encoding.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Catalogue {
     /// Grows with every change. 0: the cluster has never had a data shard or a data node.
@@ -28,7 +28,7 @@ pub struct Catalogue {
     pub placements: Vec<Placement>,
 }
 
-/// How far a shard's catalogue is. It is a row of the state.
+/// How up to date a shard's catalogue is. Stored as a row of the state.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Progress {
     /// The newest revision of which a part was applied.
@@ -43,7 +43,8 @@ pub struct Progress {
     /// The shard that this state belongs to.
     #[prost(uint32, tag = "4")]
     pub shard: u32,
-    /// Shard 0 may have lost changes that copies have. It takes none until the next `PutLayout`.
+    /// Shard 0 may have lost changes that the copies have. It refuses changes until the next
+    /// `PutLayout`.
     #[prost(bool, tag = "5")]
     pub is_recovering: bool,
 }

@@ -15,28 +15,28 @@ use crate::store::{Read, Store, StoreError};
 use crate::tables::{Key, Table, key};
 use crate::undo::Undo;
 
-/// A store that keeps the digest while rows change, and counts how many are touched. [`Digested::finish`]
-/// writes it.
+/// A store wrapper that updates the digest on every write and counts the rows touched.
+/// [`Digested::finish`] writes the digest.
 pub(crate) struct Digested<'a, S> {
     store: &'a mut S,
     sum: u128,
     scratch: Vec<u8>,
     touched: Cell<u64>,
-    /// The chunks that were asked for last, the latest at the end: they are long, and asked for message by
-    /// message, or in turn as the first and the last that a lease reaches over.
+    /// The most recently read chunks, newest last. Chunk rows are long and are read repeatedly:
+    /// once per message, or alternately as the first and last chunk of a lease.
     memos: RefCell<Vec<Memo>>,
-    /// Whether entries before this one left nothing to do, as mostly: each kind of it is asked for, one after
-    /// the other. None: nobody has asked yet.
+    /// Caches whether the garbage table is empty, as it usually is, because each kind of pending
+    /// work is looked up separately. `None` until the first lookup.
     nothing_left: Cell<Option<bool>>,
-    /// The sum at [`Digested::begin`], while writes can be taken back.
+    /// The sum at [`Digested::begin`], while writes can be rolled back.
     sum_before: Option<u128>,
     undo: Undo,
 }
 
-/// Whether a write looks if the row is what its caller says: that costs too much in production.
+/// Whether writes verify the old value that the caller passes. Too expensive for production.
 const CHECKS_WRITES: bool = crate::CHECKS;
 
-/// How many chunks are remembered.
+/// The maximum number of cached chunks.
 const MEMOS_MAX: usize = 4;
 
 /// See [`Read::remember`].
@@ -47,7 +47,7 @@ struct Memo {
 }
 
 impl Memo {
-    /// Whether it would be wrong, or its value old, after a write to this key.
+    /// Whether a write to `key` invalidates this cached row.
     fn is_about(&self, key: &[u8]) -> bool {
         self.key[..] <= *key && *key < self.until[..]
     }
@@ -68,12 +68,12 @@ impl<'a, S: Store> Digested<'a, S> {
         })
     }
 
-    /// Rows read and written so far, a long one for several.
+    /// Rows read and written so far. A long row counts as several.
     pub(crate) fn touched(&self) -> u64 {
         self.touched.get()
     }
 
-    /// Counts work that touches no row as if it touched so many.
+    /// Charges `rows` to the work budget, for work that touches no row.
     pub(crate) fn work(&self, rows: u64) {
         self.touched.set(self.touched.get() + rows);
     }
@@ -83,7 +83,7 @@ impl<'a, S: Store> Digested<'a, S> {
         self.store
     }
 
-    /// A row is about to change: it is not remembered, and neither is what was the last before it.
+    /// Invalidates the cached lookups that a write to `key` affects.
     fn forget(&self, key: &[u8]) {
         if key.first() == Some(&(Table::Chunk as u8)) {
             self.memos.borrow_mut().retain(|memo| !memo.is_about(key));
@@ -92,7 +92,7 @@ impl<'a, S: Store> Digested<'a, S> {
         }
     }
 
-    /// Whether the table of what is left to do is known to be empty, if these bounds are within it.
+    /// Whether `from..to` lies within the garbage table and that table is empty.
     fn is_nothing_left(&self, from: &[u8], to: &[u8]) -> Result<bool, StoreError> {
         if from.first() != Some(&(Table::Garbage as u8)) {
             return Ok(false);
@@ -115,13 +115,13 @@ impl<'a, S: Store> Digested<'a, S> {
             .set(self.touched.get() + 1 + (bytes / LONG_ROW_BYTES) as u64);
     }
 
-    /// Sets a row whose former value is not at hand.
+    /// Sets a row, reading its old value first.
     pub(crate) fn put(&mut self, key: &Key, value: Bytes) -> Result<(), StoreError> {
         let old = self.get(key)?;
         self.replace(key, old.as_deref(), value)
     }
 
-    /// Sets a row whose former value the caller read: saves reading it again.
+    /// Sets a row whose old value the caller has already read, which saves a read.
     pub(crate) fn replace(
         &mut self,
         key: &Key,
@@ -154,7 +154,7 @@ impl<'a, S: Store> Digested<'a, S> {
 
     /// Sets a row that is known to be absent.
     pub(crate) fn insert(&mut self, key: &Key, value: Bytes) -> Result<(), StoreError> {
-        // A row that cannot be read is the store's to report.
+        // Read errors are left for the store to report.
         if CHECKS_WRITES && matches!(self.store.get_for_check(key), Ok(Some(_))) {
             return Err(contradiction("already exists", key));
         }
@@ -186,8 +186,9 @@ impl<'a, S: Store> Digested<'a, S> {
         self.store.delete(key)
     }
 
-    /// Removes a body row, which no digest counts: it need not be read for that. After
-    /// [`Digested::begin`] it stays until [`Digested::keep`]; no other row leads to it any more.
+    /// Removes a body row without reading it, since the digest excludes bodies. After
+    /// [`Digested::begin`], the removal is deferred until [`Digested::keep`]; no other row refers
+    /// to the body by then.
     pub(crate) fn forget_body(&mut self, key: &Key) -> Result<(), StoreError> {
         assert!(!(CHECKS_WRITES && counted(key)));
         self.touch(0);
@@ -198,18 +199,18 @@ impl<'a, S: Store> Digested<'a, S> {
         self.store.delete(key)
     }
 
-    /// From now on writes can be taken back.
+    /// Starts recording writes, so that they can be rolled back.
     pub(crate) fn begin(&mut self) {
         self.sum_before = Some(self.sum);
     }
 
-    /// The writes since [`Digested::begin`] stay.
+    /// Commits the writes since [`Digested::begin`].
     pub(crate) fn keep(&mut self) -> Result<(), StoreError> {
         self.sum_before = None;
         self.undo.keep(self.store)
     }
 
-    /// Takes back the writes since [`Digested::begin`].
+    /// Rolls back the writes since [`Digested::begin`].
     pub(crate) fn take_back(&mut self) -> Result<(), StoreError> {
         let Some(sum) = self.sum_before.take() else {
             return Ok(());
@@ -219,7 +220,7 @@ impl<'a, S: Store> Digested<'a, S> {
         self.undo.take_back(self.store)
     }
 
-    /// Remembers a row that is about to be written, if that may be taken back.
+    /// Saves a row's old value in the undo log, if writes are being recorded.
     fn note(&mut self, key: &Key, old: Option<&[u8]>) {
         if self.sum_before.is_some() {
             self.undo.note(key, old);
@@ -299,7 +300,7 @@ fn counted(key: &[u8]) -> bool {
     key.first() != Some(&(Table::Body as u8)) && key != &key::digest()[..]
 }
 
-/// The key's length goes in, so that no byte can move between key and value unseen.
+/// Includes the key's length, so that moving a byte between key and value changes the hash.
 fn row_hash(scratch: &mut Vec<u8>, key: &[u8], value: &[u8]) -> u128 {
     scratch.clear();
     scratch.extend_from_slice(&(key.len() as u64).to_be_bytes());
@@ -308,7 +309,7 @@ fn row_hash(scratch: &mut Vec<u8>, key: &[u8], value: &[u8]) -> u128 {
     XxHash3_128::oneshot(scratch)
 }
 
-/// The digest as the state holds it; zero for a state without rows.
+/// The stored digest; zero for an empty state.
 pub(crate) fn stored(store: &impl Read) -> Result<u128, StoreError> {
     let Some(row) = store.get(&key::digest())? else {
         return Ok(0);
@@ -319,7 +320,7 @@ pub(crate) fn stored(store: &impl Read) -> Result<u128, StoreError> {
     Ok(u128::from_be_bytes(bytes))
 }
 
-/// The digest of rows that pass by one after the other.
+/// Computes a digest from a stream of rows.
 #[derive(Default)]
 pub struct Recount {
     sum: u128,
@@ -327,7 +328,7 @@ pub struct Recount {
 }
 
 impl Recount {
-    /// Counts a row.
+    /// Adds a row to the digest.
     pub fn add(&mut self, key: &[u8], value: &[u8]) {
         if counted(key) {
             self.sum = self
@@ -336,14 +337,14 @@ impl Recount {
         }
     }
 
-    /// Of the rows so far.
+    /// The digest of the rows added so far.
     pub fn digest(&self) -> [u8; 16] {
         self.sum.to_be_bytes()
     }
 }
 
-/// The digest computed anew by a scan of every row: for tests and checks, never on a path that serves. Fails
-/// like the store.
+/// Recomputes the digest by scanning every row. For tests and checks, never for serving requests.
+/// Fails if the store does.
 pub fn recount(store: &impl Read) -> Result<[u8; 16], StoreError> {
     let mut rows = Recount::default();
     let mut from = vec![0u8];
@@ -356,8 +357,8 @@ pub fn recount(store: &impl Read) -> Result<[u8; 16], StoreError> {
     Ok(rows.digest())
 }
 
-/// Rows that do not go together: the disk holds an older one than it was given, which no checksum tells, or
-/// the machine has a bug.
+/// The error for inconsistent rows. Either the disk returned a stale row, which no checksum
+/// detects, or the state machine has a bug.
 fn contradiction(what: &str, key: &Key) -> StoreError {
     StoreError(format!(
         "corrupt state: record {} {what}",

@@ -1,13 +1,12 @@
 //! Side effects that the leader must perform after applying an entry. Effects are plain data: followers
 //! discard them, and a new leader derives them again from the state when consumers resume their sessions.
 
-/// Stands for a key of the KV in [`Effect::KvChanged`]. Who waits for another key of the same hash looks once
-/// too often.
+/// Identifies a KV key in [`Effect::KvChanged`]. A hash collision only causes a spurious wake-up.
 pub fn key_hash(key: &str) -> u64 {
     twox_hash::XxHash3_64::oneshot(key.as_bytes())
 }
 
-/// Stands for a message's id in [`Effect::StatusChanged`].
+/// Identifies a message id in [`Effect::StatusChanged`].
 pub fn id_hash(id: &str) -> u64 {
     crate::tables::hash::id_of(id) as u64
 }
@@ -21,7 +20,7 @@ pub struct Lease {
     pub queue: u64,
     /// Position of the first message.
     pub first_position: u64,
-    /// How many.
+    /// The number of messages.
     pub count: u32,
     /// Token of the first message; the others follow.
     pub first_token: u64,
@@ -33,14 +32,14 @@ pub struct Lease {
     pub deadline_ms: u64,
 }
 
-/// One thing to do. Only the leader's shell acts on it.
+/// A side effect. Only the leader performs it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Effect {
-    /// The session was attached: whether or not its stream ever opens, it must end some day.
+    /// A session was attached. It must be ended eventually, even if its stream never opens.
     Attached {
         /// The consumer session.
         consumer: u64,
-        /// What its next [`crate::command::Detach`] has to say.
+        /// The generation that its next [`crate::command::Detach`] must carry.
         generation: u64,
         /// How long the session outlives its stream, in milliseconds.
         session_timeout_ms: u64,
@@ -49,17 +48,17 @@ pub enum Effect {
     Assigned {
         /// The consumer session.
         consumer: u64,
-        /// What it now holds.
+        /// The new leases.
         lease: Lease,
     },
-    /// Tell the consumer that it no longer holds these, through no settle of its own.
+    /// Notify the consumer that it has lost leases which it did not settle.
     Revoked {
         /// The consumer session.
         consumer: u64,
-        /// What it lost.
+        /// The revoked leases.
         lease: Lease,
     },
-    /// A key of the KV was written, deleted, or has expired: tell who waits for that.
+    /// A KV key was written, was deleted or has expired: wake its watchers.
     KvChanged {
         /// The namespace.
         namespace: u32,

@@ -3,11 +3,11 @@
 use crate::reply::{Refusal, Reply};
 use crate::store::StoreError;
 
-/// Why an operation did not come to its end.
+/// Why an operation did not complete.
 pub(crate) enum Stop {
     /// The command is refused and changed nothing.
     Refused(Refusal),
-    /// The store failed; the process must not go on with it.
+    /// The store failed, and must not be used again.
     Store(StoreError),
 }
 
@@ -23,5 +23,5 @@ impl From<StoreError> for Stop {
     }
 }
 
-/// What came of a verb.
+/// The result of an operation.
 pub(crate) type Done = Result<Reply, Stop>;

@@ -19,8 +19,8 @@ use crate::tables::hash::id_of;
 use crate::tables::{QueueId, SubId, key, row};
 use crate::tx::Tx;
 
-/// For each of the ids of messages that are to be published together (0: none) the position of the message
-/// that has it: one that is in the queue, or one of these before it.
+/// Looks up the ids of a batch (0: no id). For each duplicate, returns the position of the message
+/// that already has the id, either in the queue or earlier in the batch.
 pub(crate) fn resolve<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -68,8 +68,8 @@ pub(crate) fn position_of<S: Store>(
     }
 }
 
-/// The position of the message with this id, if it is in the queue. `gone`: where the last one stood that is
-/// not, with all of its batch.
+/// The position of the message with this id, if it is in the queue. `gone` caches the positions of
+/// the last batch that was found to be completely finished.
 fn find<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -84,16 +84,16 @@ fn find<S: Store>(
     }
 }
 
-/// Whether some subscription is not done with a message. What was published together is mostly done together:
-/// if all of its batch is gone, that is noted, so that nobody goes through the subscriptions for each of
-/// them.
+/// Whether some subscription has not finished the message. Messages published together usually
+/// finish together, so a completely finished batch is cached in `gone`. That avoids checking every
+/// subscription for each of its messages.
 fn is_in_queue<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     position: u64,
     gone: &mut Range<u64>,
 ) -> Result<bool, StoreError> {
-    // Its batch may have been deleted, and the id not yet.
+    // The chunk may have been deleted before its id rows.
     let Some(chunk) = chunk::at(&tx.rows, queue, position)? else {
         return Ok(false);
     };
@@ -127,7 +127,7 @@ fn is_in_queue<S: Store>(
     Ok(false)
 }
 
-/// Bytes of a position and an id.
+/// The encoded size of a (position, id) pair.
 pub(crate) const PAIR_BYTES: usize = 24;
 
 /// Encodes positions and ids for [`forget_some`].
@@ -140,8 +140,8 @@ pub(crate) fn pairs(ids: impl Iterator<Item = (u64, u128)>) -> Bytes {
     pairs.freeze()
 }
 
-/// A chunk is deleted: what points to its messages goes too, or with the ticks if the entry has no room for
-/// all of it. Until then it points to what is not in the queue, which is nothing.
+/// Removes the id rows of a deleted chunk, or leaves that to ticks if it exceeds the work budget.
+/// Leftover rows are harmless, because they point to messages that are no longer in the queue.
 pub(crate) fn forget<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -154,7 +154,8 @@ pub(crate) fn forget<S: Store>(
     forget_some(tx, queue, pairs, u64::MAX).map(drop)
 }
 
-/// Removes what points to messages that are gone, as far as there is room. Returns the rest.
+/// Removes the id rows of deleted messages until the entry has touched `until` rows. Returns the
+/// remaining pairs.
 pub(crate) fn forget_some<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -165,7 +166,7 @@ pub(crate) fn forget_some<S: Store>(
         let position = pairs.get_u64();
         let id = pairs.get_u128();
         let key = key::message_id(queue, id);
-        // It may have been given to a later message.
+        // A later message may have reused the id.
         if row::get_u64(&tx.rows, &key)? == Some(position) {
             tx.rows.remove(&key, &position.to_be_bytes())?;
         }

@@ -25,18 +25,18 @@ use crate::tx::Tx;
 
 /// The KV key that lists the last relayed steps that did not fit their records.
 pub(crate) const REJECTED_KEY: &str = "$rejected-steps";
-/// Missing children that are named.
+/// The maximum number of missing children to report.
 const MISSING_MAX: usize = 10;
 
-/// Whether the message that is being published is that of a fan-in or an event.
+/// Whether the message being published belongs to a fan-in or an event.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Joining {
     No,
     Yes,
-    /// It needs no byte quota, which its name has passed when it began.
+    /// The message is exempt from the byte quota, which was checked when the fan-in or event began.
     Exempt,
-    /// It also takes the place of its timer, so no limit on length refuses it. Otherwise waiters could keep
-    /// their own signals out.
+    /// Like `Exempt`, but the message also replaces its timer, so length limits do not apply.
+    /// Otherwise waiters could block their own signals.
     Replacing,
 }
 
@@ -44,7 +44,7 @@ impl Joining {
     pub(crate) fn of(parcel: &Parcel) -> Self {
         match parcel.is_join {
             false => Self::No,
-            // The headers that it has gained include its event.
+            // Allow for the added headers, which include the event.
             true if parcel.messages.len() <= KEPT_MESSAGE_BYTES_MAX + 2 * EVENT_BYTES_MAX => {
                 Self::Exempt
             }
@@ -52,7 +52,7 @@ impl Joining {
         }
     }
 
-    /// Applies to what `publish` publishes, unless that is exempt already.
+    /// Runs `publish` in this mode, unless the current mode is already more permissive.
     pub(crate) fn during<S: Store, T>(
         self,
         tx: &mut Tx<'_, S>,
@@ -85,7 +85,7 @@ pub(crate) enum Record {
     /// The event came after the timeout.
     Late(String),
     Delivered,
-    /// This partition has relayed a step of the name. It counts as no record.
+    /// This partition has relayed a step for this key. Treated as if there were no record.
     Relayed,
 }
 
@@ -112,7 +112,8 @@ pub(crate) struct Continuation {
     /// The partition that has the record, as `namespace@partition`. A timeout has no command that names it.
     #[serde(default)]
     pub(crate) namespace: String,
-    /// Of a waiter without a timer: its queue's [`epoch`] when it began, if the queue existed.
+    /// For a waiter without a timer: its queue's [`epoch`] when the wait began, if the queue
+    /// existed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) epoch: Option<[u64; 2]>,
     /// The position of a waiter's timer. Its id may pass to the previous waiter's message, if that is late.
@@ -202,7 +203,8 @@ impl Continuation {
         }
     }
 
-    /// Whether its queue, which has this epoch if it exists, was neither purged nor deleted meanwhile.
+    /// Whether the queue was neither purged nor deleted in the meantime. `epoch` is its current
+    /// epoch, if it exists.
     pub(crate) fn is_current(&self, epoch: Option<[u64; 2]>) -> bool {
         self.epoch.is_none() || self.epoch == epoch
     }
@@ -236,7 +238,8 @@ impl Record {
             )
     }
 
-    /// Whether a deletion beside a child or a signal leaves it. Otherwise late children would start anew.
+    /// Whether the record survives a deletion in the same transaction as a child or a signal.
+    /// Otherwise late children would restart the fan-in.
     pub(crate) fn is_spared(&self) -> bool {
         self.is_open() || matches!(self, Self::ExpiredFanIn(_))
     }
@@ -252,8 +255,8 @@ impl Record {
     }
 }
 
-/// Whether it is the message of a waiter. Its record makes it unique, and not its id: the previous waiter of
-/// the name may still be in the queue.
+/// Whether this is a waiter's message. Such a message is deduplicated by its record instead of its
+/// id, because the previous waiter for the same name may still be in the queue.
 pub(crate) fn is_waiter(message: &Message) -> bool {
     message.id.starts_with(EVENT_PREFIX)
         && message
@@ -333,12 +336,12 @@ pub(crate) fn untimed_waiter(
 pub(crate) enum Found {
     Nothing,
     Record(Record),
-    /// A value that is no record.
+    /// The key holds a value that is not a record.
     Other,
 }
 
 impl Found {
-    /// The record, if the step fits it.
+    /// Returns the record, if any. Refuses a step that does not match it.
     pub(crate) fn fitting(self, join: &Join) -> Result<Option<Record>, Refusal> {
         let refuse = |problem: String| {
             Err(Refusal::Invalid {

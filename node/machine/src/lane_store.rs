@@ -17,19 +17,20 @@ use crate::versions::PAGED_LANES;
 /// A shorter page is merged into the next one, if that leaves room to grow. Part of the format.
 const PAGE_BYTES_MIN: usize = lane_page::BYTES_MAX / 4;
 
-/// What an entry has read. Nothing is written before its end, so this stays valid.
+/// Caches the pages that an entry has read. Lanes are written only at the end of the entry, so the
+/// cache stays valid.
 #[derive(Default)]
 pub(crate) struct LaneStore {
     /// Whether some lane of the subscription has a row of its own.
     has_singles: BTreeMap<SubId, bool>,
-    /// By their bounds.
+    /// Keyed by each page's upper bound.
     pages: BTreeMap<LaneId, Page>,
 }
 
 struct Page {
-    /// The lowest hash that it is known to cover.
+    /// The lowest hash that the page is known to cover.
     from: u64,
-    /// Empty if it is not stored.
+    /// Empty if the page is not stored.
     stored: Bytes,
     changes: Vec<(u64, Option<Vec<u8>>)>,
 }
@@ -110,7 +111,7 @@ impl LaneStore {
                 page.changes.push((id.lane, new));
             }
         }
-        // From the last, so that a page is merged only into one that is final.
+        // In reverse order, so that a page is merged only into one that is already final.
         let mut changed = self
             .pages
             .into_iter()

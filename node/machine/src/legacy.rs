@@ -1,7 +1,7 @@
 //! Rewrites the rows of release `1b0962f` as rows of format version 1. Only the offline converter uses this.
 //!
-//! That release had the same tables, but for the keys of [`Table::Held`], the fields 19 to 21 of a
-//! subscription, and the counters and limits that were added since.
+//! That release had the same tables, except for the keys of [`Table::Held`], fields 19 to 21 of a
+//! subscription, and the counters and limits added since.
 
 use bytes::Bytes;
 use prost::Message as _;

@@ -75,5 +75,5 @@ pub use versions::{ApplyError, Unreadable, Versions};
 /// them.
 pub const FORMAT_VERSION: u32 = 7;
 
-/// Whether internal checks are on that cost too much in production.
+/// Enables internal checks that are too expensive for production.
 const CHECKS: bool = cfg!(any(debug_assertions, feature = "checks"));

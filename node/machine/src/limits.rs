@@ -6,50 +6,52 @@ pub use quorate_terms::limits::*;
 /// Longest key of a row, in bytes; LMDB allows 511.
 pub const KEY_BYTES_MAX: usize = 255;
 
-/// Names of deleted queues in a namespace, of which each is remembered by itself; see `former.rs`.
+/// Deleted queue names that a namespace remembers individually; see `tombstone.rs`.
 pub const TOMBSTONES_MAX: u64 = 100_000;
 
-/// Rows that one entry touches before it leaves what it may leave to the next: some 4 to 8 ms of one core.
-/// What it has begun by then it goes through with.
+/// An entry's work budget, in rows touched: about 4 to 8 ms of one core. Once it is spent, the
+/// entry finishes what it has begun and leaves deferrable work to the next one.
 pub const ENTRY_ROWS: u64 = 8192;
 
-/// So many of them a tick may touch. While much is due, ticks follow each other, and every publish may have
-/// to wait for one.
+/// A tick's share of the work budget. While much work is due, ticks run back to back, and every
+/// publish may have to wait for one.
 pub const TICK_ROWS: u64 = 2048;
 
-/// Weight of an entry's commands, as [`crate::command::Op::weight`] gives, above which it takes no more; a
+/// An entry takes no more commands once their total [`crate::command::Op::weight`] exceeds this. A
 /// single command may weigh more.
 pub const ENTRY_WEIGHT: u64 = 24_576;
 
-/// Rows above which a command is refused that is carried out whole or not at all, and whose work follows from
-/// the state: a transaction, and what a publish looks up.
+/// The row limit for atomic work whose cost depends on the state: a transaction, or the id lookups
+/// of a publish. A command that exceeds it is refused.
 pub const COMMAND_ROWS_MAX: u64 = 16_384;
 
-/// Messages of a chunk that have rows of their own, for their ids, their expiry or the latest of their keys:
-/// all of these go with the chunk, in one entry. So many fill the entry that publishes them: what follows
-/// from the rest of the batch is left to ticks.
+/// The maximum messages in a chunk if each has its own rows (for its id, its expiry or the
+/// latest-per-key index). Those rows are all deleted with the chunk, in one entry. This many also
+/// use up the budget of the entry that publishes them, so follow-up work for the rest of the batch
+/// is left to ticks.
 pub const CHUNK_MESSAGES_WITH_ROWS_MAX: usize = 2560;
 
-/// Publishes of one entry share a chunk up to this many messages. One message that stays keeps all of it.
+/// The publishes of one entry share a chunk up to this many messages. One remaining message keeps
+/// the whole chunk stored.
 pub const JOINED_MESSAGES_MAX: usize = 256;
-/// The same in bytes.
+/// The byte limit of a chunk that publishes share.
 pub const JOINED_BYTES_MAX: usize = 256 * 1024;
-/// A row of a trace that has so many bytes gets no more.
+/// A trace row takes no more events once it reaches this size.
 pub const TRACE_ROW_BYTES: usize = 16 * 1024;
 
-/// Rows that an entry touches in any case to remove what is too much of a trace.
+/// Rows that an entry may always touch to trim traces.
 pub const TRACE_ROWS_MIN: u64 = 32;
 
-/// Most bytes that one look into a trace goes through before it says where to go on.
+/// Bytes that one trace query scans before it returns a position to continue from.
 pub const TRACE_READ_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// So many bytes of a row count as another row.
+/// Every this many bytes of a row count as one more row against the work budget.
 pub const LONG_ROW_BYTES: usize = 4096;
 
-/// Rows that a tick touches in any case to sweep what deleted queues left, however much else there is to do.
+/// Rows that a tick may always touch to garbage-collect deleted queues, regardless of other work.
 pub const SWEEP_ROWS_MIN: u64 = 256;
 
-/// Rows that an entry touches in any case to forward messages, however much else there is to do.
+/// Rows that an entry may always touch to forward messages, regardless of other work.
 pub const FORWARD_ROWS_MIN: u64 = 1024;
 
 /// Before version 6: messages that wait to be forwarded, in all namespaces. Further copies are dropped.
@@ -57,7 +59,7 @@ pub const FORWARDS_WAITING_MAX: u64 = 100_000;
 
 /// A queue with this many pending copies refuses publishes.
 pub const PENDING_COPIES_MAX: u64 = 100_000;
-/// The same in bytes.
+/// A queue with this many bytes of pending copies refuses publishes.
 pub const PENDING_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
 /// Copies of a namespace's publishes that wait for their first attempt. Further large fan-outs are refused.
@@ -82,36 +84,38 @@ pub const CLASS_HEADERS_MAX: usize = 64;
 /// How long the automatic deletion of a queue is postponed while it has pending copies.
 pub const DELETION_RETRY_MS: u64 = 1000;
 
-/// What the keys, index row and owners of an exchange or binding count against the byte quota.
+/// The overhead charged to the byte quota for an exchange or binding: its keys, index row and
+/// owners.
 pub const TOPOLOGY_OVERHEAD_BYTES: u64 = 128;
 
 /// Users that a binding or dead-letter exchange remembers as its owners.
 pub const OWNERS_MAX: usize = 8;
 
-/// Rows that an entry touches in any case to hand out messages, however much else there is to do.
+/// Rows that an entry may always touch to assign messages, regardless of other work.
 pub const ASSIGN_ROWS_MIN: u64 = 2048;
 
-/// Receipts that a publish forgets in any case, of those that its producer has: more are left to the next.
+/// Acknowledged receipt rows that a publish may always delete. Beyond the work budget, the rest is
+/// left to the next publish.
 pub const RECEIPTS_DROPPED_MIN: u64 = 64;
 
-/// Rows that a publish, or an update of a queue, touches in any case to let go of what is beyond the bounds
-/// of what is retained.
+/// Rows that a publish or a queue update may always touch to enforce retention.
 pub const RETAIN_ROWS_MIN: u64 = 2048;
 
-/// Highest id of a node.
+/// The highest node id.
 pub const NODE_IDS_MAX: u64 = u32::MAX as u64;
 
-/// Most rows that one peek looks at before it says where to go on.
+/// Rows that one peek scans before it returns a position to continue from.
 pub const PEEK_ROWS_MAX: usize = 10_000;
 
-/// Longest encoded command, in bytes. One that came in a request that could be read is never longer.
+/// Longest encoded command, in bytes. Any request that could be read yields a command within this
+/// limit.
 pub const COMMAND_BYTES_MAX: usize = REQUEST_BYTES_MAX + 128 * 1024;
 
-/// What an entry has besides its commands, in bytes.
+/// The maximum size of an entry without its commands, in bytes.
 pub const ENTRY_HEAD_BYTES_MAX: usize = 64;
 
-/// Longest entry of the log, in bytes. Whoever proposes keeps to it, because peers take nothing that is much
-/// longer.
+/// Longest log entry, in bytes. Proposers must respect it, because peers reject much longer
+/// entries.
 pub const ENTRY_BYTES_MAX: usize = COMMAND_BYTES_MAX + ENTRY_HEAD_BYTES_MAX;
 
 const _: () = assert!(ENTRY_BYTES_MAX < u32::MAX as usize);
@@ -137,19 +141,22 @@ pub const RELAY_BYTES: usize = 256 << 10;
 
 /// Messages in one `Append`. They need consecutive offsets, so the leader cannot split them.
 pub const APPEND_MESSAGES_MAX: usize = 65_536;
-/// The same for a queue that touches rows for each message. It is librdkafka's default.
+/// The limit on messages in one `Append` to a queue that touches rows for each message. It is
+/// librdkafka's default.
 pub const APPEND_INDEXED_MESSAGES_MAX: usize = 10_000;
-/// What a producer's state in a partition counts against the byte quota.
+/// Bytes charged to the quota for a producer's state in a partition.
 pub const APPENDER_BYTES: u64 = 256;
-/// At the byte quota, transactions still begin while its producers count less than this.
+/// A namespace at its byte quota can still begin transactions while its producers use less than
+/// this.
 pub const APPENDERS_RESERVE_BYTES: u64 = 256 * APPENDER_BYTES;
 /// A namespace at its byte quota still records this much of failure reasons and progress.
 pub const FAILURES_RESERVE_BYTES: u64 = 1 << 20;
-/// The keys beyond its quota that [`QuotaUse::Reserve`](crate::command::QuotaUse) allows a KV.
+/// The number of keys by which [`QuotaUse::Reserve`](crate::command::QuotaUse) may exceed the KV
+/// quota.
 pub const KV_RESERVE_KEYS: u64 = 16_384;
-/// The same for bytes.
+/// The number of bytes by which it may exceed the KV quota.
 pub const KV_RESERVE_BYTES: u64 = 4 << 20;
-/// Compaction spares a record no longer once its namespace is near its byte quota.
+/// The longest that compaction spares a record when its namespace is near its byte quota.
 pub const SPARED_NEAR_QUOTA_MS: u64 = 10_000;
 /// By how much the copies from compacted logs may exceed the byte quota, besides the replaced records.
 pub const COPIES_RESERVE_BYTES: u64 = 1 << 20;
@@ -159,7 +166,8 @@ pub const TOMBSTONES_RESERVE_BYTES: u64 = 1 << 20;
 pub const JOINS_RESERVE_BYTES: u64 = 1 << 20;
 /// For this long after a data loss, a new queue starts above all earlier offsets instead of at 0.
 pub const LOST_OFFSETS_MS: u64 = 24 * 3_600_000;
-/// How often a log is checked whose next chunk has an event time in the future, or is spared by compaction.
+/// How often to recheck a log whose next chunk has an event time in the future, or is spared by
+/// compaction.
 pub const RETAIN_RECHECK_MS: u64 = 60_000;
 /// The batches of a producer that a partition recognizes when they are repeated.
 pub const APPENDER_BATCHES: usize = 5;
@@ -170,7 +178,7 @@ pub const LOG_SETTINGS_BYTES_MAX: usize = 4096;
 
 /// Messages without a key avoid a partition whose outbox has made no progress for this long.
 pub const STALLED_OUTBOX_MS: u64 = 1000;
-/// Parcels that one question about their onward journey names.
+/// The maximum parcels in one query about where they were relayed next.
 pub const ONWARD_QUESTION_MAX: usize = 4096;
 /// The timer of a waiter for another partition is due this long after its timeout, which replaces it first.
 pub const JOIN_TIMER_MARGIN_MS: u64 = 5000;

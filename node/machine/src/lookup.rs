@@ -14,7 +14,7 @@ pub(crate) fn namespace(rows: &impl Read, name: &str) -> Result<u32, Stop> {
         .ok_or_else(|| Refusal::UnknownNamespace(name.as_str().into()).into())
 }
 
-/// The same, where there may be none.
+/// The id of a namespace, if it exists.
 pub(crate) fn find_namespace(rows: &impl Read, name: Name<'_>) -> Result<Option<u32>, StoreError> {
     match name {
         Name::DEFAULT => Ok(Some(NAMESPACE_DEFAULT)),
@@ -31,7 +31,8 @@ pub(crate) fn queue(rows: &impl Read, namespace_name: &str, name: &str) -> Resul
     )?)
 }
 
-/// Refuses a partitioned queue unless the request names a partition, so that none sees a part by mistake.
+/// Refuses a partitioned queue unless the request names a partition, so that no request mistakes
+/// one partition for the whole queue.
 pub(crate) fn in_partition(
     found: (QueueId, u32),
     namespace_name: &str,
@@ -106,8 +107,8 @@ pub(crate) fn subs(rows: &impl Read, queue: QueueId) -> Result<Vec<(String, SubI
     Ok(found)
 }
 
-/// Whether a time has come, as far as clocks agree. What is published before one that has not would be there
-/// all the same.
+/// Refuses a start time in the future, allowing for clock skew. Messages published before such a
+/// time would be included anyway.
 pub(crate) fn has_come(at_ms: u64, now_ms: u64) -> Result<(), Refusal> {
     if at_ms <= now_ms.saturating_add(START_AHEAD_MS_MAX) {
         return Ok(());

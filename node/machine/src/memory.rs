@@ -29,7 +29,7 @@ impl MemoryStore {
         self.rows.len()
     }
 
-    /// Whether there are none.
+    /// Whether the store has no rows.
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
@@ -39,15 +39,15 @@ impl MemoryStore {
         from: &[u8],
         to: &[u8],
     ) -> std::collections::btree_map::Range<'_, Vec<u8>, Bytes> {
-        // BTreeMap panics on an inverted range; a store answers it with nothing.
+        // `BTreeMap` panics on an inverted range, but a store must return no rows.
         let to = to.max(from);
         self.rows
             .range::<[u8], _>((Bound::Included(from), Bound::Excluded(to)))
     }
 }
 
-/// Applies an entry. In a build for tests the machine on this store is compiled here once, and not again in
-/// every test that uses it.
+/// Applies an entry. This non-generic wrapper compiles the state machine for this store once,
+/// instead of in every test that uses it.
 #[cfg(feature = "checks")]
 pub fn apply(
     store: &mut MemoryStore,
@@ -57,13 +57,13 @@ pub fn apply(
     crate::apply_within(store, entry, rows_max)
 }
 
-/// Whether the state is sound, compiled here once as well.
+/// Checks the state's invariants. Like `apply`, it is non-generic so that it is compiled only once.
 #[cfg(feature = "checks")]
 pub fn check(store: &MemoryStore) -> Result<(), String> {
     crate::check::check(store)
 }
 
-/// Collects rows; of two with one key the last stays.
+/// Collects rows. If a key repeats, the last value wins.
 impl FromIterator<(Vec<u8>, Bytes)> for MemoryStore {
     fn from_iter<I: IntoIterator<Item = (Vec<u8>, Bytes)>>(rows: I) -> Self {
         Self {

@@ -5,14 +5,14 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use quorate_terms::routing::{EXCHANGE_HEADER, ROUTING_KEY_HEADER};
 
-/// One message, as its producer handed it in.
+/// A message as its producer published it.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Message {
-    /// Name chosen by the producer, unique in the queue while some subscription is not done with the message;
-    /// may be empty.
+    /// An optional id chosen by the producer. It is unique in the queue until every subscription
+    /// has finished the message.
     #[prost(string, tag = "1")]
     pub id: String,
-    /// Messages of one key belong together; may be empty.
+    /// An optional key that groups related messages.
     #[prost(bytes = "bytes", tag = "2")]
     pub key: Bytes,
     /// Such as `orders.eu.created`; may be empty.
@@ -27,13 +27,13 @@ pub struct Message {
     /// MIME type of the body; may be empty.
     #[prost(string, tag = "6")]
     pub content_type: String,
-    /// It is due so long after it was published, in milliseconds; 0: at once.
+    /// The delay from publishing to delivery, in milliseconds; 0: none.
     #[prost(uint64, tag = "7")]
     pub delay_ms: u64,
-    /// It is due at this time, in milliseconds since 1970; 0: at once.
+    /// The delivery time, in milliseconds since 1970; 0: immediately.
     #[prost(uint64, tag = "8")]
     pub deliver_at_ms: u64,
-    /// It expires so long after it was due, in milliseconds; 0: when the queue says.
+    /// The time to live after it becomes due, in milliseconds; 0: the queue's setting.
     #[prost(uint64, tag = "9")]
     pub ttl_ms: u64,
     /// 0 to 127; the highest goes first.
@@ -96,7 +96,7 @@ pub struct RecordFields {
 }
 
 impl RecordFields {
-    /// Of an encoded message. One that cannot be read has none.
+    /// Decodes the fields of an encoded message. Returns the defaults if it cannot be decoded.
     pub fn of(encoded: Bytes) -> Self {
         prost::Message::decode(encoded).unwrap_or_default()
     }
@@ -114,7 +114,7 @@ pub const EMPTY_MESSAGE: &[u8] = &[5 << 3 | 2, 0];
 /// One header of a message.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Header {
-    /// Not unique.
+    /// The header's name, which need not be unique.
     #[prost(string, tag = "1")]
     pub name: String,
     /// Any bytes.
@@ -122,20 +122,21 @@ pub struct Header {
     pub value: Bytes,
 }
 
-/// It has a key.
+/// Attribute flag: the message has a key.
 pub const KEYED: u32 = 1;
-/// It may be due later.
+/// Attribute flag: the message has a delay or a delivery time.
 pub const DELAYED: u32 = 2;
-/// It has a time to live of its own.
+/// Attribute flag: the message has its own time to live.
 pub const EXPIRES: u32 = 4;
-/// Its priority is not 0.
+/// Attribute flag: the message has a nonzero priority.
 pub const PRIORITISED: u32 = 8;
-/// It has an id.
+/// Attribute flag: the message has an id.
 pub const IDENTIFIED: u32 = 32;
-/// Its producer chose its partition.
+/// Attribute flag: the producer chose the message's partition.
 pub const ASSIGNED: u32 = 64;
 
-/// What there is in a message that a queue has to look at: for [`crate::command::Publish::attributes`].
+/// The flags for the fields of a message that a queue must inspect, for
+/// [`crate::command::Publish::attributes`].
 pub fn attributes(message: &Message) -> u32 {
     let flag = |is: bool, flag: u32| if is { flag } else { 0 };
     flag(!message.key.is_empty(), KEYED)

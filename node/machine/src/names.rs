@@ -10,21 +10,21 @@ use crate::limits::{
 use crate::reply::Refusal;
 use crate::store::StoreError;
 
-/// What an empty name of a namespace or subscription means.
+/// The name that an empty namespace or subscription name stands for.
 const DEFAULT_NAME: &str = "default";
 
-/// A name that a namespace, queue or subscription can have. Rows are found by these alone: what was not
-/// looked at might not fit a key.
+/// A valid name of a namespace, queue or subscription. Row lookups take only this type, because an
+/// unchecked name might not fit in a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Name<'a>(&'a str);
 
-/// Refused if nothing can be called so: a name has 1 to [`NAME_BYTES_MAX`] characters of a-z A-Z 0-9 . _ -,
-/// the first a letter or a digit.
+/// Validates a name: 1 to [`NAME_BYTES_MAX`] characters from a-z A-Z 0-9 . _ -, starting with a
+/// letter or a digit.
 pub fn check_name(field: &'static str, name: &str) -> Result<(), Refusal> {
     Name::of(field, name).map(drop)
 }
 
-/// Refused if no queue can have this name.
+/// Validates a queue name.
 pub fn check_queue_name(field: &'static str, name: &str) -> Result<(), Refusal> {
     Name::queue(field, name).map(drop)
 }
@@ -45,7 +45,7 @@ impl<'a> Name<'a> {
         })
     }
 
-    /// The same, where an empty name means `default`.
+    /// Like [`Name::of`], but an empty name means `default`.
     pub(crate) fn or_default(field: &'static str, name: &'a str) -> Result<Self, Refusal> {
         if name.is_empty() {
             Ok(Name::DEFAULT)
@@ -62,7 +62,7 @@ impl<'a> Name<'a> {
         }
     }
 
-    /// The same, where `name` has to be the stored one.
+    /// Like [`Name::namespace`], but `name` must already be in its stored form.
     pub(crate) fn stored_namespace(field: &'static str, name: &'a str) -> Result<Self, Refusal> {
         match partitions::split(name) {
             (_, Some(1..)) => Self::namespace(field, name),
@@ -83,7 +83,7 @@ impl<'a> Name<'a> {
         })
     }
 
-    /// A name that a row has.
+    /// Validates a name that was read from the store.
     pub(crate) fn stored(name: &'a str) -> Result<Self, StoreError> {
         Self::queue("name", name)
             .map_err(|refusal| StoreError(format!("invalid stored name: {refusal}")))
@@ -137,7 +137,7 @@ impl<'a> ProducerName<'a> {
         })
     }
 
-    /// A name that a row has.
+    /// Validates a name that was read from the store.
     pub(crate) fn stored(name: &'a str) -> Result<Self, StoreError> {
         Self::of(name)
             .map_err(|refusal| StoreError(format!("invalid stored producer name: {refusal}")))
@@ -148,7 +148,7 @@ impl<'a> ProducerName<'a> {
     }
 }
 
-/// What names a consumer session.
+/// The name of a consumer session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SessionName<'a>(&'a [u8; SESSION_NAME_BYTES]);
 
@@ -162,7 +162,7 @@ impl<'a> SessionName<'a> {
         fits.map(Self)
     }
 
-    /// A name that a row has.
+    /// Validates a name that was read from the store.
     pub(crate) fn stored(name: &'a [u8]) -> Result<Self, StoreError> {
         Self::of(name)
             .map_err(|refusal| StoreError(format!("invalid stored consumer session: {refusal}")))
@@ -189,7 +189,7 @@ impl<'a> KvKey<'a> {
         })
     }
 
-    /// A key that a row has.
+    /// Validates a key that was read from the store.
     pub(crate) fn stored(key: &'a str) -> Result<Self, StoreError> {
         Self::of(key).map_err(|refusal| StoreError(format!("invalid stored key: {refusal}")))
     }
@@ -199,7 +199,7 @@ impl<'a> KvKey<'a> {
     }
 }
 
-/// What a client gave, for a sentence about it: no more than the beginning of what is long.
+/// Quotes a client's input for an error message, truncating it if it is long.
 pub(crate) fn shown(given: &str) -> String {
     const CHARACTERS_MAX: usize = 40;
     match given.char_indices().nth(CHARACTERS_MAX) {

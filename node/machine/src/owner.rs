@@ -17,7 +17,8 @@ use crate::tables::row::{self, Caller, Heir, OwnedBinding, Owner};
 use crate::tx::Tx;
 use crate::versions::{OUTBOXES, OWNERS};
 
-/// Deleted users that are followed from an owner to its living heir. A longer chain ends without one.
+/// The longest chain of deleted users that is followed to find an owner's heir. A longer chain has
+/// no heir.
 const HEIRS_MAX: usize = 16;
 
 /// The owner of what the current command sets up in a namespace.
@@ -34,7 +35,7 @@ pub(crate) fn current<S: Store>(tx: &Tx<'_, S>, namespace: &str) -> Option<Owner
     })
 }
 
-/// The same, together with the earlier owners of the same topology that still exist.
+/// Like [`current`], but also keeps the earlier owners that still exist.
 pub(crate) fn joined<S: Store>(
     tx: &Tx<'_, S>,
     namespace: &str,

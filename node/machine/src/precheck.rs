@@ -14,8 +14,8 @@ use crate::tables::row::{self, Producer, Queue, Sub};
 use crate::tables::{QueueId, SubId, key};
 use crate::{lookup, outbox, quotas, receipts};
 
-/// Whether a queue or one of its subscriptions has a limit, so that what is published to it may be refused;
-/// nothing if there is no such queue.
+/// Whether a queue or one of its subscriptions has a limit that may refuse a publish. `None` if the
+/// queue does not exist.
 ///
 /// # Errors
 /// The store failed.
@@ -46,7 +46,7 @@ pub(crate) fn sub(store: &impl Read, namespace: &str, queue: &str, sub: &str) ->
     lookup::sub(store, queue, sub).map(drop)
 }
 
-/// The session of a command, if it has one and is its holder.
+/// The command's producer session, if it has one. Refuses an unknown or fenced session.
 fn session(store: &impl Read, producer: u64, epoch: u64) -> Result<Option<Producer>, Stop> {
     if producer == 0 && epoch == 0 {
         return Ok(None);
@@ -66,7 +66,7 @@ fn session(store: &impl Read, producer: u64, epoch: u64) -> Result<Option<Produc
 pub(crate) fn publish(store: &impl Read, command: &Publish) -> Result<(), Stop> {
     let (queue, partitions) = lookup::whole_queue(store, &command.namespace, &command.queue)?;
     let session = session(store, command.producer, command.epoch)?;
-    // What is sent again gets its receipts, whether there is room or not.
+    // A resent batch gets its receipts even if the queue is full.
     if session.is_some_and(|row| command.first_seq <= row.last_seq) || may_leave(partitions) {
         return Ok(());
     }
@@ -77,7 +77,7 @@ pub(crate) fn transact(store: &impl Read, command: &Transact) -> Result<(), Stop
     let row = session(store, command.producer, command.epoch)?;
     let is_known =
         row.is_some() && receipts::stored(store, command.producer, command.seq)?.is_some();
-    // Other partitions than the first pass on what is for queues that they lack.
+    // Partitions other than 0 relay the messages for queues that they lack.
     if is_known
         || matches!(
             quorate_terms::partitions::split(&command.namespace),
@@ -97,7 +97,7 @@ pub(crate) fn transact(store: &impl Read, command: &Transact) -> Result<(), Stop
         .filter(|to| !["", quorate_terms::routing::EXCHANGES].contains(&to.queue.as_str()))
     {
         let (id, partitions) = lookup::whole_queue(store, &command.namespace, queue)?;
-        // What it settles may make room for what it publishes.
+        // The transaction's settles may free capacity for its publishes.
         if command.settle.is_empty() && !may_leave(partitions) {
             room(store, id, *attributes, lengths)?;
         }
@@ -105,12 +105,13 @@ pub(crate) fn transact(store: &impl Read, command: &Transact) -> Result<(), Stop
     Ok(())
 }
 
-/// Messages for other partitions need no room in this one.
+/// Whether messages may go to other partitions, and so need no capacity in this one.
 fn may_leave(partitions: u32) -> bool {
     partitions > 0
 }
 
-/// Refuses what there is no room for. A message with an id may be there already, and need none.
+/// Refuses messages that exceed a quota or limit. Skips batches with ids, because duplicates need
+/// no capacity.
 fn room(store: &impl Read, id: QueueId, attributes: u32, lengths: &[u32]) -> Result<(), Stop> {
     if attributes & IDENTIFIED != 0 {
         return Ok(());

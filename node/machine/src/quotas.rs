@@ -13,12 +13,12 @@ use crate::tables::row::{self, Namespace};
 use crate::tx::Tx;
 use crate::versions::JOINS;
 
-/// What a namespace has, and may have.
+/// A namespace's usage and quotas.
 pub(crate) fn holds(rows: &impl Read, namespace: u32) -> Result<Namespace, StoreError> {
     Ok(row::get(rows, &key::namespace(namespace))?.unwrap_or_default())
 }
 
-/// Refuses what would be more than a quota; 0 is none.
+/// Refuses a total above the quota. A quota of 0 is unlimited.
 pub(crate) fn check(what: &'static str, would_be: u64, quota: u64) -> Result<(), Refusal> {
     if quota == 0 || would_be <= quota {
         Ok(())
@@ -27,12 +27,12 @@ pub(crate) fn check(what: &'static str, would_be: u64, quota: u64) -> Result<(),
     }
 }
 
-/// The same of so many more bytes.
+/// Refuses `more` bytes if they would exceed the byte quota.
 pub(crate) fn check_bytes(namespace: &Namespace, more: u64) -> Result<(), Refusal> {
     check_bytes_beyond(namespace, more, 0)
 }
 
-/// The same if they may exceed the quota by `allowance`.
+/// Like [`check_bytes`], but the quota may be exceeded by `allowance`.
 pub(crate) fn check_bytes_beyond(
     namespace: &Namespace,
     more: u64,
@@ -49,7 +49,7 @@ pub(crate) fn check_bytes_beyond(
     }
 }
 
-/// The same with the allowance of the current command.
+/// Like [`check_bytes_beyond`], with the current command's allowance.
 pub(crate) fn check_stored<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,

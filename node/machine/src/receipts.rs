@@ -81,7 +81,8 @@ fn has_new(session: &Session) -> bool {
     session.acked.is_some()
 }
 
-/// Adds the receipt of a committed transaction. The producer has those up to `acked`.
+/// Adds the receipt of a committed transaction. The producer has acknowledged the receipts up to
+/// `acked`.
 pub(crate) fn keep<S: Store>(
     tx: &mut Tx<'_, S>,
     producer: u64,
@@ -116,7 +117,7 @@ pub(crate) fn keep<S: Store>(
     Ok(())
 }
 
-/// Writes the pages that have changed, and deletes the receipts that producers have.
+/// Writes the changed pages, and deletes the acknowledged receipts.
 pub(crate) fn write<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     for (producer, session) in std::mem::take(&mut tx.receipts.0) {
         let Some(acked) = session.acked else { continue };

@@ -3,27 +3,27 @@
 /// What is wrong with a field.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Problem {
-    /// It is more than it may be.
+    /// The value exceeds its limit.
     #[error("at most {limit}{}{unit}, got {found}", if unit.is_empty() { "" } else { " " })]
     Over {
-        /// How much there is.
+        /// The actual value.
         found: u64,
-        /// How much there may be.
+        /// The maximum allowed.
         limit: u64,
-        /// Of what: `bytes`, `headers`; nothing for a bare number.
+        /// The unit, such as `bytes` or `headers`; empty for a plain number.
         unit: &'static str,
     },
-    /// It is outside of a range.
+    /// The value is out of range.
     #[error("must be between {min} and {max}, got {found}")]
     NotWithin {
-        /// What was given.
+        /// The actual value.
         found: u64,
-        /// The least that may be.
+        /// The minimum allowed.
         min: u64,
-        /// The most that may be.
+        /// The maximum allowed.
         max: u64,
     },
-    /// Anything else, in words.
+    /// Any other problem, as text.
     #[error("{0}")]
     Other(String),
 }
@@ -41,8 +41,8 @@ impl From<&str> for Problem {
 }
 
 impl Refusal {
-    /// Refuses a field that has more than it may have of something: `bytes`, `headers`; nothing for a bare
-    /// number.
+    /// Refuses a field whose value exceeds `limit`. The `unit` is a word such as `bytes` or
+    /// `headers`, or empty for a plain number.
     ///
     /// # Errors
     /// [`Refusal::Invalid`] with [`Problem::Over`].
@@ -85,9 +85,9 @@ pub enum Refusal {
     /// A namespace with queues or keys is not deleted.
     #[error("the namespace is not empty: queues: {queues}, keys: {keys}")]
     NamespaceInUse {
-        /// How many queues.
+        /// The number of queues.
         queues: u64,
-        /// How many keys.
+        /// The number of keys.
         keys: u64,
     },
     /// A namespace is not deleted while confirmed messages wait for the named queue.
@@ -99,9 +99,9 @@ pub enum Refusal {
     /// A quota of the namespace is reached.
     #[error("namespace quota exceeded: {what}, at most {limit}")]
     QuotaReached {
-        /// What there would be too much of.
+        /// The resource that would exceed its quota.
         what: &'static str,
-        /// How much is allowed.
+        /// The quota.
         limit: u64,
     },
     /// No such queue.
@@ -110,7 +110,7 @@ pub enum Refusal {
     /// No such exchange.
     #[error("exchange {0:?} does not exist")]
     UnknownExchange(String),
-    /// Something is in the way of a deletion or of exclusive use.
+    /// A deletion or exclusive use is refused because the object is in use.
     #[error("{name:?} has {what}")]
     InUse {
         /// The queue, exchange or namespace.
@@ -167,10 +167,10 @@ pub enum Refusal {
     /// There is a user of that name.
     #[error("user {0:?} already exists")]
     UserExists(String),
-    /// Nobody would be left who may do everything and can prove who it is.
+    /// No administrator with credentials would be left.
     #[error("the change would leave the cluster without an administrator")]
     LastAdmin,
-    /// The user, or what it may do, was changed since it was looked at.
+    /// The user or its grants have changed since the command was authorized.
     #[error("the user was modified concurrently")]
     AccessChanged,
     /// The settings were changed since they were read.
@@ -189,9 +189,9 @@ pub enum Refusal {
     OutOfRange {
         /// The position in the command.
         position: u64,
-        /// The first that is stored.
+        /// The first stored position.
         first: u64,
-        /// Of the next message.
+        /// The position of the next message.
         next: u64,
     },
     /// No subscription has that message.
@@ -200,7 +200,7 @@ pub enum Refusal {
     /// No message with that id is in the queue.
     #[error("no message with the id {0:?} is in the queue")]
     UnknownId(String),
-    /// The message is due already, somewhere.
+    /// The message is already due in some subscription.
     #[error("the message at position {0} is no longer delayed")]
     NotDelayed(u64),
     /// A limit of the queue's settings is reached.
@@ -208,13 +208,13 @@ pub enum Refusal {
         "the queue is full: its limit is {limit} {what}, it holds {holds}, and the publish adds {more}"
     )]
     QueueFull {
-        /// What there is too much of: `messages` or `bytes`.
+        /// The exceeded limit: `messages` or `bytes`.
         what: &'static str,
-        /// What the fullest subscription holds.
+        /// The amount in the fullest subscription.
         holds: u64,
-        /// What was to come.
+        /// The amount that the publish would add.
         more: u64,
-        /// How much is allowed.
+        /// The limit.
         limit: u64,
     },
     /// The entry has done enough routing or relaying. The command can be proposed again.
@@ -226,7 +226,7 @@ pub enum Refusal {
          targets; `quorate queue show` says why"
     )]
     CopiesPending {
-        /// How many wait.
+        /// The number of pending copies.
         messages: u64,
         /// Their size.
         bytes: u64,
@@ -239,7 +239,7 @@ pub enum Refusal {
     TransitFull {
         /// Their target.
         partition: u32,
-        /// How many wait.
+        /// The number of waiting messages.
         messages: u64,
         /// Their size.
         bytes: u64,
@@ -249,13 +249,13 @@ pub enum Refusal {
     PartitionRequired {
         /// The queue.
         queue: String,
-        /// How many it has.
+        /// Its partition count.
         partitions: u32,
     },
     /// The namespace has fewer partitions than a queue is to have.
     #[error("the namespace has fewer than {0} partitions")]
     TooFewPartitions(u32),
-    /// A transaction uses KV keys beside a lease of a queue that places keys differently.
+    /// A transaction combines KV keys with a lease from a queue that partitions keys differently.
     #[error(
         "the namespace's local KV keys are spread over {keys} partitions, but queue {queue:?} has {partitions}, \
          so a key would have two values"
@@ -263,9 +263,9 @@ pub enum Refusal {
     CrossPartition {
         /// The queue of the lease.
         queue: String,
-        /// How many partitions it has.
+        /// Its partition count.
         partitions: u32,
-        /// How many the queues have that may use local keys.
+        /// The partition count of the queues that may use local keys.
         keys: u32,
     },
     /// A subscription's `max_lag` is reached.
@@ -275,38 +275,38 @@ pub enum Refusal {
     LagReached {
         /// Its name.
         subscription: String,
-        /// How many messages it has.
+        /// The number of messages in the subscription.
         holds: u64,
-        /// How many were to come.
+        /// The number that the publish would add.
         more: u64,
-        /// How many it may have.
+        /// Its `max_lag`.
         limit: u64,
     },
     /// No queue has a route for the subject.
     #[error("no queue has a route that matches the subject {0:?}")]
     Unroutable(String),
-    /// A transaction needs what is not the case.
+    /// A precondition of a transaction does not hold.
     #[error("{part} {nth} failed: {found}")]
     PreconditionFailed {
-        /// Which part of the transaction needs it.
+        /// The part of the transaction that has the precondition.
         part: Part,
         /// Its number in that part, counted from 0.
         nth: u32,
-        /// What is the case instead.
+        /// The actual state.
         found: Found,
     },
     /// A limit of [`crate::limits`] is reached.
     #[error("limit reached: at most {limit} {}", plain_limit(what))]
     LimitReached {
-        /// What there are too many of.
+        /// What is limited.
         what: &'static str,
-        /// How many are allowed.
+        /// The limit.
         limit: u64,
     },
-    /// No such producer session: it expired, was closed, or never was.
+    /// No such producer session: it expired, was closed, or never existed.
     #[error("unknown producer session: it expired or was closed")]
     UnknownProducer,
-    /// Someone opened the producer session after this holder.
+    /// The producer session was reopened with a newer epoch.
     #[error(
         "producer fenced: the session was reopened with epoch {current}, and this producer has epoch {given}"
     )]
@@ -316,7 +316,7 @@ pub enum Refusal {
         /// The session's epoch.
         current: u64,
     },
-    /// Someone else opened the producer session since this holder had it.
+    /// Another client has opened the producer session since this one held it.
     #[error("producer fenced: another client opened the session (epoch {epoch})")]
     ProducerTaken {
         /// The session's epoch.
@@ -329,23 +329,23 @@ pub enum Refusal {
     SequenceGap {
         /// First sequence number in the command.
         given: u64,
-        /// The session's last.
+        /// The session's last sequence number.
         last: u64,
     },
-    /// The producer said it has these receipts and asked for them again.
+    /// The producer resent messages whose receipts it had already acknowledged.
     #[error(
         "sequence number {given} was resent, but receipts up to {acked} were acknowledged and discarded"
     )]
     ReceiptForgotten {
         /// First sequence number in the command.
         given: u64,
-        /// Acknowledged up to here.
+        /// The highest acknowledged sequence number.
         acked: u64,
     },
-    /// No such consumer session: it ended, or never was.
+    /// No such consumer session: it ended, or never existed.
     #[error("unknown consumer session: it has ended")]
     UnknownConsumer,
-    /// Someone attached the session after this holder.
+    /// The consumer session was reattached with a newer generation.
     #[error("consumer fenced: the session was reattached (generation {current}, not {given})")]
     ConsumerFenced {
         /// The generation in the command.
@@ -361,7 +361,7 @@ pub enum Refusal {
     NeverLeased,
 }
 
-/// What a queue stores, for whoever named a position outside of it.
+/// Describes the stored positions, for an out-of-range error.
 fn stored(first: u64, next: u64) -> String {
     let last = next.saturating_sub(1);
     if first > last {
@@ -391,7 +391,7 @@ impl std::fmt::Display for Part {
     }
 }
 
-/// What is the case instead of what a transaction needs.
+/// The actual state when a precondition fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, thiserror::Error)]
 pub enum Found {
     /// The version of the key; 0: it is absent.
@@ -403,12 +403,13 @@ pub enum Found {
     /// How many messages the subscription has.
     #[error("the subscription's backlog is {0}")]
     Length(u64),
-    /// This message is not leased under that token to whom the others are.
+    /// The message at this position is not leased under the given token to the holder of the rest
+    /// of the range.
     #[error(
         "the lease of the message at position {0} is not current: it expired, was revoked, or was settled"
     )]
     NotHeld(u64),
-    /// This message is not parked, or only with its key.
+    /// The message at this position is not parked, or is parked only because its key is.
     #[error(
         "the message at position {0} is not parked: it was redriven or discarded, or never was"
     )]

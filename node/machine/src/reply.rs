@@ -11,83 +11,85 @@ pub type Outcome = Result<Reply, Refusal>;
 /// A command that took effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// To [`crate::command::CreateQueue`].
+    /// The reply to [`crate::command::CreateQueue`].
     QueueCreated {
         /// The settings in force, defaults filled in.
         settings: Settings,
-        /// False if the same queue was there already.
+        /// False if an identical queue already existed.
         created: bool,
         /// When it was created, by replicated time.
         created_at_ms: u64,
         /// The settings of the queue itself.
         queue: QueueSettings,
     },
-    /// To [`crate::command::CreateSub`].
+    /// The reply to [`crate::command::CreateSub`].
     SubCreated {
         /// The settings in force, defaults filled in.
         settings: Settings,
-        /// False if the same subscription was there already.
+        /// False if an identical subscription already existed.
         created: bool,
     },
-    /// To [`crate::command::UpdateQueue`], [`crate::command::UpdateSub`], [`crate::command::PutUser`] and
-    /// [`crate::command::PutNamespace`]: the revision of the settings, the user or the namespace now.
+    /// The reply to [`crate::command::UpdateQueue`], [`crate::command::UpdateSub`],
+    /// [`crate::command::PutUser`] and [`crate::command::PutNamespace`].
     Updated {
-        /// Grows by one with every change.
+        /// The new revision of the settings, user or namespace. It grows by one with every change.
         revision: u64,
     },
-    /// To [`crate::command::Seek`]: where the subscription goes on.
+    /// The reply to [`crate::command::Seek`].
     Sought {
-        /// The first position that it has not done.
+        /// The position at which the subscription resumes.
         position: u64,
     },
-    /// To [`crate::command::Unpark`].
+    /// The reply to [`crate::command::Unpark`].
     Unparked {
         /// How many messages were redriven or discarded by this entry.
         messages: u64,
-        /// What carries on with the rest; 0 if there is none.
+        /// The id of the job that handles the rest; 0: none.
         job: u64,
     },
-    /// To [`crate::command::OpenProducer`].
+    /// The reply to [`crate::command::OpenProducer`].
     ProducerOpened(ProducerOpened),
-    /// To [`crate::command::Publish`].
+    /// The reply to [`crate::command::Publish`].
     Published {
         /// Positions of the messages, in order.
         positions: Vec<PositionRun>,
     },
-    /// To [`crate::command::Publish`], if some of its messages belong to other partitions.
+    /// The reply to [`crate::command::Publish`], if some of its messages belong to other
+    /// partitions.
     Relaying {
         /// Positions of the messages, in order.
         positions: Vec<PositionRun>,
-        /// Those that may be in transit.
+        /// The relay numbers of the messages that may be in transit.
         transit: Span,
     },
-    /// To [`crate::command::Relay`].
+    /// The reply to [`crate::command::Relay`].
     Relayed {
         /// The partition has everything below this number.
         next: u64,
-        /// Why it takes no more now, unless only the entry was full.
+        /// Why the partition accepts no more for now. `None` if it stopped only because the entry
+        /// was full.
         blocked: Option<Box<Refusal>>,
         /// Before version 7: what it has passed on to other partitions.
         onward: Option<Span>,
     },
-    /// To [`crate::command::Transact`].
+    /// The reply to [`crate::command::Transact`].
     Transacted(Transacted),
     /// The result of an [`Append`](crate::command::Append).
     Appended(Appended),
-    /// To [`crate::command::Attach`].
+    /// The reply to [`crate::command::Attach`].
     Attached(Attached),
-    /// To [`crate::command::Settle`].
+    /// The reply to [`crate::command::Settle`].
     Settled(Settled),
-    /// To [`crate::command::GiveNodeIds`]: the last that was given out, those before it included.
+    /// The reply to [`crate::command::GiveNodeIds`]: the highest node id allocated so far.
     NodeIdsGiven(u64),
-    /// To [`crate::command::RaiseVersion`]: the version that is active now.
+    /// The reply to [`crate::command::RaiseVersion`]: the version that is now active.
     VersionActive(u32),
-    /// To [`crate::command::RemoveExchange`].
+    /// The reply to [`crate::command::RemoveExchange`].
     ExchangeRemoved {
         /// False if only some of its bindings were removed.
         is_gone: bool,
     },
-    /// To every other command.
+    /// The reply to every other command.
     Done,
 }
 
@@ -96,7 +98,7 @@ pub enum Reply {
 pub struct QueueCreated {
     /// The settings in force, defaults filled in.
     pub settings: Settings,
-    /// False if the same queue was there already.
+    /// False if an identical queue already existed.
     pub created: bool,
     /// When it was created, by replicated time.
     pub created_at_ms: u64,
@@ -109,7 +111,7 @@ pub struct QueueCreated {
 pub struct SubCreated {
     /// The settings in force, defaults filled in.
     pub settings: Settings,
-    /// False if the same subscription was there already.
+    /// False if an identical subscription already existed.
     pub created: bool,
 }
 
@@ -118,7 +120,7 @@ pub struct SubCreated {
 pub struct Unparked {
     /// How many messages were redriven or discarded by this entry.
     pub messages: u64,
-    /// What carries on with the rest; 0 if there is none.
+    /// The id of the job that handles the rest; 0: none.
     pub job: u64,
 }
 
@@ -133,16 +135,16 @@ pub struct ProducerOpened {
     pub last_seq: u64,
 }
 
-/// `count` consecutive positions. Like all that a receipt is made of, its encoding is frozen.
+/// `count` consecutive positions. The encoding is frozen, like that of every part of a receipt.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
 pub struct PositionRun {
     /// The first of them; 0: they were relayed, and have their positions in other partitions.
     #[prost(uint64, tag = "1")]
     pub first_position: u64,
-    /// How many.
+    /// The number of positions.
     #[prost(uint32, tag = "2")]
     pub count: u32,
-    /// The queue had them already: from an earlier attempt, or by their ids.
+    /// The queue already had these messages, from an earlier attempt or by their ids.
     #[prost(bool, tag = "3")]
     pub duplicate: bool,
 }
@@ -158,23 +160,23 @@ impl PositionRun {
     }
 }
 
-/// A transaction was carried out.
+/// The receipt of a committed transaction.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Transacted {
-    /// Where its messages went, for each batch that it published to a queue, and for each queue that a routed
-    /// batch got into, by their names.
+    /// The positions of its messages: one item per batch published to a queue, and for a routed
+    /// batch one per queue reached, in name order.
     #[prost(message, repeated, tag = "1")]
     pub published: Vec<Placed>,
     /// The version of each key that it wrote, and then that of each join's record.
     #[prost(uint64, repeated, tag = "2")]
     pub versions: Vec<u64>,
-    /// It was carried out by an earlier attempt: nothing happened now.
+    /// An earlier attempt committed the transaction, so this one changed nothing.
     #[prost(bool, tag = "3")]
     pub duplicate: bool,
     /// The messages that reached no queue, by their index among all messages of the transaction.
     #[prost(uint32, repeated, tag = "4")]
     pub unroutable: Vec<u32>,
-    /// The same for those that a queue rejected.
+    /// The messages that a queue rejected, by the same index.
     #[prost(uint32, repeated, tag = "5")]
     pub rejected: Vec<u32>,
     /// Unless 0, later entries store the copies for the queues that `published` lacks: see
@@ -192,10 +194,10 @@ pub struct Transacted {
 /// The numbers that a shard gave to messages for other partitions.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
 pub struct Span {
-    /// The lowest.
+    /// The lowest number.
     #[prost(uint64, tag = "1")]
     pub first: u64,
-    /// The highest.
+    /// The highest number.
     #[prost(uint64, tag = "2")]
     pub last: u64,
 }
@@ -232,7 +234,7 @@ pub struct Attached {
     pub consumer: u64,
     /// Grows with every attach of the session.
     pub generation: u64,
-    /// Whether the session was there already.
+    /// Whether the session already existed.
     pub resumed: bool,
     /// The subscription's settings.
     pub settings: Settings,
@@ -241,15 +243,16 @@ pub struct Attached {
     pub leases: Vec<Lease>,
 }
 
-/// What came of a settle.
+/// The result of a settle.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settled {
     /// What was not settled, and why.
     pub refused: Vec<NotSettled>,
-    /// What was to go back, and left instead.
+    /// The messages that were to be requeued, but were parked, discarded or expired instead.
     pub left: Vec<Left>,
-    /// What the consumer holds no more because something before it went back. The effects say so too; here it
-    /// comes with the answer, so that nobody has to wonder whether news of it are still under way.
+    /// The leases that were revoked because an earlier message was requeued. The effects report
+    /// them too, but having them in the reply tells the consumer that no such notice is still
+    /// outstanding.
     pub revoked: Vec<Lease>,
 }
 
@@ -262,12 +265,12 @@ impl Settled {
     }
 }
 
-/// `count` messages that did not go back, though they were to be retried or released.
+/// `count` messages that were retried or released, but not requeued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Left {
     /// Position of the first.
     pub first_position: u64,
-    /// How many.
+    /// The number of messages.
     pub count: u32,
     /// What became of them.
     pub how: LeftHow,
@@ -276,13 +279,13 @@ pub struct Left {
 /// See [`Left`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum LeftHow {
-    /// They were exhausted, and are parked.
+    /// They ran out of attempts, and were parked.
     Parked,
-    /// They were exhausted, are parked in their places, and hold up what is behind them.
+    /// They ran out of attempts, and were parked in place, blocking later messages.
     Blocked,
-    /// They were exhausted, and are done.
+    /// They ran out of attempts, and were discarded.
     Discarded,
-    /// Their time to live was over.
+    /// Their time to live had elapsed.
     Expired,
 }
 
@@ -291,11 +294,11 @@ pub enum LeftHow {
 pub struct NotSettled {
     /// Position of the first.
     pub first_position: u64,
-    /// How many.
+    /// The number of messages.
     pub count: u32,
     /// The token that the settle gave for the first; the others follow.
     pub first_token: u64,
-    /// Why.
+    /// The reason.
     pub refusal: Refusal,
 }
 
@@ -304,7 +307,7 @@ pub struct NotSettled {
 pub enum Appended {
     /// It is stored, now or by an earlier attempt.
     Stored {
-        /// Of its first message.
+        /// The offset of its first message.
         offset: u64,
         /// When it was stored.
         time_ms: u64,

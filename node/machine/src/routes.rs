@@ -18,7 +18,7 @@ use crate::tables::row::{self, Owner, Routed, Routes};
 use crate::tables::{Key, QueueId, key};
 use crate::tx::Tx;
 
-/// Whether a queue can have these routes.
+/// Validates a queue's routes.
 pub(crate) fn check(routes: &[String]) -> Result<(), Refusal> {
     let invalid = |problem: String| {
         Err(Refusal::Invalid {
@@ -62,7 +62,7 @@ pub(crate) fn owner_of(rows: &impl Read, id: QueueId) -> Result<Option<Owner>, S
     Ok(row.and_then(|row| row.owner))
 }
 
-/// Replaces the routes of a queue, which have passed [`check`]. Whether they are others now.
+/// Replaces a queue's routes with ones that have passed [`check`]. Returns whether they changed.
 pub(crate) fn set<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -99,7 +99,7 @@ pub(crate) fn set<S: Store>(
     Ok(true)
 }
 
-/// Takes a queue's routes away.
+/// Removes a queue's routes.
 pub(crate) fn remove<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<(), StoreError> {
     for token in by_token(&of(&tx.rows, id)?).keys() {
         tx.rows
@@ -111,7 +111,7 @@ pub(crate) fn remove<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<(), St
 /// The queues whose routes match a subject.
 #[derive(Default)]
 pub(crate) struct Matched {
-    /// By their names.
+    /// Keyed by queue name.
     pub(crate) queues: BTreeMap<String, QueueId>,
     /// The first by name whose route is stopped, because its owner lacks permission.
     stopped: Option<String>,
@@ -173,7 +173,8 @@ pub(crate) fn find(
     Ok(found)
 }
 
-/// Refuses another queue where looking for the queues of a subject would take too long.
+/// Refuses to add a queue under a first token that already has too many, since routing scans them
+/// all.
 fn check_bucket<S: Store>(tx: &Tx<'_, S>, namespace: u32, token: u64) -> Result<(), Stop> {
     let all = key::routes_of_token(namespace, token);
     let mut from = all.clone();
@@ -193,7 +194,7 @@ fn check_bucket<S: Store>(tx: &Tx<'_, S>, namespace: u32, token: u64) -> Result<
     Ok(())
 }
 
-/// Routes by what stands for their first token.
+/// Groups routes by the hash of their first token.
 fn by_token(routes: &[String]) -> BTreeMap<u64, Vec<String>> {
     let mut found: BTreeMap<u64, Vec<String>> = BTreeMap::new();
     for route in routes {
@@ -209,7 +210,7 @@ fn first_token(text: &str) -> &str {
     text.split('.').next().unwrap_or_default()
 }
 
-/// Two tokens of one hash only cost a look: patterns are compared as they are.
+/// A collision only costs an extra comparison, because the full patterns are matched.
 fn hash(token: &str) -> u64 {
     XxHash3_64::oneshot(token.as_bytes())
 }

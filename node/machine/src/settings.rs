@@ -15,7 +15,7 @@ fn invalid<T>(field: &'static str, problem: impl Into<Problem>) -> Result<T, Ref
     })
 }
 
-/// A number with a default at zero and a range.
+/// Returns `default` for 0, and refuses any other value outside `min..=max`.
 pub(crate) fn in_range(
     field: &'static str,
     given: u64,
@@ -37,8 +37,8 @@ pub(crate) fn in_range(
     }
 }
 
-/// Settings of a subscription. A default gives way to a bound that was given: a first backoff above the
-/// default of the last one moves that up, and the other way round.
+/// Resolves a subscription's settings. A default adapts to an explicit value: a first backoff above
+/// the default last one raises the last, and vice versa.
 pub(crate) fn resolve(given: &Settings) -> Result<Settings, Refusal> {
     let order = match Order::try_from(given.order) {
         Ok(Order::Unspecified) => Order::None,
@@ -100,7 +100,7 @@ fn deaths(given: u32) -> Result<u32, Refusal> {
     let default = DEATHS_DEFAULT.into();
     let min = DEATHS_MIN.into();
     let max = DEATHS_MAX.into();
-    // It is within the range of a u32.
+    // `DEATHS_MAX` fits in a `u32`.
     in_range("max_deaths", given.into(), default, min, max).map(|deaths| deaths as u32)
 }
 
@@ -140,7 +140,7 @@ fn per_key(given: &Settings, order: Order) -> Result<u32, Refusal> {
     }
 }
 
-/// Settings of a queue itself.
+/// Resolves a queue's own settings.
 pub(crate) fn resolve_queue(given: &QueueSettings) -> Result<QueueSettings, Refusal> {
     if given.ttl_ms > TTL_MS_MAX {
         return invalid("ttl_ms", format!("must be at most {TTL_MS_MAX}"));
@@ -186,7 +186,8 @@ fn retain(given: &Retain) -> Result<Retain, Refusal> {
     })
 }
 
-/// Which messages are the latest of their keys is kept from the first one on, or not at all.
+/// Refuses to change `latest_per_key`, because its index must cover the queue from the first
+/// message.
 pub(crate) fn check_retain(now: &Retain, given: &Retain) -> Result<(), Refusal> {
     if now.latest_per_key != given.latest_per_key {
         return invalid(
@@ -208,7 +209,7 @@ fn full(field: &'static str, given: i32, limited: bool, needs: &str) -> Result<i
     Ok(meant.into())
 }
 
-/// Priorities and order do not go together.
+/// Refuses priorities on a queue with an ordered subscription.
 pub(crate) fn check_priorities(
     field: &'static str,
     queue: &QueueSettings,

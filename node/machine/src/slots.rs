@@ -15,7 +15,7 @@ use crate::tables::{Key, LaneId, QueueId, SubId, key};
 pub(crate) trait Header: Message + Default + Clone {
     type Id: Ord + Copy;
     fn key(id: Self::Id) -> Key;
-    /// A row that says nothing is not kept.
+    /// Whether the row is empty, and so is not stored.
     fn is_void(&self) -> bool {
         false
     }
@@ -73,18 +73,18 @@ impl Header for Lane {
 
 /// The rows of one table.
 pub(crate) struct Slots<T: Header> {
-    /// Boxed: most entries touch one row, and a node of the tree has room for eleven.
+    /// Boxed, because most entries touch one row, and a B-tree node allocates space for eleven.
     slots: BTreeMap<T::Id, Box<Slot<T>>>,
-    /// Whether changes can be taken back.
+    /// Whether changes are being recorded for rollback.
     is_begun: bool,
-    /// How the rows were that were touched since [`Slots::begin`].
+    /// The previous values of the rows touched since [`Slots::begin`].
     undo: Vec<(T::Id, Option<T>)>,
 }
 
 struct Slot<T> {
-    /// As the store has it.
+    /// The encoded row in the store.
     stored: Option<Bytes>,
-    /// As it is now.
+    /// The current value.
     row: Option<T>,
     /// Whether it is in [`Slots::undo`].
     is_noted: bool,
@@ -141,22 +141,22 @@ impl<T: Header> Slots<T> {
         self.slots.get(&id)?.row.as_ref()
     }
 
-    /// The other rows are not written back.
+    /// Drops the rows that `stays` rejects, without writing them back.
     pub(crate) fn retain(&mut self, stays: impl Fn(&T::Id) -> bool) {
         self.slots.retain(|id, _| stays(id));
     }
 
-    /// From now on changes can be taken back.
+    /// Starts recording changes, so that they can be rolled back.
     pub(crate) fn begin(&mut self) {
         self.is_begun = true;
     }
 
-    /// The changes since [`Slots::begin`] stay.
+    /// Commits the changes since [`Slots::begin`].
     pub(crate) fn keep(&mut self) {
         self.end(|_, _| {});
     }
 
-    /// Takes back the changes since [`Slots::begin`].
+    /// Rolls back the changes since [`Slots::begin`].
     pub(crate) fn take_back(&mut self) {
         self.end(|row, before| *row = before);
     }

@@ -5,8 +5,8 @@
 
 use bytes::Bytes;
 
-/// A failed read or write of the store. The entry that met it was not applied, and the process must not go
-/// on with this store: what it holds is no longer known.
+/// A failed read or write of the store. The current entry was not applied. The store's contents are
+/// now unknown, so the process must stop using it.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error(
     "the state store failed: this node's stored queue data is inconsistent or inaccessible (check its disk \
@@ -30,14 +30,14 @@ pub trait Read {
     /// The last row with `from <= key < to`.
     fn last(&self, from: &[u8], to: &[u8]) -> Result<Option<(Bytes, Bytes)>, StoreError>;
 
-    /// The last row below `to` that was [remembered](Read::remember), if no other can lie between. Who
-    /// remembers nothing has none.
+    /// The last row below `to`, if it was [cached](Read::remember) and no other row can lie in
+    /// between. A store without a cache returns `None`.
     fn recall(&self, _to: &[u8]) -> Option<(Bytes, Bytes)> {
         None
     }
 
-    /// Takes note of a row that may be asked for again: for every bound above its key and up to `until` it is
-    /// the last below it.
+    /// Offers a row for caching. It is the last row below any bound that is above `key` and at most
+    /// `until`.
     fn remember(&self, _key: &Bytes, _value: &Bytes, _until: &[u8]) {}
 
     /// The result of `decompress` for a compressed block. A store may keep it for the next caller.

@@ -17,7 +17,7 @@ use crate::tables::row::{self, Namespace, Tombstone};
 use crate::tables::{Key, key};
 use crate::tx::Tx;
 
-/// A queue's name is given up. The counters are written by the caller.
+/// Stores the tombstone of a deleted queue. The caller writes the counters.
 pub(crate) fn keep<S: Store>(
     tx: &mut Tx<'_, S>,
     counters: &mut Namespace,
@@ -28,7 +28,7 @@ pub(crate) fn keep<S: Store>(
 ) -> Result<(), StoreError> {
     let floor = floor(counters);
     if next_position <= floor.next_position && next_token <= floor.next_token {
-        return Ok(()); // where the name would go on anyway
+        return Ok(()); // the name would resume at the floor anyway
     }
     counters.top_position = counters.top_position.max(next_position);
     counters.top_token = counters.top_token.max(next_token);
@@ -53,7 +53,8 @@ pub(crate) fn keep<S: Store>(
     Ok(())
 }
 
-/// A queue gets a name: where it begins. The counters are written by the caller.
+/// Removes a name's tombstone, and returns where a new queue of that name starts. The caller writes
+/// the counters.
 pub(crate) fn take<S: Store>(
     tx: &mut Tx<'_, S>,
     counters: &mut Namespace,
@@ -80,7 +81,7 @@ pub(crate) fn take<S: Store>(
     Ok(begin)
 }
 
-/// Where a name without a row begins.
+/// Where a name without a tombstone starts.
 fn floor(counters: &Namespace) -> Tombstone {
     let next_position = counters.floor_position.max(1);
     let next_token = counters.floor_token.max(1);
@@ -91,7 +92,7 @@ fn floor(counters: &Namespace) -> Tombstone {
     }
 }
 
-/// The name that was given up first becomes part of the floor.
+/// Merges the oldest tombstone into the floor.
 fn forget_oldest<S: Store>(
     tx: &mut Tx<'_, S>,
     counters: &mut Namespace,

@@ -27,7 +27,7 @@ pub(crate) enum Placing {
     /// By their partition, key or id. The others stay where they are.
     #[default]
     Local,
-    /// The same, but the others rotate by batch.
+    /// Like `Local`, but the others are spread round-robin, by batch.
     Rotating,
     /// As `Rotating`, for messages that were accepted in another partition and can no longer be refused.
     Passing,
@@ -51,14 +51,14 @@ impl Placing {
 /// What an entry has put in transit.
 #[derive(Default)]
 pub(crate) struct Sent {
-    /// By the current command.
+    /// The relay numbers that the current command has used.
     pub(crate) span: Option<Span>,
     /// The relayed parcel that the current command is taking.
     pub(crate) via: Option<Via>,
     /// That parcel is a step that [is behind](Parcel::is_behind).
     pub(crate) is_behind: bool,
     parcels: u64,
-    /// Of those, the ones before the current command.
+    /// How many of `parcels` were made before the current command.
     earlier: u64,
 }
 
@@ -141,7 +141,7 @@ pub(crate) fn push<S: Store>(
     outbox.bytes += messages.len() as u64;
     tx.put_message(&place, &outbox)?;
     let mut ids: Ids = row::get(&tx.rows, &key::ids())?.unwrap_or_default();
-    // After a data loss, targets must not take new parcels for repeats.
+    // After a data loss, targets must not mistake new parcels for duplicates.
     let first = ids.last_relayed.max(ids.numbers_from) + 1;
     ids.last_relayed = first + count - 1;
     tx.put_message(&key::ids(), &ids)?;

@@ -33,13 +33,13 @@ pub(crate) struct Tx<'a, S: Store> {
     pub(crate) effects: Vec<Effect>,
     /// The consumers that attached [once](crate::command::Attach::once).
     pub(crate) attached_once: BTreeSet<u64>,
-    /// What was carried out of what was left to do.
+    /// The background work performed so far.
     pub(crate) steps: Vec<Step>,
     /// The steps that the current command has rolled back.
     pub(crate) undone: Vec<Step>,
-    /// What became of messages of queues that keep a trace.
+    /// The events of queues that have tracing enabled.
     pub(crate) traced: Vec<(QueueId, Event)>,
-    /// What is to be forwarded after the commands.
+    /// The messages to forward after the commands.
     pub(crate) unsent: Vec<Unsent>,
     /// The outboxes to retry after the commands. A tick has removed their timers.
     pub(crate) due_outboxes: Vec<Key>,
@@ -63,9 +63,9 @@ pub(crate) struct Tx<'a, S: Store> {
     budget: Budget,
     dirty: BTreeSet<SubId>,
     last_needed_by: Option<SubId>,
-    /// The user that was asked for last.
+    /// Caches the most recently looked-up user.
     last_caller: Option<(u64, Caller)>,
-    /// Whose command is carried out; 0: anybody's, or nobody's.
+    /// The user id of the current command; 0: anonymous, or no user.
     pub(crate) caller: u64,
     namespaces: Slots<Namespace>,
     queues: Slots<Queue>,
@@ -76,9 +76,9 @@ pub(crate) struct Tx<'a, S: Store> {
     lane_store: LaneStore,
 }
 
-/// What there is to say of an entry that is done.
+/// The results of a finished entry.
 pub(crate) struct Finished {
-    /// How many rows were touched in all.
+    /// The total number of rows touched.
     pub(crate) rows: u64,
     pub(crate) queues: Vec<u64>,
     pub(crate) effects: Vec<Effect>,
@@ -141,7 +141,7 @@ impl<'a, S: Store> Tx<'a, S> {
         })
     }
 
-    /// Writes what was only in memory, and the digest.
+    /// Writes back the cached rows, and then the digest.
     pub(crate) fn finish(mut self) -> Result<Finished, StoreError> {
         self.namespaces.write(&mut self.rows)?;
         self.queues.write(&mut self.rows)?;
@@ -163,7 +163,7 @@ impl<'a, S: Store> Tx<'a, S> {
         })
     }
 
-    /// Carries out something that is refused as a whole: what it did until then is taken back.
+    /// Runs `work` atomically: if it is refused, its changes are rolled back.
     pub(crate) fn whole<T>(
         &mut self,
         work: impl FnOnce(&mut Self) -> Result<T, Stop>,
@@ -205,7 +205,7 @@ impl<'a, S: Store> Tx<'a, S> {
         done
     }
 
-    /// Does `work` as if the entry had room for no more than so many further rows.
+    /// Runs `work` with a budget of at most `rows` further rows.
     pub(crate) fn within<T>(&mut self, rows: u64, work: impl FnOnce(&mut Self) -> T) -> T {
         let whole = self.budget.rows_max;
         self.budget.rows_max = whole.min(self.rows.touched() + rows);
@@ -214,7 +214,7 @@ impl<'a, S: Store> Tx<'a, S> {
         done
     }
 
-    /// Does all of `work`, for which room was reserved before.
+    /// Runs `work` without a budget, because its rows were reserved earlier.
     pub(crate) fn reserved<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
         let whole = std::mem::replace(&mut self.budget.rows_max, u32::MAX.into());
         let done = work(self);
@@ -222,18 +222,19 @@ impl<'a, S: Store> Tx<'a, S> {
         done
     }
 
-    /// How many more things that touch so many rows each the entry has room for, at least one.
+    /// How many more items of `rows_each` rows fit in the work budget; at least one.
     pub(crate) fn room(&self, rows_each: u64) -> u64 {
         self.budget.room(self.rows.touched(), rows_each)
     }
 
-    /// How many messages of a subscription the entry has room for, each of them on its own.
+    /// How many messages of a subscription the remaining budget allows to process individually.
     pub(crate) fn room_in(&mut self, sub: SubId) -> Result<u64, StoreError> {
         let keyed = self.sub(sub)?.is_keyed();
         Ok(self.room(rows_per_message(keyed)))
     }
 
-    /// How many messages of a queue the entry has room for, each on its own in every subscription.
+    /// How many messages of a queue the remaining budget allows to process individually in every
+    /// subscription.
     pub(crate) fn room_everywhere(&mut self, queue: QueueId) -> Result<u64, StoreError> {
         let mut rows = 0;
         for at in 0..self.queue(queue)?.subs.len() {
@@ -246,7 +247,7 @@ impl<'a, S: Store> Tx<'a, S> {
         Ok(self.room(rows))
     }
 
-    /// Says what was done of what was left to do in a subscription.
+    /// Records a step of background work in a subscription.
     pub(crate) fn did(&mut self, kind: Kind, id: SubId, first: u64, end: u64) {
         let SubId { queue, sub } = id;
         self.steps.push(Step {
@@ -259,22 +260,23 @@ impl<'a, S: Store> Tx<'a, S> {
         });
     }
 
-    /// Up to how many rows in all something may go on that is to touch so many in any case.
+    /// The count of touched rows at which a task must stop: the entry's budget, extended to allow
+    /// at least `rows_min` more.
     pub(crate) fn until(&self, rows_min: u64) -> u64 {
         self.budget.rows_max.max(self.rows.touched() + rows_min)
     }
 
-    /// The same, or as many as an entry may touch in all if that is less.
+    /// Like [`Tx::until`], but the guaranteed minimum is capped at the entry's whole budget.
     pub(crate) fn until_at_least(&self, rows_min: u64) -> u64 {
         self.until(rows_min.min(self.budget.rows_max))
     }
 
-    /// Whether the entry has done what it may: what is not begun is left to the next.
+    /// Whether the work budget is spent. Work that has not begun is then left to the next entry.
     pub(crate) fn is_full(&self) -> bool {
         self.rows.touched() >= self.budget.rows_max
     }
 
-    /// Whether earlier entries left something to forward, or bodies that were kept for that.
+    /// Whether earlier entries left messages to forward, or bodies that were kept for them.
     pub(crate) fn has_unsent(&mut self) -> Result<bool, StoreError> {
         if let Some(known) = self.some_unsent {
             return Ok(known);
@@ -321,7 +323,7 @@ impl<'a, S: Store> Tx<'a, S> {
         (self.budget.rows_max / ROWS_PER_COPY) as usize
     }
 
-    /// No position, token or version below this is given out any more: see
+    /// The lowest position, token or version that may still be issued; see
     /// [`BeginEpoch`](crate::command::BeginEpoch).
     pub(crate) fn numbers_from(&mut self) -> Result<u64, StoreError> {
         if let Some(known) = self.numbers_from {
@@ -332,7 +334,7 @@ impl<'a, S: Store> Tx<'a, S> {
         Ok(from)
     }
 
-    /// That has changed.
+    /// Invalidates the cached result of [`Tx::numbers_from`].
     pub(crate) fn forget_numbers(&mut self) {
         self.numbers_from = None;
     }
@@ -347,7 +349,7 @@ impl<'a, S: Store> Tx<'a, S> {
         self.rows.put(key, row.encode_to_vec().into())
     }
 
-    /// Asks for an assignment after the entry.
+    /// Marks a subscription for the assignment pass after the entry's commands.
     pub(crate) fn touch(&mut self, id: SubId) {
         self.dirty.insert(id);
     }
@@ -370,7 +372,7 @@ impl<'a, S: Store> Tx<'a, S> {
         Ok(revision)
     }
 
-    /// Name of the user whose command is carried out; empty: there is none.
+    /// The name of the current command's user; empty if there is none.
     pub(crate) fn user(&self) -> &str {
         match &self.last_caller {
             Some((user, row)) if *user == self.caller => &row.name,
@@ -378,12 +380,13 @@ impl<'a, S: Store> Tx<'a, S> {
         }
     }
 
-    /// A user was changed.
+    /// Invalidates the cached user. Call after changing one.
     pub(crate) fn forget_callers(&mut self) {
         self.last_caller = None;
     }
 
-    /// The subscription of a queue that was found last to need a chunk; it may be gone.
+    /// The queue's subscription that was last found to need a chunk. It may have been deleted
+    /// since.
     pub(crate) fn last_needed_by(&self, queue: QueueId) -> Option<SubId> {
         self.last_needed_by.filter(|sub| sub.queue == queue)
     }
@@ -393,7 +396,7 @@ impl<'a, S: Store> Tx<'a, S> {
         self.last_needed_by = Some(sub);
     }
 
-    /// What a namespace has and may have; nothing, if there is no such namespace.
+    /// A namespace's usage and quotas; an empty row if it does not exist.
     pub(crate) fn namespace(&mut self, id: u32) -> Result<&mut Namespace, StoreError> {
         Ok(self
             .namespaces
@@ -436,13 +439,14 @@ impl<'a, S: Store> Tx<'a, S> {
         Ok(self.lanes.load_with(id, read)?.get_or_insert_default())
     }
 
-    /// A subscription's number is given up: what stands under it is swept, and must not be written any more.
+    /// Drops the cached lanes of a retired subscription id. Its rows will be swept, and must not be
+    /// written back.
     pub(crate) fn forget_lanes(&mut self, sub: SubId) {
         self.lanes.retain(|id| id.sub != sub);
         self.lane_store.forget(sub);
     }
 
-    /// The subscription that has a seat.
+    /// The subscription's current internal id, given its permanent one (the seat).
     pub(crate) fn seated(&mut self, seat: SubId) -> Result<Option<SubId>, StoreError> {
         let Some(queue) = self.find_queue(seat.queue)? else {
             return Ok(None);
@@ -450,7 +454,7 @@ impl<'a, S: Store> Tx<'a, S> {
         Ok(queue.seated(seat.sub).map(|sub| SubId { sub, ..seat }))
     }
 
-    /// The subscription of a consumer, as it is numbered now; none if there is no such consumer, or its
+    /// The current id of a consumer's subscription. `None` if the consumer does not exist or its
     /// subscription was deleted.
     pub(crate) fn sub_of(&mut self, consumer: u64) -> Result<Option<SubId>, StoreError> {
         let Some(row) = self.consumers.load(&self.rows, consumer)? else {
@@ -475,8 +479,8 @@ impl<'a, S: Store> Tx<'a, S> {
             .ok_or_else(|| StoreError(format!("consumer {id} has no record")))
     }
 
-    /// Changes, adds or removes a consumer. The only way to: it keeps the index of who waits with credit
-    /// left.
+    /// Changes, adds or removes a consumer. All changes must go through here, because it maintains
+    /// the index of consumers with free credit.
     pub(crate) fn set_consumer(
         &mut self,
         id: u64,
@@ -494,7 +498,8 @@ impl<'a, S: Store> Tx<'a, S> {
         if before == after {
             return Ok(());
         }
-        // Whoever has not followed its subscription waits under a number that is not counted any more.
+        // A consumer that has not migrated yet waits under an old subscription id, which no longer
+        // has a counter.
         if let Some(sub) = before {
             self.rows.remove(&key::waiting(sub, id), &[])?;
             if let Some(sub) = self.find_sub(sub)? {

@@ -17,24 +17,24 @@ pub(crate) struct Undo {
     bytes: Vec<u8>,
     /// Each key that was written, in order, with its former value.
     rows: Vec<(Range<usize>, Option<Range<usize>>)>,
-    /// The keys of the bodies that are to go.
+    /// The keys of the bodies to delete on commit.
     bodies: Vec<Range<usize>>,
 }
 
 impl Undo {
-    /// Notes a row that is about to be written.
+    /// Saves the old value of a row that is about to be written.
     pub(crate) fn note(&mut self, key: &[u8], old: Option<&[u8]>) {
         let row = (self.copy(key), old.map(|old| self.copy(old)));
         self.rows.push(row);
     }
 
-    /// Notes a body that goes if the transaction is kept.
+    /// Schedules a body for deletion on commit.
     pub(crate) fn forget_body(&mut self, key: &[u8]) {
         let key = self.copy(key);
         self.bodies.push(key);
     }
 
-    /// Ends a transaction whose writes stay.
+    /// Commits the transaction.
     pub(crate) fn keep(&mut self, store: &mut impl Store) -> Result<(), StoreError> {
         self.bodies
             .drain(..)
@@ -44,7 +44,7 @@ impl Undo {
         Ok(())
     }
 
-    /// Ends a transaction that was refused.
+    /// Rolls back the transaction.
     pub(crate) fn take_back(&mut self, store: &mut impl Store) -> Result<(), StoreError> {
         for (key, old) in self.rows.drain(..).rev() {
             match old {

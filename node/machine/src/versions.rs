@@ -49,7 +49,7 @@ pub const OUTBOXES: u32 = 6;
 /// compressed bytes and spare their newest records, and producers and failures count against the byte quota.
 pub const JOINS: u32 = 7;
 
-/// The versions of entries and rows that a program reads and writes.
+/// The versions of entries and rows that a build reads and writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Versions {
     /// The oldest that it reads.
@@ -61,14 +61,14 @@ pub struct Versions {
 }
 
 impl Versions {
-    /// Those of this program.
+    /// The versions of this build.
     pub const OWN: Self = Self {
         reads_from: FIRST,
         reads_to: FORMAT_VERSION,
         writes: FORMAT_VERSION,
     };
 
-    /// Whether a program of these versions can read what is of `version`.
+    /// Whether these versions include reading `version`.
     pub fn read(&self, version: u32) -> bool {
         (self.reads_from..=self.reads_to).contains(&version)
     }
@@ -83,7 +83,7 @@ impl Versions {
         format!("{}-{}", self.reads_from, self.reads_to)
     }
 
-    /// The highest version that a program both reads and writes.
+    /// The highest version that the build both reads and writes.
     pub fn highest(&self) -> u32 {
         self.reads_to.min(self.writes)
     }
@@ -98,38 +98,39 @@ impl fmt::Display for Versions {
     }
 }
 
-/// Why a program cannot read an entry. That says nothing of the entry: others may have carried it out.
+/// Why a build cannot read an entry. The entry may still be valid, and other nodes may have applied
+/// it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unreadable {
-    /// It is of another version.
+    /// The entry has an unsupported version.
     #[error("it has format version {found}, but this build supports {reads}")]
     Version {
-        /// The entry's.
+        /// The entry's version.
         found: u32,
-        /// The program's.
+        /// The build's versions.
         reads: Versions,
     },
-    /// From this entry on, the cluster may write what the program cannot read.
+    /// The entry raises the cluster to a version that this build cannot read.
     #[error("it raises the cluster to format version {to}, but this build supports {reads}")]
     Raised {
         /// The version that is active from then on.
         to: u32,
-        /// The program's.
+        /// The build's versions.
         reads: Versions,
     },
-    /// It is no batch of commands.
+    /// The entry is not a batch of commands.
     #[error("it cannot be decoded: {0}")]
     Undecodable(String),
-    /// A command has no verb that the program knows.
+    /// A command has no operation that this build knows.
     #[error("its command {nth} has no operation known to this build")]
     UnknownOp {
-        /// Counted from 0.
+        /// The command's index, from 0.
         nth: usize,
     },
     /// A field was not understood.
     #[error("it has {bytes} bytes of fields unknown to this build")]
     UnknownFields {
-        /// Length of what would be lost.
+        /// The total size of the unknown fields.
         bytes: usize,
     },
 }
@@ -137,15 +138,15 @@ pub enum Unreadable {
 /// Why an entry was not applied.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ApplyError {
-    /// The store failed, and holds a part of the entry: it must be given up.
+    /// The store failed and holds a part of the entry. It must not be used again.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// This program cannot read it. Nothing was changed, and nothing may be applied after it.
+    /// This build cannot read the entry. Nothing was changed, and no later entry may be applied.
     #[error(transparent)]
     Unreadable(#[from] Unreadable),
 }
 
-/// The version that an entry says it takes to read it, if that much can be read. A look at its first bytes.
+/// Reads an entry's format version from its first bytes, if they can be decoded.
 pub fn of_entry(mut entry: &[u8]) -> Option<u32> {
     let (tag, wire_type) = decode_key(&mut entry).ok()?;
     if (tag, wire_type) != (1, WireType::Varint) {
@@ -154,7 +155,7 @@ pub fn of_entry(mut entry: &[u8]) -> Option<u32> {
     u32::try_from(decode_varint(&mut entry).ok()?).ok()
 }
 
-/// The version that is active in a state. Fails like the store.
+/// The active version of a state. Fails if the store does.
 pub fn active(store: &impl Read) -> Result<u32, StoreError> {
     Ok(row::get_u32(store, &key::version())?.unwrap_or(FIRST))
 }
@@ -179,7 +180,7 @@ pub fn read(versions: Versions, entry: &Bytes) -> Result<Batch, Unreadable> {
 
 /// Reads an entry, and leaves its messages as they are stored.
 pub(crate) fn read_stored(versions: Versions, entry: &Bytes) -> Result<Batch, Unreadable> {
-    // Of another version nothing else can be trusted to be what it looks like, so that is what is said first.
+    // Check the version first: in another version, no other field can be trusted.
     if let Some(found) = of_entry(entry).filter(|version| !versions.read(*version)) {
         return Err(Unreadable::Version {
             found,
@@ -213,8 +214,8 @@ pub(crate) fn read_stored(versions: Versions, entry: &Bytes) -> Result<Batch, Un
             Some(_) => {}
         }
     }
-    // What was dropped is missing from the length: entries are written by the same code, which has one
-    // encoding for a batch.
+    // Fields that prost dropped show up as a shorter length, because entries are written by the
+    // same code, which has one encoding for a batch.
     let bodies = if found >= BATCHED {
         Bodies::of(entry)?
     } else {
@@ -232,7 +233,8 @@ pub(crate) fn read_stored(versions: Versions, entry: &Bytes) -> Result<Batch, Un
     }
 }
 
-/// About the number of commands. They are large, so a list that grows spends its time on copying.
+/// Estimates the number of commands, to preallocate their list. Commands are large, so growing it
+/// is expensive.
 fn count_fields(mut entry: &[u8]) -> usize {
     let skip = || {
         let (tag, wire_type) = decode_key(&mut entry).ok()?;

@@ -17,15 +17,15 @@ pub(crate) const INCREMENTAL: u64 = ENTRY_ROWS / 4;
 pub(crate) const WHOLE_ENTRY: u64 = ENTRY_ROWS;
 /// A batch of messages: its chunk, its body, the receipts.
 const BATCH_ROWS: u64 = 12;
-/// An id is looked up, and noted.
+/// The rows to look up and store a message id.
 const ID_ROWS: u64 = 4;
 /// A key of the KV, with its deadline.
 const PUT_ROWS: u64 = 8;
 /// A join reads and writes its record, and may cancel a timer and publish.
 const JOIN_ROWS: u64 = 2 * PUT_ROWS + SMALL + BATCH_ROWS;
-/// A requirement.
+/// The rows to check a precondition.
 const REQUIRE_ROWS: u64 = 4;
-/// A range of leases is looked for, and leaves parts of runs at both of its ends.
+/// The rows to find a range of leases, and to split the runs at both of its ends.
 const RANGE_ROWS: u64 = 16;
 
 pub(crate) fn batch(messages: usize, attributes: u32) -> u64 {
@@ -38,8 +38,8 @@ pub(crate) fn batch(messages: usize, attributes: u32) -> u64 {
     BATCH_ROWS + messages as u64 * (ids + expiries)
 }
 
-/// An acknowledged stretch is one run for a subscription without order, and as many as it has messages for
-/// one with keys: mostly it is something in between. What goes back does so message by message.
+/// The weight of a settle range. An acknowledged range is one run without ordering, and up to one
+/// per message with keys, so this assumes something in between. Requeuing works message by message.
 pub(crate) fn range(range: &SettleRange) -> u64 {
     let count = u64::from(range.count);
     let each = match Outcome::try_from(range.outcome) {

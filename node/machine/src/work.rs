@@ -8,113 +8,117 @@
 
 use crate::tables::hash;
 
-/// A part of what was due, as an entry carried it out. An entry's steps are in the order in which they were.
+/// A piece of background work that an entry performed. An entry's steps are in execution order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Step {
     /// When it was due, by replicated time in milliseconds.
     pub time_ms: u64,
-    /// What was due.
+    /// The kind of work.
     pub kind: Kind,
     /// The queue; 0 if it concerns none.
     pub queue: u64,
-    /// Number of the subscription; 0 if it concerns none, or all of the queue.
+    /// The subscription's internal id; 0 if the step concerns none, or the whole queue.
     pub sub: u32,
-    /// The first position, or the id of what is no message.
+    /// The first position, or an id if the step is not about messages.
     pub first: u64,
     /// The position after the last.
     pub end: u64,
 }
 
-/// What falls due. At one time, in this order.
+/// The kinds of background work. Work that is due at the same time runs in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// A tick begins; the steps after it are its own.
+    /// A tick begins. The following steps belong to it.
     Tick,
-    /// A redrive or discard begins; the steps after it are its own.
+    /// A redrive or discard begins. The following steps belong to it.
     Unpark,
-    /// What a consumer held that ended is released up to a position, `end`; `first` names the consumer.
-    /// Before everything that is due.
+    /// The leases of the ended consumer `first` were released up to the position `end`. A tick does
+    /// this before any deadline.
     Released,
-    /// A consumer of a deleted subscription ended, which `first` names. Before everything that is due, or of
-    /// the deletion.
+    /// The consumer `first` of a deleted subscription was ended: by the deletion itself, or by a
+    /// tick before any deadline.
     Ended,
-    /// A consumer lost what it held of a subscription that was moved up to a position, `end`, and follows it
-    /// if that is all; `first` names it. Before everything that is due, or of a seek or purge.
+    /// The consumer `first` lost its leases from before a seek or purge up to the position `end`,
+    /// and migrated if none was left. Done by the seek or purge itself, or by a tick before any
+    /// deadline.
     Followed,
     /// Leases end.
     Lease,
     /// Backoffs end.
     Retry,
-    /// It is looked whether a producer session is idle.
+    /// A producer session is checked for idleness.
     Producer,
     /// Delayed messages are due.
     Delay,
     /// Messages expire, in every subscription of their queue.
     Expiry,
-    /// A redrive or discard goes on.
+    /// A redrive or discard job continues.
     Job,
     /// Batches are too old to be retained.
     Retain,
     /// A key of the KV expires.
     Kv,
-    /// An unused queue expires; the steps after it are of its deletion.
+    /// An unused queue expires. The following steps belong to its deletion.
     Unused,
-    /// The outbox that `first` names is due; [`Kind::Retried`] follows after the commands.
+    /// The outbox `first` is due. [`Kind::Retried`] follows after the commands.
     Outbox,
     /// The status of a finished message expires.
     Status,
-    /// The rate limit of the tenant that `first` names allows a delivery again, or its burst is whole again.
+    /// The rate limit of the tenant `first` allows a delivery again, or its burst is fully
+    /// refilled.
     Refill,
     /// Compaction of a log queue takes a step, or a producer of `Append` may have expired.
     Log,
-    /// A fan-in, or a wait whose message cannot time out by itself, has reached its timeout. The steps after
-    /// it are of its publish.
+    /// A fan-in, or a wait whose message cannot time out by itself, has reached its timeout. The
+    /// following steps belong to its publish.
     Join,
-    /// Parked messages were redriven or discarded, those of so many that the selector names. Of a command, or
-    /// of the job before it.
+    /// The parked messages in this range that match the selector were redriven or discarded, by a
+    /// command or by the job of the preceding step.
     Unparked,
-    /// Messages that are parked with their key were discarded: `first` names the key, as [`number_of_key`]
-    /// does, and `end` says how many, the lowest.
+    /// The lowest `end` messages that were parked with a key were discarded. `first` is the key's
+    /// [`number_of_key`].
     DiscardedInKey,
-    /// A key is not parked any more; `first` names it.
+    /// The key `first` was unparked.
     UnparkedKey,
-    /// A redrive or discard is not through: `first` is the job's id, and `time_ms` when it goes on.
+    /// A redrive or discard is unfinished. `first` is the job's id, and `time_ms` is when it
+    /// continues.
     JobLeft,
-    /// A subscription that was behind has looked at so many more. After everything that is due.
+    /// A subscription that was behind has scanned this range. A tick does this after all deadlines.
     Seen,
-    /// A subscription that is new or was moved looked at so many at once. Of the command that did that.
+    /// A subscription scanned this range during the command that created it or moved it.
     Begun,
-    /// A consumer ended, and holds what it held from a position on, `end`, until ticks release it; `first`
-    /// names it. Of a detach.
+    /// The consumer `first` detached, and keeps its leases from the position `end` on until ticks
+    /// release them.
     Leaving,
-    /// The lowest messages of a subscription were dropped, as many as `end` says, and too many are left. Of
-    /// the publish after which the queue goes on at `first`: a transaction may have several to one queue.
+    /// A publish dropped a subscription's `end` oldest messages, and too many remain. `first` is
+    /// the queue's next position after that publish, which tells apart a transaction's publishes to
+    /// one queue.
     Dropped,
-    /// A subscription dropped as many ready messages as `end` says. With `first` 0: at the start of an entry,
-    /// for each subscription that had a turn. Otherwise as [`Kind::Dropped`].
+    /// A subscription dropped `end` ready messages. If `first` is 0, that was at the start of an
+    /// entry, which records a step for each subscription that had a turn. Otherwise it is as in
+    /// [`Kind::Dropped`].
     Trimmed,
-    /// A subscription handed out as many messages as `end` says, and has more for consumers that could have
-    /// it if `first` is 1. Of an entry, after its commands, for each subscription that did not get through,
-    /// or had not before. One that had not, and of which nothing is said, handed out nothing.
+    /// A subscription assigned `end` messages. `first` is 1 if it has more for its waiting
+    /// consumers. Recorded after an entry's commands for each subscription that is unfinished, or
+    /// was before. One that was unfinished and has no step assigned nothing.
     Assigned,
-    /// A subscription has not looked at what was published from there on. Of a publish.
+    /// A publish left this range unscanned by the subscription.
     Unseen,
-    /// Copies of as many messages as `end` says were forwarded, or could not be, the first of those that
-    /// waited; the steps after it are of their publishes. The next `first` were moved to their outbox without
-    /// an attempt. Of an entry, after its commands.
+    /// The `end` oldest waiting messages were forwarded, or failed to be, and the next `first` were
+    /// moved to their outbox without an attempt. Recorded after an entry's commands. The following
+    /// steps belong to the publishes of the copies.
     Forwarded,
-    /// As many copies as `end` says were tried, of the outbox that `first` names; the steps after it are of
-    /// their publishes. Of an entry, before [`Kind::Forwarded`].
+    /// `end` copies from the outbox `first` were retried, before [`Kind::Forwarded`]. The following
+    /// steps belong to their publishes.
     Retried,
-    /// The messages from `first` to `end` continue the chunk of an earlier publish of this entry. Of a
-    /// publish.
+    /// A publish added the messages `first..end` to the chunk of an earlier publish in this entry.
     Joined,
-    /// A join that can no longer be refused tries to store a message; `first` is 1 if the byte quota prevents
-    /// that. The steps after it are of its publish.
+    /// A join that can no longer be refused tries to store a message. `first` is 1 if the byte
+    /// quota prevents that. The following steps belong to its publish.
     JoinStores,
 }
 
-/// The number of a key in steps.
+/// The number that identifies a message key in a [`Step`].
 pub fn number_of_key(key: &[u8]) -> u64 {
     hash::lane_of(key)
 }
@@ -122,25 +126,26 @@ pub fn number_of_key(key: &[u8]) -> u64 {
 /// The number of the one tenant of a subscription whose limits are not per header.
 pub const WHOLE_SUBSCRIPTION: u64 = 1;
 
-/// The number of a tenant in steps, from a header's name and value.
+/// The number that identifies a tenant in a [`Step`], from a header's name and value.
 pub fn number_of_tenant(name: &str, value: &[u8]) -> u64 {
     twox_hash::XxHash3_64::oneshot_with_seed(hash::lane_of(name.as_bytes()), value) >> 1 | 2
 }
 
-/// What has been done, and the most that may be.
+/// An entry's work budget.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Budget {
     /// Rows that an entry may touch before it leaves the rest to the next.
     pub(crate) rows_max: u64,
 }
 
-/// Rows that are touched for a message at most, where each may have a run of its own: to take it out of one,
-/// to put it into another, to let it go.
+/// The most rows touched for a message that may have its own run: to remove it from one run, add it
+/// to another, and complete it.
 const ROWS_PER_MESSAGE: u64 = 20;
-/// The same in a subscription that orders by keys, where it may move others of its key.
+/// The most rows touched for a message in order `key`, where other messages of its key may move
+/// too.
 const ROWS_PER_KEYED_MESSAGE: u64 = 56;
 
-/// Rows that are touched at most for a message in a subscription.
+/// The most rows touched for one message in a subscription.
 pub(crate) fn rows_per_message(keyed: bool) -> u64 {
     if keyed {
         ROWS_PER_KEYED_MESSAGE
@@ -150,8 +155,8 @@ pub(crate) fn rows_per_message(keyed: bool) -> u64 {
 }
 
 impl Budget {
-    /// How many things that touch so many rows each there is room for, at least one: whatever is begun gets
-    /// on.
+    /// How many items of `rows_each` rows fit in the remaining budget. At least one, so that
+    /// started work always progresses.
     pub(crate) fn room(self, touched: u64, rows_each: u64) -> u64 {
         (self.rows_max.saturating_sub(touched) / rows_each.max(1)).max(1)
     }

@@ -31,7 +31,7 @@ use crate::versions::JOINS;
 
 /// Messages that one step indexes.
 const STEP_MESSAGES: u64 = 256;
-/// How often compaction looks whether a subscription has finished with a chunk.
+/// How often compaction checks whether a subscription has finished with a chunk.
 const BLOCKED_RETRY_MS: u64 = 10_000;
 
 enum Progress {
@@ -41,7 +41,7 @@ enum Progress {
     Idle,
 }
 
-/// Has compaction run at this time, or earlier.
+/// Schedules compaction to run no later than `at_ms`.
 pub(crate) fn wake<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -61,7 +61,7 @@ pub(crate) fn wake<S: Store>(
         .insert(&key::deadline_compaction(at_ms, id), Bytes::new())
 }
 
-/// Carries out a due timer.
+/// Runs one compaction step for a due timer.
 pub(crate) fn run<S: Store>(tx: &mut Tx<'_, S>, timer: &[u8]) -> Result<(), StoreError> {
     let id = Fields::of(timer).queue()?;
     tx.rows.delete(&Key::read(timer)?)?;
@@ -78,7 +78,7 @@ pub(crate) fn run<S: Store>(tx: &mut Tx<'_, S>, timer: &[u8]) -> Result<(), Stor
     };
     for step in [rewrite, purge, index] {
         match step(tx, id, settings)? {
-            // The tick goes on with it if there is room, after whatever else is due.
+            // The same tick continues after other due work, if its budget allows.
             Progress::Made => return wake(tx, id, tx.now_ms),
             Progress::WaitsUntil(at_ms) => wake(tx, id, at_ms)?,
             Progress::Idle => {}
@@ -230,7 +230,7 @@ pub(crate) fn copy_allowance<S: Store>(
     if tx.version < JOINS {
         return Ok(0);
     }
-    // Not counted, so that copies from other queues cost what they did.
+    // This read is not counted, so that the cost of copies from other queues stays unchanged.
     if log_settings(tx.rows.uncounted(), id)?.is_none_or(|log| log.compaction.is_none()) {
         return Ok(0);
     }
@@ -330,7 +330,7 @@ fn remove_tombstones<S: Store>(
     remove(tx, id, &Vec::from_iter(tombstones.iter().map(|it| it.0)))
 }
 
-/// Of the messages that have a key: position, hash of the key, and whether it is a tombstone.
+/// Returns the position, key hash and tombstone flag of each message that has a key.
 pub(crate) fn keys(
     rows: &impl Read,
     id: QueueId,

@@ -1,4 +1,5 @@
-//! Keeps what a log queue knows about its chunks: event times, transactions, and compacted messages.
+//! Maintains a log queue's metadata for each chunk: event times, transactions, and compacted
+//! messages.
 //!
 //! Readers and subscriptions stop at the first message of an open transaction, and skip what is [`Hidden`].
 
@@ -13,7 +14,7 @@ use crate::tables::row::{self, Log, LogChunk};
 use crate::tables::{QueueId, key};
 use crate::tx::Tx;
 
-/// What an `Append` says about the chunks that it is writing.
+/// Metadata from the current `Append`, for the chunks that it writes.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Appending {
     pub(crate) time_ms: Option<u64>,
@@ -132,7 +133,7 @@ pub(crate) fn note<S: Store>(
     })
 }
 
-/// Removes the rows about a chunk that is deleted. Its body has to be there still.
+/// Removes the log rows of a chunk that is being deleted. Its body must still exist.
 pub(crate) fn forget<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,

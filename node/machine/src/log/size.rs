@@ -19,7 +19,7 @@ pub(crate) fn byte_weight(plain: u64, compressed: Option<u64>) -> u64 {
     compressed.map_or(BYTE, |bytes| (bytes * BYTE / plain.max(1)).clamp(1, BYTE))
 }
 
-/// Starts counting, or takes over changed settings.
+/// Starts measuring a log's size, or applies changed settings.
 pub(crate) fn configure<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<(), StoreError> {
     if tx.version < JOINS {
         return Ok(());
@@ -39,7 +39,8 @@ pub(crate) fn configure<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<(),
     Ok(())
 }
 
-/// Has ticks [`configure`] every log. An append does so too, but a full quota would refuse it.
+/// Schedules ticks to [`configure`] every log. An append does so too, but a full quota would refuse
+/// it.
 pub(crate) fn schedule_upgrade<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     let logs = key::all(Table::Log);
     if tx.rows.first(&logs, &logs.end())?.is_some() {

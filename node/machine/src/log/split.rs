@@ -16,7 +16,7 @@ use crate::tables::{QueueId, key};
 use crate::tx::Tx;
 use crate::versions::JOINS;
 
-/// Other chunks stay until all their messages are removed.
+/// Whether the chunk can be split. If not, it stays until all its messages are removed.
 pub(super) fn is_possible<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -26,7 +26,8 @@ pub(super) fn is_possible<S: Store>(
     Ok((is_plain || tx.version >= JOINS) && tx.queue(id)?.ready_limit.is_none())
 }
 
-/// The stretches keep their positions, and their places in the queue's bytes.
+/// Splits a chunk. The remaining stretches keep their positions and their byte offsets in the
+/// queue.
 pub(super) fn split<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,

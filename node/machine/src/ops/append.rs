@@ -30,11 +30,11 @@ use crate::tx::Tx;
 use crate::versions::JOINS;
 use crate::{ids, log, shared};
 
-/// Messages that may enter a queue.
+/// A batch that has passed a queue's admission checks.
 pub(super) struct Plan<'a> {
     queue: QueueId,
     messages: Messages<'a>,
-    /// For each message the position at which the queue has it already; empty if none has an id.
+    /// For each message, its existing position if it is a duplicate. Empty if no message has an id.
     known: Vec<Option<u64>>,
     is_deferred: bool,
     /// If set, only its local part enters this partition, and `known` is about that part.
@@ -60,7 +60,8 @@ pub(super) fn plan_or_defer<'a, S: Store>(
     plan(tx, queue, messages)
 }
 
-/// Looks at messages that are to enter a queue: those whose id it has already will not, the others need room.
+/// Checks a batch for a queue: finds duplicates by id, and checks that there is capacity for the
+/// rest.
 pub(super) fn plan<'a, S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -138,7 +139,7 @@ fn admit<S: Store>(
 }
 
 impl Plan<'_> {
-    /// The messages enter the queue. Returns where all of them are.
+    /// Appends the messages. Returns the positions of all of them, including duplicates.
     pub(super) fn carry_out<S: Store>(
         self,
         tx: &mut Tx<'_, S>,
@@ -178,7 +179,7 @@ impl Plan<'_> {
         if positions.iter().any(|run| !run.duplicate) {
             let new = known.iter().filter(|known| known.is_none()).count();
             let count = if known.is_empty() { lengths.len() } else { new };
-            // It would drop everything, itself included.
+            // Making space for an oversized message would drop everything, including that message.
             if !is_oversized(tx, queue, lengths) {
                 ready_limit::make_room(tx, queue, count as u64)?;
                 make_room(
@@ -202,7 +203,7 @@ fn write_chunks<S: Store>(
     messages: Messages<'_>,
     known: &[Option<u64>],
 ) -> Result<(Vec<PositionRun>, Vec<u64>), StoreError> {
-    // Duplicates cut through blocks.
+    // Skipping duplicates can split compressed blocks, so decompress first.
     let is_cut = known.iter().any(Option::is_some) && known.iter().any(Option::is_none);
     let plain = if is_cut {
         Some(messages.plain(tx)?)
@@ -284,8 +285,8 @@ pub(super) fn push(
     }
 }
 
-/// Writes a chunk at the queue's end. Returns its first position, and the messages that are not the latest of
-/// their keys any more.
+/// Writes a chunk at the end of the queue. Returns its first position, and the positions of the
+/// messages that it supersedes as the latest of their keys.
 pub(super) fn write<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -363,7 +364,7 @@ pub(super) fn write<S: Store>(
     Ok((first_position, superseded))
 }
 
-/// What the queue has to know of the messages, if there is anything to know.
+/// Extracts the per-message metadata that the chunk row needs, if any.
 fn columns(
     messages: Messages<'_>,
     now_ms: u64,

@@ -131,7 +131,7 @@ fn check_role(sub: &Sub, before: Option<Role>, role: Role, queue: &str) -> Resul
     })
 }
 
-/// How long the session outlives its stream.
+/// Validates how long a session outlives its stream; 0 selects the default.
 pub(crate) fn session_timeout_ms(given: u64) -> Result<u64, Refusal> {
     let least = SESSION_TIMEOUT_MS_MIN;
     let most = SESSION_TIMEOUT_MS_MAX;
@@ -144,7 +144,7 @@ pub(crate) fn session_timeout_ms(given: u64) -> Result<u64, Refusal> {
     )
 }
 
-/// How many bytes of messages a consumer holds before it gets no more.
+/// Validates a consumer's credit in bytes; 0 selects the default.
 pub(crate) fn credit_bytes(given: u64) -> Result<u64, Refusal> {
     in_range(
         "credit_bytes",
@@ -155,7 +155,7 @@ pub(crate) fn credit_bytes(given: u64) -> Result<u64, Refusal> {
     )
 }
 
-/// The credit that a consumer has that asks for so much.
+/// The requested credit, capped if the subscription's ordering requires it.
 pub(super) fn credit_in(sub: &Sub, credit: u32) -> u32 {
     let several_of_a_key = sub.is_keyed() && sub.settings.per_key_inflight > 1;
     if sub.is_total() || several_of_a_key {
@@ -165,7 +165,8 @@ pub(super) fn credit_in(sub: &Sub, credit: u32) -> u32 {
     }
 }
 
-/// Adds a session, still without credit. Whoever has it had a subscription that was deleted, and ends.
+/// Adds a session without credit. `over` is an earlier consumer with the same session name, whose
+/// subscription was deleted; it is ended.
 fn add<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -210,7 +211,8 @@ fn add<S: Store>(
             queue: sub.queue.queue,
             sub: sub.sub,
             seat,
-            // A row is kept beyond the entry: a slice would pin the whole of it.
+            // Copied, because the row outlives the entry and a slice would pin the entry's whole
+            // buffer.
             session: bytes::Bytes::copy_from_slice(session.bytes()),
             ..Consumer::default()
         });

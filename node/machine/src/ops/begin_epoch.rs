@@ -10,7 +10,8 @@ use crate::tables::key;
 use crate::tables::row::{self, Ids};
 use crate::tx::Tx;
 
-/// Sessions go on above the numbers at once; queues, leases and keys when there is a next one of them.
+/// Session ids jump past the lost numbers immediately. Positions, tokens and key versions jump when
+/// the next one is issued.
 pub(crate) fn begin_epoch<S: Store>(tx: &mut Tx<'_, S>, command: BeginEpoch) -> Done {
     let mut ids: Ids = row::get(&tx.rows, &key::ids())?.unwrap_or_default();
     ids.data_loss_epoch += 1;

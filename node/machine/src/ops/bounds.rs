@@ -9,9 +9,10 @@ use crate::store::{Store, StoreError};
 use crate::tables::QueueId;
 use crate::tx::Tx;
 
-/// What a transaction is bounded by that only the state tells.
+/// Tracks the limits of a transaction that depend on the state, and so cannot be validated in
+/// advance.
 pub(super) struct Bounds {
-    /// Rows that were touched before it.
+    /// Rows that the entry had touched before the transaction began.
     pub(super) begun: u64,
     rows_max: u64,
     /// Subscriptions of the queues that it published to.
@@ -30,7 +31,7 @@ impl Bounds {
         }
     }
 
-    /// Adds room for routing, which cannot be left to later entries.
+    /// Raises the row limit for routing, which cannot be left to later entries.
     pub(super) fn allow_routing(&mut self) {
         self.rows_max = COMMAND_ROWS_MAX + ROUTING_ROWS_MAX;
     }

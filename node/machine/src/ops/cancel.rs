@@ -18,7 +18,7 @@ use crate::tx::Tx;
 use crate::versions::JOINS;
 use crate::{ids, lookup};
 
-/// A part of a transaction.
+/// Applies one cancel of a transaction.
 pub(super) fn cancel<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: &str,
@@ -103,7 +103,8 @@ fn unfinished<S: Store>(
     }
 }
 
-/// Whoever holds the message is told, and what was parked with it goes on.
+/// Removes a message from a subscription. Revokes its lease, if any, and unparks a key that was
+/// parked with it.
 pub(super) fn take_out<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,

@@ -18,7 +18,7 @@ use crate::tx::Tx;
 use crate::versions::OUTBOXES;
 use crate::{quotas, shared};
 
-/// Whoever shares or stages them has to call [`Copies::release`] at the end.
+/// A routed batch. A caller that shares or stages it must call [`Copies::release`] at the end.
 #[derive(Default)]
 pub(super) struct Copies {
     namespace: u32,
@@ -39,7 +39,7 @@ struct One {
     /// Without its body, if that is shared.
     decoded: Message,
     stored: StagedMessage,
-    /// Where it is in the batch, unless it was changed.
+    /// The message's offset in the batch; `None` if it was modified.
     offset: Option<usize>,
 }
 
@@ -113,7 +113,7 @@ impl Copies {
         Ok(())
     }
 
-    /// `queues`: how many get it.
+    /// Wraps one dead letter. `queues` is the number of queues that receive it.
     pub(super) fn of_dead_letter<S: Store>(
         tx: &mut Tx<'_, S>,
         namespace: u32,
@@ -158,7 +158,8 @@ impl Copies {
         self.all.iter().map(|one| &one.decoded)
     }
 
-    /// Readies a message of a batch that this many queues get, with the delay that its exchange gives it.
+    /// Prepares a message for delivery to `queues` queues: shares a large body, and applies the
+    /// exchange's delay.
     pub(super) fn prepare<S: Store>(
         &mut self,
         tx: &mut Tx<'_, S>,
@@ -172,7 +173,8 @@ impl Copies {
             self.decompress(tx)?;
         }
         let message = &mut self.all[number].decoded;
-        // If the quota has no room for the body, each queue refuses the whole message.
+        // If the body exceeds the quota, it is not shared, and each queue refuses the whole
+        // message.
         let fits = queues > 1
             && quotas::check_bytes(tx.namespace(self.namespace)?, message.body.len() as u64)
                 .is_ok();

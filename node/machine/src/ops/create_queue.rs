@@ -91,7 +91,7 @@ pub(crate) fn create_queue<S: Store>(tx: &mut Tx<'_, S>, command: &CreateQueue) 
     })
 }
 
-/// The queue is there already: is it the same?
+/// Handles a repeated creation, which succeeds only if the existing queue has the same settings.
 fn again<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,

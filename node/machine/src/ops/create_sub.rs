@@ -70,7 +70,8 @@ pub(crate) fn create_sub<S: Store>(tx: &mut Tx<'_, S>, command: &CreateSub) -> D
     })
 }
 
-/// Adds a subscription that begins at a position, and has not looked yet at what is there.
+/// Adds a subscription that starts at the position `start`. It has not scanned the stored messages
+/// yet.
 pub(super) fn add_sub<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -116,7 +117,7 @@ pub(super) fn add_sub<S: Store>(
     Ok(id)
 }
 
-/// A subscription takes a first look at what there is for it; ticks carry on.
+/// Starts a new subscription's scan of the stored messages. Ticks finish it.
 pub(super) fn begin_to_look<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(), StoreError> {
     if tx.sub(id)?.unseen_from == 0 {
         return Ok(());
@@ -152,7 +153,7 @@ pub(super) fn relayed_start<S: Store>(
     })
 }
 
-/// The position that a start means.
+/// Resolves a `Start` to a position.
 pub(super) fn position_of<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

@@ -23,7 +23,7 @@ pub(crate) fn credit<S: Store>(tx: &mut Tx<'_, S>, command: Credit) -> Done {
     Ok(Reply::Done)
 }
 
-/// The subscription of a consumer, if the command comes from its holder.
+/// The subscription of a consumer. Refuses a command from an earlier generation of the session.
 pub(super) fn current<S: Store>(
     tx: &mut Tx<'_, S>,
     consumer: u64,

@@ -24,8 +24,8 @@ use crate::versions::OUTBOXES;
 
 const CYCLE: Sent = Sent::Dropped("it came from there");
 
-/// `permits` says whether the owners may publish to a queue or exchange. `has_waited`: it has been pending
-/// for lack of a route.
+/// `permits` checks whether the owners may publish to a queue or exchange. `has_waited` is set if
+/// the message has been pending for lack of a route.
 pub(super) fn publish<S: Store>(
     tx: &mut Tx<'_, S>,
     of: &Unsent,
@@ -130,8 +130,8 @@ fn unvisited(queues: impl IntoIterator<Item = String>, visited: &[String]) -> Ve
         .collect()
 }
 
-/// Whether the cause may spare the dead letters of other classes. An exchange that leads nowhere blocks them
-/// all, so they stay in one outbox and keep their order.
+/// Whether dead letters of other classes might get through despite `why`. An exchange that leads
+/// nowhere blocks them all, so they stay in one outbox and keep their order.
 fn others_may_pass<S: Store>(
     tx: &Tx<'_, S>,
     of: &Unsent,
@@ -217,7 +217,7 @@ fn drops_unroutable<S: Store>(tx: &mut Tx<'_, S>, of: &Unsent) -> Result<bool, S
     ))
 }
 
-/// The copy, and the queues that it must not return to; or why the message is not copied.
+/// Returns the copy and the queues that it must not return to, or the reason to drop it.
 fn prepare<S: Store>(
     tx: &Tx<'_, S>,
     of: &Unsent,
@@ -291,7 +291,8 @@ fn prepare<S: Store>(
     Ok((copy, visited))
 }
 
-/// The queues in which the message died since a consumer last rejected it. A return to one would never end.
+/// The queues that dead-lettered the message since a consumer last rejected it. Returning to one of
+/// them would loop forever.
 fn unrejected<'a>(deaths: &[Death<'a>]) -> impl Iterator<Item = &'a str> {
     deaths
         .iter()

@@ -60,7 +60,7 @@ pub(super) fn of<S: Store>(
     Ok(found)
 }
 
-/// Records that a queue of the partition `namespace` has so many partitions.
+/// Records the partition count of a queue in the partition `namespace`.
 pub(super) fn set_partitions<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -92,7 +92,8 @@ pub(super) fn set_partitions<S: Store>(
     Ok(tx.rows.put(&place, row::of_queue_name(id.queue, count))?)
 }
 
-/// Records which definition of a queue this partition has, unless that has deleted it.
+/// Records the number of the definition that this partition has applied, unless the definition
+/// deleted the queue.
 pub(super) fn set_defined<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -120,8 +121,8 @@ pub(super) fn adopt<S: Store>(
     let (plain, own) = partitions::split(namespace);
     let is_wanted = own < Some(wanted.partitions);
     let mut found = lookup::find_queue(&tx.rows, space, Name::queue("name", &name)?)?;
-    // A restored partition can have an earlier queue or subscription of the same name. What never changes in
-    // one shows that it has been deleted since.
+    // A restored partition can have an earlier queue or subscription of the same name. A difference
+    // in an immutable setting shows that it has since been deleted.
     let routes = found
         .map(|id| routes::of(&tx.rows, id))
         .transpose()?
@@ -143,7 +144,7 @@ pub(super) fn adopt<S: Store>(
             )?;
             found = None;
         } else if differs {
-            // Nobody has deleted these messages.
+            // Keep the queue, because nobody has deleted these messages.
             wanted.queue.retain = row.settings.retain;
             wanted.log = super::log_settings(&tx.rows, id)?;
         }

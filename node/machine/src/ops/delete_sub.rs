@@ -44,8 +44,8 @@ pub(super) fn remove<S: Store>(tx: &mut Tx<'_, S>, id: SubId, name: Name<'_>) ->
     Ok(super::lifetime::used(tx, queue, false)?)
 }
 
-/// Gives up a subscription's number. What stands under it is left to ticks, and so are the chunks that nobody
-/// else needs.
+/// Retires a subscription's internal id. Ticks delete its rows, and the chunks that no other
+/// subscription needs.
 pub(super) fn give_up<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(), StoreError> {
     tx.queue(id.queue)?.forget(id.sub);
     *tx.find_sub(id)? = None;
@@ -57,8 +57,8 @@ pub(super) fn give_up<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(), Sto
     sweep_chunks(tx, id.queue)
 }
 
-/// Has ticks look for chunks that nobody needs any more.
+/// Schedules a sweep for the queue's unneeded chunks.
 pub(super) fn sweep_chunks<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), StoreError> {
-    // From the front again, if a sweep is under way.
+    // This restarts a sweep that is already in progress.
     tx.rows.put(&key::garbage_chunks(queue), Bytes::new())
 }

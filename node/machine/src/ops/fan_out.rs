@@ -1,4 +1,4 @@
-//! Continues a fan-out in later entries, when one entry has no room for all of its queues.
+//! Continues a fan-out in later entries, when its queues exceed one entry's work budget.
 //!
 //! The messages are staged once, and an outbox lists the queues that lack them: that of the source queue for
 //! dead letters, and that of the namespace for publishes. A queue that cannot accept its copies gets an
@@ -20,10 +20,10 @@ use crate::tables::row::{self, Class, Outbox, Target, Unsent};
 use crate::tables::{Blocked, QueueId, key};
 use crate::tx::Tx;
 
-/// Queues in one pending row, which is written again after each entry that gets to it.
+/// The maximum queues in one pending row. Each entry that makes progress on the row rewrites it.
 const TARGETS_PER_ROW: usize = 64;
 
-/// Stands for the fan-outs of a namespace's publishes.
+/// A template that identifies the fan-out outbox for a namespace's publishes.
 pub(super) fn of_publishes(namespace: u32) -> Unsent {
     Unsent {
         namespace,
@@ -32,7 +32,7 @@ pub(super) fn of_publishes(namespace: u32) -> Unsent {
     }
 }
 
-/// Stands for the fan-out of one of these messages, with their source and without any target yet.
+/// A template for the fan-out of one of these messages. It has their source, but no targets yet.
 pub(super) fn like(of: &Unsent, number: usize) -> Unsent {
     let Unsent {
         namespace,
@@ -125,7 +125,7 @@ pub(super) fn resume<S: Store>(
             Err(Stop::Store(error)) => return Err(error),
         }
     }
-    // Another queue of the same name is not bound, so it gets no publish. It does get dead letters.
+    // A new queue of the same name is not bound, so it gets no publishes. It does get dead letters.
     let id = match of.is_published() {
         true => tx.find_queue(of.source())?.is_some().then(|| of.source()),
         false => find(&tx.rows, of.namespace, &of.only)?,

@@ -28,25 +28,25 @@ use crate::{outbox, shared};
 /// The result of one attempt to copy a message.
 pub(super) enum Sent {
     Stored,
-    /// Each of its queues gets it from an outbox of its own.
+    /// The copies were handed to the outboxes of their queues.
     HandedOn,
-    /// It may succeed later.
+    /// The copy is blocked for now, and may succeed later.
     Blocked(Blocked),
-    /// It has to wait in the outbox of its class, which an earlier copy may have created.
+    /// The copy must wait in the outbox of its class, which an earlier copy may have created.
     Aside(Blocked, Class),
-    /// It is not to be copied, for this reason.
+    /// The copy is dropped for this reason.
     Dropped(&'static str),
 }
 
-/// Retries the outboxes that are due, and then handles the events of this entry and of earlier ones; one
-/// message in any case.
+/// Retries the due outboxes, then handles the events of this entry and of earlier ones. Always
+/// handles at least one message.
 pub(crate) fn forward<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     let mut copier = Copier::default();
     take_noted(tx, &mut copier.fresh);
     if copier.fresh.is_empty() && tx.due_outboxes.is_empty() && !tx.has_unsent()? {
         return Ok(());
     }
-    tx.some_unsent = Some(true); // their bodies stay
+    tx.some_unsent = Some(true); // keeps their bodies from being deleted
     retry_copies::retry(tx, &mut copier)?;
     let until = tx.until_at_least(FORWARD_ROWS_MIN);
     let begun = tx.steps.len();
@@ -85,7 +85,7 @@ pub(crate) fn forward<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
                 postponed = (count - sent) as u64;
                 outbox::push(tx, next.behind(sent), Blocked::Unspecified)?;
             }
-            // Its number is that of its first message.
+            // The row is keyed by the number of its first message.
             Some((number, _)) => {
                 tx.put_message(&key::unsent(number + sent as u64), &next.behind(sent))?
             }
@@ -94,20 +94,21 @@ pub(crate) fn forward<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     }
     match tx.steps.get_mut(begun) {
         Some(step) if copies > 0 => (step.first, step.end) = (postponed, copies),
-        _ => tx.steps.truncate(begun), // there were only bodies
+        _ => tx.steps.truncate(begun), // only leftover bodies were pending
     }
     complete(tx, copier.fresh)?;
     forget_bodies(tx, until)
 }
 
-/// Takes what was noted, in an order that does not depend on how it came about.
+/// Moves the recorded events to `fresh`, sorted so that their order does not depend on how they
+/// arose.
 fn take_noted<S: Store>(tx: &mut Tx<'_, S>, fresh: &mut VecDeque<Unsent>) {
     let mut noted = std::mem::take(&mut tx.unsent);
     noted.sort_by_key(|one| (one.queue, one.sub, one.on, one.first_position));
     fresh.extend(noted);
 }
 
-/// What waits longest, with its number.
+/// The oldest stored event, with its number.
 fn oldest(rows: &impl Read) -> Result<Option<(u64, Bytes)>, StoreError> {
     let all = key::all_unsent();
     let found = rows.first(&all, &all.end())?;
@@ -116,8 +117,8 @@ fn oldest(rows: &impl Read) -> Result<Option<(u64, Bytes)>, StoreError> {
         .transpose()
 }
 
-/// Leaves messages to the next entries, behind those that wait already. Entries before version 6 drop the
-/// copies beyond a limit.
+/// Stores the unhandled events for later entries, behind those already waiting. Entries before
+/// version 6 drop the copies beyond a limit.
 fn complete<S: Store>(tx: &mut Tx<'_, S>, fresh: VecDeque<Unsent>) -> Result<(), StoreError> {
     if fresh.is_empty() {
         return Ok(());
@@ -144,7 +145,7 @@ fn complete<S: Store>(tx: &mut Tx<'_, S>, fresh: VecDeque<Unsent>) -> Result<(),
     Ok(())
 }
 
-/// Deletes the bodies that were kept for messages that waited, if none does any more.
+/// Deletes the bodies that were kept for waiting messages, once none is waiting.
 fn forget_bodies<S: Store>(tx: &mut Tx<'_, S>, until: u64) -> Result<(), StoreError> {
     if oldest(&tx.rows)?.is_some() {
         return Ok(());
@@ -281,7 +282,7 @@ impl Copier {
         let begin = of.offset as usize + of.bytes(number) as usize;
         let bytes = body.plain(begin..begin + of.lengths[number] as usize)?;
         self.body = Some((queue, chunk, body));
-        // What cannot be read was not admitted.
+        // Admission has already rejected messages that cannot be decoded.
         Ok(Message::decode(bytes).unwrap_or_default())
     }
 }
@@ -295,7 +296,7 @@ impl Sent {
         })
     }
 
-    /// Records it as the final result.
+    /// Records this as the final result of a copy.
     pub(super) fn account<S: Store>(
         self,
         tx: &mut Tx<'_, S>,
@@ -318,7 +319,8 @@ impl Sent {
     }
 }
 
-/// Counts and records what came of copies, unless their subscription is gone or was moved.
+/// Counts and traces the result of copying, unless the subscription was deleted or has a new id
+/// after a seek or purge.
 fn account<S: Store>(
     tx: &mut Tx<'_, S>,
     of: &Unsent,

@@ -84,8 +84,8 @@ fn append<S: Store>(
     Ok(())
 }
 
-/// A message as another queue gets it: due at once, with what it is about in its headers. Refused if it came
-/// from there, or through too many queues.
+/// Builds the copy for another queue: due immediately, with its origin in headers. Refuses a
+/// message that came from that queue, or through too many queues.
 fn copy(of: &Unsent, position: u64, message: Message, version: u32) -> Result<Message, Refusal> {
     let name_of = |what: &str| format!("{FORWARD_HEADER_PREFIX}{what}");
     let through = message
@@ -98,7 +98,7 @@ fn copy(of: &Unsent, position: u64, message: Message, version: u32) -> Result<Me
         String::from_utf8_lossy(&header.value).into()
     });
     let mut through: Vec<&str> = through.split(',').filter(|name| !name.is_empty()).collect();
-    // No name has a tab.
+    // Commas are escaped as tabs, which no name contains.
     let [from, to] = [&of.from_queue, &of.to].map(|name| name.replace(',', "\t"));
     if !through.contains(&from.as_str()) {
         through.push(&from);

@@ -27,7 +27,7 @@ const OF_SUBS: [Table; 10] = [
     Table::Failures,
 ];
 
-/// The same for a subscription with options. Buckets go by themselves.
+/// The additional tables of a subscription with options. Token buckets expire by themselves.
 const OF_OPTIONS: [Table; 5] = [
     Table::SubOptions,
     Table::Tenant,
@@ -79,8 +79,8 @@ pub(super) fn sweep<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
             }
             continue;
         }
-        // The sweep goes on where the last one stopped: a scan from the start would wade through what is
-        // gone.
+        // Resume where the last sweep stopped: a scan from the start would have to skip over the
+        // deleted rows.
         let mut at = if progress.is_empty() {
             None
         } else {
@@ -96,7 +96,7 @@ pub(super) fn sweep<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Sweeps what a row names, from `at` on. True if nothing is left.
+/// Deletes what a garbage row refers to, from `at` on. Returns true if nothing is left.
 fn sweep_one<S: Store>(
     tx: &mut Tx<'_, S>,
     row: &[u8],
@@ -156,7 +156,8 @@ fn sweep_one<S: Store>(
     Ok(true)
 }
 
-/// Removes the rows under `prefix` from `at` on, and leaves in `at` where to go on. True if nothing is left.
+/// Removes the rows under `prefix` from `at` on, and advances `at`. Returns true if nothing is
+/// left.
 fn sweep_range<S: Store>(
     tx: &mut Tx<'_, S>,
     prefix: &Key,
@@ -202,8 +203,8 @@ fn sweep_range<S: Store>(
     Ok(true)
 }
 
-/// Removes the row that points to a run from the table that does not begin with the queue; a deadline may
-/// have passed and be gone.
+/// Removes a run's deadline row, whose key does not start with the queue. The row is already gone
+/// if the deadline has passed.
 fn delete_index<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Result<(), StoreError> {
     for index in runs::index(sub, run, false).into_iter().flatten() {
         if index[0] == Table::Deadline as u8 {
@@ -213,7 +214,7 @@ fn delete_index<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Result<(
     Ok(())
 }
 
-/// Deletes at once the chunks that a tick would find that nobody needs any more.
+/// Immediately deletes the unneeded chunks that a later tick would sweep.
 pub(super) fn sweep_unneeded<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<(), StoreError> {
     let until = tx.until(RETAIN_ROWS_MIN);
     if tx.rows.get(&key::garbage_chunks(id))?.is_some() {
@@ -233,7 +234,7 @@ pub(super) fn sweep_unneeded<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Resul
 /// Deletes a chunk if it is still there and nobody needs it.
 fn sweep_chunk<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, first: u64) -> Result<(), StoreError> {
     if tx.find_queue(queue)?.is_none() {
-        return Ok(()); // it was deleted: everything goes
+        return Ok(()); // the queue's own sweep deletes everything
     }
     if let Some(chunk) = chunk::at(&tx.rows, queue, first)? {
         collect(tx, queue, &chunk)?;
@@ -249,7 +250,7 @@ fn sweep_chunks<S: Store>(
     until: u64,
 ) -> Result<bool, StoreError> {
     if tx.find_queue(id)?.is_none() {
-        return Ok(true); // it was deleted: everything goes
+        return Ok(true); // the queue's own sweep deletes everything
     }
     let all = key::of_queue(Table::Chunk, id);
     while tx.rows.touched() < until {

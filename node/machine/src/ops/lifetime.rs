@@ -146,7 +146,8 @@ pub(super) fn used<S: Store>(
     expire_after(tx, id, row, if is_consumed { 0 } else { expires_ms })
 }
 
-/// Nobody asked for this deletion, so it waits until the queue's pending copies are delivered.
+/// Deletes a queue automatically. Nobody requested that, so it is postponed until the queue's
+/// pending copies are delivered.
 fn delete_unused<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -176,7 +177,7 @@ fn expire_after<S: Store>(
     tx.put_message(&key::options(id), &row)
 }
 
-/// Deletes the queue of a deadline.
+/// Deletes an unused queue whose deadline has passed.
 pub(super) fn expire<S: Store>(tx: &mut Tx<'_, S>, deadline: &[u8]) -> Result<(), StoreError> {
     let id = key::Fields::of(deadline).queue()?;
     let Some(row) = options::of(tx, id)? else {

@@ -1,7 +1,7 @@
 //! Decides the partition count whose queues may use a namespace's local keys.
 //!
-//! Since version 7, a topic without native workers has them only until another queue comes. Each function
-//! returns how many partitions need the queue's new definition.
+//! Since version 7, a topic without native workers holds them only until another queue is
+//! partitioned. Each function returns how many partitions need the queue's new definition.
 
 use crate::command::PartitionQueue;
 use crate::store::{Read, Store, StoreError};
@@ -11,7 +11,7 @@ use crate::versions::JOINS;
 
 const SEARCHED_QUEUES_MAX: usize = 4096;
 
-/// A queue with `before` partitions is about to get those of the command.
+/// Call before a queue's partition count changes from `before` to that of the command.
 pub(super) fn on_count<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -35,7 +35,7 @@ pub(super) fn on_count<S: Store>(
     };
     // The same number with `remaps_keys` lets a queue take over the local keys.
     let takes_over = remaps_keys && before == partitions && !is_idempotent;
-    // A Kafka client cannot confirm that other queues lose them.
+    // A Kafka client cannot confirm that other queues lose the local keys.
     let follow = remaps_keys
         && before == keys_before
         && (!is_topic || is_sole_user || row.partitioned_queues == 1);
@@ -74,7 +74,7 @@ fn has_peer_with_workers<S: Store>(
     Ok(true)
 }
 
-/// A partitioned queue has got a subscription for native workers.
+/// Call after a partitioned queue gains a subscription for native workers.
 pub(super) fn on_workers<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,

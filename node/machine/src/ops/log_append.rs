@@ -87,7 +87,7 @@ fn stored(batch: AppendedBatch) -> Reply {
     })
 }
 
-/// The answer to a batch that is not to be stored.
+/// Checks a batch's epoch and sequence. Returns the reply if the batch must not be stored.
 fn judge(row: &Appender, given: Sequence, count: u32) -> Option<Appended> {
     let is_next = match row.batches.last() {
         Some(last) => given.first == (last.sequence + last.count) & SEQUENCE_MASK,
@@ -317,7 +317,7 @@ pub(super) fn expire<S: Store>(tx: &mut Tx<'_, S>, timer: &[u8]) -> Result<(), S
     tx.put_message(&place, &row)
 }
 
-/// Returns the quota of a producer that is deleted.
+/// Frees the quota used by a producer that is being deleted.
 pub(super) fn uncount<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,

@@ -90,7 +90,7 @@ pub(crate) fn trim_log<S: Store>(tx: &mut Tx<'_, S>, command: &TrimLog) -> Done 
     Ok(Reply::Sought { position })
 }
 
-/// A queue that has to be a log.
+/// Looks up a queue, and refuses it unless it is a log.
 pub(super) fn find<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: &str,

@@ -17,7 +17,7 @@ use crate::store::Store;
 use crate::tx::Tx;
 use crate::{lookup, settings};
 
-/// Takes the definition with this number in the partition `namespace`.
+/// Applies the relayed definition with this number in the partition `namespace`.
 pub(super) fn take<S: Store>(
     tx: &mut Tx<'_, S>,
     space: u32,
@@ -63,7 +63,8 @@ pub(super) fn take<S: Store>(
             if sent.partitions > 0 && sent.known < row.defined && row.defined < sent.lost_below =>
         {
             let own = definitions::of(tx, id, &name)?;
-            // Its number stays the lost one until partition 0 has that.
+            // The queue keeps the lost definition's number until partition 0 has recovered that
+            // definition.
             definitions::adopt(tx, namespace, apply_change(own, sent))?;
             let answer = Definition {
                 known: row.defined,
@@ -86,7 +87,7 @@ pub(super) fn take<S: Store>(
     }
 }
 
-/// Copies the fields that a change has changed.
+/// Copies into `$own` the fields that differ between `$before` and `$after`.
 macro_rules! take_changed {
     ($own:expr, $before:expr, $after:expr; $($($field:ident).+),*) => {$(
         if $before.$($field).+ != $after.$($field).+ {
@@ -113,7 +114,7 @@ fn apply_change(mut own: Definition, mut sent: Definition) -> Definition {
         };
         *new = match before.subs.iter().find(|sub| sub.name == old.name) {
             Some(before) => changed_sub(old, before, new),
-            // One that is created again keeps its backlog.
+            // A subscription that is created again keeps its backlog.
             None => SubDefinition {
                 start: Start::default(),
                 ..new.clone()

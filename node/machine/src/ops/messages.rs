@@ -17,14 +17,15 @@ use crate::tables::QueueId;
 use crate::tables::row::Link;
 use crate::tx::Tx;
 
-/// Messages for a queue: their encoded lengths, their bytes back to back, and what there is in any of them.
+/// A batch for a queue: the encoded lengths, the concatenated bytes, and the union of the messages'
+/// attributes.
 #[derive(Clone, Copy)]
 pub(super) struct Messages<'a> {
     pub(super) lengths: &'a [u32],
     /// They may be [compressed](compression).
     pub(super) bytes: &'a Bytes,
     pub(super) attributes: u32,
-    /// The session that they are published in; 0: none.
+    /// The producer session; 0: none.
     pub(super) producer: u64,
     /// A forward rule publishes them.
     pub(super) forwarded: bool,
@@ -35,7 +36,7 @@ pub(super) struct Messages<'a> {
 }
 
 impl<'a> Messages<'a> {
-    /// As a client publishes them.
+    /// A batch as a client publishes it.
     pub(super) fn new(
         lengths: &'a [u32],
         bytes: &'a Bytes,
@@ -53,7 +54,7 @@ impl<'a> Messages<'a> {
         }
     }
 
-    /// A part of them, published in the same way.
+    /// The messages of `part`, with this batch's other fields.
     pub(super) fn like<'p>(self, part: &'p Parcel) -> Messages<'p>
     where
         'a: 'p,
@@ -92,7 +93,7 @@ impl<'a> Messages<'a> {
         compression::slice(self.lengths, self.bytes, some)
     }
 
-    /// The lengths with a shared body.
+    /// The lengths, including a shared body.
     pub(super) fn whole_lengths(&self) -> Cow<'a, [u32]> {
         match self.link {
             Some(link) => self
@@ -112,7 +113,8 @@ impl<'a> Messages<'a> {
         self.encoded_heads().map(size).collect()
     }
 
-    /// Whether a queue takes what is special about them.
+    /// Refuses messages with priorities that the queue has not enabled, or without keys that it
+    /// requires.
     pub(super) fn check_attributes<S: Store>(
         &self,
         tx: &mut Tx<'_, S>,
@@ -141,9 +143,9 @@ impl<'a> Messages<'a> {
         Ok(())
     }
 
-    /// Some of the messages, by their numbers in ascending order: lengths, bytes and attributes. They are
-    /// copied, because a chunk is one stretch of bytes. `plain` and `offsets` are from the methods of those
-    /// names.
+    /// Returns the lengths, bytes and attributes of the messages at these ascending indexes. They
+    /// are copied, because a chunk must be contiguous. `plain` and `offsets` come from the methods
+    /// of those names.
     pub(super) fn some(
         &self,
         plain: &Bytes,
@@ -173,8 +175,8 @@ impl<'a> Messages<'a> {
         self.lengths.iter().scan(0, next).collect()
     }
 
-    /// Each message, without its body and content type if the batch is compressed. One that cannot be read
-    /// was not admitted, and is empty.
+    /// Decodes each message, without its body and content type if the batch is compressed. An
+    /// undecodable message, which admission rules out, comes out empty.
     pub(super) fn heads(&self) -> impl Iterator<Item = Message> {
         self.encoded_heads()
             .map(|head| Message::decode(head.fields).unwrap_or_default())

@@ -55,7 +55,7 @@ pub(crate) fn open_producer<S: Store>(tx: &mut Tx<'_, S>, command: &OpenProducer
     Ok(Reply::ProducerOpened(opened))
 }
 
-/// How long the session is remembered without use.
+/// Validates how long an idle session is kept; 0 selects the default.
 pub(crate) fn ttl_ms(given: u64) -> Result<u64, Refusal> {
     in_range(
         "ttl_ms",

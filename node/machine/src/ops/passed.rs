@@ -1,4 +1,5 @@
-//! Remembers how far partition 0 has taken the unplaced messages of the others. Since version 7.
+//! Remembers how many of the other partitions' unplaced messages partition 0 has received. Since
+//! version 7.
 //!
 //! Such an outbox is named after its queue and outlives it, so the marker has to as well. Otherwise a new
 //! queue of that name would get the untrimmed messages again.
@@ -11,7 +12,7 @@ use crate::tx::Tx;
 /// Markers that are examined for removal whenever one is added. More than one keeps their number small.
 const EXAMINED: usize = 4;
 
-/// The number below which the partition has everything of the command's outbox.
+/// The next number expected from the command's outbox. The partition has everything below it.
 pub(super) fn next(rows: &impl Read, namespace: u32, command: &Relay) -> Result<u64, StoreError> {
     let marker = number(
         rows,

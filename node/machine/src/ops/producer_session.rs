@@ -10,7 +10,7 @@ use crate::tables::key;
 use crate::tables::row::Producer;
 use crate::tx::Tx;
 
-/// The session, if it is one of the namespace and the command comes from its holder.
+/// Like [`current`], but also refuses a session of another namespace.
 pub(super) fn current_in<'t, S: Store>(
     tx: &'t mut Tx<'_, S>,
     namespace: u32,
@@ -27,7 +27,7 @@ pub(super) fn current_in<'t, S: Store>(
     current(tx, producer, epoch)
 }
 
-/// The session, if the command comes from its holder.
+/// Looks up a session, and refuses a command from another epoch.
 pub(super) fn current<'t, S: Store>(
     tx: &'t mut Tx<'_, S>,
     producer: u64,
@@ -47,7 +47,7 @@ pub(super) fn current<'t, S: Store>(
     Ok(row)
 }
 
-/// Removes a session; its id is not used again, so that its receipts can wait for the sweep.
+/// Removes a session. Its id is never reused, so its receipts can be left to garbage collection.
 pub(super) fn forget_producer<S: Store>(tx: &mut Tx<'_, S>, id: u64) -> Result<(), StoreError> {
     let Some(row) = tx.find_producer(id)?.take() else {
         return Ok(());

@@ -102,7 +102,8 @@ fn reply(positions: Vec<PositionRun>, transit: Option<Span>) -> Reply {
     }
 }
 
-/// Checks the session and the sequence. Returns how many of the messages it published before.
+/// Checks the session and the sequence numbers. Returns how many of the messages were already
+/// published.
 fn check_session<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -138,7 +139,7 @@ fn check_session<S: Store>(
         .into());
     }
     let known = count.min(row.last_seq - (first - 1));
-    // `first` is at most one above the last, so these sums stay far below the type's end.
+    // `first` is at most `last_seq + 1`, so these sums cannot overflow.
     if known < count && first + count - 1 - acked > PRODUCER_UNACKED_MAX {
         return Err(Refusal::LimitReached {
             what: "unacknowledged receipts",
@@ -205,7 +206,8 @@ fn lost(seq: u64) -> StoreError {
     StoreError(format!("the receipt of sequence number {seq} is missing"))
 }
 
-/// Remembers where messages went. Consecutive messages at consecutive positions share a row.
+/// Stores the positions of published messages. Consecutive messages at consecutive positions share
+/// a row.
 fn keep_receipts<S: Store>(
     tx: &mut Tx<'_, S>,
     producer: u64,
@@ -237,8 +239,8 @@ fn keep_receipts<S: Store>(
     )
 }
 
-/// Forgets the rows whose receipts the producer has, as far as there is room: nobody asks for the others any
-/// more, and the next publish goes on.
+/// Deletes the receipt rows that the producer has acknowledged, within the work budget. Leftover
+/// rows are never read, and the next publish continues deleting them.
 fn drop_receipts<S: Store>(
     tx: &mut Tx<'_, S>,
     producer: u64,
@@ -261,7 +263,7 @@ fn drop_receipts<S: Store>(
         }
         tx.rows.remove(&Key::read(&key)?, &value)?;
         if last_seq == acked_seq {
-            break; // as it is mostly: there is nothing else to look for
+            break; // the usual case: no further row can qualify
         }
     }
     Ok(())

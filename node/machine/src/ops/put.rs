@@ -28,7 +28,7 @@ pub(super) fn version<S: Store>(
     Ok(found.map_or(0, |value| value.version))
 }
 
-/// Who writes a key.
+/// The origin of a write, which decides the quotas that apply.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Writer {
     Client,
@@ -45,7 +45,7 @@ pub(super) fn put<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, put: &Put) -> Re
     write(tx, namespace, put, Writer::Client)
 }
 
-/// Writes or deletes a key. Returns its version; of one that was deleted, that of the deletion.
+/// Writes or deletes a key. Returns the new version, which a deletion has too.
 pub(super) fn write<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -180,7 +180,7 @@ fn uncount(counts: &mut Namespace, key: &str, old: &Value) {
     *bytes = bytes.saturating_sub((key.len() + old.value.len()) as u64);
 }
 
-/// The time to live of a key is over.
+/// Deletes a key whose time to live has elapsed.
 pub(super) fn expire<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<(), StoreError> {
     let deadline = Key::read(row)?;
     let (namespace, name) = key::of_deadline_kv(row)?;

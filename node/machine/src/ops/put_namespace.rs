@@ -71,7 +71,7 @@ pub(super) fn check_limit(all: &Namespaces) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Takes the tombstone of a name, and returns where the name continues.
+/// Removes a name's tombstone, and returns the numbers at which the name resumes.
 pub(super) fn unbury<S: Store>(
     tx: &mut Tx<'_, S>,
     all: &mut Namespaces,
@@ -191,7 +191,8 @@ pub(super) fn delete<S: Store>(tx: &mut Tx<'_, S>, id: u32, name: Name<'_>) -> R
     if row.tombstones > 0 || has_relayed {
         tx.rows.insert(&key::garbage_namespace(id), Bytes::new())?;
     }
-    // Sessions of producers end by themselves, what deleted queues left is swept: then nothing is left of it.
+    // Keep the counters of what remains. Producer sessions expire and deleted queues are swept,
+    // after which the row is empty and is deleted.
     let Namespace {
         producers,
         consumers,
@@ -211,7 +212,7 @@ pub(super) fn delete<S: Store>(tx: &mut Tx<'_, S>, id: u32, name: Name<'_>) -> R
     Ok(())
 }
 
-/// One of the remembered names becomes part of the floor.
+/// Merges one tombstone into the common floor.
 fn forget_one<S: Store>(tx: &mut Tx<'_, S>, all: &mut Namespaces) -> Result<(), StoreError> {
     let tombstones = key::all(Table::NamespaceTombstone);
     let Some((key, value)) = tx.rows.first(&tombstones, &tombstones.end())? else {

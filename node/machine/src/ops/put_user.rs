@@ -71,7 +71,7 @@ pub(crate) fn put_user<S: Store>(tx: &mut Tx<'_, S>, command: PutUser) -> Done {
         Some(user) => {
             tx.put_message(&name_key, &row::User { id, revision, user })?;
             tx.put_message(&key::caller(id), &row::Caller { revision, name })?;
-            // From the first user on, nobody is just anybody.
+            // Once a user exists, anonymous commands (user 0, revision 0) are refused.
             tx.put_message(
                 &key::caller(0),
                 &row::Caller {

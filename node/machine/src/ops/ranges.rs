@@ -13,8 +13,8 @@ use crate::tables::SubId;
 use crate::tx::Tx;
 use crate::versions::OUTBOXES;
 
-/// One range, or several given one after the other that continue each other: clients that settle message by
-/// message then cost no more than those that settle in ranges.
+/// A settle range, or several adjacent ones merged, so that settling message by message costs no
+/// more than settling in ranges.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Range {
     pub(super) first: u64,
@@ -76,7 +76,7 @@ impl Range {
         }
         let reason = match outcome {
             Outcome::Retry | Outcome::Park => range.reason,
-            _ => 0, // they need none
+            _ => 0, // other outcomes need no reason
         };
         if reason != 0 {
             if reason == SettleRange::REASON_TOO_LONG {
@@ -102,12 +102,12 @@ impl Range {
         })
     }
 
-    /// Whether its messages may revoke what is leased behind them: such ranges are carried out last.
+    /// Whether the outcome may revoke later leases. Such ranges are applied last.
     pub(super) fn gives_up(&self) -> bool {
         !matches!(self.outcome, Outcome::Ack | Outcome::Extend)
     }
 
-    /// Whether `next` says the same of the messages and tokens that follow.
+    /// Whether `next` settles the following positions and tokens in the same way.
     pub(super) fn is_continued_by(&self, next: &Range) -> bool {
         next.first == self.end
             && next.first_token == self.token(self.end)
@@ -116,7 +116,7 @@ impl Range {
             && next.reason == self.reason
     }
 
-    /// When its messages are ready again after their failed attempt `attempt`.
+    /// When the messages become ready again after attempt number `attempt` has failed.
     pub(super) fn retried<S: Store>(
         &self,
         tx: &Tx<'_, S>,
@@ -137,7 +137,7 @@ impl Range {
         if self.delay_ms != 0 {
             return self.delay_ms;
         }
-        // 2^30 times the shortest first backoff is above the longest last one.
+        // The shortest initial backoff times 2^30 already exceeds the longest possible backoff.
         let doublings = attempt.saturating_sub(1).min(32);
         let full_ms = settings
             .backoff_first_ms
@@ -155,8 +155,8 @@ impl Range {
         self.first_token.wrapping_add(position - self.first)
     }
 
-    /// The parts of the consumer's leases that the range names with their current tokens; and what is not
-    /// settled.
+    /// Matches the range against the consumer's leases. Returns the parts with current tokens, and
+    /// the refused parts.
     pub(super) fn judge<S: Store>(
         &self,
         tx: &mut Tx<'_, S>,
@@ -185,7 +185,7 @@ impl Range {
         Ok((parts, refused))
     }
 
-    /// Says why `from..to` are not settled.
+    /// Appends the refusals for the positions `from..to`.
     fn refuse(
         &self,
         tail: u64,
@@ -198,7 +198,7 @@ impl Range {
             let token = self.token(position);
             position == 0 || position >= tail || token == 0 || token >= next_token
         };
-        // The reason changes at no other positions than these.
+        // The reason for the refusal can change only at these positions.
         let mut cuts = [
             from,
             1,
@@ -233,7 +233,7 @@ fn push(
     first_token: u64,
     refusal: Refusal,
 ) {
-    // The messages of a settle are fewer than SETTLE_MESSAGES_MAX.
+    // A settle has at most `SETTLE_MESSAGES_MAX` messages.
     let count = count as u32;
     match refused.last_mut() {
         Some(last)

@@ -1,4 +1,4 @@
-//! Takes the parcels that another partition relays: each message once, and in order.
+//! Receives the parcels that another partition relays: each message once, and in order.
 //!
 //! The partition remembers the next number of each outbox. It stops at the first message that it cannot
 //! store, which stays with its source.
@@ -113,7 +113,7 @@ fn check_definition<S: Store>(
     {
         return Err(Refusal::UnknownQueue(command.queue.clone()).into());
     }
-    // Partition 0 is behind another only after a data loss, and would stay so.
+    // Partition 0 is exempt: it is behind another only after a data loss, and would never catch up.
     let own = tx
         .queue(queue)?
         .partitioning
@@ -188,7 +188,7 @@ fn without_queue(command: &Relay, taken: u64, refusal: Refusal) -> Done {
     })
 }
 
-/// Stores the messages of a parcel from `next` on, and advances that.
+/// Stores the messages of a parcel from the number `next` on, and advances `next`.
 fn take<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &Relay,
@@ -219,7 +219,7 @@ fn take<S: Store>(
             },
             parcel,
         ) {
-            // The queue may have room for fewer.
+            // The queue may still accept them one at a time.
             Err(Stop::Refused(_)) if step > 1 => step = 1,
             stored => {
                 stored?;
@@ -302,7 +302,8 @@ fn store<S: Store>(
             .append(tx, queue, &adapter, &all)
             .map(drop);
     }
-    // Their source has checked that, or could not. A queue without priorities still gets them.
+    // The source has checked priorities if it could. A queue without priorities still accepts the
+    // messages.
     if !tx.queue(queue)?.settings.priorities {
         messages.attributes &= !PRIORITISED;
     }

@@ -13,7 +13,7 @@ use crate::subs::runs::{self, State};
 use crate::tables::SubId;
 use crate::tx::Tx;
 
-/// Refuses the transaction if the requirement does not hold, with what is the case instead.
+/// Refuses the transaction if the requirement does not hold, and reports the actual state.
 pub(super) fn require<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &Transact,
@@ -76,7 +76,7 @@ pub(super) fn require<S: Store>(
     }
 }
 
-/// Who holds a message. Whose session is over holds nothing.
+/// The consumer that holds a message, unless its session has ended.
 pub(super) fn holder<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -89,7 +89,8 @@ pub(super) fn holder<S: Store>(
     }
 }
 
-/// The first position of a range that one consumer does not hold, under the tokens that it names.
+/// The first position of the range that is not leased under the given tokens to the holder of its
+/// first message.
 fn not_held<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,

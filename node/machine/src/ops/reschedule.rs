@@ -53,7 +53,8 @@ pub(crate) fn reschedule<S: Store>(tx: &mut Tx<'_, S>, command: &Reschedule) -> 
     Ok(Reply::Done)
 }
 
-/// The position of a message, and where it is delayed: everywhere that is not done with it.
+/// Returns a message's position and its delayed runs. Refuses it unless it is delayed in every
+/// subscription that has not finished it.
 pub(super) fn delayed<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -80,7 +81,7 @@ pub(super) fn delayed<S: Store>(
     Ok((position, found))
 }
 
-/// Notes in the message's chunk when it is due, and when it expires: as long after that as before.
+/// Updates a message's due time in its chunk, and shifts its expiry by the same amount.
 fn move_times<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

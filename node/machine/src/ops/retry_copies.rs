@@ -21,7 +21,8 @@ pub(super) fn retry<S: Store>(tx: &mut Tx<'_, S>, copier: &mut Copier) -> Result
         let mut outbox: Outbox = row::get(&tx.rows, place)?
             .ok_or_else(|| StoreError("a timer refers to a missing outbox".into()))?;
         if tx.version < OUTBOXES || nth > 0 && tx.rows.touched() >= until {
-            // It keeps its time, so that it goes before those that had their turn.
+            // Keep the old due time, so that this outbox goes before those that have had their
+            // turn.
             tx.rows.insert(
                 &key::deadline_outbox(outbox.due_ms, outbox.id, place),
                 Bytes::new(),

@@ -266,7 +266,7 @@ impl Batch {
         let mut positions = Vec::new();
         if self.copies.go_together(some) {
             match self.copies.append(tx, id, &adapter, some) {
-                // The queue may still have room for some of them.
+                // The queue may still accept some of them.
                 Err(Stop::Refused(_)) if self.rejected.is_some() => {}
                 appended => return appended,
             }

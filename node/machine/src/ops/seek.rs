@@ -74,9 +74,9 @@ pub(crate) fn purge<S: Store>(tx: &mut Tx<'_, S>, command: &Purge) -> Done {
     Ok(Reply::Done)
 }
 
-/// What is held in a subscription, which a purge leaves where it is. Takes as many as that counts for from
-/// `left`, and refuses what is more: all of it goes along at once, since its holders may settle it at any
-/// time.
+/// Returns a subscription's leased runs, which a purge keeps. Subtracts their cost from `left`, and
+/// refuses the purge if that runs out: they must all move in this entry, because their holders may
+/// settle them at any time.
 fn held_in<S: Store>(tx: &mut Tx<'_, S>, id: SubId, left: &mut u64) -> Result<Vec<Run>, Stop> {
     let sub = *tx.sub(id)?;
     let mut found = Vec::new();
@@ -100,7 +100,7 @@ fn held_in<S: Store>(tx: &mut Tx<'_, S>, id: SubId, left: &mut u64) -> Result<Ve
             what: "leases that are held while a queue is purged (a seek of each subscription to the latest message takes leases away)",
             limit: PURGE_HELD_MAX,
         })?;
-        // What a consumer holds that has ended is as good as ready.
+        // The leases of an ended session are purged like ready messages.
         if let State::Leased { consumer, .. } = run.state
             && tx.sub_of(consumer)?.is_some()
         {
@@ -110,7 +110,7 @@ fn held_in<S: Store>(tx: &mut Tx<'_, S>, id: SubId, left: &mut u64) -> Result<Ve
     Ok(found)
 }
 
-/// Nothing is left but what is held.
+/// Purges a subscription, keeping only the leased runs in `held`.
 fn purge_sub<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -127,7 +127,7 @@ fn purge_sub<S: Store>(
     following::begin(tx, new)
 }
 
-/// A lease goes along with its holder from a subscription's former number to the new one.
+/// Moves a lease and its holder from a subscription's old internal id to its new one.
 fn bring_along<S: Store>(
     tx: &mut Tx<'_, S>,
     old: SubId,
@@ -162,8 +162,8 @@ fn bring_along<S: Store>(
     Ok(())
 }
 
-/// Gives a subscription another number, under which it begins at a position and holds nothing. Tokens and
-/// seat go with it.
+/// Gives a subscription a new internal id, with empty delivery state from the position `start`. It
+/// keeps its seat and its token counter.
 fn renumber<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,

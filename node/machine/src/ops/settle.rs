@@ -78,7 +78,8 @@ pub(crate) fn settle<S: Store>(tx: &mut Tx<'_, S>, command: &Settle) -> Done {
     }))
 }
 
-/// Carries out a range. Returns what of it is not settled; in `left` what was to go back and left.
+/// Applies one range, and returns the refused parts. Messages that were to be requeued but were
+/// parked, discarded or expired instead are added to `left`.
 pub(super) fn carry_out<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,

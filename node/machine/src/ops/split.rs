@@ -26,9 +26,9 @@ use crate::{lookup, quotas, routes, shared};
 
 /// A batch that does not simply stay in this partition.
 pub(super) struct Split {
-    /// Whether each message stays.
+    /// For each message, whether it stays in this partition.
     stays: Vec<bool>,
-    /// Those that stay.
+    /// The messages that stay.
     pub(super) local: Parcel,
     foreign: Vec<(Transit, Parcel)>,
     /// The partition of the messages that got theirs by rotation.
@@ -37,7 +37,7 @@ pub(super) struct Split {
 
 /// Where the messages of a batch go.
 pub(super) struct Homes {
-    /// The partition of each.
+    /// The partition of each message.
     pub(super) each: Vec<u32>,
     rotated: Option<u32>,
 }
@@ -93,7 +93,8 @@ pub(super) fn homes<S: Store>(
     Ok((!all_stay || transit::is_passing(tx)).then_some(homes))
 }
 
-/// Checks that the outboxes have room for what leaves.
+/// Splits a batch by partition, and checks that the outboxes have capacity for the messages that
+/// leave.
 pub(super) fn plan<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -203,7 +204,8 @@ fn parcel_of(messages: Messages<'_>) -> Parcel {
 }
 
 impl Split {
-    /// Sends what leaves. Returns the positions of all messages, given those of the ones that stayed.
+    /// Puts the messages for other partitions in transit. Returns the positions of all messages,
+    /// given those of the local ones.
     pub(super) fn send<S: Store>(
         self,
         tx: &mut Tx<'_, S>,
@@ -252,7 +254,7 @@ pub(super) struct Sender<'a> {
     pub(super) partition: u32,
 }
 
-/// Leaves messages to partition 0, which has every queue, route and exchange.
+/// Relays messages to partition 0, which has every queue, route and exchange.
 pub(super) fn pass_to_first<S: Store>(
     tx: &mut Tx<'_, S>,
     from: Sender<'_>,
@@ -270,7 +272,7 @@ pub(super) fn pass_to_first<S: Store>(
     pass_parcel(tx, from, queue, stored, messages.is_copy).map(drop)
 }
 
-/// The same for a parcel. Returns its shared row.
+/// Like [`pass_to_first`], for a parcel. Returns the id of its shared row.
 pub(super) fn pass_parcel<S: Store>(
     tx: &mut Tx<'_, S>,
     from: Sender<'_>,
@@ -389,7 +391,8 @@ pub(super) fn routed_to<S: Store>(
     names.iter().map(find).collect()
 }
 
-/// Refuses KV keys beside a lease whose queue places keys differently from the namespace's other queues.
+/// Refuses a transaction that combines KV keys with a lease whose queue partitions keys differently
+/// from the namespace's other queues.
 pub(super) fn check_keys<S: Store>(
     tx: &mut Tx<'_, S>,
     id: u32,

@@ -162,7 +162,7 @@ fn put_placement<S: Store>(
             let id = create(tx, name, floor.max(placement.floor.into()))?;
             change(tx.namespace(id)?, placement.revision, placement.quotas);
         }
-        // One that is not empty stays, whatever the catalogue says.
+        // A namespace that is not empty stays, whatever the catalogue says.
         Some(id) => match delete(tx, id, name) {
             Ok(()) | Err(Stop::Refused(_)) => {}
             Err(failed) => return Err(failed),

@@ -45,10 +45,10 @@ fn pass_time<S: Store>(tx: &mut Tx<'_, S>) -> Done {
         first: 0,
         end: 0,
     });
-    // What ended sessions hold must not be taken for leases that nobody kept.
+    // Release the leases of ended sessions first, so that they are not treated as expired.
     let through = session_end::go_on(tx)? && following::go_on(tx)?;
     let before = tx.steps.len();
-    // Something is done in any case: a tick that did nothing would be followed by another.
+    // Always make some progress: a tick that did nothing would only be followed by another.
     while through && (!tx.is_full() || tx.steps.len() == before) {
         let Some((row, value)) = tx.rows.first(&all, &all.end())? else {
             break;
@@ -62,19 +62,21 @@ fn pass_time<S: Store>(tx: &mut Tx<'_, S>) -> Done {
                 tx.steps.extend(due.map(|due| part.step(time_ms, due)))
             }
             Some(_) => {}
-            // Its queue was deleted: the sweep of the runs need not come by here any more.
+            // The deadline is obsolete, for example because its queue was deleted. Removing it here
+            // saves the sweep the work.
             None => tx.rows.delete(&Key::read(&row)?)?,
         }
     }
     scan::go_on(tx)?;
     if through && !awaits_consumers(tx)? {
-        // What stands under a former number is still asked for by those who have not followed.
+        // Consumers that have not migrated yet still read the rows under a subscription's old id.
         garbage::sweep(tx)?;
     }
     Ok(Reply::Done)
 }
 
-/// The active version counts too, because entries of the former one may follow a raise.
+/// Whether garbage collection must wait for the consumers of a deleted subscription to end. The
+/// active version counts too, because entries of the previous version may follow a raise.
 fn awaits_consumers<S: Store>(tx: &Tx<'_, S>) -> Result<bool, StoreError> {
     Ok(
         following::is_ending(tx)?
@@ -82,7 +84,7 @@ fn awaits_consumers<S: Store>(tx: &Tx<'_, S>) -> Result<bool, StoreError> {
     )
 }
 
-/// What was carried out of a deadline.
+/// The part of a deadline's work that was done.
 struct Part {
     queue: u64,
     sub: u32,
@@ -100,7 +102,7 @@ impl Part {
         }
     }
 
-    /// Something that is neither in a queue nor has positions.
+    /// A part for something that has neither a queue nor positions.
     fn single(id: u64) -> Self {
         Self {
             queue: 0,
@@ -128,8 +130,8 @@ impl Part {
     }
 }
 
-/// Carries out a deadline, or as much of it as there is room for. Returns nothing if what it is about is
-/// gone.
+/// Processes as much of a deadline as the work budget allows. Returns `None` if its subject no
+/// longer exists.
 fn carry_out<S: Store>(
     tx: &mut Tx<'_, S>,
     row: &[u8],
@@ -188,7 +190,7 @@ fn carry_out<S: Store>(
     }
 }
 
-/// The run that a deadline is about, if its subscription is still there.
+/// The run that a deadline refers to, if its subscription still exists.
 fn run_of<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<(SubId, Run)>, StoreError> {
     let mut fields = Fields::of(row);
     let first = fields.u64()?;
@@ -203,19 +205,19 @@ fn run_of<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<(SubId, Run
     Ok(Some((sub, run)))
 }
 
-/// Up to where there is room for the messages of a run, each of them on its own.
+/// The end of the part of a run that the work budget allows to process message by message.
 fn end_of_part<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Result<u64, StoreError> {
     Ok(run.first + run.count.min(tx.room_in(sub)?))
 }
 
-/// Up to where there is room for leases that end, each of which may take with it what is leased of its key.
+/// Like [`end_of_part`], for expiring leases, each of which may revoke the other leases of its key.
 fn end_of_leases<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Result<u64, StoreError> {
     let of_key = u64::from(tx.sub(sub)?.settings.per_key_inflight.max(1));
     let to = end_of_part(tx, sub, run)?;
     Ok(run.first + (to - run.first).div_ceil(of_key))
 }
 
-/// Leases are over.
+/// Expires the leases of a run.
 fn lease_over<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, StoreError> {
     let Some((sub, run)) = run_of(tx, row)? else {
         return Ok(None);
@@ -228,8 +230,7 @@ fn lease_over<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, 
         leave_leased(tx, sub, &part, Why::Acknowledged)?;
         return Ok(Some(Part::of_sub(sub, run.first, run.end())));
     }
-    // In order `total` everything behind the first goes back with it, whether it is of the same run or of
-    // another.
+    // In order `total`, all later leases are requeued with the first, whichever run they are in.
     let to = if tx.sub(sub)?.is_total() {
         run.end()
     } else {
@@ -239,7 +240,7 @@ fn lease_over<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, 
     Ok(Some(Part::of_sub(sub, run.first, to)))
 }
 
-/// Backoffs are over.
+/// Makes messages ready after their backoff.
 fn retry<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, StoreError> {
     let Some((sub, run)) = run_of(tx, row)? else {
         return Ok(None);
@@ -279,7 +280,7 @@ fn retry<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, Store
     Ok(Some(Part::of_sub(sub, run.first, to)))
 }
 
-/// Delayed messages are due.
+/// Makes delayed messages ready.
 fn delay_over<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, StoreError> {
     let Some((sub, run)) = run_of(tx, row)? else {
         return Ok(None);
@@ -295,7 +296,7 @@ fn delay_over<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, 
     Ok(Some(Part::of_sub(sub, run.first, to)))
 }
 
-/// Messages expire, in every subscription in which nobody holds them and they are not parked.
+/// Expires messages in every subscription in which they are neither leased nor parked.
 fn expiry<S: Store>(
     tx: &mut Tx<'_, S>,
     row: &[u8],
@@ -331,14 +332,14 @@ fn expiry<S: Store>(
     if to < end && chunk::at(&tx.rows, queue, to)?.is_some() && !planted(Bug::RestOfExpiryForgotten)
     {
         let mut left = BytesMut::from(&count.to_be_bytes()[..]);
-        left.put_u32((to - first) as u32); // it is less than the count
+        left.put_u32((to - first) as u32); // less than `count`, so it fits
         tx.rows.insert(&deadline, left.freeze())?;
     }
     Ok(Some(part(to)))
 }
 
-/// A producer session may have been idle for long enough. A publish does not move the deadline: that is done
-/// here.
+/// Removes a producer session that has been idle for its time to live. Otherwise moves the
+/// deadline, which publishes do not update.
 fn check_idle<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, StoreError> {
     let id = key::last_u64(row)?;
     let now_ms = tx.now_ms;

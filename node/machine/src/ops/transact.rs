@@ -85,7 +85,7 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
             joins::apply(tx, namespace, command, index, &mut done)?;
             bounds.check(tx)?;
         }
-        // The steps may have ended a name that its deletion has spared.
+        // The steps may have completed a fan-in or event that the deletion above had to spare.
         for put in command
             .put
             .iter()
@@ -124,7 +124,8 @@ fn write_key<S: Store>(
     )
 }
 
-/// Acknowledgements and extensions first, then what goes back or is parked, as [`super::settle()`] does it.
+/// Applies acknowledgements and extensions first, then the other outcomes, as [`super::settle()`]
+/// does.
 fn settle_all<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &Transact,
@@ -244,7 +245,8 @@ fn append<S: Store>(
     Ok(positions)
 }
 
-/// Each message gets into every queue with a route for its subject, and must get into one.
+/// Publishes each message to every queue with a route for its subject. Refuses a message that
+/// matches none.
 fn route<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &Transact,
@@ -260,7 +262,7 @@ fn route<S: Store>(
     for (at, message) in messages.heads().enumerate() {
         if !known.contains_key(&message.subject) {
             let found = split::routed_to(tx, namespace, command, &message.subject, &mut owners)?;
-            // To match their patterns is as much again as to read them.
+            // Matching the patterns costs as much as reading them.
             tx.rows.work(found.len() as u64);
             bounds.check(tx)?;
             known.insert(message.subject.clone(), found);
@@ -314,7 +316,8 @@ fn route<S: Store>(
     Ok(())
 }
 
-/// Checks the session, if there is one, and the number. Returns up to where the producer has its receipts.
+/// Checks the session, if any, and the sequence number. Returns the number up to which the producer
+/// has acknowledged its receipts.
 pub(super) fn check_session<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -340,7 +343,7 @@ pub(super) fn check_session<S: Store>(
     Ok(Some(acked))
 }
 
-/// What came of it when it was carried out before.
+/// The stored receipt, if the transaction has already been committed.
 pub(super) fn receipt<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &Transact,

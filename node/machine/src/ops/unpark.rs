@@ -73,7 +73,7 @@ pub(crate) fn unpark<S: Store>(tx: &mut Tx<'_, S>, command: &Unpark) -> Done {
     })
 }
 
-/// A tick carries on with a job whose time has come.
+/// Continues a job that is due.
 pub(super) fn carry_on<S: Store>(tx: &mut Tx<'_, S>, deadline: &[u8]) -> Result<(), StoreError> {
     let id = key::last_u64(deadline)?;
     let (time_ms, _) = key::deadline(deadline)?;
@@ -146,8 +146,8 @@ fn put<S: Store>(tx: &mut Tx<'_, S>, id: u64, job: &Job) -> Result<(), StoreErro
     tx.put_message(&key::job(id), &job)
 }
 
-/// Does as much as there is room for, and something in any case if the rate allows it. True if nothing is
-/// left.
+/// Advances a job within the work budget, and always a little if its rate allows. Returns true if
+/// the job is complete.
 fn step<S: Store>(tx: &mut Tx<'_, S>, job: &mut Job) -> Result<bool, StoreError> {
     let id = sub_of(job);
     tx.touch(id);
@@ -167,14 +167,14 @@ fn step<S: Store>(tx: &mut Tx<'_, S>, job: &mut Job) -> Result<bool, StoreError>
         }
         step_key(tx, LaneId { sub: id, lane }, job, most)?;
         begun = true;
-        // A key of which something is left is still parked, and is found again.
+        // A key with messages left is still parked, so the next iteration finds it again.
         let parked = tx.lane(LaneId { sub: id, lane })?.parked;
         job.lane = Some(if parked { lane } else { lane.saturating_add(1) });
     }
     Ok(true)
 }
 
-/// How many messages may be redriven or discarded before it is asked again; 0: that is for a later entry.
+/// How many messages the next step may redrive or discard; 0: wait for a later entry.
 fn most<S: Store>(tx: &mut Tx<'_, S>, job: &Job, begun: bool) -> Result<u64, StoreError> {
     if begun && tx.is_full() {
         return Ok(0);
@@ -184,7 +184,7 @@ fn most<S: Store>(tx: &mut Tx<'_, S>, job: &Job, begun: bool) -> Result<u64, Sto
         .min(allowed(job, tx.now_ms).saturating_sub(job.done)))
 }
 
-/// Goes on with the parked runs; at the end it turns to the keys.
+/// Processes the next stretch of parked runs. After the last one, switches the job to the keys.
 fn step_runs<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -204,10 +204,10 @@ fn step_runs<S: Store>(
             }
         }
     };
-    // What was redriven may be parked again, and is joined with what lies behind the end.
+    // Redriven messages may have been parked again, and merged with runs beyond the job's end.
     let Some(run) = run.filter(|run| run.first.max(next) < job.end) else {
         job.lane = Some(0);
-        // What is parked there from now on is not its business.
+        // The job ignores messages that are parked in this range later.
         if next < job.end {
             tx.did(Kind::Unparked, id, next, job.end);
         }
@@ -215,7 +215,7 @@ fn step_runs<S: Store>(
     };
     let from = run.first.max(next);
     let mut stop = run.end().min(job.end).min(from.saturating_add(most));
-    // One stretch of messages that are, or are not, selected.
+    // Find the longest stretch whose messages are all selected, or all unselected.
     let selected = selects(tx, id.queue, &job.selector, from)?;
     for position in from + 1..stop {
         if tx.is_full() || selects(tx, id.queue, &job.selector, position)? != selected {
@@ -237,7 +237,7 @@ fn step_runs<S: Store>(
     Ok(())
 }
 
-/// Goes on with a parked key.
+/// Redrives or discards the messages of a parked key.
 fn step_key<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,
@@ -302,7 +302,7 @@ fn next_key(rows: &impl Read, id: SubId, job: &Job) -> Result<Option<u64>, Store
         return Ok(None);
     }
     let end = match key {
-        // A key without bytes is none: it has no lane.
+        // An empty key counts as no key, and has no lane.
         Some(key) => (lane_of(key).max(from), lane_of(key).saturating_add(1)),
         None => (from, u64::MAX),
     };

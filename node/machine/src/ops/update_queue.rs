@@ -38,7 +38,7 @@ pub(crate) fn update_queue<S: Store>(tx: &mut Tx<'_, S>, command: &UpdateQueue) 
     }
     let has_other_routes = routes::set(tx, id, &command.namespace, &command.name, &command.routes)?;
     if before.retain != queue.retain {
-        // What has left must not come back because the new bounds would keep it.
+        // Delete what has already left the retention, so that wider limits do not bring it back.
         garbage::sweep_unneeded(tx, id)?;
     }
     let row = tx.queue(id)?;
@@ -56,7 +56,8 @@ pub(crate) fn update_queue<S: Store>(tx: &mut Tx<'_, S>, command: &UpdateQueue) 
     Ok(Reply::Updated { revision })
 }
 
-/// Whether nobody changed the settings since they were read.
+/// Refuses an update if the settings have changed since they were read. A `given` of 0 skips the
+/// check.
 pub(super) fn check_revision(given: u64, current: u64) -> Result<(), Refusal> {
     if given != 0 && given != current {
         return Err(Refusal::RevisionChanged { given, current });

@@ -32,13 +32,14 @@ use crate::tx::Tx;
 use crate::versions::BATCHED;
 use crate::work::{Kind, rows_per_message};
 
-/// Among so many consumers one is looked for that holds nothing, to give it a message that goes out alone.
+/// How many consumers are searched for an idle one to deliver a suspect message to.
 pub(super) const IDLE_LOOKED_FOR: u64 = 16;
-/// Rows that are touched at least to lease something to another consumer.
+/// The minimum rows touched to lease messages to one more consumer.
 const ROWS_PER_LEASE: u64 = 8;
 
-/// Assigns the subscriptions that the entry touched, and goes on with those that earlier ones left. There is
-/// room for some rows in any case; who is not reached has its turn before any other has another.
+/// Assigns messages in the subscriptions that this entry touched or earlier entries left
+/// unfinished. A minimum budget is guaranteed. A subscription that is not reached gets its turn
+/// before any other gets a second one.
 pub(crate) fn assign_all<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     limits::refresh(tx)?;
     let all = key::all_unassigned();
@@ -47,11 +48,10 @@ pub(crate) fn assign_all<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError>
         none_yet: true,
     };
     let mut done = BTreeSet::new();
-    // Mostly entries before this one left nothing, and then no subscription has to be asked for what they
-    // left of it.
+    // Usually earlier entries left nothing, which saves a lookup per subscription.
     let mut some_left = true;
     while room.is_left(tx) {
-        // Those that were not reached come first.
+        // Subscriptions that were not reached sort first.
         let Some((row, _)) = tx.rows.first(&all, &all.end())? else {
             some_left = false;
             break;
@@ -74,16 +74,16 @@ pub(crate) fn assign_all<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError>
     Ok(())
 }
 
-/// Whether an entry before this one left something of a subscription, which has not had its turn yet.
+/// Whether an earlier entry left the subscription unfinished, and it is still waiting for its turn.
 fn was_left<S: Store>(tx: &Tx<'_, S>, id: SubId) -> Result<bool, StoreError> {
     let left = |reached| Ok::<_, StoreError>(tx.rows.get(&key::unassigned(reached, id))?.is_some());
     Ok(left(true)? || left(false)?)
 }
 
-/// What an entry may do to hand out messages.
+/// An entry's work budget for assigning messages.
 pub(super) struct Allowance {
     until: u64,
-    /// Nothing was handed out yet: something is in any case.
+    /// Nothing has been assigned yet. The first assignment is always allowed.
     pub(super) none_yet: bool,
 }
 
@@ -92,14 +92,14 @@ impl Allowance {
         self.none_yet || tx.rows.touched() < self.until
     }
 
-    /// How many things that touch so many rows each there is room for, at least one.
+    /// How many items of `rows_each` rows fit in the budget; at least one.
     pub(super) fn count<S: Store>(&self, tx: &Tx<'_, S>, rows_each: u64) -> u64 {
         (self.until.saturating_sub(tx.rows.touched()) / rows_each).max(1)
     }
 }
 
-/// Leases what can be leased, as far as there is room. What is left is left to the next entry; `was_left`: by
-/// one before. The subscription may be gone.
+/// Leases a subscription's messages within the budget, and marks it for the next entry if some
+/// remain. `was_left` is set if an earlier entry marked it. The subscription may have been deleted.
 fn assign<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -132,14 +132,15 @@ fn assign<S: Store>(
     Ok(())
 }
 
-/// Whether there may be something that a consumer could have.
+/// Whether a waiting consumer might still get a message.
 fn has_more<S: Store>(tx: &mut Tx<'_, S>, id: SubId, tail: u64) -> Result<bool, StoreError> {
     let sub = tx.sub(id)?;
     let offered = sub.returned + tail.saturating_sub(sub.cursor);
     Ok(sub.waiting > 0 && (offered > 0 || sub.settings.per_key_inflight > 1))
 }
 
-/// Returns whether it stopped because there is no more room.
+/// Assigns messages round-robin, for the orders `none` and `key`. Returns whether the budget ran
+/// out.
 fn deal<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -172,7 +173,7 @@ fn deal<S: Store>(
             .as_ref()
             .map_or_else(|| waiting.into(), |all| all.len() as u64);
         let share = left.div_ceil(waiting);
-        // Everyone who waits now is served at most once in a round, or as many as there is room for.
+        // A round serves each waiting consumer at most once, and only as many as the budget allows.
         let wanted = left.min(waiting);
         let some = room.count(tx, ROWS_PER_LEASE).min(wanted);
         let served = preferred.map_or_else(
@@ -218,8 +219,7 @@ pub(super) fn of_highest_priority<S: Store>(
         .collect())
 }
 
-/// Messages that go out alone, one to each consumer that holds nothing. Returns whether it stopped because
-/// there is no more room.
+/// Leases suspect messages, one to each idle consumer. Returns whether the budget ran out.
 fn deal_suspects<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -255,8 +255,8 @@ fn deal_suspects<S: Store>(
     Ok(false)
 }
 
-/// Who gets nothing but messages that go out alone, if there are any: of those with credit the one that
-/// attached first. None if it could get nothing now in any case.
+/// The consumer that is reserved for suspect messages while there are any: the oldest one with
+/// credit. `None` if all of its credit is in use.
 fn set_aside<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<Option<u64>, StoreError> {
     if tx.sub(id)?.suspects == 0 {
         return Ok(None);
@@ -283,8 +283,8 @@ fn set_aside<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<Option<u64>, Sto
     Ok(None)
 }
 
-/// Consumers that hold messages of a key get more of them: one after the other, each the lowest first.
-/// Returns whether it stopped because there is no more room.
+/// Gives each consumer in turn more messages of the keys that it holds, lowest position first.
+/// Returns whether the budget ran out.
 fn continue_keys<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -300,7 +300,7 @@ fn continue_keys<S: Store>(
         let mut fields = key::Fields::of(&row);
         let position = fields.u64()?;
         let consumer = fields.u64()?;
-        // Whoever ended gets nothing more of a key, though what it held is not released yet.
+        // An ended consumer gets no more of a key, even though its leases are not released yet.
         if set_aside == Some(consumer)
             || tx
                 .find_consumer(consumer)?
@@ -320,7 +320,7 @@ fn continue_keys<S: Store>(
         let run = runs::at(&tx.rows, id, position)?
             .ok_or_else(|| lanes::lost(LaneId { sub: id, lane }, position))?;
         if run.goes_alone() {
-            from = Key::read(&row)?.next(); // when its key is nobody's
+            from = Key::read(&row)?.next(); // a suspect waits until its key has no holder
             continue;
         }
         let part = runs::take(tx, id, &run, position, position + 1)?;
@@ -329,7 +329,8 @@ fn continue_keys<S: Store>(
     Ok(false)
 }
 
-/// The waiting consumers after `last`, then those up to it, but for one: at most so many.
+/// Returns up to `most` waiting consumers in round-robin order, starting after `last` and skipping
+/// `except`.
 pub(super) fn next_waiting(
     rows: &impl Read,
     id: SubId,
@@ -358,8 +359,8 @@ pub(super) fn next_waiting(
     Ok(found)
 }
 
-/// Leases `take` messages that are there, the lowest first, as far as there is room and the consumer has
-/// bytes left. Returns how many.
+/// Leases up to `take` available messages, lowest first, within the budget and the consumer's byte
+/// credit. Returns how many.
 fn hand_out<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -400,7 +401,7 @@ fn hand_out<S: Store>(
     Ok(wanted - take)
 }
 
-/// Returns whether it stopped because there is no more room.
+/// Assigns messages for order `total`. Returns whether the budget ran out.
 fn in_order<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -419,7 +420,8 @@ fn in_order<S: Store>(
     };
     let active = key::last_u64(&key)?;
     let row = tx.consumer(active)?;
-    // Whoever has not followed its subscription yet gets nothing, and stays the first.
+    // A consumer that has not migrated after a seek or purge gets nothing yet, but stays first in
+    // line.
     let mut free = if row.sub_id() == id { row.free() } else { 0 };
     let mut next = 0;
     while free > 0 {
@@ -460,8 +462,8 @@ fn in_order<S: Store>(
     Ok(false)
 }
 
-/// How many of `count` messages from `first` on a consumer may have: the last of them may have more bytes
-/// than it has left.
+/// How many of the `count` messages from `first` on fit in a consumer's byte credit. The last one
+/// may exceed it.
 fn within_bytes<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -507,12 +509,12 @@ fn lease_new<S: Store>(
     let first = tx.sub(id)?.cursor;
     let count = within_bytes(tx, id, consumer, first, count)?;
     tx.sub(id)?.cursor += count;
-    // A message in the tail has no key, or the order asks for none.
+    // No lane to update: a message in the tail has no key, or the order ignores keys.
     room.none_yet = false;
     lease_run(tx, id, consumer, Run::fresh(first, count, State::Ready))
 }
 
-/// Leases messages that are gone from the rows and the counters.
+/// Leases a run that has already been removed from the rows and counters.
 pub(super) fn lease<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,

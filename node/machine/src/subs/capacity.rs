@@ -17,8 +17,9 @@ use crate::tx::Tx;
 use crate::work::Kind;
 use crate::{lookup, outbox, quotas};
 
-/// Refuses messages of these lengths that do not fit into a namespace, a queue or a subscription, or could
-/// not stay whatever is dropped for them. `shared`: how many of their bytes are stored already.
+/// Refuses messages of these lengths if they exceed a limit of the namespace, the queue or a
+/// subscription, and dropping older messages would not help. `shared` is how many of their bytes
+/// are already stored.
 pub(crate) fn check_room<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -81,8 +82,8 @@ fn exceeds_joins_reserve<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result
         > bytes_max)
 }
 
-/// Whether these are one relayed message that alone exceeds the queue's byte limit. Its publisher can no
-/// longer be told, and it would block its outbox forever.
+/// Whether this is a single relayed message that alone exceeds the queue's byte limit. Its
+/// publisher can no longer be notified, and refusing it would block its outbox forever.
 pub(crate) fn is_oversized<S: Store>(tx: &Tx<'_, S>, queue: QueueId, lengths: &[u32]) -> bool {
     let limit = || {
         tx.loaded_queue(queue)
@@ -92,7 +93,8 @@ pub(crate) fn is_oversized<S: Store>(tx: &Tx<'_, S>, queue: QueueId, lengths: &[
         && matches!(lengths, [only] if is_over((*only).into(), limit()))
 }
 
-/// Such a message enters a queue that is empty, or that never makes publishers wait.
+/// Whether an oversized message is admitted anyway, because the queue is empty or drops its oldest
+/// messages.
 pub(crate) fn is_excepted<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -103,8 +105,8 @@ pub(crate) fn is_excepted<S: Store>(
             || sizes(tx, queue)?.iter().all(|size| size.messages == 0)))
 }
 
-/// [`check_room`] for rows that were read: why messages would be refused. The first subscription that lags
-/// too far is named, of those that `names` tells.
+/// The limit checks of [`check_room`], on rows that are already loaded. The refusal names the first
+/// subscription in `names` that lags too far.
 pub(crate) fn refusal_of(
     queue: &Queue,
     subs: &[(SubId, Sub)],
@@ -181,7 +183,7 @@ fn judge(
     Ok(None)
 }
 
-/// Drops the oldest of what each subscription has too much of since these messages were published.
+/// After a publish, drops the oldest messages of each subscription that exceeds a limit.
 pub(crate) fn make_room<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -237,7 +239,7 @@ pub(crate) fn is_limited<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result
     Ok(false)
 }
 
-/// How much a subscription has, and how much it may have.
+/// A subscription's backlog and lag limit.
 struct Size {
     id: SubId,
     messages: u64,
@@ -264,8 +266,8 @@ fn sizes<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<Vec<Size>, Stor
     ids.map(|id| Ok(Size::of(id, tx.sub(id)?, &row))).collect()
 }
 
-/// Drops the oldest messages until so many, of so many bytes, are gone. When the entry is full it stops, but
-/// not before it has dropped as many as were published: what is too much never grows.
+/// Drops the oldest messages until `messages` messages and `bytes` bytes are gone. Stops when the
+/// entry is full, but only after dropping as much as was published, so that the excess never grows.
 fn drop_oldest<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -296,7 +298,7 @@ fn drop_oldest<S: Store>(
                 let first = sub.cursor;
                 let end = sub.seen_end(tail).min(first + most);
                 if first >= end {
-                    return Ok(()); // the rest is not looked at yet
+                    return Ok(()); // the rest is not scanned yet
                 }
                 end_tail(tx, id, end)?;
                 continue;

@@ -14,11 +14,11 @@ use crate::tx::Tx;
 use crate::versions::JOINS;
 use crate::{ids, shared};
 
-/// An entry that has touched this many rows has ticks check the whole queue, instead of marking each chunk.
+/// An entry that has touched this many rows schedules a sweep of the whole queue, instead of
+/// marking each chunk.
 const MARKING_ROWS_MAX: u64 = 3 * ENTRY_ROWS;
 
-/// Deletes those of the chunks of `from..to` that nobody needs any more; what the entry has no room to look
-/// at is left to ticks.
+/// Deletes the unneeded chunks in `from..to`. Those beyond the work budget are left to ticks.
 pub(crate) fn release<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -71,8 +71,7 @@ pub(crate) fn expire<S: Store>(
     delete(tx, queue, chunk)
 }
 
-/// Whether every subscription is done with every message of the chunk, and no bound of what the queue retains
-/// keeps it.
+/// Whether every subscription has finished the chunk, and retention does not keep it.
 pub(crate) fn unneeded<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -81,13 +80,14 @@ pub(crate) fn unneeded<S: Store>(
     Ok(!retain::keeps(tx, queue, chunk)? && !is_needed(tx, queue, chunk)?)
 }
 
-/// Whether some subscription is not done with every message of the chunk.
+/// Whether some subscription has unfinished messages in the chunk.
 pub(crate) fn is_needed<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     chunk: &Chunk,
 ) -> Result<bool, StoreError> {
-    // Who needed one before is likely to need this one, too: mostly one subscription is behind the others.
+    // Usually one subscription lags behind the others, so try the one that needed the previous
+    // chunk first.
     if let Some(last) = tx.last_needed_by(queue)
         && needs(tx, last, chunk)?
     {
@@ -106,7 +106,7 @@ pub(crate) fn is_needed<S: Store>(
     Ok(false)
 }
 
-/// Whether a subscription is not done with every message of the chunk. It may be gone.
+/// Whether the subscription has unfinished messages in the chunk. False if it was deleted.
 fn needs<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, chunk: &Chunk) -> Result<bool, StoreError> {
     let Some(row) = *tx.find_sub(sub)? else {
         return Ok(false);
@@ -117,14 +117,14 @@ fn needs<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, chunk: &Chunk) -> Result<bool
     Ok(runs::before(&tx.rows, sub, chunk.end())?.is_some_and(|run| run.end() > chunk.first))
 }
 
-/// Removes a chunk with everything that goes with it.
+/// Removes a chunk and all its dependent rows.
 pub(crate) fn delete<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     chunk: &Chunk,
 ) -> Result<(), StoreError> {
     let key = key::chunk(queue, chunk.first);
-    // It went already if the last message of it that somebody needed was dropped just now.
+    // Dropping its last needed message may have just deleted it.
     let Some(row) = tx.rows.get(&key)? else {
         return Ok(());
     };
@@ -134,7 +134,7 @@ pub(crate) fn delete<S: Store>(
     forget_with(tx, queue, chunk)
 }
 
-/// Removes what goes with a chunk, but for its place in the index of the latest messages.
+/// Removes a chunk's dependent rows, except those in the latest-per-key index.
 pub(crate) fn forget_with<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -184,7 +184,7 @@ pub(crate) fn expiries(chunk: &Chunk) -> Vec<(u64, u64, u32)> {
     found
 }
 
-/// Has a tick look at messages when they expire.
+/// Sets the timer at which a tick expires these messages.
 pub(crate) fn note_expiry<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -197,7 +197,7 @@ pub(crate) fn note_expiry<S: Store>(
         .insert(&key::deadline_expiry(time_ms, queue, first), count)
 }
 
-/// Of how many messages an expiry is, and of how many of them it was carried out.
+/// Decodes an expiry timer: how many messages it covers, and how many of them have been processed.
 pub(crate) fn expiry_counts(value: &[u8]) -> Result<(u32, u32), StoreError> {
     let bad = || StoreError("an expiry record has invalid message counts".into());
     let (count, done) = value.split_first_chunk().ok_or_else(bad)?;

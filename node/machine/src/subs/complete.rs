@@ -10,10 +10,10 @@ use crate::tables::chunk::bytes_of;
 use crate::tables::{EventKind, LaneId, SubId};
 use crate::tx::Tx;
 
-/// Why they left.
+/// Why messages leave a subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Why {
-    /// The subscription never took them.
+    /// The subscription filtered them out, or never had to deliver them.
     Skipped,
     Acknowledged,
     Cancelled,
@@ -22,7 +22,7 @@ pub(crate) enum Why {
     Dropped,
 }
 
-/// The messages of a run, which is gone already from the rows and the counters, leave.
+/// Completes a run that has already been removed from the rows and counters.
 pub(crate) fn complete<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -32,7 +32,7 @@ pub(crate) fn complete<S: Store>(
     leave_all(tx, sub, &[(*run, why)])
 }
 
-/// The part `from..to` of a run is dropped, whatever state it is in. Who holds it is told.
+/// Drops the part `from..to` of a run in any state, and notifies its holder, if any.
 pub(crate) fn drop_part<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -48,7 +48,7 @@ pub(crate) fn drop_part<S: Store>(
     Ok(())
 }
 
-/// The part `from..to` of a run leaves, whatever state it is in. Who holds it is not told.
+/// Removes and completes the part `from..to` of a run in any state, without notifying its holder.
 pub(crate) fn let_go<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -61,7 +61,7 @@ pub(crate) fn let_go<S: Store>(
     complete(tx, sub, &run.part(from, to), why)
 }
 
-/// Takes the part `from..to` of a run out of everything, whatever state it is in.
+/// Removes the part `from..to` of a run in any state from the rows, counters and lanes.
 pub(crate) fn take_out<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -74,7 +74,7 @@ pub(crate) fn take_out<S: Store>(
         return runs::take(tx, sub, run, from, to).map(drop);
     }
     for (position, lane) in lanes::of(&tx.rows, sub.queue, from, to)? {
-        // What left before it may have changed where it stands.
+        // Removing an earlier message may have changed this one's run.
         let run = runs::at(&tx.rows, sub, position)?
             .ok_or_else(|| lanes::lost(LaneId { sub, lane }, position))?;
         runs::take(tx, sub, &run, position, position + 1)?;
@@ -92,8 +92,8 @@ pub(crate) fn take_out<S: Store>(
     Ok(())
 }
 
-/// The messages of several runs leave together: what is not in a row while this goes on, because it is about
-/// to leave as well, must not be taken for gone already.
+/// Completes several runs at once. Chunks are released only after all runs are counted: these runs
+/// have no rows, so a chunk that one of them still needs would look unneeded.
 pub(crate) fn leave_all<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -108,8 +108,8 @@ pub(crate) fn leave_all<S: Store>(
     Ok(())
 }
 
-/// Counts the messages of a run that is gone from the rows as having left. Whether their chunks are needed is
-/// the caller's to ask.
+/// Records the completion of a run that has been removed from the rows. The caller must release its
+/// chunks.
 pub(crate) fn count_out<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,

@@ -8,8 +8,8 @@ use crate::store::{Store, StoreError};
 use crate::tables::{LaneId, SubId};
 use crate::tx::Tx;
 
-/// Removes `from..to`, but for what a consumer holds, which is seen to when it goes back, and for what is
-/// parked, which never expires any more. Whether their chunks are still needed is the caller's to ask.
+/// Expires the messages in `from..to`. Leased ones expire when they are requeued, and parked ones
+/// never do. The caller must release their chunks.
 pub(crate) fn expire<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -17,7 +17,7 @@ pub(crate) fn expire<S: Store>(
     to: u64,
 ) -> Result<(), StoreError> {
     let tail = tx.queue(sub.queue)?.next_position;
-    // What it has not looked at yet, it finds expired when it does.
+    // Unscanned messages expire when the subscription scans them.
     let to = to.min(tx.sub(sub)?.seen_end(tail));
     let cursor = tx.sub(sub)?.cursor;
     let mut at = from;
@@ -56,7 +56,7 @@ fn expire_part<S: Store>(
         State::Leased { .. } => Ok(()),
         _ if run.kept => Ok(()),
         State::Parked | State::Blocked => Ok(()), // they are kept
-        // Only in a key that is parked anything waits for more than others of its key.
+        // A waiting message counts as parked if its key is parked.
         State::Waiting if keyed => expire_waiting(tx, sub, run, from, to),
         _ => {
             take_out(tx, sub, run, from, to)?;
@@ -65,7 +65,7 @@ fn expire_part<S: Store>(
     }
 }
 
-/// Messages that wait in their keys: those whose key is parked are kept.
+/// Expires messages that wait in their lanes, except those whose key is parked.
 fn expire_waiting<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -73,8 +73,8 @@ fn expire_waiting<S: Store>(
     from: u64,
     to: u64,
 ) -> Result<(), StoreError> {
-    // In stretches that have one fate; where one of them leaves, the others of its key are as parked as
-    // before.
+    // Process stretches with the same outcome. Removing a message does not change whether its key
+    // is parked.
     let mut next: Option<(u64, bool)> = None;
     for (position, lane) in lanes::of(&tx.rows, sub.queue, from, to)? {
         let parked = tx.lane(LaneId { sub, lane })?.parked;
@@ -105,7 +105,7 @@ fn expire_stretch<S: Store>(
         take_out(tx, sub, run, from, to)?;
         return count_out(tx, sub, &run.part(from, to), Why::Expired);
     }
-    // What left before it may have cut its run.
+    // Removing earlier messages may have split the run.
     let run =
         runs::at(&tx.rows, sub, from)?.ok_or_else(|| lanes::lost(LaneId { sub, lane: 0 }, from))?;
     let part = runs::take(tx, sub, &run, from, to)?;

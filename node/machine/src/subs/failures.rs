@@ -11,10 +11,10 @@ use crate::tables::{Failure, Failures, Key, SubId, key, row};
 use crate::tx::Tx;
 use crate::versions::JOINS;
 
-/// What a row takes besides its value.
+/// The bytes charged for a row in addition to its value.
 const KEY_BYTES: u64 = 32;
 
-/// The reason and the stack trace, in an entry of this version.
+/// Splits a failure into its reason and stack trace. Entries before version 6 have no stack traces.
 pub(crate) fn split(version: u32, failure: &str) -> (&str, &str) {
     if version >= crate::versions::OUTBOXES {
         quorate_terms::failure::split(failure)
@@ -23,7 +23,7 @@ pub(crate) fn split(version: u32, failure: &str) -> (&str, &str) {
     }
 }
 
-/// Notes a reason for every message of a run that is about to be written.
+/// Records a failure reason for every message of a run that is about to be written.
 pub(crate) fn note<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -100,7 +100,7 @@ pub(crate) fn count<S: Store>(
     Ok(())
 }
 
-/// Forgets the reasons of `from..to`.
+/// Deletes the failure reasons of `from..to`.
 pub(crate) fn forget<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -115,7 +115,7 @@ pub(crate) fn forget<S: Store>(
     Ok(())
 }
 
-/// Copies the reasons of `from..to` to a subscription's new number.
+/// Copies the failure reasons of `from..to` to a subscription's new internal id.
 pub(crate) fn bring_along<S: Store>(
     tx: &mut Tx<'_, S>,
     old: SubId,

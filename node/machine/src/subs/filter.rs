@@ -8,7 +8,7 @@ use crate::limits::{FILTER_BYTES_MAX, FILTER_HEADERS_MAX};
 use crate::message::Message;
 use crate::reply::{Problem, Refusal};
 
-/// Whether a filter means something. One without any condition is none.
+/// Validates a filter. Returns `None` for one without conditions.
 pub fn check(filter: Option<&Filter>) -> Result<Option<&Filter>, Refusal> {
     let Some(filter) = filter else {
         return Ok(None);
@@ -39,7 +39,7 @@ fn invalid<T>(problem: impl Into<Problem>) -> Result<T, Refusal> {
     })
 }
 
-/// Whether a message is taken.
+/// Whether a message matches the filter.
 pub fn takes(filter: &Filter, message: &Message) -> bool {
     let has = |wanted: &crate::message::Header| message.headers.contains(wanted);
     (filter.subject.is_empty() || pattern::matches(&filter.subject, &message.subject))

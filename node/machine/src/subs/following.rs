@@ -18,7 +18,7 @@ use crate::tables::{Key, SubId, Table, row};
 use crate::tx::Tx;
 use crate::work::Kind;
 
-/// A subscription has a new number: its consumers begin to follow it.
+/// Starts migrating a subscription's consumers to its new internal id.
 pub(crate) fn begin<S: Store>(tx: &mut Tx<'_, S>, sub: SubId) -> Result<(), StoreError> {
     let row = tx.sub(sub)?;
     let seat = SubId {
@@ -38,7 +38,7 @@ pub(crate) fn begin<S: Store>(tx: &mut Tx<'_, S>, sub: SubId) -> Result<(), Stor
     )
 }
 
-/// A subscription is deleted, and its row gone: its consumers begin to end.
+/// Starts ending the consumers of a subscription whose row has been deleted.
 pub(crate) fn begin_to_end<S: Store>(tx: &mut Tx<'_, S>, seat: SubId) -> Result<(), StoreError> {
     tx.rows.delete(&key::following(seat))?;
     if !end(tx, seat, false)? {
@@ -47,8 +47,8 @@ pub(crate) fn begin_to_end<S: Store>(tx: &mut Tx<'_, S>, seat: SubId) -> Result<
     Ok(())
 }
 
-/// Goes on where there is something left, as far as there is room; at least with one consumer. True if
-/// nothing is left.
+/// Continues ending and migrating consumers within the work budget, always at least one. Returns
+/// true if none is left.
 pub(crate) fn go_on<S: Store>(tx: &mut Tx<'_, S>) -> Result<bool, StoreError> {
     let all = key::all_ending();
     let before = tx.steps.len();
@@ -84,7 +84,7 @@ pub(crate) fn is_ending<S: Store>(tx: &Tx<'_, S>) -> Result<bool, StoreError> {
     Ok(tx.rows.uncounted().first(&all, &all.end())?.is_some())
 }
 
-/// From which consumer on it is to be gone on.
+/// Stores the consumer at which the migration resumes, or clears the marker if it is complete.
 fn leave_rest<S: Store>(
     tx: &mut Tx<'_, S>,
     seat: SubId,
@@ -96,8 +96,8 @@ fn leave_rest<S: Store>(
     }
 }
 
-/// The consumers from `from` on follow, as far as there is room; with `in_any_case` something is done.
-/// Returns at which one it stopped.
+/// Migrates the consumers from `from` on within the work budget. `in_any_case` guarantees some
+/// progress. Returns the consumer at which it stopped.
 fn follow<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -130,8 +130,8 @@ fn follow<S: Store>(
     Ok(None)
 }
 
-/// A consumer loses what it holds under a number that its subscription has no more. Returns the position of
-/// what it still holds.
+/// Revokes a consumer's leases under the subscription's old id, within the work budget. Returns the
+/// first position that it still holds.
 fn lose<S: Store>(
     tx: &mut Tx<'_, S>,
     consumer: u64,
@@ -161,7 +161,8 @@ fn lose<S: Store>(
     Ok(None)
 }
 
-/// The consumers of a deleted subscription end, as far as there is room. True if none is left.
+/// Ends the consumers of a deleted subscription within the work budget. Returns true if none is
+/// left.
 fn end<S: Store>(
     tx: &mut Tx<'_, S>,
     seat: SubId,
@@ -185,7 +186,7 @@ fn end<S: Store>(
     Ok(true)
 }
 
-/// Removes a consumer's rows, but for its leases.
+/// Removes a consumer's rows, except its leases.
 pub(crate) fn forget<S: Store>(tx: &mut Tx<'_, S>, consumer: u64) -> Result<(), StoreError> {
     let row = tx.consumer(consumer)?;
     let session = row.session.clone();

@@ -14,7 +14,7 @@ use crate::tables::{Failures, QueueId, SubId, chunk, key};
 use crate::transit::Placing;
 use crate::tx::Tx;
 
-/// Whether a subscription of a queue can have these rules.
+/// Validates the forward rules for a subscription of `queue`.
 pub(crate) fn check(rules: &Forward, queue: &str) -> Result<(), Refusal> {
     for to in rules.queues() {
         Name::queue("forward", to)?;
@@ -29,8 +29,8 @@ pub(crate) fn check(rules: &Forward, queue: &str) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Refuses rules that name a queue which does not exist: mostly that is a slip. It may be deleted later.
-/// Only partition 0 has all queues, so the others take its word.
+/// Refuses rules that name a missing queue, which is usually a mistake. The queue may still be
+/// deleted later. Only partition 0 has all queues, so the others skip the check.
 pub(crate) fn find<S: Store>(tx: &Tx<'_, S>, namespace: u32, rules: &Forward) -> Result<(), Stop> {
     for to in rules.queues().filter(|_| tx.placing != Placing::Arrived) {
         if tx
@@ -73,8 +73,8 @@ pub(crate) fn set<S: Store>(
     tx.put_message(&key::forward(id), &row)
 }
 
-/// Notes that a subscription gives up the messages of a run. They are still stored, and so are the reasons of
-/// their failures.
+/// Schedules copies of a run's messages if a rule matches the event `on`. The messages and their
+/// failure reasons must still be stored.
 pub(crate) fn note<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -87,7 +87,7 @@ pub(crate) fn note<S: Store>(
     let mut at = run.first;
     while at < run.end() {
         let chunk = chunk::holding(&tx.rows, sub.queue, at)?;
-        // Each has reasons of its own, if any has.
+        // Messages with recorded failures are forwarded singly, each with its own reason.
         let stop = if run.noted {
             at + 1
         } else {
@@ -121,8 +121,9 @@ pub(crate) fn note<S: Store>(
     Ok(())
 }
 
-/// Whether a message that a consumer parks leaves instead: for a dead-letter exchange, or because the
-/// consumer discards such messages. The queue's labels prevail, since the consumer may not know a new policy.
+/// Whether a message that a consumer parks is removed instead, because the queue has a dead-letter
+/// exchange or the consumer discards such messages. The queue's labels take precedence, since the
+/// consumer may not know a new policy.
 pub(crate) fn parked_leaves<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -185,8 +186,8 @@ fn last_reason<S: Store>(tx: &Tx<'_, S>, sub: SubId, position: u64) -> Result<St
         .map_or_else(String::new, |failure| failure.reason.clone()))
 }
 
-/// The body of a chunk that is deleted goes too, or later if messages wait to be forwarded: they may lie in
-/// it.
+/// Deletes the body of a deleted chunk. That is postponed while messages wait to be forwarded,
+/// because they may be stored in it.
 pub(crate) fn forget_body<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

@@ -24,7 +24,7 @@ impl LaneId {
     }
 }
 
-/// Each position of `from..to` with its lane, if it has one and the subscription orders by keys.
+/// Each position in `from..to` with its lane; 0: none.
 pub(crate) fn of(
     rows: &impl Read,
     queue: QueueId,
@@ -47,7 +47,8 @@ pub(crate) fn lane_at(rows: &impl Read, queue: QueueId, position: u64) -> Result
     Ok(chunk::at(rows, queue, position)?.map_or(0, |chunk| chunk.lane(position)))
 }
 
-/// Offers a message if its key has no other. Its ready run is the caller's to place.
+/// Offers a message if its lane is empty, and returns whether it was. The caller must then place
+/// its ready run.
 pub(crate) fn begin<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,
@@ -61,7 +62,7 @@ pub(crate) fn begin<S: Store>(
     Ok(is_alone)
 }
 
-/// A message becomes ready: on offer if it is alone, otherwise behind the others.
+/// Adds a ready message to its lane: offered if the lane is empty, otherwise queued.
 pub(crate) fn join<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, run: Run) -> Result<(), StoreError> {
     if begin(tx, id, run.first)? {
         return runs::place(
@@ -91,7 +92,7 @@ pub(crate) fn queue<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, run: Run) -> Resul
     runs::place(tx, id.sub, run)
 }
 
-/// Takes a message out of the queue; its run is the caller's.
+/// Removes a message from the lane's queue. The caller handles its run.
 fn unqueue<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,
@@ -121,7 +122,7 @@ fn count<S: Store>(
     Ok(())
 }
 
-/// A message that is not leased leaves; its run, which stood in `state`, is the caller's.
+/// Removes an unleased message in `state` from its lane. The caller handles its run.
 pub(crate) fn remove<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,
@@ -137,7 +138,8 @@ pub(crate) fn remove<S: Store>(
     advance(tx, id)
 }
 
-/// The backoff of a queued message is over; `run`, which retried, is gone from the rows and the counters.
+/// Moves a queued message from retrying to waiting after its backoff. `run` has already been
+/// removed from the rows and counters.
 pub(crate) fn retried<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,
@@ -155,7 +157,7 @@ pub(crate) fn retried<S: Store>(
     advance(tx, id)
 }
 
-/// A message was leased, which was on offer or the holder's next.
+/// Records the lease of the offered message, or of the holder's next one.
 pub(crate) fn leased<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,
@@ -172,7 +174,8 @@ pub(crate) fn leased<S: Store>(
     set_next(tx, id)
 }
 
-/// A message is not leased any more. What becomes of it, and of its lane, is the caller's.
+/// Removes a message from the lane's leases. The caller must handle the message and advance the
+/// lane.
 pub(crate) fn unleased<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,
@@ -186,7 +189,7 @@ pub(crate) fn unleased<S: Store>(
     Ok(())
 }
 
-/// A leased message leaves, and its key goes on.
+/// Removes a finished leased message, and advances its lane.
 pub(crate) fn finished<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,
@@ -202,7 +205,7 @@ pub(crate) fn finished<S: Store>(
     advance(tx, id)
 }
 
-/// Puts on offer what can be, and only that.
+/// Offers the lane's next eligible message, and withdraws an offer that is no longer valid.
 pub(crate) fn advance<S: Store>(tx: &mut Tx<'_, S>, id: LaneId) -> Result<(), StoreError> {
     let lane = tx.lane(id)?;
     let offered = lane.offered;
@@ -264,7 +267,8 @@ pub(crate) fn list_lease(lane: &mut row::Lane, state: State) -> bool {
     true
 }
 
-/// The first lanes by their hashes, for a reader: all of their leases are listed.
+/// Lists the first `most` lanes in hash order, for queries. Leases that the stored lanes omit are
+/// filled in.
 pub(crate) fn list(
     rows: &impl Read,
     sub: SubId,
@@ -300,7 +304,7 @@ fn waiting(rows: &impl Read, sub: SubId, position: u64) -> Result<Option<Run>, S
     Ok(runs::at(rows, sub, position)?.filter(|run| run.state == State::Waiting))
 }
 
-/// Keeps the row that says which message the holder may get next.
+/// Updates the index row of the message that the key's holder may get next.
 fn set_next<S: Store>(tx: &mut Tx<'_, S>, id: LaneId) -> Result<(), StoreError> {
     let most = tx.sub(id.sub)?.settings.per_key_inflight as usize;
     let lane = tx.lane(id)?;
@@ -326,7 +330,7 @@ fn set_next<S: Store>(tx: &mut Tx<'_, S>, id: LaneId) -> Result<(), StoreError> 
     Ok(())
 }
 
-/// Parks a key: what waits in it, now and later, is parked.
+/// Parks a key. Its waiting messages, present and future, count as parked.
 pub(crate) fn park<S: Store>(tx: &mut Tx<'_, S>, id: LaneId) -> Result<(), StoreError> {
     if !tx.lane(id)?.parked {
         let lane = tx.lane(id)?;
@@ -339,7 +343,7 @@ pub(crate) fn park<S: Store>(tx: &mut Tx<'_, S>, id: LaneId) -> Result<(), Store
     advance(tx, id)
 }
 
-/// Ends the parking of a key. Returns how many messages that frees.
+/// Unparks a key. Returns how many messages that frees.
 pub(crate) fn unpark<S: Store>(tx: &mut Tx<'_, S>, id: LaneId) -> Result<u64, StoreError> {
     let lane = tx.lane(id)?;
     if !lane.parked {
@@ -378,7 +382,7 @@ pub(crate) fn lost(id: LaneId, position: u64) -> StoreError {
     ))
 }
 
-/// Takes note of a lease that a subscription brought along under a new number.
+/// Adds a lease to the lane, and sets the lane's holder.
 pub(crate) fn held<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,

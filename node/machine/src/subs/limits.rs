@@ -116,7 +116,7 @@ pub(super) fn spend<S: Store>(
     )
 }
 
-/// Handles a bucket's timer. Returns the subscription, with the number 0 if it is gone, and the tenant.
+/// Handles a bucket's timer. Returns the subscription (with id 0 if it was deleted) and the tenant.
 pub(crate) fn refill<S: Store>(
     tx: &mut Tx<'_, S>,
     timer: &[u8],
@@ -151,7 +151,7 @@ pub(crate) fn refill<S: Store>(
     Ok((id, tenant))
 }
 
-/// Adds a run that has a tenant to the tenant's counters, or takes it from them.
+/// Adds a run to its tenant's counters, or subtracts it.
 pub(super) fn count<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,

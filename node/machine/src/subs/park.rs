@@ -11,8 +11,8 @@ use crate::store::{Store, StoreError};
 use crate::tables::{EventKind, LaneId, SubId};
 use crate::tx::Tx;
 
-/// Where messages went back to in their order domains: what is leased behind the lowest of each domain must
-/// be revoked. And what left instead.
+/// Collects the consequences of requeuing: the lowest requeued position in each ordering scope,
+/// after which leases must be revoked, and the messages that were not requeued.
 #[derive(Debug, Default)]
 pub(crate) struct Behind {
     /// Lowest position by lane; 0 stands for the whole subscription.
@@ -44,8 +44,8 @@ impl Behind {
     }
 }
 
-/// Parks leased messages, and with `whole_key` whatever follows them under their keys. `part` is a leased run
-/// that is gone from the rows and the counters.
+/// Parks leased messages and, with `whole_key`, the later messages of their keys. `part` is a
+/// leased run that has been removed from the rows and counters.
 pub(crate) fn park<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -53,7 +53,7 @@ pub(crate) fn park<S: Store>(
     whole_key: bool,
     behind: &mut Behind,
 ) -> Result<(), StoreError> {
-    // From now on somebody decides about it, and no clock.
+    // Parked messages no longer expire; a user decides what happens to them.
     runs::place(
         tx,
         sub,
@@ -83,7 +83,7 @@ pub(crate) fn park<S: Store>(
     Ok(())
 }
 
-/// Takes a part of a parked or blocked run out of everything.
+/// Removes a part of a parked or blocked run from the rows, counters and lanes.
 fn take<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -102,8 +102,7 @@ fn take<S: Store>(
     Ok(part)
 }
 
-/// Parked messages are ready again, and so is what was parked with their keys. Returns how many messages that
-/// is.
+/// Makes parked messages ready again, and unparks their keys. Returns how many messages that frees.
 pub(crate) fn redrive<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -138,7 +137,7 @@ pub(crate) fn redrive<S: Store>(
     Ok(freed)
 }
 
-/// Parked messages are done.
+/// Discards parked messages.
 pub(crate) fn discard<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -150,7 +149,8 @@ pub(crate) fn discard<S: Store>(
     complete(tx, sub, &part, Why::Discarded)
 }
 
-/// A parked message is done, and what it held up goes on. False if it is not parked by itself.
+/// Discards one parked message and unparks its key. Returns false unless the message itself is
+/// parked.
 pub(crate) fn take_one<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -160,7 +160,7 @@ pub(crate) fn take_one<S: Store>(
     let Some(run) = run.filter(|run| matches!(run.state, State::Parked | State::Blocked)) else {
         return Ok(false);
     };
-    // Its chunk may go with it.
+    // Read the lane first, because the discard may delete the chunk.
     let lane = if tx.sub(sub)?.is_keyed() {
         lanes::lane_at(&tx.rows, sub.queue, position)?
     } else {
@@ -173,8 +173,8 @@ pub(crate) fn take_one<S: Store>(
     Ok(true)
 }
 
-/// Discards what waits in a parked key below `end`, at most `most` messages. Returns how many those were; the
-/// key is free when nothing is left.
+/// Discards up to `most` waiting messages of a parked key below `end`, and unparks the key once
+/// none is left. Returns how many it discarded.
 pub(crate) fn discard_key<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,

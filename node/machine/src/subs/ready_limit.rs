@@ -19,7 +19,7 @@ use crate::tables::{Key, QueueId, SubId, Table, body_sizes, key};
 use crate::tx::Tx;
 use crate::work::Kind;
 
-/// Waiting consumers whose credit makes room for a publish.
+/// The maximum waiting consumers whose credit counts as capacity for a publish.
 const CONSUMERS_COUNTED: usize = 64;
 /// Runs that are searched for the oldest ready message of an ordered subscription.
 const RUNS_SEARCHED: usize = 1024;
@@ -151,7 +151,7 @@ pub(crate) fn check_room<S: Store>(
         let free = free_credit(tx, id)?;
         longest = longest.max(length);
         biggest = biggest.max(bytes);
-        // The last message finds the most in front of it.
+        // The last message of the batch has the most messages in front of it.
         let in_front = (length + count).saturating_sub(1 + free);
         let needed = if in_front == 0 {
             sizes.iter().copied().max().unwrap_or(0).into()
@@ -179,7 +179,7 @@ pub(crate) fn check_room<S: Store>(
     .map_err(Stop::from)
 }
 
-/// After a publish of so many messages: trims the subscriptions in which no consumer waits.
+/// After a publish of `published` messages, trims the subscriptions that have no waiting consumer.
 pub(crate) fn make_room<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -238,7 +238,7 @@ fn is_handing_over<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<bool, Stor
     Ok(has_standby && tx.consumer(key::last_u64(&first)?)?.credit == 0)
 }
 
-/// At the start of an entry: trims the marked subscriptions, as far as there is room.
+/// At the start of an entry: trims the marked subscriptions, within the work budget.
 pub(crate) fn trim_marked<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     let all = key::all_over_limit();
     let until = tx.rows.touched() + tx.room(1).min(FORWARD_ROWS_MIN);
@@ -255,8 +255,9 @@ pub(crate) fn trim_marked<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError
     Ok(())
 }
 
-/// Drops ready messages while the subscription is over its limit: `at_least` in any case, and more until the
-/// entry has touched `until` rows. Returns how many, and whether that was enough.
+/// Drops ready messages while the subscription is over its limit: `at_least` regardless of the
+/// budget, then more until the entry has touched `until` rows. Returns how many, and whether that
+/// was enough.
 fn trim<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,

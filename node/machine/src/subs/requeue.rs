@@ -32,8 +32,8 @@ pub(crate) struct Failed<'a> {
     pub(crate) reason: &'a str,
 }
 
-/// Leased messages failed: they go back, or are exhausted. `part` is a leased run that is gone from the rows
-/// and the counters.
+/// Requeues failed messages, or exhausts them if they have no attempts left. `part` is a leased run
+/// that has been removed from the rows and counters.
 pub(crate) fn fail<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -52,7 +52,7 @@ pub(crate) fn fail<S: Store>(
             Again::Now | Again::Expired => State::Ready,
         };
         let attempt = part.attempt.saturating_add(1);
-        // Whoever had it is there to say so.
+        // The consumer was alive when the message failed, so reset the count of deaths.
         return go_back(
             tx,
             sub,
@@ -65,7 +65,8 @@ pub(crate) fn fail<S: Store>(
             behind,
         );
     }
-    // Of what is discarded, a copy or a status tells it.
+    // Record the reason only if it can be seen later. For a discarded message, that takes a
+    // forwarded copy or a status.
     if failed.again == Again::Expired
         && (settings.on_exhausted() != OnExhausted::Discard || is_told)
     {
@@ -74,9 +75,9 @@ pub(crate) fn fail<S: Store>(
     exhaust(tx, sub, part, behind)
 }
 
-/// Whoever held these messages died, by itself or cut off from here. They go back without an attempt counted.
-/// A message that is in the hands of one after the other goes out alone before long, and is exhausted if they
-/// die all the same.
+/// Requeues the messages of a consumer that died or was cut off, without counting an attempt. A
+/// message whose consumers keep dying is soon delivered in isolation, and is exhausted if they
+/// still die.
 pub(crate) fn died<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -116,8 +117,8 @@ fn exhaust<S: Store>(
     }
 }
 
-/// Leased messages go back to where they were in their order, but for those whose time has come, which
-/// expire.
+/// Requeues leased messages at their original place in the order. Those past their time to live
+/// expire instead.
 pub(crate) fn go_back<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -151,7 +152,7 @@ pub(crate) fn go_back<S: Store>(
                     trace::note(tx, sub, &piece, EventKind::Parked, "")?;
                     status::changed(tx, sub, &piece)?;
                 }
-                // About a blocked message somebody decides, and no clock.
+                // Blocked messages no longer expire; a user decides what happens to them.
                 let kept = piece.kept || state == State::Blocked;
                 put_back(tx, sub, Run { kept, ..piece }, state, behind)?;
             }
@@ -200,7 +201,7 @@ fn put_back<S: Store>(
     Ok(())
 }
 
-/// Leased messages leave. `part` is gone from the rows and the counters.
+/// Completes leased messages. `part` has been removed from the rows and counters.
 pub(crate) fn leave_leased<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -211,7 +212,7 @@ pub(crate) fn leave_leased<S: Store>(
     complete(tx, sub, part, why)
 }
 
-/// Leased messages are about to leave: their keys go on without them.
+/// Removes leased messages that are about to complete from their lanes, and advances those.
 fn unlease<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, part: &Run) -> Result<(), StoreError> {
     if !tx.sub(sub)?.is_keyed() {
         return Ok(());
@@ -224,8 +225,8 @@ fn unlease<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, part: &Run) -> Result<(), S
     Ok(())
 }
 
-/// Revokes what `consumer` holds behind messages that went back. Counts no attempt, but with `expiring` for
-/// leases that are over as well.
+/// Revokes the leases that `consumer` holds after requeued messages. That counts no attempt, except
+/// with `expiring` for leases that have also expired.
 pub(crate) fn revoke_behind<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -252,7 +253,7 @@ pub(crate) fn revoke_behind<S: Store>(
     Ok(())
 }
 
-/// The leased messages of a lane behind a position.
+/// The leased messages of a lane after the position `lowest`, each as its own run.
 fn singles<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, lowest: u64) -> Result<Vec<Run>, StoreError> {
     let leased = tx.lane(id)?.leased.clone();
     let mut found = Vec::new();
@@ -263,8 +264,8 @@ fn singles<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, lowest: u64) -> Result<Vec<
     Ok(found)
 }
 
-/// Takes a lease away, or a part of one; `over`: it ended by time, which is a failure. What is leased behind
-/// is the caller's.
+/// Revokes all or part of a leased run. With `over`, the lease has expired, which is a failure. The
+/// caller handles later leases.
 fn revoke<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -282,7 +283,7 @@ fn revoke<S: Store>(
     };
     let taken = runs::take(tx, sub, &run, part.first, part.end())?;
     tx.effects.push(Effect::Revoked { consumer, lease });
-    let mut behind = Behind::default(); // the caller goes through everything behind
+    let mut behind = Behind::default(); // unused: the caller visits all later leases
     let kind = if over {
         EventKind::LeaseExpired
     } else {
@@ -295,7 +296,7 @@ fn revoke<S: Store>(
     }
 }
 
-/// Leases of a consumer ended by time: a failure only if it is there.
+/// Handles expired leases. They count as a failed attempt only if the consumer is connected.
 fn ended<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -306,7 +307,8 @@ fn ended<S: Store>(
     match tx.find_consumer(consumer)?.map(|row| row.away()) {
         Some(Away::No) => fail(tx, sub, taken, EXPIRED, behind),
         Some(Away::Lost) => died(tx, sub, taken, behind),
-        // Nobody knows, or its session ended: that was noted of what is released by then.
+        // Count nothing. The consumer's fate is unknown, or its session has ended, which was
+        // recorded only for the leases released so far.
         Some(Away::Unheard) | None => go_back(tx, sub, taken, State::Ready, behind),
     }
 }
@@ -316,8 +318,7 @@ const EXPIRED: Failed<'_> = Failed {
     reason: "",
 };
 
-/// The leases of a run up to `to` ended by time, and with them the others of their domains that are over or
-/// behind them.
+/// Expires the leases of a run up to `to`, and revokes the later leases in the same ordering scope.
 pub(crate) fn expire<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,

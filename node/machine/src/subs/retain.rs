@@ -21,8 +21,8 @@ use crate::versions::JOINS;
 const UNCOUNTED_AT_ONCE: usize = 256;
 const LARGE_CHUNK: u64 = 2048;
 
-/// Whether a chunk is within the bounds, as far as they were carried out. Reads nothing for a queue that has
-/// none.
+/// Whether retention keeps a chunk, as far as the limits have been enforced. Reads nothing for a
+/// queue without limits.
 pub(crate) fn keeps<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -36,8 +36,8 @@ pub(crate) fn keeps<S: Store>(
     Ok(!retain.latest_per_key || tx.rows.get(&key::latest_in(queue, chunk.first))?.is_some())
 }
 
-/// Whether a chunk is beyond the bounds of size and number, or of age at a time. With its
-/// [log record](size::counted), no retained chunk may be older.
+/// Whether a chunk is outside the size or count limit, or outside the age limit at `time_ms`. If
+/// its [log record](size::counted) is given, it must be the oldest retained chunk.
 pub(crate) fn is_beyond(
     queue: &Queue,
     chunk: &Chunk,
@@ -59,7 +59,7 @@ pub(crate) fn is_beyond(
         || retain.for_ms != 0 && too_old_ms(queue, chunk, info) <= time_ms
 }
 
-/// When a chunk is beyond the bound of age. As in Kafka, a later event time extends that.
+/// When a chunk exceeds the age limit. As in Kafka, a later event time extends that.
 pub(crate) fn too_old_ms(queue: &Queue, chunk: &Chunk, info: Option<&LogChunk>) -> u64 {
     chunk
         .published_at_ms()
@@ -67,8 +67,8 @@ pub(crate) fn too_old_ms(queue: &Queue, chunk: &Chunk, info: Option<&LogChunk>) 
         .saturating_add(queue.settings.retain.for_ms)
 }
 
-/// Notes that the messages of a new chunk are the latest of their keys. Returns the positions that are not
-/// that any more, ascending, except for those that it leaves to ticks.
+/// Indexes the messages of a new chunk as the latest of their keys. Returns the superseded
+/// positions in ascending order, except those that it leaves to ticks.
 pub(crate) fn note_latest<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -76,7 +76,7 @@ pub(crate) fn note_latest<S: Store>(
 ) -> Result<Vec<u64>, StoreError> {
     let mut superseded = Vec::new();
     let mut latest = 0;
-    // How many messages of other chunks are not the latest any more, by the first positions.
+    // The change in each older chunk's count of latest messages, keyed by its first position.
     let mut former: BTreeMap<u64, i32> = BTreeMap::new();
     let defers = tx.version >= JOINS && (tx.is_full() || chunk.count() > LARGE_CHUNK);
     let mut deferred = Vec::new();
@@ -167,8 +167,8 @@ fn count_latest<S: Store>(
     }
 }
 
-/// The latest messages of a chunk that is deleted are no longer known as such: what comes next supersedes
-/// nothing.
+/// Removes a deleted chunk's messages from the latest-per-key index, so that the next message of
+/// such a key supersedes nothing.
 pub(crate) fn forget_latest<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -195,7 +195,7 @@ pub(crate) fn forget_latest<S: Store>(
     Ok(())
 }
 
-/// Whether a message has a key, and is not the latest of it, in a queue that retains those.
+/// Whether a newer message has the same key, in a queue that retains the latest message per key.
 pub(crate) fn is_superseded(
     rows: &impl Read,
     queue: QueueId,

@@ -16,20 +16,20 @@ use crate::tables::key::Due;
 use crate::tables::{Key, SubId, Table, key, row};
 use crate::tx::Tx;
 
-/// `count` consecutive positions that share a fate.
+/// `count` consecutive positions with the same delivery state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Run {
     pub(crate) first: u64,
     pub(crate) count: u64,
-    /// The number that their current or next delivery carries.
+    /// The attempt number of their current or next delivery.
     pub(crate) attempt: u32,
     pub(crate) state: State,
     pub(crate) priority: u8,
-    /// Their time came while they were parked: they expire no more.
+    /// They are or were parked, and so no longer expire.
     pub(crate) kept: bool,
     /// Some of them may have failures on record.
     pub(crate) noted: bool,
-    /// How many consumers died with them in hand, one after the other.
+    /// How many consumers in a row died while holding them.
     pub(crate) deaths: u32,
     /// How often they were leased since version 5, up to 2.
     pub(crate) leases: u32,
@@ -44,7 +44,7 @@ pub(crate) enum State {
         first_token: u64,
         deadline_ms: u64,
     },
-    /// May be leased: in order `key` it is on offer.
+    /// Ready to be leased. In order `key`, this is the lane's offered message.
     Ready,
     Retrying {
         at_ms: u64,
@@ -52,9 +52,9 @@ pub(crate) enum State {
     Delayed {
         at_ms: u64,
     },
-    /// Out of its order.
+    /// Parked outside the order, so later messages continue.
     Parked,
-    /// Parked in its place: what follows waits.
+    /// Parked in place, so later messages wait.
     Blocked,
     /// Order `key`: ready, and behind others of its key, or its key is parked.
     Waiting,
@@ -66,7 +66,7 @@ impl Run {
         self.first.saturating_add(self.count)
     }
 
-    /// Messages that nobody has had yet.
+    /// A run of messages that have never been delivered.
     pub(crate) fn fresh(first: u64, count: u64, state: State) -> Run {
         Run {
             first,
@@ -82,14 +82,14 @@ impl Run {
         }
     }
 
-    /// Whether it may be one of them that consumers die of: then each goes to somebody who holds nothing
-    /// else, so that the others are known to be sound.
+    /// Whether these messages are suspected of killing consumers. Each then goes to a consumer that
+    /// holds nothing else, which clears the innocent ones.
     pub(crate) fn goes_alone(&self) -> bool {
         self.deaths >= DEATHS_IN_COMPANY
     }
 
-    /// Whether nothing but their positions tells them apart. Leases are not joined: their tokens would have
-    /// to continue each other.
+    /// Whether the runs differ only in their positions, and so can be merged. Leased runs never
+    /// are, because their tokens would have to be consecutive.
     pub(crate) fn is_like(&self, other: &Run) -> bool {
         !matches!(self.state, State::Leased { .. })
             && Run {
@@ -116,7 +116,7 @@ impl Run {
         part
     }
 
-    /// As the outside sees it, if it is leased.
+    /// The holder and the public form of the lease, if the run is leased.
     pub(crate) fn lease(&self, sub: SubId) -> Option<(u64, Lease)> {
         let State::Leased {
             consumer,
@@ -243,8 +243,8 @@ impl Run {
     }
 }
 
-/// A run that is listed as held by a consumer has to be: whoever takes it out of the list would never come to
-/// its end otherwise.
+/// Checks that a run in a consumer's index of leases is really leased to it. Otherwise a loop that
+/// drains the index would never end.
 pub(crate) fn check_holder(run: &Run, sub: SubId, consumer: u64) -> Result<(), StoreError> {
     match run.lease(sub) {
         Some((holder, _)) if holder == consumer => Ok(()),
@@ -301,8 +301,8 @@ pub(crate) fn at_or_after(
     }
 }
 
-/// The ready run that goes first: the lowest of the highest priority. In order `total`, which has no
-/// priorities: the lowest from `from` on that is in its order and not leased, though it may retry or be
+/// The next ready run: the lowest position with the highest priority. In order `total`, which has
+/// no priorities, it is the lowest unleased run in the order from `from` on, and may be retrying or
 /// blocked.
 pub(crate) fn first_ready(
     rows: &impl Read,
@@ -317,7 +317,7 @@ pub(crate) fn first_ready(
     ready_within(rows, sub, &start, &key::of_sub(Table::ReadyRun, sub).end())
 }
 
-/// The first ready run that goes out alone; not in order `total`.
+/// The first ready run of suspect messages. Not used in order `total`.
 pub(crate) fn first_suspect(rows: &impl Read, sub: SubId) -> Result<Option<Run>, StoreError> {
     ready_within(
         rows,
@@ -409,8 +409,8 @@ pub(crate) fn erase<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Resu
     Ok(())
 }
 
-/// Removes the row and the index rows of a leased run of a subscription's former number; its deadline may
-/// have passed and be gone.
+/// Removes a leased run and its index rows under a subscription's old id. Its deadline row may
+/// already be gone.
 pub(crate) fn erase_abandoned<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -423,11 +423,12 @@ pub(crate) fn erase_abandoned<S: Store>(
     Ok(())
 }
 
-/// The index rows of a run; `total`: of a subscription of that order.
+/// The index rows of a run. `total` is whether the subscription has order `total`.
 pub(crate) fn index(sub: SubId, run: &Run, total: bool) -> [Option<Key>; 2] {
     let first = run.first;
     let ready = key::ready_run(sub, run.priority, first);
-    // What holds up everything behind it stands among what is ready, so that it is found in its place.
+    // A run that blocks later ones is also indexed as ready, so that assignment finds it in
+    // position order.
     let holds_up = total.then(|| ready.clone());
     match run.state {
         State::Leased {
@@ -470,7 +471,7 @@ pub(crate) fn count<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Resu
     shift(tx, sub, run, u64::saturating_add)
 }
 
-/// Takes a run from the counters.
+/// Subtracts a run from the counters.
 pub(crate) fn uncount<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -521,7 +522,8 @@ fn shift<S: Store>(
     Ok(())
 }
 
-/// Takes `from..to` out of a run, whose other parts stay, and out of the counters. Returns the part.
+/// Removes `from..to` from a run and from the counters, keeping the rest of the run. Returns the
+/// removed part.
 pub(crate) fn take<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -534,7 +536,7 @@ pub(crate) fn take<S: Store>(
     Ok(Run { tenant: 0, ..part })
 }
 
-/// Takes `from..to` out of a run, whose other parts stay. Counts nothing. Returns the part.
+/// Like [`take`], but leaves the counters unchanged.
 pub(crate) fn carve<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -558,7 +560,7 @@ pub(crate) fn carve<S: Store>(
     Ok(run.part(from, to))
 }
 
-/// Writes and counts a run, joined with its neighbours where they share its fate.
+/// Writes and counts a run, merging it with neighbours in the same state.
 pub(crate) fn place<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: Run) -> Result<(), StoreError> {
     count(tx, sub, &run)?;
     let mut joined = run;

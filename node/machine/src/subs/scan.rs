@@ -25,10 +25,11 @@ use crate::tx::Tx;
 use crate::versions::{BATCHED, OUTBOXES};
 use crate::work::Kind;
 
-/// What a new lane counts for besides its lookup. It is written only at the end of the entry.
+/// The rows charged for a new lane in addition to its lookup. The lane is written only at the end
+/// of the entry.
 const LANE_ROWS: u64 = 3;
 
-/// What becomes of a message.
+/// How a scan classifies a message.
 enum Fate {
     Ready(u8),
     Delayed(u64, u8),
@@ -36,7 +37,7 @@ enum Fate {
     NotTaken,
 }
 
-/// The subscriptions of a queue look at a chunk that was just published.
+/// Scans a newly published chunk for every subscription of the queue.
 pub(crate) fn look_at_new<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -56,7 +57,7 @@ pub(crate) fn look_at_new<S: Store>(
             sub.unseen_from = chunk.first;
         }
         if sub.unseen_from != 0 {
-            // It will come by; until then they are in no figure.
+            // The scan will reach these messages later. Until then they count towards no backlog.
             sub.bytes_done += chunk.bytes(chunk.first, chunk.end());
         } else if is_seen(sub, chunk, true) {
             look_as_far_as_there_is_room(tx, id, chunk, body)?;
@@ -65,8 +66,8 @@ pub(crate) fn look_at_new<S: Store>(
     Ok(())
 }
 
-/// A subscription looks at a new chunk. What the entry has no room for it looks at later, as one that is new
-/// does.
+/// Scans a new chunk within the work budget. Ticks scan the rest, as they do for a new
+/// subscription.
 fn look_as_far_as_there_is_room<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -89,7 +90,8 @@ fn look_as_far_as_there_is_room<S: Store>(
     Ok(())
 }
 
-/// Whether there is anything to see for a subscription. What is new has not expired yet.
+/// Whether the subscription must examine the chunk's messages individually. Those of a new chunk
+/// cannot have expired yet.
 fn is_seen(sub: &Sub, chunk: &Chunk, new: bool) -> bool {
     let of_order = match sub.settings.order() {
         Order::None | Order::Unspecified => PRIORITISED,
@@ -99,7 +101,8 @@ fn is_seen(sub: &Sub, chunk: &Chunk, new: bool) -> bool {
     sub.filtered || chunk.has(DELAYED | of_order | if new { 0 } else { EXPIRES })
 }
 
-/// Looks at the messages `from..to` of a chunk, of which some are superseded. Nothing before them is unseen.
+/// Scans the messages `from..to` of a chunk, skipping the `superseded` ones. All earlier messages
+/// must have been scanned.
 fn look<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -131,7 +134,7 @@ fn look<S: Store>(
                 chunk.head(body, position)?
             };
             let message = Message::decode(encoded);
-            // What cannot be read was not admitted; it is nobody's to filter.
+            // Admission rejects undecodable messages, so the filter need not handle them.
             if message.is_ok_and(|message| !takes(filter, &message)) {
                 return Ok(Fate::NotTaken);
             }
@@ -150,7 +153,7 @@ fn look<S: Store>(
             _ => Fate::Ready(priority),
         })
     };
-    // All get their rows before any leaves: a chunk without rows would be taken for one that nobody needs.
+    // Write all runs before completing any message; otherwise the chunk would look unneeded.
     let mut gone = Vec::new();
     let mut next: Option<Run> = None;
     for position in from..to {
@@ -193,7 +196,7 @@ fn take_in<S: Store>(tx: &mut Tx<'_, S>, id: SubId, run: Option<Run>) -> Result<
     }
 }
 
-/// What lies in the tail below `to` gets a row, and the tail begins there.
+/// Moves the part of the tail below `to` into a ready run, so that the tail starts at `to`.
 pub(crate) fn end_tail<S: Store>(tx: &mut Tx<'_, S>, id: SubId, to: u64) -> Result<(), StoreError> {
     let sub = tx.sub(id)?;
     let first = sub.cursor;
@@ -204,7 +207,8 @@ pub(crate) fn end_tail<S: Store>(tx: &mut Tx<'_, S>, id: SubId, to: u64) -> Resu
     runs::place(tx, id, Run::fresh(first, to - first, State::Ready))
 }
 
-/// Messages that are in no row and no counter become ready, each in its order.
+/// Makes messages ready, adding them to their lanes in order `key`. They must not be in any row or
+/// counter.
 pub(crate) fn make_ready<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -243,8 +247,9 @@ pub(crate) fn make_ready<S: Store>(
     place(tx, from, run.end())
 }
 
-/// Subscriptions that are behind go on looking, as far as there is room; at least one does. They take turns,
-/// or one with a long backlog would stop the deliveries of all after it.
+/// Continues the scans of subscriptions that are behind, within the work budget and for at least
+/// one. They take turns, because one with a long backlog would otherwise stall deliveries for all
+/// after it.
 pub(crate) fn go_on<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     let all = key::all_looking();
     let turn = key::looking_turn();
@@ -268,7 +273,8 @@ pub(crate) fn go_on<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     next.map_or(Ok(()), |(row, _)| tx.rows.insert(&turn, row))
 }
 
-/// Looks at what a subscription has not seen, as far as there is room. Returns from where to where that was.
+/// Scans a subscription's unscanned messages within the work budget. Returns the range that it
+/// scanned.
 pub(crate) fn catch_up<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(u64, u64), StoreError> {
     tx.touch(id);
     let first = tx.sub(id)?.unseen_from;
@@ -303,7 +309,7 @@ pub(crate) fn catch_up<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(u64, 
     Ok((first, from))
 }
 
-/// Looks at a chunk that is not new, from a position on, as far as there is room. Returns up to where.
+/// Scans an older chunk from the position `from`, within the work budget. Returns where it stopped.
 fn look_at_part<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -331,7 +337,7 @@ fn look_at_part<S: Store>(
     sub.bytes_done = sub.bytes_done.saturating_sub(chunk.bytes(from, to));
     sub.unseen_from = to;
     if seen || !superseded.is_empty() {
-        // Only a filter asks for what is in them.
+        // Only a filter needs the messages' contents.
         let filtered = tx.sub(id)?.filtered;
         let body = if filtered {
             chunk::body(&tx.rows, id.queue, chunk)?
@@ -343,7 +349,7 @@ fn look_at_part<S: Store>(
     Ok(to)
 }
 
-/// Nothing is stored from `from` to `to`.
+/// Advances the cursor over `from..to`, where no messages are stored.
 fn skip<S: Store>(tx: &mut Tx<'_, S>, id: SubId, from: u64, to: u64) -> Result<(), StoreError> {
     if from < to {
         end_tail(tx, id, from)?;

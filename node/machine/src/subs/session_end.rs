@@ -17,10 +17,10 @@ use crate::tables::{EventKind, Key, SubId, key};
 use crate::tx::Tx;
 use crate::work::Kind;
 
-/// Value of a row of who leaves and did not want to.
+/// The value of a `leaving` row whose consumer died.
 const DIED: &[u8] = &[1];
 
-/// Begins to release what a consumer holds whose session ends.
+/// Starts releasing the leases of a consumer whose session is ending.
 pub(crate) fn begin<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -39,7 +39,8 @@ pub(crate) fn begin<S: Store>(
     Ok(())
 }
 
-/// Goes on with those that ended, as far as there is room; at least with one. True if nothing is left.
+/// Continues releasing the leases of ended sessions, within the work budget and for at least one.
+/// Returns true if none is left.
 pub(crate) fn go_on<S: Store>(tx: &mut Tx<'_, S>) -> Result<bool, StoreError> {
     let all = key::all_leaving();
     let mut one_did = false;
@@ -64,7 +65,8 @@ pub(crate) fn go_on<S: Store>(tx: &mut Tx<'_, S>) -> Result<bool, StoreError> {
     Ok(true)
 }
 
-/// Releases what a consumer holds, as far as there is room. Returns the position of what it still holds.
+/// Releases a consumer's leases within the work budget. Returns the first position that it still
+/// holds.
 fn release<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -72,8 +74,8 @@ fn release<S: Store>(
     died: bool,
 ) -> Result<Option<u64>, StoreError> {
     tx.touch(sub);
-    // In order `total` nobody may get what comes behind it: it goes back at once, and a consumer holds the
-    // less of it.
+    // In order `total`, later messages must not be delivered first, so all leases are released at
+    // once. That is why credit is capped in this order.
     let whole = tx.sub(sub)?.is_total();
     let held = key::held_by(sub, consumer);
     let mut begun = false;
@@ -94,7 +96,8 @@ fn release<S: Store>(
         };
         let part = runs::take(tx, sub, &run, run.first, to)?;
         trace::note(tx, sub, &part, EventKind::Released, "")?;
-        // Nobody else holds anything behind it.
+        // No other consumer holds later messages of the same ordering scope, so there is nothing to
+        // revoke.
         match died {
             true => requeue::died(tx, sub, part, &mut Behind::default())?,
             false => go_back(tx, sub, part, State::Ready, &mut Behind::default())?,

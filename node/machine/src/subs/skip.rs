@@ -6,8 +6,8 @@ use crate::tables::row::Skipped;
 use crate::tables::{QueueId, SubId};
 use crate::tx::Tx;
 
-/// Before a message is stored: nothing is in between for any subscription. One that has not looked that far
-/// finds out when it does.
+/// Skips the lost positions in the queue and its subscriptions; call before storing a message. A
+/// subscription whose scan is behind skips them when it gets there.
 pub(crate) fn skip_lost<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), StoreError> {
     let from = tx.queue(queue)?.next_position;
     let to = tx.next_position(queue)?;

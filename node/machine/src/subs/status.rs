@@ -18,7 +18,7 @@ use crate::tables::row::{self, Status};
 use crate::tables::{EventKind, Failures, Key, QueueId, SubId, chunk, key};
 use crate::tx::Tx;
 
-/// What a row and its timer take besides the value, roughly.
+/// The approximate size of a status row and its timer, without the value.
 pub(crate) const OVERHEAD_BYTES: u64 = 80;
 
 /// Sets how long a subscription keeps statuses. Zero also discards those that it has.
@@ -50,7 +50,8 @@ pub(crate) fn keep_for<S: Store>(tx: &mut Tx<'_, S>, id: SubId, keep_ms: u64) ->
     Ok(())
 }
 
-/// A new message has taken the id, so the status of an earlier one must not stand for it.
+/// Deletes the statuses for an id that a new message has reused, so that they are not mistaken for
+/// its own.
 pub(crate) fn supersede<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -81,7 +82,7 @@ pub(crate) fn tracked<S: Store>(
     Ok(found)
 }
 
-/// Records how the messages of a run leave. Their failures are still stored.
+/// Records the outcome of a run's messages. Their failures must still be stored.
 pub(super) fn finish<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -121,7 +122,7 @@ pub(super) fn finish<S: Store>(
     Ok(())
 }
 
-/// Wakes those who wait for these messages.
+/// Wakes the clients that watch these messages' statuses.
 pub(super) fn changed<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -241,7 +242,8 @@ pub(crate) fn remove<S: Store>(tx: &mut Tx<'_, S>, place: &Key) -> Result<(), St
     tx.rows.remove(place, &value)
 }
 
-/// The statuses of a deleted queue count no more.
+/// Adds a status to the byte counts, or subtracts it. Those of a deleted queue are no longer
+/// counted.
 fn count<S: Store>(
     tx: &mut Tx<'_, S>,
     place: &Key,

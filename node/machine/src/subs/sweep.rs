@@ -19,8 +19,8 @@ use crate::versions::JOINS;
 /// How many messages a sweep looks up in the key index at a time.
 const LOOKUP_MESSAGES: u64 = 128;
 
-/// After a publish, which superseded messages: what is not retained any more because of it leaves. Nothing
-/// leaves for its age: that is for ticks.
+/// Enforces retention after a publish that superseded these positions. The age limit is left to
+/// ticks.
 pub(crate) fn after_publish<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -42,8 +42,8 @@ pub(crate) fn after_publish<S: Store>(
     Ok(())
 }
 
-/// Messages that are superseded leave, unless somebody has to be done with them first, and so do batches that
-/// keep none; as far as there is room. Returns the position of what is left.
+/// Drops superseded messages, unless `until_done` is set, and deletes the chunks left without a
+/// latest message. Returns the position at which the work budget ran out, if it did.
 fn let_go_of_superseded<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -81,8 +81,8 @@ fn let_go_of_superseded<S: Store>(
     Ok(None)
 }
 
-/// Ticks look from a position on for what is not within the bounds any more, or from where they are if that
-/// is before.
+/// Schedules a retention sweep from the position `from`, unless one is already pending at an
+/// earlier position.
 fn leave_to_sweep<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -96,8 +96,8 @@ fn leave_to_sweep<S: Store>(
     }
 }
 
-/// A batch goes of which no message is the latest of its key, unless somebody has to be done with it first.
-/// Returns up to where it was dropped, if there is no room for all of it.
+/// Evicts a chunk that has no latest message of any key. With `until_done`, it stays until it is
+/// finished. Returns the position at which the work budget ran out, if it did.
 fn pass_kept_for_key<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -120,8 +120,8 @@ fn pass_kept_for_key<S: Store>(
     pass(tx, queue, chunk).map(|()| None)
 }
 
-/// The oldest batch that is retained for a time may be too old. Returns from where to where messages were let
-/// go.
+/// Handles the timer for the oldest chunk's age limit. Returns the range of positions that it
+/// evicted.
 pub(crate) fn due<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<(u64, u64), StoreError> {
     let queue = Fields::of(row).queue()?;
     let (time_ms, _) = key::deadline(row)?;
@@ -159,8 +159,8 @@ fn is_beyond<S: Store>(
     ))
 }
 
-/// Lets go of a chunk that is beyond the bounds, or of as many of its messages as there is room for. Returns
-/// up to where that is done.
+/// Evicts a chunk that is outside the limits, or as much of it as the work budget allows. Returns
+/// where it stopped.
 fn pass_part<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -172,7 +172,7 @@ fn pass_part<S: Store>(
             .saturating_add(tx.room_everywhere(queue)?)
             .min(chunk.end());
         if to < chunk.end() {
-            // It is passed when nothing of it is left.
+            // The queue moves past the chunk only once all of its messages are dropped.
             drop_everywhere(tx, queue, from, to)?;
             return Ok(to);
         }
@@ -185,7 +185,7 @@ fn pass_part<S: Store>(
     Ok(chunk.end())
 }
 
-/// The first message of a chunk that some subscription is not done with, or else its end.
+/// The first message of a chunk that some subscription has not finished, or else the chunk's end.
 fn first_open<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -201,7 +201,7 @@ fn first_open<S: Store>(
         let in_run = run.map_or_else(|| chunk.end(), |run| run.first.max(chunk.first));
         let tail = tx.queue(queue)?.next_position;
         let row = tx.sub(sub)?;
-        // What it has not looked at leaves with the chunk.
+        // Unscanned messages simply disappear with the chunk.
         let in_tail = if row.cursor < row.seen_end(tail) {
             row.cursor.max(chunk.first)
         } else {
@@ -231,7 +231,7 @@ pub(crate) fn after_split<S: Store>(
     Ok(())
 }
 
-/// The settings were changed: the new bounds apply at once, to everything that is stored.
+/// Applies changed retention settings immediately, to everything that is stored.
 pub(crate) fn changed<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), StoreError> {
     tx.queue(queue)?.kept_from = 0;
     let mut at = None;
@@ -241,12 +241,12 @@ pub(crate) fn changed<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<()
     let garbage = key::garbage_retain(queue);
     match at {
         Some(at) if !through => tx.rows.put(&garbage, Bytes::copy_from_slice(&at)),
-        _ => tx.rows.delete(&garbage), // of an earlier change
+        _ => tx.rows.delete(&garbage), // cancels the sweep of an earlier change
     }
 }
 
-/// Goes through the chunks from `at` on, and lets go what is not within the bounds; leaves in `at` where to
-/// go on. True if nothing is left.
+/// Evicts what is outside the limits in the chunks from `at` on, and advances `at`. Returns true if
+/// nothing is left.
 pub(crate) fn sweep<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -254,11 +254,11 @@ pub(crate) fn sweep<S: Store>(
     until: u64,
 ) -> Result<bool, StoreError> {
     if tx.find_queue(queue)?.is_none() {
-        return Ok(true); // it was deleted: everything goes
+        return Ok(true); // the queue's own sweep deletes everything
     }
     let now_ms = tx.now_ms;
     while tx.rows.touched() < until {
-        // It may have stopped within a chunk.
+        // The previous sweep may have stopped inside a chunk.
         let from = at.as_ref().map_or(Ok(0), |at| key::last_u64(at))?;
         let Some(chunk) = chunk::at_or_after(&tx.rows, queue, from)? else {
             return Ok(true);
@@ -277,7 +277,7 @@ pub(crate) fn sweep<S: Store>(
         if !retain::keeps(tx, queue, &chunk)? {
             left = pass_kept_for_key(tx, queue, &chunk, until)?;
         } else if !retain.latest_per_key {
-            return Ok(true); // and so is everything after it
+            return Ok(true); // this chunk and all later ones are retained
         } else if !retain.until_done {
             // Looking through a whole chunk could use up every tick before it drops anything.
             let from = from.max(chunk.first);
@@ -294,7 +294,8 @@ pub(crate) fn sweep<S: Store>(
     Ok(false)
 }
 
-/// Lets go the oldest batches that are beyond the bounds, at a time. False if there may be more.
+/// Evicts the oldest chunks that are outside the limits at `time_ms`. Returns false if more may
+/// remain.
 fn advance<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, time_ms: u64) -> Result<bool, StoreError> {
     let until = tx.until(RETAIN_ROWS_MIN);
     while tx.rows.touched() < until {
@@ -312,7 +313,7 @@ fn advance<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, time_ms: u64) -> Result
     Ok(false)
 }
 
-/// Lets go of a chunk that is beyond the bounds. False if there is no room for all of it.
+/// Evicts a chunk that is outside the limits. Returns false if the work budget ran out first.
 fn pass_all<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -327,7 +328,7 @@ fn pass_all<S: Store>(
     Ok(true)
 }
 
-/// Has a tick look when the oldest batch within the bounds is too old.
+/// Sets the timer for when the oldest retained chunk exceeds the age limit.
 fn set_due<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), StoreError> {
     let row = tx.queue(queue)?;
     let old = row.retain_due_ms;
@@ -343,7 +344,8 @@ fn set_due<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), StoreErro
         .map(|chunk| size::counted(tx, queue, chunk))
         .transpose()?
         .flatten();
-    // A chunk with a far event time may leave for another reason, and must not delay the next.
+    // A chunk with an event time far in the future may be deleted for another reason, and must not
+    // delay the next one.
     let recheck_ms = tx.now_ms.saturating_add(RETAIN_RECHECK_MS);
     let row = tx.queue(queue)?;
     let new = oldest.map_or(0, |chunk| {
@@ -364,19 +366,20 @@ fn set_due<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), StoreErro
     Ok(())
 }
 
-/// A chunk that is not within the bounds goes, unless somebody has to be done with it first and is not.
+/// Deletes a chunk that is outside the limits, unless `until_done` is set and it has unfinished
+/// messages.
 fn pass<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, chunk: &Chunk) -> Result<(), StoreError> {
     if !tx.queue(queue)?.settings.retain.until_done {
         drop_everywhere(tx, queue, chunk.first, chunk.end())?;
     } else if !chunks::unneeded(tx, queue, chunk)? {
         return Ok(());
     }
-    // A subscription that has not looked at it yet will find that it is gone.
+    // A subscription that has not scanned the chunk yet will skip the gap.
     chunks::expire(tx, queue, chunk)
 }
 
-/// Drops messages that are superseded, whose positions ascend, until so many rows are touched. Returns the
-/// first that is left.
+/// Drops the superseded messages at these ascending positions until the entry has touched `until`
+/// rows. Returns the first position that is left.
 fn drop_superseded<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -402,7 +405,7 @@ fn drop_superseded<S: Store>(
     Ok(None)
 }
 
-/// Drops `from..to` in every subscription, as far as it has looked, whatever state it is in.
+/// Drops the scanned messages in `from..to` in every subscription, whatever their state.
 fn drop_everywhere<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -419,7 +422,7 @@ fn drop_everywhere<S: Store>(
     Ok(())
 }
 
-/// Drops `from..to` in a subscription, as far as it has looked.
+/// Drops the scanned messages in `from..to` in one subscription.
 fn drop_stretch<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,

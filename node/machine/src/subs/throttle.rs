@@ -1,9 +1,9 @@
 //! Leases the messages of a subscription that has rate or concurrency limits.
 //!
-//! One message at a time goes to the next consumer: the first in the order of delivery whose tenant is within
-//! its limits. A ready message of a tenant that is not gets *throttled*: it stays ready, but in the tenant's
-//! own index, so that nobody reads it again. A key has one lease at a time, and a suspect message holds up
-//! the others until a consumer is idle.
+//! Messages are leased one at a time: the next consumer gets the first message in delivery order
+//! whose tenant is within its limits. A ready message of a tenant at its limit is *throttled*: it
+//! stays ready, but moves to the tenant's own index, so that it is not read again. A key has one
+//! lease at a time, and a suspect message holds up the others until a consumer is idle.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -21,7 +21,7 @@ use crate::tables::{SubId, Table, key};
 use crate::tx::Tx;
 use crate::work::{WHOLE_SUBSCRIPTION, number_of_tenant};
 
-/// Returns whether it stopped because the entry has no more room.
+/// Leases messages within the subscription's limits. Returns whether the work budget ran out.
 pub(super) fn deal<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -80,7 +80,8 @@ pub(super) fn deal<S: Store>(
     }
 }
 
-/// After the limits have changed, returns the throttled runs to the others. True if some are left.
+/// After the limits have changed, moves the throttled runs back to the ready index. Returns true if
+/// some are left.
 pub(super) fn reset<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -101,7 +102,7 @@ pub(super) fn reset<S: Store>(
     Ok(tx.sub(id)?.is_rethrottling)
 }
 
-/// The first ready run that is not known to be over a limit. That of the tail has no row.
+/// The first ready run that is not known to be over a limit. It may be the tail, which has no row.
 pub(crate) fn next(
     rows: &impl Read,
     id: SubId,

@@ -22,7 +22,7 @@ fn is_on<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<bool, StoreErro
         .is_some_and(|queue| queue.settings.trace_bytes > 0))
 }
 
-/// Notes what becomes of the messages of a run in a subscription. `run` is as it was before that.
+/// Records an event for the messages of a run. `run` is in its state from before the event.
 pub(crate) fn note<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -59,8 +59,8 @@ pub(crate) fn note<S: Store>(
     Ok(())
 }
 
-/// Notes what becomes of `count` messages of a queue from a position on. `producer`: the session that they
-/// are published in; 0: none.
+/// Records a queue-wide event for `count` messages from `first_position` on. `producer` is the
+/// publishing session; 0: none.
 pub(crate) fn note_all<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -92,7 +92,7 @@ pub(crate) fn note_all<S: Store>(
     Ok(())
 }
 
-/// Writes what was noted in an entry.
+/// Writes the events that the entry has recorded.
 pub(crate) fn write<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     let mut of_queues: BTreeMap<QueueId, Vec<Event>> = BTreeMap::new();
     for (queue, event) in std::mem::take(&mut tx.traced) {
@@ -104,7 +104,7 @@ pub(crate) fn write<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     }
     let until = tx.until(TRACE_ROWS_MIN);
     for (queue, events) in of_queues {
-        // It may have been deleted, or keep none any more.
+        // The queue may have been deleted, or its tracing turned off.
         if !is_on(tx, queue)? {
             continue;
         }
@@ -121,7 +121,7 @@ pub(crate) fn write<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
         if !part.is_empty() {
             put(tx, queue, part)?;
         }
-        // Of many queues not each may have its turn: ticks go on.
+        // The budget may not cover every queue; ticks trim the rest.
         if !trim(tx, queue, until)? {
             tx.rows.put(&key::garbage_trace(queue), Bytes::new())?;
         }
@@ -144,8 +144,8 @@ fn put<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, events: Vec<Event>) -> Result<
     tx.rows.insert(&key::trace(id, number), row.into())
 }
 
-/// Removes the oldest rows of a queue's trace that are too many, as far as there is room. True if nothing of
-/// them is left.
+/// Removes a queue's oldest trace rows while the trace exceeds its limit, within the work budget.
+/// Returns true if it is now within the limit.
 pub(crate) fn trim<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -155,7 +155,7 @@ pub(crate) fn trim<S: Store>(
     loop {
         let Some(queue) = tx.find_queue(id)? else {
             return Ok(true);
-        }; // all of it goes
+        }; // the queue's own sweep deletes everything
         if queue.traced_bytes <= queue.settings.trace_bytes {
             return Ok(true);
         }

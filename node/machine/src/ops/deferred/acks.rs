@@ -1,5 +1,5 @@
-//! Deferred acknowledgements. Each is checked against its lease in its turn; adjacent ones are written as
-//! one range.
+//! Deferred acknowledgements. Each is checked against its lease in command order; adjacent ones are
+//! written as one range.
 
 use std::collections::BTreeMap;
 
@@ -90,7 +90,7 @@ fn run_at<S: Store>(
     Ok(found)
 }
 
-/// Notes the acknowledgements of a command that has passed its checks.
+/// Buffers the acknowledgements of a command that has passed its checks.
 pub(super) fn push<S: Store>(tx: &mut Tx<'_, S>, acks: Vec<Ack>) {
     tx.deferred
         .acks

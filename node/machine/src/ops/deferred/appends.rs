@@ -1,5 +1,5 @@
-//! Deferred publishes. Each gets its positions in its turn; those to one queue are written as one chunk.
-//! A compressed batch gets a chunk of its own.
+//! Deferred publishes. Each gets its positions in command order; those to one queue are written as
+//! one chunk. A compressed batch gets a chunk of its own.
 //!
 //! Only plain queues qualify, in which a publish has no effect but its own messages: they have no length
 //! limit, retention bound, filter, trace or pending copies.
@@ -22,16 +22,16 @@ use crate::tx::Tx;
 use crate::versions::BATCHED;
 use crate::work::{Kind, rows_per_message};
 
-/// Subscriptions of a plain queue.
+/// The maximum subscriptions of a plain queue.
 pub(super) const SUBS_MAX: usize = 16;
 /// Rows that writing a chunk touches, apart from its subscriptions.
 const CHUNK_ROWS: u64 = 4;
 
 #[derive(Default)]
 pub(super) struct Appends {
-    /// The queues that were looked at; `None` for one that is not plain.
+    /// The queues checked so far; `None` for one that is not plain.
     queues: BTreeMap<QueueId, Option<Target>>,
-    /// Of all deferred messages.
+    /// The total size of the deferred messages.
     bytes: u64,
     /// The most rows that writing them touches.
     rows: u64,
@@ -61,8 +61,8 @@ impl Target {
     }
 }
 
-/// Whether these publishes of a command are certain to succeed, and the entry has room to write them.
-/// `more_bytes`: what the command stores besides.
+/// Whether these publishes of a command are certain to succeed and fit in the entry's work budget.
+/// `more_bytes` is the size of anything else that the command stores.
 pub(in crate::ops) fn admits<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -87,7 +87,7 @@ pub(in crate::ops) fn admits<S: Store>(
             return Ok(false);
         }
     }
-    // What deferred acknowledgements free is not counted, so this errs towards the usual way.
+    // Bytes freed by deferred acknowledgements are not counted, so this errs towards not deferring.
     Ok(rows < tx.room(1) && quotas::check_bytes(tx.namespace(namespace)?, bytes).is_ok())
 }
 
@@ -136,7 +136,7 @@ fn look_at<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<Option<Target
     }))
 }
 
-/// Notes a publish that [`admits`] accepted. Returns its positions.
+/// Buffers a publish that [`admits`] accepted. Returns its positions.
 pub(in crate::ops) fn push<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

@@ -1,12 +1,14 @@
 //! Applies the common commands of an entry as one batch. Since version 3.
 //!
-//! A plain transaction, acknowledgement or publish is checked and answered in its turn, but its leases and
-//! messages are only noted. [`write`] then carves each leased run once, and writes one chunk per queue.
+//! A plain transaction, acknowledgement or publish is checked and answered in command order, but
+//! its changes to leases and messages are only buffered. [`write`] then splits each leased run
+//! once, and writes one chunk per queue.
 //!
 //! Two rules keep the result equal to that of applying the commands singly:
 //! - Every other command, and the end of the entry, calls [`write`] first, so no code sees deferred state.
-//! - A command is deferred only if it is certain to succeed, and noted only after its last check. In any
-//!   other case it goes the usual way, which finds the refusal. Nothing that is deferred needs undo.
+//! - A command is deferred only if it is certain to succeed, and buffered only after its last
+//!   check. Otherwise it takes the regular path, which produces the refusal. Deferred changes never
+//!   need undo.
 
 mod acks;
 mod appends;
@@ -25,7 +27,7 @@ use crate::versions::BATCHED;
 pub(super) use appends::{admits, push};
 pub(super) use names::whole_queue;
 
-/// What was answered and is not written yet.
+/// The buffered changes of commands that have been answered but not written yet.
 #[derive(Default)]
 pub(crate) struct Deferred {
     entry: Bytes,
@@ -47,7 +49,7 @@ impl Deferred {
 pub(crate) fn apply<S: Store>(tx: &mut Tx<'_, S>, op: Op) -> Done {
     let deferred = match &op {
         _ if tx.version < BATCHED => return op.apply(tx),
-        // It decides by itself, once it has checked its session.
+        // A publish decides itself whether to defer, after checking its session.
         Op::Publish(_) => return op.apply(tx),
         Op::Transact(command) => plain::transact(tx, command),
         Op::Settle(command) => plain::settle(tx, command),

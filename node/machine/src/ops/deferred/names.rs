@@ -6,7 +6,7 @@ use crate::store::Store;
 use crate::tables::{QueueId, SubId};
 use crate::tx::Tx;
 
-/// Names of each kind, which are searched in turn.
+/// The maximum cached names of each kind. The lookup is linear.
 const REMEMBERED_MAX: usize = 16;
 
 #[derive(Default)]

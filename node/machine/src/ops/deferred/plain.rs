@@ -1,5 +1,5 @@
-//! Defers the transactions and settles that are plain. Each function returns `None` or a refusal, and leaves
-//! no change, if the command has to go the usual way.
+//! Defers plain transactions and settles. If a command must take the regular path, each function
+//! returns `None` or a refusal, and changes nothing.
 
 use quorate_simpoint::{Bug, planted};
 
@@ -15,14 +15,16 @@ use crate::store::Store;
 use crate::tx::Tx;
 use crate::versions::JOINS;
 
-/// Publishes, keys or requirements of a plain transaction. It stays far below the limits on its work.
+/// The maximum publishes, keys or requirements of a plain transaction. This keeps it far below the
+/// work limits.
 const PARTS_MAX: usize = 16;
-/// Messages that a plain transaction acknowledges.
+/// The maximum messages that a plain transaction acknowledges.
 const ACKS_MAX: u64 = 256;
 
 const _: () = assert!((PARTS_MAX * appends::SUBS_MAX) as u64 <= TRANSACTION_REACH_MAX);
 
-/// Whether it reads nothing that deferred commands change, but for the leases that it acknowledges.
+/// Whether the transaction reads nothing that deferred commands change, except the leases that it
+/// acknowledges.
 fn is_plain(command: &Transact) -> bool {
     let Transact {
         require,

@@ -337,7 +337,8 @@ fn kept_message<S: Store>(
     Ok(is_current.then(|| with_header(decode(then.message()), TIMEOUT_HEADER, NO_EVENT)))
 }
 
-/// A relayed waiter whose name is taken can only time out. It loses its id, which belongs to the first one.
+/// Handles a relayed waiter whose name is already taken, so that it can only time out. It loses its
+/// id, which belongs to the first waiter.
 pub(super) fn time_out_surplus_waiter<S: Store>(
     tx: &mut Tx<'_, S>,
     home: &mut Home,

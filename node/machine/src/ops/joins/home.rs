@@ -27,7 +27,7 @@ pub(super) struct Home {
     pub(super) partition: u32,
     /// The step was confirmed earlier, so it can no longer be refused.
     pub(super) is_accepted: bool,
-    /// Its transaction both waits for its name and signals it.
+    /// The step's transaction both waits for this name and signals it.
     pub(super) is_paired: bool,
     /// Where the step's message went.
     pub(super) published: Option<Placed>,
@@ -57,7 +57,7 @@ impl Home {
         partitions::bind(&self.namespace, self.partition)
     }
 
-    /// What all its outboxes have in common.
+    /// The fields that all of this partition's outboxes share.
     pub(super) fn outbox(&self) -> Transit {
         Transit {
             namespace: self.namespace.clone(),
@@ -230,7 +230,7 @@ impl Encoded {
     }
 }
 
-/// A message that was validated with its step.
+/// Decodes a message that was validated with its step.
 pub(super) fn decode(encoded: Bytes) -> Message {
     Message::decode(encoded).unwrap_or_default()
 }

@@ -34,10 +34,10 @@ use crate::tx::Tx;
 use crate::work::{Kind, Step};
 use crate::{lookup, quotas, transit, validate};
 
-/// Rejected steps that are listed.
+/// How many of the latest rejected steps are kept.
 const REJECTIONS_KEPT: usize = 16;
 
-/// What a step makes of its record.
+/// The record after a step, and the step's outcome.
 struct Decision {
     record: Record,
     outcome: JoinOutcome,
@@ -114,7 +114,8 @@ fn decide<S: Store>(
     ))
 }
 
-/// An incomplete fan-in stays. Any other record expires, after it has waited for `waits_ms`.
+/// Writes a record. That of an incomplete fan-in never expires; any other expires `KEPT_MS` after
+/// `waits_ms`.
 fn write<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -165,7 +166,8 @@ fn relay<S: Store>(tx: &mut Tx<'_, S>, here: &Home, join: &Join) -> Result<u64, 
     )
 }
 
-/// A child that needs no quota. Its name then exceeds the quota by at most one such message.
+/// Whether a child is small enough to skip the quota. Each fan-in then exceeds the quota by at most
+/// one such message.
 fn is_small(join: &Join) -> bool {
     join.message.len() <= KEPT_MESSAGE_BYTES_MAX
 }
@@ -225,7 +227,8 @@ fn with_own_partition<S: Store>(tx: &Tx<'_, S>, here: &Home, join: &Join) -> Res
     })
 }
 
-/// Applies a step that another partition has accepted. One that does not fit its record is listed.
+/// Applies a step that another partition has accepted. A step that does not match its record is
+/// added to the list of rejections.
 pub(super) fn take_relayed<S: Store>(
     tx: &mut Tx<'_, S>,
     id: u32,
@@ -283,7 +286,7 @@ pub(super) fn take_relayed<S: Store>(
     put::write(tx, id, &put, Writer::Join { needs_quota: false }).map(drop)
 }
 
-/// Carries out the timeout that a deadline names. Writing the record removes the deadline.
+/// Handles the timeout that a deadline row refers to. Writing the record removes the deadline.
 pub(super) fn time_out<S: Store>(tx: &mut Tx<'_, S>, deadline: &[u8]) -> Result<(), StoreError> {
     let (id, name) = key::of_deadline_kv(deadline)?;
     let Found::Record(record) = joins::read(&tx.rows, id, KvKey::stored(&name)?)? else {

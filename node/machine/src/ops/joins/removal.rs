@@ -18,7 +18,7 @@ use crate::transit;
 use crate::tx::Tx;
 use crate::versions::JOINS;
 
-/// Whether a write may delete a record, or the note that stands for one.
+/// Whether a write may delete a record, or the marker of a relayed one.
 pub(in crate::ops) fn may_delete_record(put: &Put) -> bool {
     put.delete && (put.key.starts_with(FAN_IN_PREFIX) || put.key.starts_with(EVENT_PREFIX))
 }
@@ -115,7 +115,7 @@ pub(super) fn take<S: Store>(tx: &mut Tx<'_, S>, namespace: &str, join: &Join) -
     }
 }
 
-/// Sends a removal to partition 0, unless this is that one.
+/// Sends a removal to partition 0. Does nothing in partition 0 itself.
 fn relay<S: Store>(
     tx: &mut Tx<'_, S>,
     id: u32,
