@@ -3,14 +3,12 @@
 
 use std::time::Duration;
 
-/// Tells the time that a leader draws replicated time towards.
+/// The wall clock towards which a leader slews replicated time.
 pub trait Clock: Send + Sync + 'static {
-    /// Milliseconds since 1970. It may jump: see `shards/proposal/time.rs` for what replicated time makes of
-    /// it.
+    /// Milliseconds since 1970. It may jump; `shards/proposal/time.rs` describes how replicated time handles that.
     fn now_ms(&self) -> u64;
 
-    /// By how much it was moved forward on purpose since the node started, in a test that does not want to
-    /// wait. Replicated time goes with it at once, as if so much had passed. A real clock never is.
+    /// How far a test has advanced this clock since the node started. Replicated time follows immediately, as if that much time had passed. Always zero for a real clock.
     fn skipped(&self) -> Duration {
         Duration::ZERO
     }
@@ -21,7 +19,7 @@ pub trait Clock: Send + Sync + 'static {
 pub struct SystemClock;
 
 impl Clock for SystemClock {
-    #[allow(clippy::disallowed_methods)] // the one place
+    #[allow(clippy::disallowed_methods)] // the only reader of system time
     fn now_ms(&self) -> u64 {
         let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         since.map_or(0, |d| u64::try_from(d.as_millis()).unwrap_or(u64::MAX))

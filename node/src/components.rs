@@ -16,24 +16,24 @@ use crate::random::{Random, SystemRandom};
 use crate::service::traces::Traces;
 use crate::shards::intercept::Interceptor;
 
-/// What a node is made of: everything that is not deterministic.
+/// A node's nondeterministic dependencies.
 #[derive(Clone)]
 pub struct Components {
     /// The wall clock.
     pub clock: Arc<dyn Clock>,
-    /// Draws ids.
+    /// Generates ids.
     pub random: Arc<dyn Random>,
     /// Connects and listens.
     pub transport: Arc<dyn Transport>,
     /// Runs blocking disk work.
     pub disk: Arc<dyn DiskRunner>,
-    /// Ends the process, when a store has met an error after which it must not go on.
+    /// Terminates the process after a fatal storage error.
     pub on_fatal: OnFatal,
-    /// Collects the spans of messages that belong to a trace, if anybody does.
+    /// Collects the spans of traced messages, if tracing is enabled.
     pub traces: Option<Arc<dyn Traces>>,
     /// Fetches the backup that a new cluster begins with, if this node founds one.
     pub first_backup: Option<Arc<dyn Fn() -> BackupBytes + Send + Sync>>,
-    /// What the program reads and writes: [`Versions::OWN`], but where an older or a later one is played.
+    /// The format versions that this build reads and writes: [`Versions::OWN`], unless a test simulates another release.
     pub versions: Versions,
     /// The commit that the program was built from, for the version metric.
     pub commit: &'static str,
@@ -43,7 +43,7 @@ pub struct Components {
     pub fetch_keys: Option<FetchKeys>,
     /// The HTTP API and the console. Without them the HTTP port has only health and metrics.
     pub http_api: Option<Routes>,
-    /// Aims faults at commands, in a test cluster.
+    /// Injects faults into commands, in a test cluster.
     pub interceptor: Option<Arc<dyn Interceptor>>,
 }
 

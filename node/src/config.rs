@@ -15,118 +15,111 @@ use crate::{service, shards::proposal};
 pub use kafka::KafkaListeners;
 pub use sharding::{REPLICAS_PER_NODE_MAX, Sharding};
 
-/// Stands for the hash of the first token if its file does not exist. No token has it.
+/// The placeholder for the first token's hash if its file does not exist. It matches no token.
 pub const MISSING_TOKEN: [u8; 32] = [0; 32];
 
-/// Everything that a node is told. What it is made of is in [`crate::Components`].
+/// A node's settings. Its dependencies are in [`crate::Components`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
     /// Stable name of the node, unique in the cluster.
     pub name: String,
-    /// Where it keeps its identity, log and state.
+    /// The directory for the node's identity, log and state.
     pub data_dir: PathBuf,
     /// `host:port` to serve clients on.
     pub client_addr: String,
     /// `host:port` to serve peers on.
     pub peer_addr: String,
-    /// `host:port` to serve health on, over HTTP.
+    /// `host:port` of the HTTP port, for health probes and metrics.
     pub http_addr: String,
     /// `host:port` for the AMQP gateway, which takes its listener with [`crate::Node::take_amqp_port`].
     pub amqp_addr: Option<String>,
     /// The ports of the Kafka gateway, which takes them with [`crate::Node::take_kafka_ports`].
     pub kafka: KafkaListeners,
-    /// Settings of the HTTP API, which is served there too.
+    /// Settings of the HTTP API, which is served on `http_addr`.
     pub http: crate::http::Settings,
-    /// `host:port` at which clients reach it, if that is not where it listens: behind a load balancer, or in
-    /// a container.
+    /// `host:port` at which clients reach the node, if it differs from the listen address, as behind a load balancer or in a container.
     pub advertise_client_addr: Option<String>,
-    /// The same for its peers.
+    /// `host:port` at which peers reach the node, if it differs from the listen address.
     pub advertise_peer_addr: Option<String>,
-    /// The first members of the cluster with their peer addresses, in the order of their ids; empty for a
-    /// node that is a member already.
+    /// The names and peer addresses of the cluster's initial members, in id order. May be empty for a node that is already a member.
     pub bootstrap: Vec<(String, String)>,
-    /// Peer addresses of members: a new node asks them to be taken in.
+    /// Peer addresses of members, to which a new node sends its join request.
     pub join: Vec<String>,
-    /// A data directory that is damaged or lost its log is set aside, and the node joins as a new member.
+    /// Whether to set aside a data directory that is damaged or has lost its log, and join as a new member.
     pub rejoin: bool,
-    /// UID of the pod in which the node runs, if it does.
+    /// The UID of the node's Kubernetes pod, if any.
     pub pod_uid: Option<String>,
-    /// While this node leads, it has a member compacted whose state has more than so many bytes of free
-    /// pages, and more free ones than used ones; 0: never.
+    /// While this node leads, it triggers compaction on a member whose state has more than this many bytes of free pages, and more free pages than used ones. 0 disables it.
     pub compact_above_bytes: u64,
     /// Zones, data nodes and the placement of data shards.
     pub sharding: Sharding,
-    /// Times and sizes of replication.
+    /// Timeouts and size limits of replication.
     pub raft: quorate_raft::Settings,
-    /// Bounds of the proposer.
+    /// The proposer's limits.
     pub proposal: proposal::Limits,
-    /// Bodies that were read and not answered yet, in bytes.
+    /// The limit on request bodies that were read but not yet answered, in bytes.
     pub unanswered_bytes_max: usize,
-    /// Most connections of clients; beyond it the one goes that has had no call for longest.
+    /// The limit on client connections. At the limit, a new connection evicts the longest-idle one.
     pub client_connections_max: usize,
-    /// File descriptors beyond those of the clients. Replicas that need more take them from the clients.
+    /// File descriptors available beyond the clients' share. Replicas that need more reduce that share.
     pub spare_descriptors: usize,
-    /// What each user may have of the node.
+    /// Per-user limits on this node.
     pub user_limits: service::UserLimits,
-    /// Most subscriptions that have metrics of their own: the longest ones.
+    /// The limit on subscriptions with their own metrics. The longest ones are chosen.
     pub metrics_subscriptions_max: usize,
-    /// What requests may hold of which not everything has come yet, in bytes.
+    /// The memory limit for partially received requests, in bytes.
     pub half_read_bytes_max: usize,
-    /// Publishing, and whatever else stores something new, stops when the volume of the log or of the state
-    /// has less than this left, in bytes; unused pages of their files count as left. The rest is for what
-    /// makes room.
+    /// Publishes and other writes that add data are rejected when the volume of the log or the state has fewer free bytes than this. Unused pages in their files count as free. The reserve is for operations that free space.
     pub disk_reserve_bytes: u64,
-    /// Size that the map of the log, and of each state, may grow to, in bytes. It is reserved, not used.
+    /// The maximum size of the log's map and of each state's, in bytes. It is only reserved, not allocated.
     pub map_bytes_max: u64,
-    /// What the log takes before it is on disk, in bytes: what a disk that hangs costs in memory.
+    /// The limit on log bytes queued for writing, which bounds memory use while the disk hangs.
     pub log_queue_bytes: u64,
     /// Certificates; without them nothing is encrypted.
     pub tls: Option<Tls>,
-    /// Hash of a token ([`Secret::hash`](crate::service::access::credentials::Secret::hash)). As long as
-    /// there are no users, whoever shows it may do everything, and nobody else anything; `None`: everybody.
+    /// The hash of the first token ([`Secret::hash`](crate::service::access::credentials::Secret::hash)). While there are no users, this token grants full access and all other callers are rejected. With `None`, everyone has full access until then.
     pub first_token: Option<[u8; 32]>,
-    /// Whose signed tokens are accepted.
+    /// The issuer whose JWTs are accepted.
     pub jwt: Option<service::access::jwt::Issuer>,
-    /// Listens where others than this host reach it, even if everybody may connect.
+    /// Allows listening on non-loopback addresses without TLS and authentication.
     pub insecure: bool,
 }
 
-/// Certificates of a node, and whose it accepts.
+/// A node's certificate and the CAs that it trusts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tls {
-    /// What clients and other nodes are shown.
+    /// The certificate and key presented to clients and other nodes.
     pub identity: Identity,
-    /// Clients need a certificate signed by one of these; `None`: they need none.
+    /// The CAs for client certificates. With `None`, clients need no certificate.
     pub client_ca: Option<PathBuf>,
-    /// Who signs the certificates of members.
+    /// The CAs for member certificates.
     pub peer_ca: PathBuf,
 }
 
-/// Smallest map, in bytes: with less, what settles and deletes would find no pages.
+/// The minimum map size, in bytes. With less, settles and deletes could run out of pages.
 pub const MAP_BYTES_MIN: u64 = 16 * 1024 * 1024;
-/// Largest map, in bytes: what the address space of a process has, with room for several.
+/// The maximum map size, in bytes. Several such maps fit in a process's address space.
 pub const MAP_BYTES_MAX: u64 = 16 << 40;
-/// Smallest reserve of the disk, in bytes.
+/// The minimum disk reserve, in bytes.
 pub const DISK_RESERVE_BYTES_MIN: u64 = 1024 * 1024;
-/// Least time after which a log counts as stalled: two looks at it, or every write would be a stall.
+/// The minimum time after which a log counts as stalled. It spans two checks; otherwise every write would look like a stall.
 pub const LOG_STALL_AFTER_MIN: Duration = Duration::from_millis(500);
 
-/// What `raft.election_ms_max` may be: a shorter one is over before any network has answered, with a longer
-/// one nobody replaces a dead leader in time.
+/// The valid range of `raft.election_ms_max`. A shorter timeout expires before any network round trip, and a longer one replaces a dead leader too late.
 pub const ELECTION_TIMEOUT_MS: std::ops::RangeInclusive<u64> = 20..=60_000;
 
-/// A setting that cannot be used.
+/// An invalid setting.
 #[derive(Debug, Clone, thiserror::Error, PartialEq, Eq)]
 #[error("{key}: {problem}")]
 pub struct Invalid {
     /// The setting.
     pub key: &'static str,
-    /// What is wrong with it, and what it may be.
+    /// The problem, and the valid values.
     pub problem: String,
 }
 
 impl Config {
-    /// A node with everything at its default.
+    /// Creates a configuration with default settings.
     pub fn new(name: impl Into<String>, data_dir: impl Into<PathBuf>) -> Self {
         Self {
             name: name.into(),
@@ -178,7 +171,7 @@ impl Config {
         addresses
     }
 
-    /// Checks what can be checked without touching anything.
+    /// Validates the settings without any I/O.
     pub fn check(&self) -> Result<(), Invalid> {
         let invalid = |key, problem: &str| {
             Err(Invalid {
@@ -268,7 +261,7 @@ impl Config {
         self.check_exposure(&addresses)
     }
 
-    /// Refuses to listen where strangers may connect, unless that is asked for.
+    /// Rejects non-loopback addresses without TLS and authentication, unless `insecure` is set.
     fn check_exposure(&self, addresses: &[(&'static str, &String)]) -> Result<(), Invalid> {
         let is_closed = self
             .tls
@@ -306,7 +299,7 @@ impl Config {
                 format!("must be at least {least}: acks and deletes also need disk space"),
             );
         }
-        // The longest row has to arrive before its receiver gives up.
+        // The largest row must arrive before its receiver times out.
         if (1..1 << 20).contains(&self.raft.snapshot_bytes_per_second) {
             return invalid(
                 "snapshot-rate",
@@ -353,13 +346,13 @@ impl Config {
         Ok(())
     }
 
-    /// Checks what only the volume of the data directory can tell.
+    /// Checks the disk reserve against the size of the data directory's volume.
     pub(crate) fn check_volume(
         &self,
         volume: &quorate_storage::disk::Volume,
     ) -> Result<(), Invalid> {
         if volume.total_bytes == 0 || self.disk_reserve_bytes < volume.total_bytes {
-            return Ok(()); // one that does not say how large it is admits nothing until it does
+            return Ok(()); // a volume of unknown size admits no writes until it is known
         }
         let reserve = self.disk_reserve_bytes >> 20;
         let total = volume.total_bytes >> 20;
@@ -373,13 +366,12 @@ impl Config {
         })
     }
 
-    /// Whether the list of the first members names this node. Where it does not, the node joins them: so all
-    /// nodes can have the same settings.
+    /// Whether the bootstrap list names this node. If not, the node joins the listed members, so all nodes can share the same settings.
     pub fn is_a_first_member(&self) -> bool {
         self.bootstrap.iter().any(|(name, _)| *name == self.name)
     }
 
-    /// The first members know each other by the list: whoever forms a cluster must be where it says.
+    /// Checks that this node's peer address matches its bootstrap entry, by which the other initial members find it.
     pub(crate) fn check_founding(&self) -> Result<(), Invalid> {
         let is_listed = |addr| {
             self.bootstrap
@@ -396,7 +388,7 @@ impl Config {
         }
     }
 
-    /// Nobody said that others reach another port than the one that the node listens on.
+    /// Without an advertised address, the listen port must match the bootstrap entry.
     fn check_founding_port(&self) -> Result<(), Invalid> {
         let port = |addr: &str| split_addr(addr).map_or(0, |(_, port)| port);
         let listed = self.bootstrap.iter().find(|(name, _)| *name == self.name);
@@ -415,7 +407,7 @@ impl Config {
         }
     }
 
-    /// Peer addresses of the others: whom a new node asks to be taken in.
+    /// The peer addresses of other nodes, to which a new node sends its join request.
     pub fn seeds(&self) -> Vec<String> {
         let listed = self
             .bootstrap
@@ -425,9 +417,7 @@ impl Config {
         self.join.iter().chain(listed).cloned().collect()
     }
 
-    /// Where the others reach the peer API: as it was told, as the bootstrap list has it, or where it
-    /// listens. `None` if that is a wildcard. The list is that of the first start: a node that listens at
-    /// another port of a host has moved.
+    /// The peer address to advertise: the configured one, else the bootstrap entry, else the listen address (`None` if that is a wildcard). The bootstrap list dates from the first start, so a node that now listens on another port of a specific host has moved, and advertises its listen address.
     pub fn advertised_peer_addr(&self, bound_port: u16) -> Option<String> {
         if self.advertise_peer_addr.is_some() {
             return self.advertise_peer_addr.clone();
@@ -447,7 +437,7 @@ impl Config {
         }
     }
 
-    /// The client address that others are told: a wildcard is replaced by the host that peers use.
+    /// The client address to advertise. A wildcard host is replaced by the host that peers use.
     pub fn advertised_client_addr(&self, bound_port: u16) -> String {
         if let Some(addr) = &self.advertise_client_addr {
             return addr.clone();
@@ -474,7 +464,7 @@ impl Config {
     }
 }
 
-/// Whether a host name or address stands for this machine.
+/// Whether a host name or address is a loopback address.
 pub fn is_loopback(host: &str) -> bool {
     host == "localhost"
         || host
@@ -487,7 +477,7 @@ fn is_wildcard(host: &str) -> bool {
     matches!(host, "0.0.0.0" | "[::]")
 }
 
-/// Whether who listens on both hosts would need two ports.
+/// Whether listening on the same port of both hosts would conflict.
 fn overlap(one: &str, other: &str) -> bool {
     let [one, other] = [one, other].map(|host| {
         if host == "localhost" {
@@ -499,7 +489,7 @@ fn overlap(one: &str, other: &str) -> bool {
     is_wildcard(one) || is_wildcard(other) || one == other
 }
 
-/// No two ports of a node are one.
+/// Checks that no two listen addresses conflict.
 fn apart(addresses: &[(&'static str, &String)]) -> Result<(), Invalid> {
     for (nth, (key, addr)) in addresses.iter().enumerate() {
         let Some((host, port)) = split_addr(addr).filter(|(_, port)| *port != 0) else {

@@ -15,20 +15,20 @@ use crate::components::Components;
 use crate::config::Config;
 use crate::shards::{FIRST, ShardId};
 
-/// How often the data directory and its volume are looked at.
+/// How often to check the data directory and its volume.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
-/// A transaction takes pages besides those that it frees: at most one part in so many of its map.
+/// Limits a transaction to this fraction (1/n) of its map, because it needs new pages before it frees the old ones.
 const MAP_PARTS: u64 = 16;
 
-/// The state keeps one part in so many of the reserve: what settles and deletes needs most is the log.
+/// The state gets this fraction (1/n) of the disk reserve, because settles and deletes mostly need log space.
 const STATE_RESERVE_PARTS: u64 = 4;
 
-/// A node has many data shards, so each gets only one part in so many of the buffers.
+/// The divisor for a shard's buffer sizes. A node has many data shards, so each gets smaller buffers.
 fn buffer_parts(shard: ShardId) -> u64 {
     if shard == FIRST { 1 } else { 4 }
 }
 
-/// A data shard keeps an eighth of the log.
+/// The Raft settings for a shard. A data shard keeps an eighth as much log as shard 0.
 pub(crate) fn raft_settings(config: &Config, shard: ShardId) -> quorate_raft::Settings {
     let log_bytes_max = config
         .raft
@@ -66,7 +66,7 @@ pub(crate) fn state_options(config: &Config, parts: &Components, shard: ShardId)
         map: map_size(config),
         flush_bytes: (defaults.flush_bytes / buffer_parts(shard))
             .min(config.map_bytes_max / MAP_PARTS),
-        // Segments of the log that are free again are no room for the state.
+        // The state cannot use the space in the log's free segments.
         reserve_bytes: config.disk_reserve_bytes / STATE_RESERVE_PARTS,
         on_fatal: parts.on_fatal.clone(),
         ..defaults
@@ -110,13 +110,13 @@ pub(crate) async fn open(
             state,
         }),
         Err(e) => {
-            log.close().await; // nobody may have the directory when its data is set aside
+            log.close().await; // release the directory, which may be set aside next
             Err(e)
         }
     }
 }
 
-/// The same on a disk thread, for a node that serves other replicas meanwhile.
+/// Runs [`open`] on a disk thread, so that the node keeps serving its other replicas.
 pub(crate) async fn open_aside(
     config: &Config,
     parts: &Components,
@@ -153,7 +153,7 @@ async fn on_disk_thread<T: Send + 'static>(
     result.await.unwrap_or(Err(Error::Closed))
 }
 
-/// Has the node end when its data directory is gone, and keeps the figures of its room fresh, until `stop`.
+/// Until `stop`, refreshes the free-space statistics and stops the node if its data directory disappears.
 pub(crate) fn watch(
     dir: &DataDir,
     replica: &Replica,
@@ -172,7 +172,7 @@ pub(crate) fn watch(
     }))
 }
 
-/// Looks until something is wrong.
+/// Checks periodically, and returns the first error.
 async fn lost(watch: &Watch) -> Error {
     let mut interval = tokio::time::interval(LOOK_INTERVAL);
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);

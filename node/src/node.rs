@@ -48,9 +48,9 @@ pub struct Node {
     base: Base,
     /// Its replica of shard 0; a data node has none.
     first: Option<Running>,
-    /// Why a data node or a data shard's replica cannot go on.
+    /// Signals a fatal condition of a data node or of a data shard's replica.
     end: End,
-    /// Cancelled first: streams and requests are told to go elsewhere.
+    /// Cancelled first at shutdown, to redirect streams and requests to other nodes.
     draining: CancellationToken,
     servers: Vec<JoinHandle<()>>,
     tasks: Vec<JoinHandle<()>>,
@@ -66,7 +66,7 @@ struct GatewayPorts {
     kafka: Vec<KafkaPort>,
 }
 
-/// Cancels the servers if the start is given up half way.
+/// Stops the servers on drop if startup fails partway.
 struct Started {
     stop: CancellationToken,
     servers: Mutex<Vec<JoinHandle<()>>>,
@@ -86,9 +86,8 @@ impl Drop for Started {
 }
 
 impl Node {
-    /// Starts a node and returns when it is a member that can take part; a new node first waits for the
-    /// others of its `bootstrap` list.
-    // Boxed here and below: what a future does is compiled here, and not in every program with a node.
+    /// Starts a node, and returns once it is a working member. A new node first waits for the other nodes in its `bootstrap` list.
+    // Boxed here and below, so that the future is compiled once in this crate instead of in every caller.
     pub fn start(
         config: Config,
         parts: Components,
@@ -113,7 +112,7 @@ impl Node {
         let (started, budget) =
             listen_and_serve(&config, &parts, &ports, incarnation, found, adopt, join).await?;
         if buggify("node/node/asked_while_starting") {
-            // On real threads the servers answer while the start goes on. This is long enough to be asked.
+            // On real threads, the servers handle requests while startup continues. This delay lets such a request arrive in simulation.
             tokio::time::sleep(2 * HELLO_TIMEOUT).await;
         }
         let formation = Formation {
@@ -196,17 +195,17 @@ impl Node {
         })
     }
 
-    /// `host:port` of the client API, as clients are told.
+    /// The advertised `host:port` of the client API.
     pub fn client_addr(&self) -> &str {
         &self.base.place.client_addr
     }
 
-    /// The port of [`Config::amqp_addr`], once.
+    /// Takes the port of [`Config::amqp_addr`]. Later calls return `None`.
     pub fn take_amqp_port(&self) -> Option<GatewayPort> {
         self.gateways.lock().amqp.take()
     }
 
-    /// The ports of [`Config::kafka`], once.
+    /// Takes the ports of [`Config::kafka`]. Later calls return none.
     pub fn take_kafka_ports(&self) -> Vec<KafkaPort> {
         std::mem::take(&mut self.gateways.lock().kafka)
     }
@@ -228,12 +227,12 @@ impl Node {
         self.base.service.directory().replica(id)
     }
 
-    /// What this node can be asked, without any protocol.
+    /// The node's protocol-independent service layer.
     pub fn service(&self) -> &Service {
         &self.base.service
     }
 
-    /// Returns why the node cannot go on, once it cannot.
+    /// Waits for a fatal condition, and returns it.
     pub async fn ended(&self) -> Fatal {
         let of_first =
             OptionFuture::from(self.first.as_ref().map(|first| first.shard.replica.ended()));
@@ -248,7 +247,7 @@ impl Node {
         why
     }
 
-    /// Before a planned stop of one node: clients are told to go elsewhere, and leadership is handed over.
+    /// Prepares for a planned stop: redirects clients to other nodes and hands over leadership.
     pub async fn drain(&self) {
         self.draining.cancel();
         self.base.peer_api.drain_all(true).await;
@@ -256,7 +255,7 @@ impl Node {
         let _ = tokio::time::timeout(FINISH_TIMEOUT, self.base.service.join()).await;
     }
 
-    /// Stops the node in the order of the flow: servers, shell, replica, state, log.
+    /// Stops the node in data-flow order: servers, background tasks, replica, state, log.
     pub fn shutdown(self) -> BoxFuture<'static, ()> {
         Box::pin(self.end())
     }
@@ -303,12 +302,12 @@ fn open_dir(config: &Config, parts: &Components) -> Result<DataDir, StartError> 
     Ok(dir)
 }
 
-/// Lets the node count as ready once its replicas have what was committed when it came back.
+/// Marks the node as ready once its replicas have applied everything that was committed when it started.
 async fn say_when_up_to_date(base: Base, dir: DataDir, first: Option<Shard>, keeper: Keeper) {
     let directory = base.service.directory();
     let note_pod = || pod::note(&dir, base.config.pod_uid.as_deref());
     match &first {
-        // It learned of its removal before. As the only voter of its own history, it would not ask again.
+        // The node learned of its removal before this start. As the only voter of its own history, it would not poll again.
         Some(first) if left_out::is_marked(dir.path()) => return first.replica.end_as_removed(),
         Some(first) => {
             cluster::caught_up(first.replica.me(), &first.replica, &base.parts.transport).await;
@@ -343,7 +342,7 @@ async fn say_when_up_to_date(base: Base, dir: DataDir, first: Option<Shard>, kee
     }
 }
 
-/// Binds both addresses first, so that a port in use is the first thing that is said.
+/// Starts the servers. Binds all addresses first, so that a port in use is the first error reported.
 async fn listen_and_serve(
     config: &Config,
     parts: &Components,
@@ -504,7 +503,7 @@ fn listen_error(addr: &str, what: &'static str, source: io::Error) -> StartError
     }
 }
 
-/// Who this node is: from its directory, or from the cluster that forms.
+/// Reads the node's identity from its directory, or obtains one by founding or joining a cluster.
 async fn resolve_identity(
     config: &Config,
     parts: &Components,
@@ -522,12 +521,12 @@ async fn resolve_identity(
             }),
         };
     }
-    // The nodes that the settings name may be those that a recovery has lost.
+    // The configured seeds may be nodes that were lost in a recovery.
     let seeds = [left_out::seeds(dir.path()), config.seeds()].concat();
     if config.bootstrap.is_empty() && seeds.is_empty() {
         return Err(StartError::NoCluster);
     }
-    // Whoever had data founds nothing: it would be a cluster that forgot.
+    // A node that once had data must not found a cluster, which would silently start empty.
     let founding = match !config.is_a_first_member() || dir.has_set_aside() {
         true => Founding::Late,
         false => {
@@ -582,7 +581,7 @@ async fn resolve_identity(
     Ok(identity)
 }
 
-/// Asks the cluster to take this node in.
+/// Asks the cluster to add this node as a member.
 async fn join(
     parts: &Components,
     started: &Started,
@@ -606,7 +605,7 @@ async fn join(
     Ok(joiner.join(seeds).await?)
 }
 
-/// Puts data that cannot be used out of the way, for a node that is to come back as a new member.
+/// Sets unusable data aside, so that the node can rejoin as a new member.
 fn set_aside(config: &Config, problem: &quorate_storage::Error) -> StartError {
     match DataDir::set_aside(&config.data_dir) {
         Ok(aside) => StartError::SetAside {

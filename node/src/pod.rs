@@ -8,8 +8,7 @@ use quorate_storage::{DataDir, Error, left_out};
 
 use crate::config::Config;
 
-/// For a node that was removed and has been shut down: clears its replica of shard 0 if it was a member in
-/// another pod. Returns whether it did: started again, the node joins as a new member.
+/// For a node that was removed and has shut down: clears its replica of shard 0 if it was a member in another pod. Returns whether it did, in which case the node joins as a new member at its next start.
 ///
 /// # Errors
 /// The directory cannot be cleared.
@@ -35,9 +34,9 @@ pub fn begin_anew(config: &Config) -> Result<bool, Error> {
     Ok(true)
 }
 
-/// Notes that the node is a member in its pod.
+/// Records the UID of the pod in which the node is a member.
 pub(crate) fn note(dir: &DataDir, uid: Option<&str>) {
     if let Some(Err(e)) = uid.map(|uid| dir.note_pod(uid)) {
-        tracing::warn!("failed to record the pod UID: {e}"); // if the node is removed, it comes back
+        tracing::warn!("failed to record the pod UID: {e}"); // the node would rejoin after a removal
     }
 }

@@ -1,6 +1,6 @@
 //! Random id generation, behind a trait so that the simulator can make it deterministic.
 
-/// Draws the ids that must not repeat.
+/// Generates ids that must be unique.
 pub trait Random: Send + Sync + 'static {
     /// Sixteen random bytes.
     fn id(&self) -> [u8; 16];
@@ -11,7 +11,7 @@ pub trait Random: Send + Sync + 'static {
 pub struct SystemRandom;
 
 impl Random for SystemRandom {
-    #[allow(clippy::disallowed_methods)] // the one place
+    #[allow(clippy::disallowed_methods)] // the only source of system randomness
     fn id(&self) -> [u8; 16] {
         rand::random()
     }

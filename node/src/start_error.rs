@@ -6,33 +6,33 @@ use quorate_raft::{FormationError, Refused};
 
 use crate::config::Invalid;
 
-/// Why a node does not start.
+/// Why a node failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// A setting cannot be used.
+    /// A setting is invalid.
     #[error(transparent)]
     Config(#[from] Invalid),
     /// The data directory cannot be used.
     #[error(transparent)]
     Storage(#[from] quorate_storage::Error),
-    /// An address cannot be listened on.
+    /// An address could not be bound.
     #[error(
         "cannot listen on {addr} for {what}: {source}; choose another address, or stop the process that uses it"
     )]
     Listen {
         /// The address.
         addr: String,
-        /// `clients`, `peers` or `health`.
+        /// The port's purpose, such as `clients`, `peers` or `HTTP`.
         what: &'static str,
-        /// What the system said.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// There is neither data nor anybody to ask.
+    /// The directory has no data, and there is no cluster to create or join.
     #[error(
         "the data directory is not initialized: use --bootstrap to create a cluster, or --join to join one"
     )]
     NoCluster,
-    /// The data cannot be used, and was set aside as asked.
+    /// The data is unusable, and was set aside because of `--rejoin`.
     #[error("{problem} The data was moved to {aside}; restart the node to rejoin as a new member")]
     SetAside {
         /// What is wrong with it.
@@ -43,9 +43,9 @@ pub enum StartError {
     /// The data directory belongs to a node of another name.
     #[error("the data directory belongs to node {found:?}, not {name:?}")]
     OtherName {
-        /// Whose it is.
+        /// The name in the directory.
         found: String,
-        /// This node.
+        /// The configured name.
         name: String,
     },
     /// A data node has no replica of shard 0.
@@ -56,16 +56,16 @@ pub enum StartError {
     /// The cluster did not form.
     #[error(transparent)]
     Formation(#[from] FormationError),
-    /// The cluster does not take this node in.
+    /// The cluster rejected this node's join request.
     #[error(transparent)]
     Refused(#[from] Refused),
-    /// Replication cannot go on.
+    /// Raft failed.
     #[error(transparent)]
     Raft(#[from] quorate_raft::Error),
-    /// A backup cannot be fetched, or does not go with what else was given.
+    /// A backup could not be fetched, or conflicts with the other arguments.
     #[error("{0}")]
     Restore(String),
-    /// A service cannot be built.
+    /// A gRPC service could not be built.
     #[error("failed to start the client API: {0}")]
     Service(String),
 }

@@ -15,26 +15,26 @@ use tokio::time::Instant;
 
 use crate::config::{Config, Invalid, Tls, split_addr};
 
-/// Who connects has to have shaken hands within this.
+/// The timeout for an incoming TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// So many shake hands at once on a port. One more takes the place of the one that has been at it longest.
+/// The limit on concurrent handshakes per port. At the limit, a new one aborts the oldest.
 const HANDSHAKES_MAX: usize = 256;
-/// Failed handshakes are reported this often at most.
+/// The minimum interval between warnings about failed handshakes.
 const TELL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The transports of a node.
 pub(crate) struct Ports {
     pub(crate) clients: Arc<dyn Transport>,
-    /// Opens connections that are not encrypted.
+    /// Serves the HTTP port. Its outgoing connections are not encrypted.
     pub(crate) http: Arc<dyn Transport>,
-    /// Reaches the other nodes, too.
+    /// Serves the peer port, and connects to other nodes.
     pub(crate) peers: Arc<dyn Transport>,
-    /// Of the three ports; none without TLS.
+    /// The acceptors of the three ports; empty without TLS.
     pub(crate) acceptors: Vec<Arc<Acceptor>>,
 }
 
 impl Ports {
-    /// The transports that the settings ask for, all on top of one.
+    /// Builds the configured transports on top of `transport`.
     pub(crate) fn new(
         config: &Config,
         transport: Arc<dyn Transport>,
@@ -94,7 +94,7 @@ impl Ports {
     }
 }
 
-/// The cluster that the node's certificate names it a member of.
+/// The cluster name in the node's certificate.
 fn cluster_of(config: &Config, tls: &Tls) -> Result<String, Invalid> {
     let wrong = |problem| Invalid {
         key: "tls-cert",
@@ -114,7 +114,7 @@ fn cluster_of(config: &Config, tls: &Tls) -> Result<String, Invalid> {
     }
 }
 
-/// What listens, and lets in whom the acceptor does.
+/// A transport that adds TLS to incoming connections only.
 struct Served {
     acceptor: Arc<Acceptor>,
     over: Arc<dyn Transport>,
@@ -134,7 +134,7 @@ impl Transport for Served {
     }
 }
 
-/// Between members, both sides show who they are.
+/// A transport with mutual TLS, for connections between members.
 struct Mutual {
     connector: Arc<Connector>,
     served: Served,
@@ -160,12 +160,12 @@ impl Transport for Mutual {
 
 type Shaken = (u64, io::Result<BoxedIo>);
 
-/// A listener whose connections have shaken hands. One that is slow holds up nobody.
+/// A listener that yields connections after their TLS handshake. Handshakes run concurrently, so a slow one blocks no other.
 struct Handshakes {
     listener: Box<dyn Listener>,
     acceptor: Arc<Acceptor>,
     under_way: FuturesUnordered<BoxFuture<'static, Shaken>>,
-    /// By number: the lowest began first.
+    /// Keyed by sequence number, so the first is the oldest.
     aborts: BTreeMap<u64, AbortHandle>,
     last: u64,
     failed: u64,
@@ -221,7 +221,7 @@ impl Listener for Handshakes {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<BoxedIo>> {
         Box::pin(async move {
             loop {
-                // What is under way, and what the listener has, outlives a call that is given up.
+                // Cancel-safe: pending handshakes and unaccepted connections survive a dropped call.
                 tokio::select! {
                     biased;
                     Some((number, shaken)) = self.under_way.next() => {

@@ -55,7 +55,7 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    /// Runs until the replica ends.
+    /// Runs until the replica stops.
     pub(crate) async fn run(self, service: Service, shard: Shard) {
         service.meters().set_backup_interval(self.every);
         let mut leadership = shard.leadership.clone();

@@ -7,7 +7,7 @@ use jiff::Timestamp;
 pub const PARTIAL: &str = ".partial";
 const SUFFIX: &str = ".backup";
 
-/// Without colons, which some file systems reject.
+/// The file name of a backup. It has no colons, which some file systems reject.
 pub(super) fn name_of(time_ms: u64, prefix: &str) -> String {
     let time = i64::try_from(time_ms)
         .ok()

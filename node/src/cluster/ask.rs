@@ -8,8 +8,7 @@
 //! all members repeatedly, and each poll carries its current addresses. If all nodes have moved, they find
 //! each other through their seed addresses and the addresses that other members have learned.
 //!
-//! A member that a forced recovery left out is removed too. It marks its directory, so that its files are
-//! kept. A node that was running at the time, or holds data shards, then rejoins.
+//! A member that a forced recovery left out also counts as removed. It marks its directory so that its files are kept. If the node was running during the recovery, or holds data shards, it then rejoins.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -23,21 +22,21 @@ use tokio::time::Instant;
 use super::parts::Parts;
 use crate::shards::FIRST;
 
-/// How often one member is asked.
+/// The interval for polling one member.
 const ASK_INTERVAL: Duration = Duration::from_secs(2);
-/// How often all are told where this one is.
+/// The interval for polling all members, which also announces this node's addresses.
 const TELL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Whom was asked when.
+/// The state of the polling.
 #[derive(Default)]
 pub(super) struct Ask {
     last: Option<Instant>,
     turn: usize,
-    /// Where others say that members are.
+    /// Peer addresses learned from other members.
     heard: BTreeSet<String>,
-    /// The members that have counted this one as a member since it started.
+    /// The members that have confirmed this node's membership since it started.
     counted_by: BTreeSet<u64>,
-    /// It has led a majority, or followed a leader, since it started.
+    /// Whether this node has led a majority, or followed a leader, since it started.
     was_in_touch: bool,
 }
 
@@ -46,12 +45,12 @@ impl Ask {
         self.was_in_touch = self.was_in_touch || parts.replica.is_in_touch();
     }
 
-    /// Asks the next member, or all, if it is time, and ends this node if it is told that it is none.
+    /// Polls the next member, or all of them, if a poll is due. Stops the replica if a response says that it was removed.
     pub(super) async fn next(&mut self, parts: &Parts) {
         let me = &parts.me;
         let replica = &parts.replica;
         let membership = replica.membership();
-        // What a node that was away knows of the addresses may be old, its own included.
+        // After an absence, the addresses that this node knows may be stale, including its own.
         let is_lost =
             membership.moved.contains(&me.node_id) || !replica.is_in_touch() || parts.leads();
         let interval = if is_lost { TELL_INTERVAL } else { ASK_INTERVAL };
@@ -65,7 +64,7 @@ impl Ask {
             .filter(|member| member.id != me.node_id);
         let mut others: BTreeSet<String> = members.map(|member| member.peer.peer_addr).collect();
         if others.is_empty() || is_lost {
-            // Perhaps it was removed before it heard of any member.
+            // This node may have been removed before it learned of any member.
             others.extend(parts.directory.seeds(me.shard));
             others.append(&mut self.heard);
             others.remove(&me.place.peer_addr);
@@ -122,7 +121,7 @@ impl Ask {
             .iter()
             .find(|it| it.shard == me.shard)
             .ok_or("it no longer has the replica")?;
-        // Only a recovered member that is still alone gives way to the former history.
+        // A recovered member defers to the pre-recovery history only while it is still the sole voter.
         let is_former =
             other.data_loss_epoch < own.data_loss_epoch && (own.voters > 1 || !own.voter);
         let is_stale = match parts.directory.last_recovery(me.shard) {
@@ -138,7 +137,7 @@ impl Ask {
             return Err("its recovery is not recorded yet".into());
         }
         if other.data_loss_epoch <= own.data_loss_epoch {
-            // A recovery that the other lacks, or one on each side, leaves data that only this side has.
+            // If the other member lacks a recovery, or each side had its own, this side has unique data.
             let members = parts.replica.membership().members;
             let is_fellow = members
                 .iter()
@@ -152,7 +151,7 @@ impl Ask {
             }
             return left_out::mark(&parts.path, &[]).map_err(|e| e.to_string());
         }
-        // A learner that has not caught up lacks earlier recoveries, so an operator may have removed it.
+        // A learner that has not caught up also lacks earlier recoveries, so this may be an ordinary removal by an operator.
         let has_caught_up = own.applied >= me.joined_at;
         let has_survived =
             has_caught_up && (self.was_in_touch || self.counted_by.contains(&account.node_id));

@@ -8,20 +8,19 @@ use quorate_raft::peers::Me;
 use quorate_raft::transport::Transport;
 use quorate_raft::{Replica, fetch_status};
 
-/// How often this node is looked at.
+/// How often to check the local replica's progress.
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);
-/// How often the leader is asked, unless another one leads by then.
+/// How long to wait before querying the leader again, unless the leader changes first.
 const ASK_INTERVAL: Duration = Duration::from_millis(100);
-/// The leader answers within this, or is asked again.
+/// The timeout for one query to the leader.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Returns when this replica votes and has applied what was committed when it began to look, or leads. Before
-/// it has its vote, the place that it takes is still that of a lost member.
+/// Returns once this replica leads, or is a voter and has applied everything that was committed when the wait began. Until it is a voter, it does not make up for the lost member that it replaces.
 pub async fn caught_up(me: &Me, replica: &Replica, transport: &Arc<dyn Transport>) {
     let Some((term, committed)) = committed(me, replica, transport).await else {
         return;
     };
-    // A new leader does not know all that was committed before it, but its first entry follows that.
+    // A new leader's commit index may be stale, but its first entry follows everything committed earlier.
     let is_behind = || {
         replica
             .state()
@@ -35,7 +34,7 @@ pub async fn caught_up(me: &Me, replica: &Replica, transport: &Arc<dyn Transport
     }
 }
 
-/// The leader's term and commit index; `None` if it is this node.
+/// Fetches the leader's term and commit index. Returns `None` if this node leads.
 async fn committed(
     me: &Me,
     replica: &Replica,
@@ -57,7 +56,7 @@ async fn committed(
             let account = fetch_status(transport, me, to, ANSWER_TIMEOUT)
                 .await
                 .unwrap_or_default();
-            // Whoever leads no more does not know how far the others are.
+            // A former leader's commit index may be stale.
             if let Some(replica) = account
                 .into_iter()
                 .find(|it| it.shard == me.shard && it.role == "leader")

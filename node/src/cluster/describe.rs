@@ -12,7 +12,7 @@ use super::join::is_reached_at;
 use super::parts::Parts;
 
 impl Parts {
-    /// Looks for members that say they are elsewhere. From then on connections go there.
+    /// Verifies the new addresses that members have announced, and uses them for later connections.
     pub(super) async fn find_moved(&self) {
         let claims = self.replica.take_claims();
         if claims.is_empty() {
@@ -45,8 +45,7 @@ impl Parts {
         }
     }
 
-    /// Writes into the membership what members have said that it does not have yet. Returns whether there was
-    /// something to write.
+    /// Records changed addresses and versions in the membership. Returns whether there were any.
     pub(super) async fn describe(&self, membership: &Membership) -> bool {
         if !membership.committed || membership.is_joint() {
             return false;

@@ -22,12 +22,12 @@ use super::wanted::Wanted;
 use crate::config::split_addr;
 use crate::shards::FIRST;
 
-/// A host's name has at most 253 bytes (RFC 1035), and a port 5 digits.
+/// A host name has at most 253 bytes (RFC 1035), and a port at most 5 digits.
 const ADDR_BYTES_MAX: usize = 253 + 1 + 5;
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Parts {
-    /// Answers a new node that asks for membership.
+    /// Handles a new node's join request.
     pub(super) async fn join(&self, new: Peer) -> Result<Joined, NotJoined> {
         if !self.leads() {
             return Ok(self.elsewhere(self.leader()));
@@ -53,7 +53,7 @@ impl Parts {
             .iter()
             .find(|member| member.peer.incarnation == new.incarnation);
         if let Some(known) = known {
-            // Its answer was lost.
+            // A retry after a lost response.
             return Ok(Ok(Joined::Member {
                 id: known.id,
                 joined_at: membership.index(),
@@ -89,16 +89,14 @@ impl Parts {
         if let Some(unfit) = self.unfit(&new) {
             return Ok(Err(unfit));
         }
-        // Whoever of its name never got a vote has nobody who waits for it and leaves at once; one with a
-        // vote when the new one gets it.
+        // Earlier members with this name are replaced: a learner immediately, since nothing depends on it, and a voter when the new member is promoted.
         let former = membership.named(&new.name).map(|member| member.id);
         let gone: BTreeSet<u64> = former.filter(|id| !membership.is_voter(*id)).collect();
         if let Err(problem) = self.look_at(&new).await {
             return Ok(Err(NotJoined::Later(problem)));
         }
         let id = self.next_id(&membership).await?;
-        // A version that was raised before the id was given out is known here now, also if a former leader
-        // raised it.
+        // Check again: any version raise that preceded the id allocation is now applied here, even one by a former leader.
         if let Some(unfit) = self.unfit(&new) {
             return Ok(Err(unfit));
         }
@@ -137,7 +135,7 @@ impl Parts {
             .collect())
     }
 
-    /// Whether shard 0 has no place for a member of this name.
+    /// Whether shard 0 is at its member limit, and this name replaces no member.
     fn is_full(&self, membership: &Membership, name: &str) -> bool {
         let names: BTreeSet<&str> = membership
             .members
@@ -177,7 +175,7 @@ impl Parts {
         }
     }
 
-    /// Why a node cannot be a member whose program does not read what is written.
+    /// The rejection for a node that cannot read the cluster's active format version.
     fn unfit(&self, new: &Peer) -> Option<NotJoined> {
         let active = self.replica.active_version();
         if new.versions.read(active) {
@@ -197,13 +195,13 @@ impl Parts {
         )))
     }
 
-    /// Whether the node runs now, with its data.
+    /// Whether the peer responds, and still has the same data directory (incarnation).
     pub(super) async fn is_there(&self, peer: &Peer) -> bool {
         let answer = peers::ask(&self.transport, &self.me, &peer.peer_addr).await;
         answer.is_ok_and(|account| account.incarnation == peer.incarnation[..])
     }
 
-    /// The new node must answer at the address that all members will know it by.
+    /// Checks that the new node responds at the address that it advertises to all members.
     async fn look_at(&self, new: &Peer) -> Result<(), String> {
         let name = &new.name;
         let addr = &new.peer_addr;
@@ -227,7 +225,7 @@ impl Parts {
         self.give_ids(membership.highest_id(), 1).await
     }
 
-    /// Gives out so many ids and returns the last that was ever given out.
+    /// Allocates `count` node ids greater than `above`, and returns the highest id allocated so far.
     pub(super) async fn give_ids(&self, above: u64, count: u64) -> Result<u64, NotChanged> {
         match self
             .proposer
@@ -244,7 +242,7 @@ impl Parts {
     }
 }
 
-/// A data node sends those who ask it for membership to shard 0.
+/// On a data node, redirects join requests to shard 0.
 pub async fn redirect_joins(directory: Directory, mut inbox: Inbox) {
     while let Some(Join { answer, .. }) = inbox.joins.recv().await {
         let host = directory.find_host(FIRST).await;
@@ -269,7 +267,7 @@ fn check(new: &Peer) -> Result<(), NotJoined> {
     }
 }
 
-/// Whether it is `host:port`, no longer than the name of a host can be.
+/// Whether `addr` is a `host:port` with a nonzero port, within the length limit.
 pub(super) fn is_reached_at(addr: &str) -> bool {
     addr.len() <= ADDR_BYTES_MAX && split_addr(addr).is_some_and(|(_, port)| port != 0)
 }

@@ -5,24 +5,24 @@ use quorate_raft::NotChanged;
 use quorate_raft::service::Join;
 use tokio::sync::{mpsc, oneshot};
 
-/// Changes that wait for their turn; more are told to come back.
+/// The capacity of each request queue. Further requests are rejected, and can be retried.
 const WAITING_MAX: usize = 16;
 
-/// Where changes of the members are asked for. Clones share the task.
+/// Requests membership changes. Clones send to the same task.
 #[derive(Clone)]
 pub struct Members {
     removals: mpsc::Sender<Removal>,
     raises: mpsc::Sender<Raise>,
 }
 
-/// What arrives at the task.
+/// The receiving ends of the membership task's request queues.
 pub struct Inbox {
     pub(super) joins: mpsc::Receiver<Join>,
     pub(super) removals: mpsc::Receiver<Removal>,
     pub(super) raises: mpsc::Receiver<Raise>,
 }
 
-/// Where new members ask, where removals are asked for, and where both arrive.
+/// Creates the sender for joins, the handle for removals and version raises, and the inbox that receives them.
 pub fn channel() -> (mpsc::Sender<Join>, Members, Inbox) {
     let (join, joins) = mpsc::channel(WAITING_MAX);
     let (remove, removals) = mpsc::channel(WAITING_MAX);
@@ -41,15 +41,15 @@ pub fn channel() -> (mpsc::Sender<Join>, Members, Inbox) {
     )
 }
 
-/// A removal that was asked for.
+/// A request to remove a member.
 pub struct Removal {
     pub(super) name: String,
     pub(super) answer: oneshot::Sender<Result<(), RemoveError>>,
 }
 
-/// A raise that was asked for.
+/// A request to raise the active version.
 pub struct Raise {
-    /// 0: the highest that every member reads and writes.
+    /// The target version; 0 means the highest that every member reads and writes.
     pub(super) to: u32,
     pub(super) answer: oneshot::Sender<Result<u32, RaiseError>>,
 }
@@ -60,10 +60,10 @@ pub enum RemoveError {
     /// There is no such member.
     #[error("member {0:?} not found")]
     UnknownMember(String),
-    /// It is the only voter.
+    /// The member is the only voter.
     #[error("cannot remove {0}: it is the only voting member")]
     Last(String),
-    /// Without it, too few of the others answer.
+    /// Too few of the remaining voters respond to form a quorum.
     #[error(
         "removing {name} would lose quorum: only {answering} of the {rest} other voters can be reached"
     )]
@@ -72,13 +72,13 @@ pub enum RemoveError {
         name: String,
         /// How many voters would be left.
         rest: usize,
-        /// How many of them answer.
+        /// How many of them respond.
         answering: usize,
     },
-    /// Too many changes wait for their turn.
+    /// Too many changes are pending.
     #[error("too many membership changes are pending")]
     Overloaded,
-    /// It was not done, or not for certain.
+    /// The change failed, or its outcome is unknown.
     #[error(transparent)]
     NotChanged(#[from] NotChanged),
 }
@@ -86,41 +86,41 @@ pub enum RemoveError {
 /// Why the active version was not raised.
 #[derive(Debug, Clone, thiserror::Error, PartialEq, Eq)]
 pub enum RaiseError {
-    /// A member's program cannot read it.
+    /// A member's release cannot read the version.
     #[error("{name} (id {id}) supports {versions}, not version {to}")]
     NotRead {
         /// The member.
         name: String,
         /// The member.
         id: u64,
-        /// What it reads.
+        /// The versions that it supports.
         versions: Versions,
-        /// What was asked for.
+        /// The requested version.
         to: u32,
     },
-    /// A member does not say what it reads.
+    /// A member did not report its supported versions.
     #[error("failed to get the supported versions of {name} (id {id}): {problem}")]
     Silent {
         /// The member.
         name: String,
         /// The member.
         id: u64,
-        /// What happened.
+        /// The cause.
         problem: String,
     },
-    /// Too many changes wait for their turn.
+    /// Too many changes are pending.
     #[error("too many membership changes are pending")]
     Overloaded,
-    /// It was not done, or not for certain.
+    /// The change failed, or its outcome is unknown.
     #[error(transparent)]
     NotChanged(#[from] NotChanged),
 }
 
 impl Members {
-    /// Removes whoever has this name. Returns when a majority of those who are left has it on disk.
+    /// Removes every member with this name. Returns once a majority of the remaining voters has the change on disk.
     ///
     /// # Errors
-    /// See [`RemoveError`]. It is the leader's to do; one that is to remove itself lets another lead first.
+    /// See [`RemoveError`]. Only the leader removes members; to remove itself, it first hands over its leadership.
     pub async fn remove(&self, name: String) -> Result<(), RemoveError> {
         let (answer, answered) = oneshot::channel();
         self.removals
@@ -131,11 +131,10 @@ impl Members {
             .unwrap_or(Err(RemoveError::NotChanged(NotChanged::Unknown)))
     }
 
-    /// Raises the active version, to the highest that every member reads and writes if `to` is 0. Returns the
-    /// one that is active then, which is a later one if it was raised before.
+    /// Raises the active version to `to`, or if that is 0, to the highest that every member reads and writes. Returns the resulting active version, which may already have been higher.
     ///
     /// # Errors
-    /// See [`RaiseError`]. It is the leader's to do.
+    /// See [`RaiseError`]. Only the leader raises the version.
     pub async fn raise(&self, to: u32) -> Result<u32, RaiseError> {
         let (answer, answered) = oneshot::channel();
         self.raises

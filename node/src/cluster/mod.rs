@@ -6,8 +6,7 @@
 //! (`remove`) and upgrades of the active version (`versions`). Other nodes periodically check that they are
 //! still members (`ask`), and a restarted node reports when it has caught up (`catch_up`).
 //!
-//! Each shard has such a task. That of a data shard follows the catalogue (`wanted`), which the [`directory`]
-//! spreads and the [`planner`] changes.
+//! Each shard has such a task. A data shard's task follows the catalogue (`wanted`), which the [`directory`] distributes and the [`planner`] changes.
 
 mod ask;
 mod catch_up;
@@ -37,10 +36,10 @@ use crate::shards::FIRST;
 use ask::Ask;
 use promote::Rounds;
 
-/// How often the leader looks what is to be done.
+/// How often the task checks for pending work.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Starts the task.
+/// Starts the membership task.
 pub fn start(parts: Parts, inbox: Inbox) -> JoinHandle<()> {
     let stop = parts.stop.clone();
     let shard = parts.me.shard;
@@ -82,7 +81,7 @@ impl Task {
             tokio::select! {
                 biased;
                 Some(Join { new, answer }) = inbox.joins.recv() => {
-                    let _ = answer.send(self.parts.join(new).await); // who asked may have given up
+                    let _ = answer.send(self.parts.join(new).await); // the caller may have given up
                 }
                 Some(removal) = inbox.removals.recv() => {
                     let done = self.parts.remove(&removal.name).await;

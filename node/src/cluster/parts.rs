@@ -12,23 +12,23 @@ use tokio_util::sync::CancellationToken;
 use super::directory::Directory;
 use crate::shards::proposal::{LeaderTime, Proposer};
 
-/// What the task works with.
+/// The dependencies of the membership task.
 pub struct Parts {
-    /// Who this node is.
+    /// This node's identity.
     pub me: Me,
-    /// The shard whose members it changes.
+    /// The replica of the shard whose members the task changes.
     pub replica: Replica,
     /// The replica's directory.
     pub path: PathBuf,
-    /// Gives out ids.
+    /// Proposes the allocation of node ids.
     pub proposer: Proposer,
-    /// What time it is there.
+    /// The shard's replicated time.
     pub time: Arc<LeaderTime>,
     /// Knows the cluster's other nodes.
     pub directory: Directory,
     /// Opens connections to new members.
     pub transport: Arc<dyn Transport>,
-    /// Ends the task.
+    /// Stops the task.
     pub stop: CancellationToken,
 }
 
@@ -41,7 +41,7 @@ impl Parts {
         self.replica.leadership().borrow().leader
     }
 
-    /// The membership to change, once nothing is left of the change before: a new leader finishes that first.
+    /// Returns the membership once the previous change is complete. Finishes a joint configuration that a former leader left behind.
     pub(super) async fn settled(&self) -> Result<Membership, NotChanged> {
         let membership = self.replica.membership();
         if !membership.committed {
@@ -59,7 +59,7 @@ impl Parts {
     }
 }
 
-/// Says of a proposal what a change of members says.
+/// Converts a proposal error to a membership change error.
 pub(super) fn not_changed(e: NotDone) -> NotChanged {
     match e {
         NotDone::NotLeader { leader } => NotChanged::NotLeader { leader },

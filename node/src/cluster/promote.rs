@@ -17,20 +17,18 @@ use crate::shards::FIRST;
 /// A round that takes no longer than this is short.
 const ROUND_MAX: Duration = Duration::from_secs(1);
 
-/// How each new member is catching up.
+/// The current catch-up round of each learner.
 #[derive(Default)]
 pub(super) struct Rounds(BTreeMap<u64, Round>);
 
 struct Round {
-    /// Where the log ended when it began.
+    /// The last log index when the round began.
     target: u64,
     began: Instant,
 }
 
 impl Rounds {
-    /// The first of the new members that has caught up: one that is gone holds up nobody else. `last` is
-    /// where the log ends,
-    /// `matched` how far a member has it.
+    /// Returns the first learner that has caught up, so an unreachable one does not block the others. `last` is the last log index, and `matched` gives a learner's match index.
     fn caught_up(
         &mut self,
         now: Instant,
@@ -54,12 +52,12 @@ impl Rounds {
         })
     }
 
-    /// Of another leadership nothing counts.
+    /// Discards all rounds, since they are valid only within one leadership.
     pub(super) fn clear(&mut self) {
         self.0.clear();
     }
 
-    /// Finishes what was left half done, then looks after the first new member.
+    /// Takes the next step: completes an interrupted change, removes a surplus member, or promotes a learner that has caught up.
     pub(super) async fn promote(&mut self, parts: &Parts) {
         let membership = parts.replica.membership();
         if membership.is_joint() {
@@ -112,7 +110,7 @@ impl Rounds {
 }
 
 impl Parts {
-    /// The voter that it replaces leaves in the same step: one of its name, or one whose replica moves.
+    /// Promotes a learner. The same change removes the voter that it replaces: one with the same name, or one whose replica is moving.
     async fn give_vote(&self, id: u64, membership: &Membership, wanted: Option<Wanted>) {
         let Some(new) = membership.members.iter().find(|member| member.id == id) else {
             return;
@@ -125,7 +123,7 @@ impl Parts {
             .filter(|other| *other != id)
             .collect();
         if let Some(wanted) = wanted.filter(|_| former.is_empty()) {
-            // A leader that is to go hands over afterwards.
+            // If the leader itself must leave, it hands over afterwards.
             former.extend(
                 wanted
                     .surplus(membership, true)

@@ -36,9 +36,9 @@ impl Parts {
             }
             .into());
         }
-        // The first members have their ids from nobody: nobody else may get one that leaves.
+        // Bootstrap members' ids were never allocated. Reserve them, so that a removed id is not reused.
         self.give_ids(membership.highest_id(), 0).await?;
-        // With whoever came for its place, and whose former one has its vote still.
+        // The same change drops any learner that joined to replace this voter.
         self.replica
             .change_voters(rest, learners, &membership)
             .await?;
@@ -46,7 +46,7 @@ impl Parts {
         Ok(())
     }
 
-    /// Asks everybody who would be left: what was heard a moment ago says nothing of who died since.
+    /// Checks that a majority of the remaining voters responds. It polls them now, because earlier contact does not show whether one has since failed.
     pub(super) async fn check_quorum(
         &self,
         name: &str,

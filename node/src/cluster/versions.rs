@@ -15,7 +15,7 @@ use quorate_simpoint::{Bug, planted};
 use super::members::RaiseError;
 use super::parts::{Parts, not_changed};
 
-/// Deadline of a raise, once it is proposed: what became of it then is seen in the version.
+/// The timeout for a proposed raise. After it, the active version shows the outcome.
 const RAISE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Parts {

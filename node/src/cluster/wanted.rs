@@ -1,5 +1,4 @@
-//! The members that the catalogue wants for a data shard. Its leader reads them from the shard's own copy,
-//! which never goes back, and moves the Raft membership towards them.
+//! The members that the catalogue wants for a data shard. Its leader reads them from the shard's own copy, which never regresses, and moves the Raft membership towards them.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +10,7 @@ use quorate_simpoint::{Bug, planted};
 use super::parts::Parts;
 
 pub(super) struct Wanted {
-    /// Of the layout.
+    /// The layout's revision.
     pub(super) revision: u64,
     entry: ShardEntry,
     was_recovered: bool,
@@ -52,7 +51,7 @@ impl Wanted {
         is_settled && membership.members.len() == voting.count() && self.all_vote(membership)
     }
 
-    /// The members that are not wanted, voters or learners.
+    /// The unwanted voters if `voters` is set, and otherwise the unwanted learners.
     pub(super) fn surplus(&self, membership: &Membership, voters: bool) -> BTreeSet<u64> {
         let surplus = membership
             .members
@@ -64,7 +63,7 @@ impl Wanted {
             .collect()
     }
 
-    /// A move must not wait for the nodes that a recovery has lost, so those do not count.
+    /// Whether all wanted nodes vote. Nodes lost in a recovery are ignored, because a move must not wait for them.
     fn all_vote(&self, membership: &Membership) -> bool {
         let is_lost = |name: &String| {
             self.was_recovered

@@ -10,7 +10,7 @@ const ZONE_BYTES_MAX: usize = 128;
 /// Nodes report once a second, and a shorter limit would expire between two reports.
 const SILENCE_MIN: Duration = Duration::from_secs(5);
 
-/// Where shards are placed. Apart from `zone` and `catalogue_max_age`, those of shard 0's leader apply.
+/// Settings for shard placement. Except for `zone` and `catalogue_max_age`, the values on shard 0's leader apply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sharding {
     /// This node's failure domain; empty if it has none.

@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 
 use crate::service::access::credentials::{Credentials, Secret};
 
-/// A token, or a name with its password; `None` if it is neither.
+/// Parses a token, or a user name and password. Returns `None` for anything else.
 pub fn read(value: &str) -> Option<Credentials> {
     let (scheme, rest) = value.split_once(' ')?;
     if scheme.eq_ignore_ascii_case("bearer") {
@@ -30,7 +30,7 @@ mod tests {
     fn parses_http_authorization_schemes() {
         let secret = |text: &str| Secret::new(text.into());
         assert_eq!(read("bearer abc"), Some(Credentials::Token(secret("abc"))));
-        // RFC 7617: the password may have colons, the name has none.
+        // RFC 7617: the password may contain colons, but the name may not.
         let password = Credentials::Password("Aladdin".into(), secret("open:sesame"));
         assert_eq!(
             read(&format!("Basic {}", STANDARD.encode("Aladdin:open:sesame"))),

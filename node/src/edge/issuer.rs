@@ -10,14 +10,14 @@ use crate::service::access::jwt::Fetched;
 
 /// Keys are fetched this often when no token needs a new one.
 const EVERY: Duration = Duration::from_secs(300);
-/// The least time between two requests, whatever tokens are sent.
+/// The minimum time between two fetches, whatever tokens clients send.
 const PAUSE: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Fetches the key set at a URL. An error is a message for the log.
 pub type FetchKeys = Arc<dyn Fn(&str) -> BoxFuture<'static, Result<Bytes, String>> + Send + Sync>;
 
-/// Keeps the keys as the issuer has them at `url`. While it cannot be reached, the last ones hold.
+/// Keeps refreshing the keys from `url`. While the issuer is unreachable, the last keys stay valid.
 pub async fn keep(url: String, fetch: FetchKeys, to: Arc<Fetched>) {
     let mut logged = None;
     loop {

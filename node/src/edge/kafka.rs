@@ -9,7 +9,7 @@ use super::listen::slots::{Call, Slot, Slots};
 use super::listen::{self, Connection};
 use crate::service::connections::ConnectionId;
 
-/// A connection has to send the length of its first request soon.
+/// A new connection must promptly send this many bytes: the length of its first request.
 const GREETING_BYTES: usize = 4;
 
 /// A bound port, with the TLS settings of the client port.
@@ -22,17 +22,17 @@ pub struct KafkaPort {
 
 /// An accepted connection.
 pub struct KafkaConnection {
-    /// Its bytes.
+    /// The byte stream.
     pub io: BoxedIo,
     /// The user that its certificate names.
     pub user: Option<String>,
     /// The address of the client, if it is known.
     pub ip: Option<std::net::IpAddr>,
-    /// Its place among the node's connections.
+    /// Its slot among the node's connections.
     pub seat: Seat,
 }
 
-/// A connection's place. It may be taken away while the connection is not busy.
+/// A connection's slot. The connection may be evicted while it is not busy.
 pub struct Seat(Arc<Slot>);
 
 /// Marks a connection as busy until it is dropped.
@@ -41,7 +41,7 @@ pub struct Busy {
 }
 
 impl Seat {
-    /// Which connection it is.
+    /// The connection's id.
     pub fn id(&self) -> ConnectionId {
         self.0.id()
     }
@@ -55,7 +55,7 @@ impl Seat {
 }
 
 impl KafkaPort {
-    /// The next connection that has a place.
+    /// Accepts the next connection that gets a slot.
     pub async fn accept(&mut self) -> KafkaConnection {
         let io = listen::accept(&mut self.listener, &self.slots, GREETING_BYTES).await;
         let Connection { slot, user, .. } = io.connect_info();

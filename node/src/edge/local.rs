@@ -13,9 +13,9 @@ use super::listen::{Guarded, HTTP2_PREFACE_BYTES};
 /// Buffered in each direction of a connection.
 const BUFFER_BYTES: usize = 256 * 1024;
 
-/// A gateway's two sides.
+/// A gateway's listener, and its way to connect to the node.
 pub struct GatewayPort {
-    /// It has the client port's TLS settings.
+    /// Uses the client port's TLS settings.
     pub listener: Box<dyn Listener>,
     /// Reaches this node, which authenticates and forwards as for any client.
     pub node: Local,
@@ -26,7 +26,7 @@ pub struct GatewayPort {
 pub struct Local(mpsc::Sender<BoxedIo>);
 
 impl Local {
-    /// The handle, and its connections for the server.
+    /// Returns the handle, and the stream of connections for the server to accept.
     pub(crate) fn new(slots: Slots) -> (Self, impl Stream<Item = Guarded>) {
         let (sender, opened) = mpsc::channel(64);
         let guard = move |io| {

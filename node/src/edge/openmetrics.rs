@@ -10,10 +10,10 @@ use prometheus_client::registry::{Registry, Unit};
 use crate::service::metrics::table::{Kind, Metric, PARTITION};
 use crate::service::metrics::{Sample, Samples, Value};
 
-/// What [`page`] is.
+/// The content type of [`page`].
 pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// The figures as a page.
+/// Encodes the samples as a metrics page.
 pub fn page(samples: Samples) -> Result<String, fmt::Error> {
     let mut registry = Registry::with_prefix("quorate");
     registry.register_collector(Box::new(Gathered(samples.by_metric())));
@@ -22,7 +22,7 @@ pub fn page(samples: Samples) -> Result<String, fmt::Error> {
     Ok(page)
 }
 
-/// Samples, those of a metric together.
+/// Samples, grouped by metric.
 #[derive(Debug)]
 struct Gathered(Vec<Sample>);
 

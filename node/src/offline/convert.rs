@@ -21,13 +21,10 @@ use crate::components::Components;
 use crate::config::Config;
 use crate::start_error::StartError;
 
-/// Makes the data directory of `config`, which must be new, from the directories of a stopped cluster. They
-/// are only read. Unless `allow_minority` is set they must be those of a majority, which has every entry that
-/// was committed.
+/// Creates the data directory of `config`, which must be new, from the directories of a stopped cluster. Those are only read. Unless `allow_minority` is set, they must cover a majority of the voters, which guarantees that every committed entry is present.
 ///
 /// # Errors
-/// The directories are too few, in use or corrupt, or their last entries cannot be replayed faithfully. No
-/// node starts in what is left, and the conversion can be repeated there.
+/// The directories are too few, in use or corrupt, or their last entries cannot be replayed faithfully. A node will not start in the partial directory, and the conversion can be repeated there.
 pub async fn convert(
     config: &Config,
     parts: &Components,
@@ -47,7 +44,7 @@ pub async fn convert(
 
 /// The node that would win an election among these.
 fn newest(from: &[PathBuf], allow_minority: bool) -> Result<LegacyNode, StartError> {
-    // A directory that is named twice would be refused by its own lock.
+    // Deduplicate, since opening a directory twice would fail on its own lock.
     let from: BTreeSet<PathBuf> = from
         .iter()
         .map(|path| path.canonicalize().unwrap_or_else(|_| path.clone()))
@@ -133,8 +130,7 @@ async fn fill(
     restore::finish(node, parts, backup, old.last.index, time_ms, Vec::new()).await
 }
 
-/// Applies an entry that a crash left in the log. Limits are tighter today, and the log does not say what the
-/// old release answered: so a command that is refused now may have been confirmed then.
+/// Applies an entry that a crash left in the log. Limits are tighter now, and the log does not record the old release's responses, so a command that is rejected now may have been confirmed then.
 fn replay(
     writer: &mut StateWriter<'_>,
     parts: &Components,

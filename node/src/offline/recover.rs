@@ -12,17 +12,15 @@ use crate::config::Config;
 use crate::shards::{FIRST, ShardId};
 use crate::start_error::StartError;
 
-/// Has the node go on without the others when it is started the next time: see
-/// [`Service::recover`](crate::service::Service::recover). What only they had is lost.
+/// Makes the node the only member from its next start; see [`Service::recover`](crate::service::Service::recover). Data that only the other members had is lost.
 ///
 /// # Errors
-/// The data directory is not that of a member, or the disk failed. Nothing has changed then, or it can be
-/// asked for again.
+/// The data directory does not belong to a member, or the disk failed. Either nothing has changed, or the recovery can be repeated.
 pub async fn recover(config: &Config, parts: &Components) -> Result<(), StartError> {
     recover_shard(config, parts, FIRST).await
 }
 
-/// The same for the node's replica of any shard.
+/// Like [`recover`], for the node's replica of any shard.
 ///
 /// # Errors
 /// As [`recover`].

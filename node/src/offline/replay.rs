@@ -6,7 +6,7 @@ use quorate_storage::state::State;
 
 use crate::start_error::StartError;
 
-/// The record that follows what the state has applied. One at a time: damage then costs none before it.
+/// The first record that the state has not applied. Reads one at a time, so that a damaged record does not affect earlier ones.
 pub(super) fn next(log: &ShardLog, state: &State) -> Result<Option<Record>, StartError> {
     let index = state
         .applied()
@@ -15,7 +15,7 @@ pub(super) fn next(log: &ShardLog, state: &State) -> Result<Option<Record>, Star
     Ok(log.read(index, index + 1, u64::MAX)?.pop())
 }
 
-/// Applies the commands of a record that the state's log has. The membership stays as it is.
+/// Applies the commands of a record that is already in the log. Leaves the membership unchanged.
 pub(super) fn apply(state: &State, record: &Record, versions: Versions) -> Result<(), StartError> {
     let mut writer = state.write_entry(record.id.index, &record.payload);
     if record.kind == Kind::Commands {

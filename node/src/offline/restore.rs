@@ -28,7 +28,7 @@ use crate::shards::{FIRST, ShardId};
 use crate::start_error::StartError;
 
 const NODE_ID: u64 = 1;
-/// Entries that follow the backup are flushed when their rows take so many bytes.
+/// While replaying later entries, the state is flushed once its unflushed rows exceed this size.
 const FLUSH_BYTES: u64 = 32 << 20;
 
 /// The entries that followed a backup.
@@ -36,7 +36,7 @@ const FLUSH_BYTES: u64 = 32 << 20;
 pub struct Later<'a> {
     /// A node of the former cluster, whose log reaches back to the backup.
     pub node: &'a Stopped,
-    /// The last one to take.
+    /// Where to stop replaying.
     pub until: Until,
 }
 
@@ -51,24 +51,23 @@ pub enum Until {
     Time(u64),
 }
 
-/// What a restore has made.
+/// The result of a restore.
 #[derive(Debug)]
 pub struct Restored {
     /// The only member of the new cluster.
     pub identity: Identity,
     /// The backup.
     pub backup: Summary,
-    /// The last entry of the former cluster that it has.
+    /// The index of the last entry restored from the former cluster.
     pub index: u64,
     /// The time of that entry, in milliseconds since 1970.
     pub time_ms: u64,
 }
 
-/// Makes the data directory of `config`, which must be new, from a backup.
+/// Creates the data directory of `config`, which must be new, from a backup.
 ///
 /// # Errors
-/// The directory is in use, the backup is damaged, the later entries do not follow it or do not reach far
-/// enough, or the disk failed. No node starts in what is left, and the restore can be repeated there.
+/// The directory is in use, the backup is damaged, the later entries do not follow it or do not reach far enough, or the disk failed. A node will not start in the partial directory, and the restore can be repeated there.
 pub async fn restore(
     config: &Config,
     parts: &Components,
@@ -80,7 +79,7 @@ pub async fn restore(
     restore_into(&dir, parts.random.id(), config, parts, backup, later).await
 }
 
-/// The same, of a directory that is open.
+/// Like [`restore`], for a directory that is already open.
 pub(crate) fn restore_into<'a>(
     dir: &'a DataDir,
     incarnation: [u8; 16],
@@ -90,7 +89,7 @@ pub(crate) fn restore_into<'a>(
     later: Option<Later<'a>>,
 ) -> BoxFuture<'a, Result<Restored, StartError>> {
     Box::pin(async move {
-        // Before the restore begins, because repeating it deletes the replicas that it finds.
+        // Set existing replicas aside first, because a repeated restore deletes any that it finds.
         if dir.identity().is_none() {
             left_out::clear(dir.path())?;
             for id in shard_dirs::list(dir.path())? {
@@ -106,8 +105,7 @@ pub(crate) fn restore_into<'a>(
     })
 }
 
-/// Makes a new directory that of a new cluster's first node. No node starts in it before
-/// [`DataDir::restored`].
+/// Initializes a new directory for the first node of a new cluster. A node will not start in it before [`DataDir::restored`].
 pub(super) async fn begin(
     dir: &DataDir,
     shard: ShardId,
@@ -125,12 +123,12 @@ pub(super) async fn begin(
         voted: false,
     })?;
     let node = Stopped::open_shard(dir, shard, config, parts).await?;
-    // Nobody makes room for a restore: it fails instead.
+    // Nothing frees disk space during a restore, so fail instead of waiting.
     node.stop_waiting_for_space();
     Ok(node)
 }
 
-/// Without addresses: a member writes them down when it starts.
+/// The node's peer record, without addresses. A member records those when it starts.
 pub(super) fn peer_of(node: &Stopped, parts: &Components) -> Peer {
     let Identity {
         name, incarnation, ..
@@ -315,7 +313,7 @@ impl<S: Stream<Item = Result<Bytes, String>> + Unpin> Sections<S> {
 }
 
 impl Later<'_> {
-    /// Whether they follow this backup, and reach as far as they are to.
+    /// Checks that the log continues this backup and reaches the requested point.
     fn check(&self, head: &Head) -> Result<(), String> {
         let Stopped { identity, log, .. } = self.node;
         let from = head.last.index;
@@ -345,7 +343,7 @@ impl Later<'_> {
         }
     }
 
-    /// Returns the index and the time of the last one.
+    /// Replays the entries into `to`. Returns the index and time of the last one.
     async fn apply(
         &self,
         to: &Stopped,
@@ -355,12 +353,12 @@ impl Later<'_> {
         let mut reached = (head.last.index, head.time_ms);
         while let Some(record) = replay::next(&self.node.log, &to.state)? {
             let (record, time_ms) = match record.kind {
-                // An entry that cannot be decoded is refused when it is applied.
+                // An entry that cannot be decoded fails later, when it is applied.
                 Kind::Commands => {
                     let batch = <Batch as prost::Message>::decode(record.payload.clone());
                     (record, batch.map_or(0, |batch| batch.time_ms))
                 }
-                // The former members are none of this cluster.
+                // The former members do not belong to the new cluster.
                 Kind::Blank | Kind::Membership => (
                     Record {
                         kind: Kind::Blank,
@@ -376,7 +374,7 @@ impl Later<'_> {
                 _ => reached = (record.id.index, reached.1.max(time_ms)),
             }
             to.log.ready().await;
-            // What failed is said by who waits for it.
+            // A failed write surfaces in the next call that waits for the log.
             to.log.append(vec![record.clone()], Box::new(drop))?;
             replay::apply(&to.state, &record, parts.versions)?;
             if to.state.unflushed_bytes() > FLUSH_BYTES {

@@ -102,7 +102,7 @@ pub(super) fn new_layout(first: &Stopped, shards: &[Restored]) -> Result<Vec<Op>
                 .unwrap_or_default(),
             is_active: restored.is_some(),
             nodes: vec![first.identity.name.clone()],
-            // One that formed during the backup starts empty.
+            // A shard that formed during the backup starts empty.
             was_lost: restored.is_none(),
             ..ShardEntry::default()
         }

@@ -13,9 +13,9 @@ use crate::disk;
 use crate::shards::{FIRST, ShardId};
 use crate::start_error::StartError;
 
-/// See the module. No node can start in the directory before this is closed.
+/// The open log and state of a stopped node. No node can start in the directory until this is closed.
 pub struct Stopped {
-    /// Whose directory it is.
+    /// The identity of the directory's node.
     pub identity: Identity,
     /// The log of the shard.
     pub log: ShardLog,
@@ -26,11 +26,10 @@ pub struct Stopped {
 }
 
 impl Stopped {
-    /// Opens a member's directory. Its state is never flushed by itself: the end of a log may not be
-    /// committed.
+    /// Opens a member's directory. The state is never flushed automatically, because the log's tail may be uncommitted.
     ///
     /// # Errors
-    /// It is no member's, or its log or state cannot be opened.
+    /// The directory does not belong to a member, or its log or state cannot be opened.
     pub async fn open(
         dir: &DataDir,
         config: &Config,
@@ -39,7 +38,7 @@ impl Stopped {
         Self::open_shard(dir, FIRST, config, parts).await
     }
 
-    /// The same for the directory of any shard's replica.
+    /// Like [`Self::open`], for the directory of any shard's replica.
     ///
     /// # Errors
     /// As [`Self::open`].
@@ -80,8 +79,7 @@ impl Stopped {
     /// Applies the rest of the log in memory, committed or not.
     ///
     /// # Errors
-    /// The state or an entry is damaged, or of a version that this program does not read. The state has the
-    /// entries before it then.
+    /// The state or an entry is damaged, or has a version that this build cannot read. The earlier entries stay applied.
     pub fn catch_up(&self) -> Result<(), StartError> {
         let active = quorate_machine::read::active_version(&self.state.read());
         self.check_version(active.map_err(|e| quorate_raft::Error::Stopped(e.to_string()))?)?;
@@ -103,13 +101,13 @@ impl Stopped {
         }
     }
 
-    /// From now on a write that finds no room fails.
+    /// Makes later writes fail instead of waiting for disk space.
     pub(super) fn stop_waiting_for_space(&self) {
         self.logs.stop_waiting_for_space();
         self.state.stop_waiting_for_space();
     }
 
-    /// Forgets what was applied in memory, and lets go of the files.
+    /// Discards changes that were applied only in memory, and closes the files.
     pub async fn close(self) {
         self.state.abandon().await;
         self.logs.close().await;

@@ -31,26 +31,26 @@ use crate::{cluster, disk, offline};
 
 /// The pause after a replica could not be created or deleted.
 const RETRY: Duration = Duration::from_secs(2);
-/// A join is begun anew after this, with the addresses that the catalogue has then.
+/// A join restarts after this long, with the catalogue's latest addresses.
 const JOIN_ROUND: Duration = Duration::from_secs(5);
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 /// The member id of a shard's founder.
 const FOUNDER: u64 = 1;
 
-/// See the module. Clones share it.
+/// Manages the node's replicas of data shards. Clones share the same state.
 #[derive(Clone)]
 pub(crate) struct Keeper(Arc<Inner>);
 
 struct Inner {
     base: Base,
-    /// Ends the node.
+    /// Stops the node after a fatal error.
     end: End,
     descriptors: Budget,
     /// The shards whose replica has caught up since the node started.
     caught_up: Mutex<BTreeSet<ShardId>>,
 }
 
-/// What becomes of a replica's files when it has stopped.
+/// What to do with a replica's files after it has stopped.
 enum Then {
     Keep,
     Delete,
@@ -161,7 +161,7 @@ impl Keeper {
         self.0.base.service.directory()
     }
 
-    /// The life of one shard on this node. Returns when nothing of it is left here, or the node stops.
+    /// Manages one shard's replica on this node. Returns once its files are removed or set aside, or the node stops.
     fn keep(self, id: ShardId, mut opened: Option<Running>) -> BoxFuture<'static, ShardId> {
         Box::pin(async move {
             let stop = self.0.base.stop.clone();
@@ -273,7 +273,7 @@ impl Keeper {
         opened
     }
 
-    /// Gets the node an identity in the shard. `None` if it is no longer wanted there.
+    /// Obtains a member identity by founding or joining the shard. `None` if the catalogue no longer wants this node there.
     async fn enter(&self, id: ShardId, incarnation: [u8; 16]) -> Option<TakenIn> {
         let Base {
             config,
@@ -324,7 +324,7 @@ impl Keeper {
         }
     }
 
-    /// Returns when the replica has stopped.
+    /// Runs the replica until it stops, and returns what to do with its files.
     async fn serve(&self, mut running: Running) -> Then {
         let shard = running.shard.clone();
         let base = &self.0.base;
@@ -378,7 +378,7 @@ impl Keeper {
         None
     }
 
-    /// Returns when the cluster has gone on without this replica's Raft group.
+    /// Returns once the cluster no longer uses this replica's Raft group.
     async fn superseded(&self, shard: &Shard) -> Then {
         let directory = self.directory();
         let id = shard.id();
@@ -410,7 +410,7 @@ impl Keeper {
         }
     }
 
-    /// Retries until it is done. A response on its way may hold the files a little longer than the replica.
+    /// Deletes, sets aside or recovers the files, and retries until that succeeds. An in-flight response may keep them open slightly longer than the replica.
     async fn dispose(&self, id: ShardId, then: Then) {
         let Base { config, parts, .. } = &self.0.base;
         let began = Instant::now();
@@ -465,7 +465,7 @@ impl Keeper {
     }
 }
 
-/// Makes a founder the only member of its new group, also if it crashed before it could.
+/// Makes a founder the only member of its new group, even if a crash interrupted an earlier attempt.
 async fn found_if_new(shard: &Shard) -> Result<(), StartError> {
     let me = shard.replica.me().clone();
     if me.node_id != FOUNDER || shard.replica.is_initialized().await? {

@@ -35,7 +35,7 @@ pub(crate) struct Base {
     pub(crate) place: Place,
     pub(crate) service: Service,
     pub(crate) peer_api: PeerApi,
-    /// Cancelled when nothing is to be served any more.
+    /// Cancelled when the node stops serving.
     pub(crate) stop: CancellationToken,
 }
 
@@ -163,16 +163,16 @@ impl Running {
         }));
     }
 
-    /// Ends the replica's tasks. Its state can still be read.
+    /// Stops the replica's tasks. Its state can still be read.
     pub(crate) async fn halt(&mut self) {
         self.stop.cancel();
-        // Nobody makes room for a replica that stops.
+        // Nothing frees disk space for a stopping replica, so it must not wait for any.
         self.log.stop_waiting_for_space();
         self.shard.state().stop_waiting_for_space();
         join(std::mem::take(&mut self.tasks)).await;
     }
 
-    /// Stops the replica in the order of the flow: tasks, Raft, state, log.
+    /// Stops the replica in data-flow order: tasks, Raft, state, log.
     pub(crate) async fn close(mut self, base: &Base) {
         base.service.stop_serving(self.shard.id());
         self.halt().await;

@@ -1,6 +1,6 @@
 //! Errors from proposing to or reading from a shard.
 
-/// This node cannot carry out a request at this time. Nothing was done.
+/// Why this node cannot serve a request at the moment. The request had no effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Unavailable {
     /// Another node leads the shard.
@@ -10,19 +10,19 @@ pub enum Unavailable {
         /// `host:port` of its client API.
         client_addr: String,
     },
-    /// No leader is known, or it hears from no majority.
+    /// No leader is known, or the leader cannot reach a majority.
     NoQuorum,
     /// The node is not part of a cluster yet.
     Forming,
     /// The node is about to stop.
     ShuttingDown,
-    /// The user who asks, or what it may do, was changed meanwhile.
+    /// The caller's user or permissions changed during the request.
     AccessChanged,
     /// The namespace is in this other shard.
     WrongShard(u32),
-    /// The request needs a client that knows of shards. The namespace, if any, is in this one.
+    /// The request needs a client with shard support. The namespace, if any, is in this shard.
     ClientTooOld(u32),
-    /// The request names this partitioned queue, and comes from a client that knows no partitions.
+    /// The request names this partitioned queue, but the client has no partition support.
     Partitioned(String),
     /// The request names a partition, and the active format version has none.
     NoPartitions,
@@ -30,18 +30,18 @@ pub enum Unavailable {
     UnknownShard(u32),
     /// This other shard, which the request needs, has no leader.
     ShardDown(u32),
-    /// The node's copy of the users is older than it may be.
+    /// The node's copy of the catalogue, and so of the users, exceeds its maximum age.
     CatalogueOutdated,
 }
 
-/// Why a proposal or a look at the state came to nothing.
+/// Why a proposal or a read failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ShardError {
-    /// Not here, or not now.
+    /// This node cannot serve the request at the moment.
     Unavailable(Unavailable),
-    /// It was proposed, and leadership was lost before the answer: it may be carried out, or not.
+    /// The command was proposed, but its outcome is unknown, as after a loss of leadership.
     Unknown,
-    /// A fault of the node.
+    /// An internal error of the node.
     Internal(String),
 }
 

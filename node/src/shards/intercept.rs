@@ -1,4 +1,4 @@
-//! Lets a test cluster watch its clients' commands, and aim faults at them. A real node has no interceptor.
+//! Lets a test cluster observe its clients' commands and inject faults into them. A real node has no interceptor.
 
 use quorate_machine::command::Op;
 use quorate_machine::effect::Effect;
@@ -6,16 +6,16 @@ use quorate_storage::state::State;
 
 use super::proposal::Answer;
 
-/// Sees the answer to a command, and returns the one that its client gets.
+/// Maps a command's result to the one that its client receives.
 pub type Rewrite = Box<dyn FnOnce(Answer) -> Answer + Send + Sync>;
 
 /// What happens to a command.
 pub enum Intercepted {
-    /// It is proposed.
+    /// The command is proposed.
     Pass,
-    /// It is proposed, and its answer is rewritten if the client still waits for it.
+    /// The command is proposed, and its result is rewritten if the client is still waiting.
     Watch(Rewrite),
-    /// It is not proposed.
+    /// The command is not proposed, and the client receives this result.
     Answer(Answer),
 }
 

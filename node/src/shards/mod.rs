@@ -8,7 +8,7 @@ mod shard;
 
 pub use shard::Shard;
 
-/// Names a shard.
+/// A shard's id.
 pub type ShardId = u32;
 
 /// The shard that every cluster has. It owns the catalogue; the others are data shards.

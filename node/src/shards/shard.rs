@@ -17,39 +17,37 @@ use super::error::{ShardError, Unavailable};
 use super::intercept::{Intercepted, Interceptor};
 use super::proposal::{LeaderTime, Pending, Permit, Proposer, Urgency};
 
-/// How long a request waits where no leader is known: an election takes less, and whoever asks again and
-/// again is late when it is over.
+/// How long a request waits while no leader is known. An election takes less, and a client that retries instead would notice its end late.
 const ELECTION_WAIT: Duration = Duration::from_millis(250);
-/// Deadline of a read barrier.
+/// The timeout for a read barrier.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A transaction that is shorter is carried out to see whether it is refused: that costs less than looking
-/// twice.
+/// Smaller transactions skip the precheck, because applying them costs less than checking them twice.
 const FORESEEN_BYTES_MIN: usize = 4096;
 
-/// Whether it is worth a look at the state before a command is proposed.
+/// Whether a command is worth checking against the state before it is proposed.
 fn is_foreseen(op: &Op, bytes: usize) -> bool {
     !matches!(op, Op::Transact(_)) || bytes >= FORESEEN_BYTES_MIN
 }
 
-/// A shard that is served here.
+/// A shard with a replica on this node.
 #[derive(Clone)]
 pub struct Shard {
     /// Its replica.
     pub replica: Replica,
-    /// Where commands go in.
+    /// Batches commands into entries.
     pub proposer: Proposer,
-    /// What time it is there.
+    /// Its replicated time.
     pub time: Arc<LeaderTime>,
-    /// Where deliveries come out.
+    /// Routes deliveries to consumer streams.
     pub hub: Arc<Hub>,
-    /// Who leads it.
+    /// Its current leader and term.
     pub leadership: watch::Receiver<Leadership>,
     pub(crate) interceptor: Option<Arc<dyn Interceptor>>,
 }
 
 impl Shard {
-    /// Which shard it is.
+    /// The shard's id.
     pub fn id(&self) -> ShardId {
         self.replica.me().shard
     }
@@ -70,7 +68,7 @@ impl Shard {
             .find(|member| member.id == leader)
     }
 
-    /// An error that names the leader, unless this node leads.
+    /// Fails with an error that names the leader, unless this node leads.
     pub fn check_leader(&self) -> Result<(), Unavailable> {
         let now = self.leadership.borrow().clone();
         if now.mine {
@@ -80,18 +78,18 @@ impl Shard {
         }
     }
 
-    /// The same, once there is a leader or there has been none for a while.
+    /// Like [`Self::check_leader`], but waits briefly for an election if no leader is known.
     pub(crate) async fn await_leader(&self) -> Result<(), Unavailable> {
         if self.leadership.borrow().leader.is_none() {
             let mut leadership = self.leadership.clone();
             let known = leadership.wait_for(|now| now.leader.is_some());
-            // The check below says what came of it.
+            // The check below reports the outcome.
             let _ = Box::pin(tokio::time::timeout(ELECTION_WAIT, known)).await;
         }
         self.check_leader()
     }
 
-    /// Where the leader is, as an error.
+    /// The error that redirects a client to `leader`.
     pub fn not_leader(&self, leader: Option<u64>) -> Unavailable {
         let Some(id) = leader else {
             return Unavailable::NoQuorum;
@@ -115,19 +113,18 @@ impl Shard {
         self.not_leader(leader)
     }
 
-    /// What a proposal that was not carried out means for whoever asked.
+    /// Converts a proposal error to the error for the caller.
     pub fn not_done(&self, e: NotDone) -> ShardError {
         match e {
             NotDone::NotLeader { leader } => self.not_leader(leader).into(),
             NotDone::NoQuorum => Unavailable::NoQuorum.into(),
-            // What was admitted is never so long.
+            // Admitted commands are never this large.
             NotDone::TooLarge { .. } => ShardError::Internal(e.to_string()),
             NotDone::Unknown => ShardError::Unknown,
         }
     }
 
-    /// Takes a command into the order of commands, at the leader. `permit` is what its bytes are counted
-    /// against.
+    /// Submits a command on the leader, which fixes its order among the commands. `permit` accounts for its bytes.
     pub async fn take(
         &self,
         command: Measured,
@@ -149,8 +146,7 @@ impl Shard {
             .rewritten(rewrite))
     }
 
-    /// Why a command would be refused after all that was acknowledged before the call, if that can be told
-    /// without an entry. Asks a majority only if the state that is here would refuse it.
+    /// Returns the refusal that a command would get after all writes acknowledged before the call, if that can be determined without a log entry. Runs a read barrier only if the local state would refuse the command.
     pub async fn precheck(&self, command: &Measured) -> Result<Option<Refusal>, ShardError> {
         let Some(op) = command.op().filter(|op| is_foreseen(op, command.bytes())) else {
             return Ok(None);
@@ -163,14 +159,13 @@ impl Shard {
         Ok(found?)
     }
 
-    /// Reads the state, linearizably: what was acknowledged before the call is seen. Comes with the index of
-    /// the entry whose state it was.
+    /// Reads the state linearizably: every write acknowledged before the call is visible. Also returns the applied index of that state.
     pub async fn read<T>(
         &self,
         look: impl FnOnce(&StateReader<'_>) -> T,
     ) -> Result<(T, u64), ShardError> {
         self.barrier().await?;
-        let state = self.state().read(); // holds the next entry back until both are read
+        let state = self.state().read(); // blocks the next entry until both are read
         let applied_index = self.state().applied().last.map_or(0, |id| id.index);
         Ok((look(&state), applied_index))
     }
@@ -186,7 +181,7 @@ impl Shard {
                     .await
                     .map_err(|e| self.not_done(e))?;
             }
-            // After an outage the state still has what has expired meanwhile.
+            // After an outage, wait for a timestamp, or the state would still contain expired items.
             self.time.stamped().await;
             Ok(())
         })

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_node::clock::{Clock, SystemClock};
 
-/// The system's clock, and what a test has moved it forward by.
+/// The system clock, plus the time that a test has skipped.
 #[derive(Debug, Default)]
 pub(crate) struct Movable {
     skipped_ms: AtomicU64,

@@ -46,7 +46,7 @@ use tokio::runtime::Runtime;
 #[doc(hidden)]
 pub use nodes::Nodes;
 
-/// Nodes get so long for an orderly end. Nobody needs what more time would save.
+/// How long the nodes get to shut down cleanly. Their data is deleted anyway.
 const END: Duration = Duration::from_millis(100);
 
 /// A temporary cluster. Dropping it stops its nodes and deletes their data.
@@ -183,7 +183,7 @@ impl TestCluster {
             .await;
     }
 
-    /// Works where the nodes run, because the time of the test's own runtime may be paused.
+    /// Runs `work` on the nodes' runtime, because the test's own runtime may have paused time.
     async fn run<T: Send + 'static, F>(&self, work: impl FnOnce(Arc<Nodes>) -> F) -> T
     where
         F: Future<Output = io::Result<T>> + Send + 'static,
@@ -207,9 +207,9 @@ impl Drop for TestCluster {
         runtime.spawn(async move {
             nodes.stop().await;
             drop(nodes);
-            let _ = ended.send(()); // nobody may be waiting any more
+            let _ = ended.send(()); // the receiver may have timed out
         });
-        let _ = end.recv_timeout(END); // what is left goes with the runtime
+        let _ = end.recv_timeout(END); // remaining tasks end with the runtime
         runtime.shutdown_background();
         self.nodes.delete_data();
     }

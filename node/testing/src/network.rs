@@ -62,7 +62,7 @@ struct Line {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum LineState {
     Open,
-    /// Nothing passes, and nobody is told.
+    /// Traffic stalls without an error.
     Silent,
     Reset,
 }
@@ -137,7 +137,7 @@ impl Network {
         inner.set(LineState::Silent, crosses);
     }
 
-    /// The nodes that are up and reach this one, itself included.
+    /// The number of nodes that are up and reach this one, including itself.
     pub(crate) fn reachable(&self, node: usize, count: usize) -> usize {
         let inner = self.0.lock();
         (0..count)
@@ -190,7 +190,7 @@ impl Inner {
         Box::new(Watched { io, line })
     }
 
-    /// HTTP clients know one URL, so another node serves it while its own is down, as behind a load balancer.
+    /// Passes an accepted connection to its node. HTTP clients know only one URL, so another node serves it while its own is down, as behind a load balancer.
     fn hand_over(&mut self, node: usize, service: Service, io: BoxedIo) {
         let serving = self
             .ports

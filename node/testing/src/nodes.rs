@@ -22,13 +22,12 @@ use crate::clock::Movable;
 use crate::network::{Network, Service};
 use crate::producers::Producers;
 
-/// The map of each file in address space, of which a process with many clusters has not enough for the
-/// default; also the most that a test can store.
+/// The address space mapped for each file, which also limits what a test can store. With the default, a process with many clusters would run out of address space.
 const MAP_BYTES_MAX: u64 = 8 << 30;
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
-/// A larger cluster has at least so many voters.
+/// A larger cluster has at least this many voters.
 const VOTERS_MIN: usize = 3;
-/// Bounds the real time of one advance. After so many stops, it skips the rest at once.
+/// Bounds the real time that one advance takes. After stopping for this many due schedules, it skips the remaining time at once.
 const SCHEDULE_STOPS_MAX: usize = 5000;
 const POLL: Duration = Duration::from_millis(10);
 
@@ -69,7 +68,7 @@ impl Nodes {
         configs
             .iter_mut()
             .for_each(|config| config.bootstrap.clone_from(&bootstrap));
-        // The process is the test's: a store that fails fails the calls that need it.
+        // Do not abort the test's process: a storage failure only fails the calls that depend on it.
         let on_fatal = Arc::new(|error: &_| eprintln!("test cluster storage failed: {error}"));
         let producers = Producers::default();
         let interceptor = parts
@@ -217,7 +216,7 @@ impl Nodes {
         self.await_leader().await.map(|_| node)
     }
 
-    /// Separates these nodes from the others; none heals the network.
+    /// Separates these nodes from the others. An empty set heals the network.
     pub fn partition(&self, apart: BTreeSet<usize>) {
         self.network.partition(apart);
     }
@@ -245,7 +244,7 @@ impl Nodes {
         self.run_schedules().await.map(drop)
     }
 
-    /// Publishes what is due in all shards. Returns the time until the next schedule is.
+    /// Publishes the due schedules in all shards. Returns the time until the next one is due.
     async fn run_schedules(&self) -> io::Result<Option<Duration>> {
         let waits = &Mutex::new(Vec::new());
         self.on_each_shard(|shard| async move {
@@ -274,7 +273,7 @@ impl Nodes {
     async fn skip(&self, by: Duration) -> io::Result<()> {
         let producers = self.producers.endangered(by);
         let mut left = by;
-        // Each step is shorter than the longest time to live, which the sessions get until the last.
+        // Until the last step, the sessions get the maximum TTL, and each step is shorter than that.
         let step_max = if producers.is_empty() {
             by
         } else {
@@ -298,7 +297,7 @@ impl Nodes {
         }
     }
 
-    /// A shard refuses the commands that are not for it.
+    /// Proposes the commands to every shard. Each rejects those that are not meant for it.
     async fn propose_everywhere(&self, ops: &[Op]) -> io::Result<()> {
         self.on_each_shard(|shard| async move {
             let answers =

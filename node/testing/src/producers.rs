@@ -40,7 +40,7 @@ impl Producers {
 
 impl Interceptor for Producers {
     fn command(&self, _: &State, op: &Op) -> Intercepted {
-        // Clients draw such names. The expiry of a named session is something that a test can observe.
+        // Clients generate such names. Named sessions are left alone, because a test may rely on their expiry.
         let is_anonymous =
             |name: &str| name.len() == 32 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
         let (open, sessions) = match op {

@@ -1,4 +1,4 @@
-//! What operators change in the layout: moves, balancing, leaving nodes and lost shards.
+//! Operator changes to the layout: replica moves, balancing, node removal and lost shards.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::cluster::planner::{Blocked, View, replace};
 use crate::config::REPLICAS_PER_NODE_MAX;
 use crate::shards::ShardId;
 
-/// A recovery returns before its replica leads.
+/// How long to wait for a recovered replica to lead, since the recovery call returns before it does.
 const RECOVERY_WAIT: Duration = Duration::from_secs(3);
 
 impl Directory {
@@ -129,7 +129,7 @@ impl Directory {
 
     /// Lets a node found a new Raft group for a shard that has lost all its replicas.
     pub async fn refound(&self, id: ShardId, name: &str) -> Result<(), CatalogueError> {
-        // Reports would not do: a new leader has none.
+        // Ask the nodes directly, because a new leader has no reports yet.
         let alive = match self.replica(id).filter(|_| self.is_wanted(id)) {
             Some(_) => Some(self.me()?.name.clone()),
             None => self.ask_hosts(id).await.map(|host| host.name),
@@ -202,7 +202,7 @@ impl Directory {
         timeout(RECOVERY_WAIT, recovered).await.is_err()
     }
 
-    /// The Raft group of the replica that a node, which is up, reports for a shard.
+    /// The Raft groups that a node reports for a shard; empty if the node is down.
     fn groups_of(&self, name: &str, id: ShardId) -> Vec<bytes::Bytes> {
         let heard = self
             .heard()

@@ -1,4 +1,4 @@
-//! Waits on the leader of shard 0 until a change of the catalogue has spread.
+//! Lets the leader of shard 0 wait until a catalogue change has propagated.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,9 +10,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::{CatalogueError, Directory, Heard};
 use crate::shards::{Shard, ShardId};
 
-/// For the nodes that are up. Clients repeat a call after a second.
+/// How long to wait for the nodes that are up. Clients retry a call after a second.
 const SPREAD_TIMEOUT: Duration = Duration::from_millis(700);
-/// For all shards. It counts from the first revocation that waited, so a repeated call gets its answer.
+/// How long to wait for all shards. It counts from the first revocation that waited, so that a retried call gets a result.
 const REVOKE_TIMEOUT: Duration = Duration::from_secs(5);
 const VERSION_TIMEOUT: Duration = Duration::from_millis(1500);
 
@@ -28,8 +28,7 @@ impl Directory {
         drop(timeout(SPREAD_TIMEOUT, heard.wait_for(has_spread)).await);
     }
 
-    /// Records the active version in the layout, and waits a while for the data shards, which raise theirs as
-    /// soon as they have it. One that is down follows later.
+    /// Records the active version in the layout, and waits briefly for the data shards to raise theirs. A shard that is down follows later.
     pub async fn spread_version(&self, first: &Shard) {
         let mut heard = self.heard();
         if self.edit(|_| Ok(())).await.is_ok() {
@@ -92,7 +91,7 @@ impl Directory {
     }
 }
 
-/// What one replica has applied is committed, so every later command of its shard sees it.
+/// The active shards in which no replica has applied the current catalogue. One replica is enough: what it has applied is committed, so every later command of its shard sees it.
 fn lagging(catalogue: &Catalogue, heard: &BTreeMap<String, Heard>) -> Vec<ShardId> {
     let current = heard
         .values()

@@ -1,4 +1,4 @@
-//! Changes the layout on the leader of shard 0, and keeps its node records true.
+//! Changes the layout on the leader of shard 0, and keeps its node records up to date.
 
 use std::time::Duration;
 
@@ -48,8 +48,7 @@ impl Directory {
         Ok(result)
     }
 
-    /// Takes the newest catalogue of all known nodes. The members that a recovery left out send no reports
-    /// until they have rejoined.
+    /// Fetches the catalogue from every known node and keeps the newest. Reports are not enough: members that a recovery left out send none until they have rejoined.
     pub(in crate::cluster) async fn collect_catalogues(&self) {
         let catalogue = self.catalogue();
         let ask = |node: &NodeEntry| {
@@ -117,7 +116,7 @@ impl Directory {
             .map(drop)
     }
 
-    /// The layout with the members of shard 0 as they are now, and with what nodes have reported.
+    /// Updates `layout` with the current members of shard 0 and the nodes' latest reports.
     pub(in crate::cluster) fn described(&self, first: &Shard, mut layout: Layout) -> Layout {
         layout.cluster_id = self.cluster_id();
         layout.version = first.replica.active_version();
@@ -164,7 +163,7 @@ impl Directory {
         layout
     }
 
-    /// The local replica of shard 0, or where to find it.
+    /// The local replica of shard 0, or an error that redirects to it.
     pub(super) async fn first(&self) -> Result<Shard, CatalogueError> {
         match self.replica(FIRST) {
             Some(first) => Ok(first),
@@ -173,7 +172,7 @@ impl Directory {
     }
 }
 
-/// The record of a member of shard 0.
+/// Builds the layout entry for a member of shard 0.
 pub(in crate::cluster) fn entry_of(id: u64, peer: &Peer) -> NodeEntry {
     NodeEntry {
         name: peer.name.clone(),
@@ -188,7 +187,7 @@ pub(in crate::cluster) fn entry_of(id: u64, peer: &Peer) -> NodeEntry {
     }
 }
 
-/// The node of a record.
+/// Converts a layout entry to a Raft peer.
 pub fn peer_of(node: &NodeEntry) -> Peer {
     let NodeEntry {
         name,
@@ -214,7 +213,7 @@ pub fn peer_of(node: &NodeEntry) -> Peer {
     }
 }
 
-/// Proposes a command of the node itself. A refusal means that the state has changed meanwhile.
+/// Proposes an internal command. A rejection means that the state changed concurrently.
 pub(super) async fn propose(shard: &Shard, op: Op) -> Result<Reply, CatalogueError> {
     let answer = shard
         .proposer

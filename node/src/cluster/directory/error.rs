@@ -1,12 +1,12 @@
-//! Why the catalogue was not changed, or a change has not spread.
+//! Errors from changing the catalogue or propagating a change.
 
 use crate::shards::ShardId;
 use crate::shards::error::{ShardError, Unavailable};
 
-/// See the module.
+/// Why a catalogue change failed, or has not reached every shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CatalogueError {
-    /// Shard 0 did not take the change.
+    /// Shard 0 did not accept the change.
     Shard(ShardError),
     /// Data shards and data nodes need format version 6.
     NeedsUpgrade,
@@ -21,7 +21,7 @@ pub enum CatalogueError {
         /// The cause, phrased to follow the name.
         problem: String,
     },
-    /// The change has to wait for this.
+    /// The change must be retried later, for the given reason.
     Busy(String),
     /// A revocation is committed, but these shards have not confirmed it.
     Lagging(Vec<ShardId>),

@@ -1,4 +1,4 @@
-//! Finds a shard's leader. A node with a replica knows it from Raft. Any other asks the nodes that hold one.
+//! Finds a shard's leader. A node with a replica knows it from Raft; any other node asks the nodes that have one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,10 +15,10 @@ use super::Directory;
 use crate::shards::error::Unavailable;
 use crate::shards::{FIRST, Shard, ShardId};
 
-/// How long the result of asking is used. One without a leader is kept for a quarter of that.
+/// How long a leader lookup is cached. A lookup that found no leader is cached for a quarter of this.
 const GOOD_FOR: Duration = Duration::from_millis(400);
 
-/// The last result for each shard. Its lock lets one caller ask for all.
+/// The last lookup of each shard. Concurrent callers share one lookup through the inner lock.
 #[derive(Default)]
 pub(super) struct Cache(Mutex<BTreeMap<ShardId, Arc<tokio::sync::Mutex<Found>>>>);
 
@@ -80,7 +80,7 @@ impl Directory {
         }
     }
 
-    /// The error that sends a client to where the shard is.
+    /// The error that redirects a client to a node with the shard.
     pub async fn redirect(&self, id: ShardId) -> Unavailable {
         match self.find_host(id).await {
             Some(Host {
@@ -100,7 +100,7 @@ impl Directory {
         }
     }
 
-    /// Asks the other nodes that hold the shard.
+    /// Asks the shard's other nodes which of them leads. Falls back to any that responds.
     pub async fn ask_hosts(&self, id: ShardId) -> Option<Host> {
         let catalogue = self.catalogue();
         let me = self.me().ok()?;
@@ -132,7 +132,7 @@ impl Directory {
         found
     }
 
-    /// Whether most nodes of a shard are up with their replicas.
+    /// Whether a majority of a shard's nodes are up and run their replicas.
     pub async fn has_majority(&self, id: ShardId) -> bool {
         let catalogue = self.catalogue();
         let mut asked: FuturesUnordered<_> = hosts(&catalogue.layout, id)
@@ -193,7 +193,7 @@ impl Directory {
         })
     }
 
-    /// Hands a shard that this node leads over to the named one, if that has caught up.
+    /// Transfers this node's leadership of a shard to the node `to`, if that node has caught up.
     pub async fn hand_over(&self, id: ShardId, to: &str) {
         let Some(shard) = self.replica(id) else {
             return;
@@ -268,7 +268,7 @@ fn is_joining(shard: &Shard) -> bool {
     shard.id() != FIRST && !shard.replica.membership().is_voter(shard.replica.node_id())
 }
 
-/// The nodes that hold a shard, or are to.
+/// The nodes that have, or are assigned, a replica of a shard.
 pub fn hosts(layout: &Layout, id: ShardId) -> impl Iterator<Item = &NodeEntry> {
     let entry = layout.shard(id);
     layout.nodes.iter().filter(move |node| match entry {

@@ -47,7 +47,7 @@ pub use error::CatalogueError;
 pub use leaders::{Host, hosts};
 pub(super) use report::Heard;
 
-/// What a [`Directory`] works with.
+/// The dependencies of a [`Directory`].
 pub struct Setup {
     /// The node's settings.
     pub settings: Sharding,
@@ -63,7 +63,7 @@ pub struct Setup {
     pub wall_ms: Box<dyn Fn() -> u64 + Send + Sync>,
 }
 
-/// See the module. Clones share it.
+/// A node's view of the cluster. Clones share the same state.
 #[derive(Clone)]
 pub struct Directory(Arc<Inner>);
 
@@ -77,29 +77,29 @@ struct Inner {
     me: OnceLock<Me>,
     replicas: RwLock<BTreeMap<ShardId, Shard>>,
     known: watch::Sender<Arc<Catalogue>>,
-    /// A revision of the catalogue, as it is sent.
+    /// The cached wire encoding of the catalogue, with its revision.
     encoded: Mutex<(u64, Bytes)>,
     started: Instant,
-    /// When the leader of shard 0 last said that `known` is current.
+    /// When the leader of shard 0 last confirmed that the catalogue is current.
     confirmed: watch::Sender<Option<Instant>>,
     is_caught_up: AtomicBool,
-    /// Signals that this node's report has news.
+    /// Signals that this node's report has changed.
     news: watch::Sender<()>,
     /// On the leader of shard 0: the last report of each node.
     heard: watch::Sender<BTreeMap<String, Heard>>,
-    /// On the other nodes: from the leader's last answer.
+    /// On the other nodes: the sizes in the leader's last response.
     sizes: Mutex<Sizes>,
     leaders: leaders::Cache,
     /// Held while the layout is changed.
     editing: tokio::sync::Mutex<()>,
     /// Held while a namespace is placed.
     placing: tokio::sync::Mutex<()>,
-    /// Since when a revocation has been waiting for a shard.
+    /// When the pending revocation began to wait for a shard.
     revoking_since: Mutex<Option<Instant>>,
 }
 
 impl Directory {
-    /// A directory that knows nothing yet.
+    /// Creates a directory with an empty catalogue.
     pub fn new(setup: Setup) -> Self {
         Self(Arc::new(Inner {
             links: Links::new(setup.transport.clone()),
@@ -123,7 +123,7 @@ impl Directory {
         }))
     }
 
-    /// From now on the node is part of a cluster.
+    /// Sets the node's identity, once it is part of a cluster.
     pub fn set_identity(&self, me: Me) {
         let _ = self.0.me.set(me);
     }
@@ -148,14 +148,14 @@ impl Directory {
         &self.0.setup.peer_api
     }
 
-    /// Registers a running replica, and takes its catalogue if that is newer.
+    /// Registers a running replica, and adopts its catalogue if that is newer.
     pub fn add(&self, shard: Shard) {
         self.adopt_from(&shard);
         self.0.replicas.write().insert(shard.id(), shard);
         self.0.news.send_replace(());
     }
 
-    /// Forgets a replica that stops.
+    /// Unregisters a replica that is stopping.
     pub fn remove(&self, shard: ShardId) {
         self.0.replicas.write().remove(&shard);
         self.0.news.send_replace(());
@@ -177,7 +177,7 @@ impl Directory {
         self.0.known.borrow().clone()
     }
 
-    /// The same, and at least as new as this replica's copy.
+    /// Like [`Self::catalogue`], but first adopts this replica's copy if that is newer.
     pub fn catalogue_with(&self, shard: &Shard) -> Arc<Catalogue> {
         if shard.id() == FIRST || !planted(Bug::OlderCatalogueApplied) {
             self.adopt_from(shard);
@@ -194,7 +194,7 @@ impl Directory {
         }
     }
 
-    /// Sees every newer catalogue.
+    /// Subscribes to catalogue updates.
     pub fn subscribe(&self) -> watch::Receiver<Arc<Catalogue>> {
         self.0.known.subscribe()
     }
@@ -209,7 +209,7 @@ impl Directory {
         encoded.clone()
     }
 
-    /// How long ago the catalogue was known to be current. Counts from the node's start at most.
+    /// The time since the catalogue was last confirmed as current, or else since the node started.
     pub fn age(&self) -> Duration {
         let confirmed = *self.0.confirmed.borrow();
         confirmed.unwrap_or(self.0.started).elapsed()
@@ -228,7 +228,7 @@ impl Directory {
         confirmed.is_some_and(|at| at.elapsed() <= limit)
     }
 
-    /// Whether the node's replicas have what was committed when it started.
+    /// Whether the node's replicas have applied everything that was committed when it started.
     pub fn is_caught_up(&self) -> bool {
         self.0.is_caught_up.load(Ordering::Relaxed)
     }
@@ -251,7 +251,7 @@ impl Directory {
         time.map_or_else(&self.0.setup.wall_ms, |time| time.likely_ms())
     }
 
-    /// Returns once the leader of shard 0 has counted this node as one of the cluster.
+    /// Returns once the leader of shard 0 has confirmed that this node belongs to the cluster.
     pub(crate) async fn await_confirmed(&self) {
         drop(self.0.confirmed.subscribe().wait_for(Option::is_some).await);
     }
@@ -264,7 +264,7 @@ impl Directory {
             })
     }
 
-    /// Where a data shard's numbers continued after its last recovery, or 0.
+    /// The `numbers_from` of a data shard's last recorded recovery, or 0 if it had none.
     pub fn last_recovery(&self, id: ShardId) -> u64 {
         self.catalogue()
             .layout
@@ -272,8 +272,7 @@ impl Directory {
             .map_or(0, |entry| entry.numbers_from)
     }
 
-    /// Whether a replica's state lacks that recovery. What its group confirmed would be lost when the
-    /// recovered replica returns.
+    /// Whether a replica's state lacks its shard's last recorded recovery. Writes confirmed by its group would be lost when the recovered replica returns.
     pub fn lacks_recovery(&self, replica: &quorate_raft::Replica) -> bool {
         let recorded = self.last_recovery(replica.me().shard);
         recorded > 0 && read::numbers_from(&replica.state().read()).is_ok_and(|own| own < recorded)
@@ -298,7 +297,7 @@ impl Directory {
         }
     }
 
-    /// Takes the newest catalogue among the local replicas.
+    /// Adopts the newest catalogue among the local replicas.
     fn refresh(&self) -> Arc<Catalogue> {
         self.replicas()
             .iter()
@@ -306,7 +305,7 @@ impl Directory {
         self.catalogue()
     }
 
-    /// A state that cannot be read ends its replica, so errors are ignored here.
+    /// Adopts a replica's catalogue if it is newer. Read errors are ignored here, because they stop the replica anyway.
     fn adopt_from(&self, shard: &Shard) {
         let revision = self.catalogue().revision;
         let state = shard.state().read();

@@ -1,4 +1,4 @@
-//! Namespaces in data shards: choosing a shard, asking what they hold, and completing their deletion.
+//! Namespaces in data shards: choosing a shard, querying their usage, and completing their deletion.
 
 use std::time::Duration;
 
@@ -18,11 +18,11 @@ use crate::shards::{Shard, ShardId};
 
 /// How long a request waits for a new shard.
 const FORM_TIMEOUT: Duration = Duration::from_secs(7);
-/// How long it waits for the nodes' first reports, which carry their zones.
+/// How long a request waits for the nodes' first reports, which carry their zones.
 const REPORTS_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Directory {
-    /// An active data shard for a new namespace. No other is chosen until the guard is dropped.
+    /// Chooses an active data shard for a new namespace. Other placements wait until the guard is dropped.
     pub async fn choose_shard(
         &self,
     ) -> Result<(ShardId, tokio::sync::MutexGuard<'_, ()>), CatalogueError> {
@@ -95,7 +95,7 @@ impl Directory {
         }
     }
 
-    /// What these namespaces of a data shard hold, from its leader. `None` if it does not answer.
+    /// Fetches the usage of these namespaces from a data shard's leader. `None` if it does not respond.
     pub async fn usage(&self, id: ShardId, names: Vec<String>) -> Option<Vec<NamespaceUsage>> {
         if self.replica(id).is_some_and(|shard| shard.leads()) {
             return self.local_usage(id, &names).await;
@@ -108,7 +108,7 @@ impl Directory {
             .ok()
     }
 
-    /// The same of a shard that this node leads.
+    /// Like [`Self::usage`], for a shard that this node leads.
     pub async fn local_usage(&self, id: ShardId, names: &[String]) -> Option<Vec<NamespaceUsage>> {
         let shard = self.replica(id)?;
         let found = shard
@@ -150,7 +150,7 @@ impl Directory {
         Some(())
     }
 
-    /// A shard's part of a backup, from its leader, which is another node. A step of `false` is a keepalive.
+    /// Streams a shard's part of a backup from its leader on another node. A step of `false` is a keepalive.
     pub async fn backup_of(
         &self,
         id: ShardId,
@@ -177,7 +177,7 @@ impl Directory {
             .await
     }
 
-    /// Hands an encoded relay command to a shard's leader, which is another node.
+    /// Sends an encoded relay command to a shard's leader on another node.
     pub async fn relay(&self, id: ShardId, request: RelayRequest) -> Result<RelayResponse, String> {
         let leader = self.find_host(id).await.filter(|host| host.leads);
         let leader = leader.ok_or_else(|| format!("shard {id} has no leader"))?;

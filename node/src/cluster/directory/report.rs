@@ -1,5 +1,4 @@
-//! Every node reports its replicas to the leader of shard 0, and learns in return whether its catalogue is
-//! current. The leader holds its answer back while there is no news, so a change arrives at once.
+//! Every node reports its replicas to the leader of shard 0, and learns in return whether its catalogue is current. Reports are long polls, so a change arrives immediately.
 
 use std::path::Path;
 use std::time::Duration;
@@ -22,11 +21,11 @@ use crate::cluster::planner::{Sizes, View};
 use crate::cluster::wanted::Wanted;
 use crate::shards::{FIRST, Shard};
 
-/// The pause after a report that reached no leader, and between looks where none is sent.
+/// The pause after a report that reached no leader, and between checks while no report is needed.
 const PAUSE: Duration = Duration::from_millis(200);
 /// A node counts as up for this long after a report.
 const UP_FOR: Duration = Duration::from_secs(3);
-/// A change raises the catalogue's revision by one, and a recovery to the time in microseconds.
+/// A revision jump at least this large indicates a recovery: an ordinary change adds one, while a recovery sets the revision to the time in microseconds.
 const RECOVERY_JUMP_MIN: u64 = 1_000_000;
 
 /// A node's last report.
@@ -114,7 +113,7 @@ impl Directory {
         }
     }
 
-    /// Has a data node rejoin with its replicas, after a recovery from a member that did not know it.
+    /// Marks a data node to rejoin with its replicas, after shard 0 was recovered from a member that did not know the node.
     fn mark_left_out(&self, root: &Path, leader_addr: String) {
         let seeds = [vec![leader_addr], self.seeds(FIRST)].concat();
         let mark = |ids: Vec<u32>| {
@@ -129,7 +128,7 @@ impl Directory {
         }
     }
 
-    /// The sizes that the leader of shard 0 plans with, as last heard.
+    /// The latest known sizes that the leader of shard 0 uses for planning.
     pub fn sizes(&self) -> Sizes {
         match View::of_leader(self, &self.catalogue().layout) {
             Some(view) => view.sizes(),
@@ -137,7 +136,7 @@ impl Directory {
         }
     }
 
-    /// Takes another node's report, and answers when there is news or after [`REPORT_INTERVAL`].
+    /// Records another node's report. Responds when the catalogue changes, or after [`REPORT_INTERVAL`].
     pub async fn hear(&self, report: NodeReport) -> ReportResponse {
         let elsewhere = || ReportResponse {
             leader_addr: self.local_leader_addr().unwrap_or_default(),
@@ -154,7 +153,7 @@ impl Directory {
             .node(&node.name)
             .is_none_or(|known| known.id != node.id)
         {
-            // Only a linearizable read can tell that a node is gone.
+            // Only a linearizable read can prove that a node was removed.
             let is_gone = |state: &quorate_storage::state::StateReader<'_>| {
                 read::catalogue_progress(state).is_ok_and(|it| it.begun > 0 && !it.is_recovering)
                     && read::layout(state)
@@ -225,7 +224,7 @@ impl Directory {
         self.0.heard.subscribe()
     }
 
-    /// Fetches the catalogue from a node that has `revision`, unless this one has it too.
+    /// Fetches the catalogue from `addr`, unless this node already has `revision`. Returns whether it has that revision now.
     pub(in crate::cluster) async fn catch_up(&self, addr: &str, revision: u64) -> bool {
         if self.refresh().revision >= revision {
             return true;
@@ -238,7 +237,7 @@ impl Directory {
         self.catalogue().revision >= revision
     }
 
-    /// Returns whether the node was up before.
+    /// Stores a report, and returns whether its node already counted as up.
     fn record(&self, report: NodeReport) -> bool {
         let name = report
             .node
@@ -294,7 +293,7 @@ impl Directory {
             .map(|leader| leader.peer.peer_addr)
     }
 
-    /// A data node asks the members of shard 0 in turn.
+    /// The member of shard 0 that a data node tries next, in rotation.
     fn candidate(&self, turn: usize) -> Option<String> {
         let all = self.seeds(FIRST);
         all.get(turn % all.len().max(1))

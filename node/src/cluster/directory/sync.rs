@@ -17,14 +17,14 @@ use super::{CatalogueError, Directory, is_listed};
 use crate::shards::error::Unavailable;
 use crate::shards::{Shard, ShardId};
 
-/// How often a leader looks for news of its membership, or retries.
+/// How often a leader checks for membership changes, or retries the copy.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a request waits for the copy.
 const COPY_TIMEOUT: Duration = Duration::from_secs(2);
 const COPY_POLL: Duration = Duration::from_millis(2);
 
 impl Directory {
-    /// Keeps a data shard's copy current while this node leads it, and signals news for the report.
+    /// Keeps a data shard's copy current while this node leads it, and signals changes to the replica's report.
     pub async fn keep_copy(self, shard: Shard) {
         let mut known = self.subscribe();
         let mut leadership = shard.leadership.clone();
@@ -43,7 +43,7 @@ impl Directory {
             let leads = shard.leads();
             let mut is_busy = false;
             if leads && self.lacks_recovery(&shard.replica) {
-                // Without the current catalogue it serves nothing. It may still be applying its log.
+                // The replica serves nothing without the current catalogue. Check again, since it may still be applying its log.
                 is_busy = true;
                 if !std::mem::replace(&mut has_warned, true) {
                     tracing::warn!(
@@ -102,13 +102,13 @@ impl Directory {
         }
     }
 
-    /// Until the catalogue has a recovery, the former majority could serve again if this node crashed.
+    /// Whether the catalogue has yet to record this replica's recovery. Until it does, the former majority could serve again if this node crashed.
     pub fn has_unrecorded_recovery(&self, shard: &Shard) -> bool {
         let own = read::numbers_from(&shard.state().read()).unwrap_or(0);
         own > 0 && self.is_unrecorded(shard.id(), own)
     }
 
-    /// The same for any replica, by where its numbers continue.
+    /// Like [`Self::has_unrecorded_recovery`], for any replica with this `numbers_from`.
     pub fn is_unrecorded(&self, id: ShardId, numbers_from: u64) -> bool {
         let layout = &self.catalogue().layout;
         layout.version >= JOINS
@@ -117,7 +117,7 @@ impl Directory {
                 .is_some_and(|entry| numbers_from > entry.numbers_from)
     }
 
-    /// Whether a replica has another history than the catalogue names, and so must not act for its shard.
+    /// Whether a replica's history differs from the one in the catalogue, so that it must not act for its shard.
     pub fn is_fenced(&self, shard: &Shard) -> bool {
         self.lacks_recovery(&shard.replica) || self.has_unrecorded_recovery(shard)
     }

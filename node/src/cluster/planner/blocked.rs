@@ -11,12 +11,12 @@ use crate::shards::ShardId;
 /// A reason names at most this many nodes.
 const NAMED_MAX: usize = 3;
 
-/// What holds up a shard's move.
+/// Why a shard's move is blocked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Blocked {
     /// The kind of the first obstacle.
     pub cause: Cause,
-    /// For people.
+    /// A human-readable explanation.
     pub reason: String,
 }
 
@@ -27,9 +27,9 @@ pub enum Cause {
     NoLeader,
     /// The target lacks disk space.
     NoSpace,
-    /// The target has as many replicas as a node may.
+    /// The target is at the per-node replica limit.
     ReplicaLimit,
-    /// A node does not answer.
+    /// A node does not respond.
     Unreachable,
 }
 
@@ -63,7 +63,7 @@ impl Blocked {
 }
 
 impl View {
-    /// The shards whose removal, repair, move or balancing cannot go on.
+    /// The shards whose removal, repair, move or balancing is blocked.
     pub fn blocked(&self, layout: &Layout) -> BTreeMap<ShardId, Blocked> {
         let active = layout.shards.iter().filter(|entry| entry.is_active);
         let mut all: BTreeMap<_, _> = active
@@ -83,7 +83,7 @@ impl View {
         all
     }
 
-    /// What holds up a move under way, or the replacement of a node that is leaving or down.
+    /// What blocks a move in progress, or the replacement of a node that is leaving or down.
     fn obstacle(&self, layout: &Layout, entry: &ShardEntry) -> Option<Blocked> {
         let is_leaving = |name: &&String| layout.node(name).is_some_and(|node| node.is_leaving);
         let leaving = entry.nodes.iter().find(is_leaving);
@@ -131,7 +131,7 @@ impl View {
         })
     }
 
-    /// What keeps the planner from a move that it would make among healthy nodes.
+    /// What blocks a move that the planner would make if all nodes were healthy.
     fn obstacle_to(&self, layout: &Layout, step: &Move) -> Option<Blocked> {
         let down = || {
             layout

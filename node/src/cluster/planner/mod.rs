@@ -42,11 +42,11 @@ pub struct View {
 /// A node's condition.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NodeView {
-    /// It answers.
+    /// The node responds.
     pub is_up: bool,
-    /// It has been silent for so long that its replicas are replaced.
+    /// The node has been silent for so long that its replicas are replaced.
     pub is_lost: bool,
-    /// It may be given leaderships.
+    /// The node may be given leaderships.
     pub can_lead: bool,
     /// Disk space above its reserve.
     pub free_bytes: u64,
@@ -70,7 +70,7 @@ pub struct Sizes {
     pub shard_bytes: BTreeMap<ShardId, u64>,
 }
 
-/// A replica or a leadership changes nodes. A shard that grows has no `from`, and one that shrinks no `to`.
+/// The move of a replica or a leadership between nodes. `from` is empty if the shard grows, and `to` if it shrinks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {
     /// The shard.
@@ -89,7 +89,7 @@ impl View {
         self.shards.get(&id).map(|shard| shard.leader.as_str())
     }
 
-    /// What another node needs to plan alike.
+    /// The sizes that another node needs to compute the same plan.
     pub fn sizes(&self) -> Sizes {
         let up = self.nodes.iter().filter(|(_, node)| node.is_up);
         Sizes {
@@ -131,7 +131,7 @@ impl View {
         }
     }
 
-    /// Pretends that a shard's move has ended.
+    /// Simulates the completion of a shard's move.
     fn complete(&mut self, entry: &mut ShardEntry) {
         (entry.from, entry.to) = Default::default();
         if let Some(shard) = self
@@ -159,7 +159,7 @@ pub(super) fn replace(entry: &mut ShardEntry, from: &str, to: &str) {
         entry.from = from.into();
         entry.to = to.into();
     } else if entry.to == from {
-        // The move is redirected, or turned back.
+        // The move is redirected or reversed.
         if entry.from == to {
             entry.from = from.into();
         }

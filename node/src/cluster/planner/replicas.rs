@@ -9,7 +9,7 @@ use super::{Move, View, WEIGHT, replace};
 use crate::config::REPLICAS_PER_NODE_MAX;
 use crate::shards::ShardId;
 
-/// Fewer zones cannot keep a majority out of each.
+/// With fewer zones than this, some zone always holds a majority.
 const ZONES_MIN: usize = 3;
 
 /// One pass over the shards.
@@ -17,7 +17,7 @@ struct Round<'a> {
     view: &'a View,
     /// The nodes that are neither lost nor leaving.
     staying: BTreeMap<String, NodeEntry>,
-    /// The zones of the nodes that are not lost. Empty unless those that stay are in enough zones.
+    /// The zone of each node that is not lost. Empty unless the staying nodes span at least [`ZONES_MIN`] zones.
     zones: BTreeMap<String, String>,
     loads: BTreeMap<String, usize>,
     /// The nodes that send or receive a replica.
@@ -68,7 +68,7 @@ impl View {
         round.started
     }
 
-    /// Whether a node has disk space for a replica of a shard, and half as much again.
+    /// Whether a node has disk space for a replica of a shard, with a margin of 50%.
     pub fn has_space(&self, name: &str, id: ShardId) -> bool {
         self.node(name).free_bytes > self.needed_bytes(id)
     }
@@ -130,8 +130,7 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Stops shrinking a shard once the removal of its node is cancelled. Without a quorum of the rest, that
-    /// move would never end.
+    /// Stops shrinking a shard once the removal of its node is cancelled. If the remaining voters have no quorum, that move would never finish.
     fn take_back(&mut self, entry: &mut ShardEntry) {
         let is_back = self.staying.contains_key(&entry.from) && self.view.node(&entry.from).is_up;
         if is_back
@@ -288,7 +287,7 @@ impl<'a> Round<'a> {
         found
     }
 
-    /// How many replicas would be too many for their zones, if `to` replaced `from`.
+    /// How many replicas would exceed the per-zone limit (a minority) if `to` replaced `from`.
     fn excess(&self, entry: &ShardEntry, from: &str, to: &str) -> usize {
         if self.zones.is_empty() {
             return 0;
@@ -310,8 +309,7 @@ impl<'a> Round<'a> {
             .sum()
     }
 
-    /// Whether a shard may be moved for the sake of balance. A restart therefore moves nothing, and a shard
-    /// gets its missing replicas first.
+    /// Whether a shard may be moved for balance: it must be complete, healthy and not moving. So a node restart moves nothing, and a shard gets its missing replicas first.
     fn is_steady(&self, entry: &ShardEntry) -> bool {
         let is_well = |name: &String| self.view.node(name).is_up && self.staying.contains_key(name);
         let is_whole = entry.nodes.len() >= self.view.replicas.min(self.staying.len());

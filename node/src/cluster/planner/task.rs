@@ -16,12 +16,12 @@ use super::{Move, NodeView, ShardView, View};
 use crate::cluster::directory::{CatalogueError, Directory, Heard};
 use crate::shards::{FIRST, Shard, ShardId};
 
-/// Rounds follow reports, but are at least this far apart.
+/// The minimum pause between rounds, which reports trigger.
 const PAUSE: Duration = Duration::from_millis(25);
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 /// A new leader collects reports for this long before it moves anything.
 const WARM_UP: Duration = Duration::from_secs(3);
-/// A shard that has not formed by then is abandoned, like one of whose nodes is down.
+/// A shard is abandoned if it has not formed within this time, or if one of its nodes is down first.
 const FORM_WITHIN: Duration = Duration::from_secs(30);
 /// Leaders are balanced this long after the last change, when the reports show its result.
 const SETTLE: Duration = Duration::from_secs(2);
@@ -186,7 +186,7 @@ impl View {
             .map(|_| Self::reported(directory, layout, None))
     }
 
-    /// What the nodes have reported. Silence counts from `since`; without it no node is lost.
+    /// Builds a view from the nodes' reports. A node's silence is measured from `since` at the earliest; without `since`, no node counts as lost.
     pub(in crate::cluster) fn reported(
         directory: &Directory,
         layout: &Layout,

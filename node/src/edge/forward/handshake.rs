@@ -25,7 +25,7 @@ use crate::edge::listen::{Guarded, HTTP2_PREFACE_BYTES};
 use crate::service::Service;
 use crate::service::leader::MemberId;
 
-/// Its first byte differs from that of the HTTP/2 preface, with which Raft's connections begin.
+/// One per [`Protocol`]. The first byte differs from that of the HTTP/2 preface, which begins Raft's connections.
 const MAGIC: [[u8; 4]; 2] = [*b"FWD1", *b"FWH1"];
 const CONFIRMED: u8 = 1;
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -84,7 +84,7 @@ pub fn split(
             None
         }
     };
-    // The slots bound them. A lower bound here could keep a new connection from evicting a silent one.
+    // The slots already limit concurrent handshakes. A lower limit here could keep a new connection from evicting a silent one.
     let of_raft = incoming
         .map(sort)
         .buffer_unordered(usize::MAX)
@@ -148,7 +148,7 @@ mod tests {
         node_id: 2,
     };
 
-    /// Whether both sides agree on a connection.
+    /// Runs both sides of a handshake, and returns whether it succeeded.
     async fn is_accepted(leader: MemberId, user: Option<&str>, clients: &Slots) -> bool {
         let (follower, server) = tokio::io::duplex(64);
         let slot = Slots::new("peers", 1).take().expect("a slot");

@@ -27,10 +27,10 @@ use crate::service::describe::{Describe, Description};
 use crate::service::leader::MemberId;
 use crate::service::reason::Reason;
 
-/// Response bytes that wait here at most while the client does not read: per call, and per connection.
+/// The most response bytes buffered here while the client does not read: per call, and per connection.
 const STREAM_WINDOW_BYTES: u32 = 256 * 1024;
 const CONNECTION_WINDOW_BYTES: u32 = 2 * 1024 * 1024;
-/// Together they bound the wait for a leader that has gone silent. An idle link sends no pings.
+/// The interval and timeout together bound the wait for a silent leader. An idle link sends no pings.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a stopping node still relays the answers to requests in flight.
@@ -92,7 +92,7 @@ impl Link {
             .handshake(TokioIo::new(Guarded::new(io, Arc::clone(&slot), 0)))
             .await
             .map_err(io::Error::other)?;
-        // It ends when the sender and all calls are gone. Its errors reach the calls.
+        // The task ends once the sender and all calls are dropped. Its errors surface in the calls.
         tokio::spawn(connection);
         Ok(Self {
             leader,
@@ -101,7 +101,7 @@ impl Link {
         })
     }
 
-    /// Sends a request. `stopping` holds back the rest of its body, and ends the response a little later.
+    /// Sends a request. Once `stopping` is cancelled, the rest of the request body is withheld, and the response ends shortly after.
     pub(super) async fn send(
         mut self,
         mut request: Request<Body>,

@@ -24,7 +24,7 @@ use link::Link;
 
 pub use link::{Lost, Relayed, Upstream};
 
-/// For finding the leader and connecting to it.
+/// The timeout for finding the leader and connecting to it.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A leader that cannot be reached has probably failed, so its successor is awaited for this long.
 const SUCCESSOR_WAIT: Duration = Duration::from_millis(250);
@@ -53,13 +53,13 @@ struct Shared {
     handshakes: Semaphore,
 }
 
-/// What became of a request.
+/// The outcome of forwarding a request.
 pub enum Forwarded {
     /// The leader responded.
     Answered(Response<Relayed>),
-    /// It was not sent. This node has to answer it, usually with `NOT_LEADER`.
+    /// The request was not sent. This node must respond, usually with `NOT_LEADER`.
     Kept(Request<Body>),
-    /// It was sent, and may have taken effect.
+    /// The request was sent, and may have taken effect.
     Lost(Lost),
 }
 
@@ -105,8 +105,7 @@ impl Forwarder {
         shard: u32,
         only_to: Option<String>,
     ) -> Forwarded {
-        // Two nodes that take each other for the leader must not form a loop. So there is one hop, and a
-        // second only after a guess by a node without a replica.
+        // Two nodes that each believe the other leads must not loop. So a request takes one hop, and a second only if a node without a replica guessed the first.
         let was_guessed = request.headers_mut().remove(GUESSED_HEADER).is_some();
         let connection = request
             .extensions()

@@ -69,7 +69,7 @@ impl Cluster for Api {
             .iter()
             .flat_map(|node| replicas_out(node, &accounts, &layout))
             .collect();
-        // A client that does not know of shards would take their replicas for more members.
+        // A client without shard support would mistake data shard replicas for members.
         replicas.retain(|replica| replica.shard == FIRST || who.shard.is_some());
         // A replica that has moved away is deleted a moment later.
         replicas.retain(|it| {
@@ -232,7 +232,7 @@ impl Cluster for Api {
             .diagnose(&context, &who.credentials)
             .await
             .map_err(Failure::from)?;
-        // The rest is of use without them.
+        // The diagnosis is still useful without metrics.
         let metrics = openmetrics::page(samples).unwrap_or_default();
         self.long(
             &context,
@@ -401,7 +401,7 @@ impl Cluster for Api {
     }
 }
 
-/// A node's own account of its replicas. Those that it should have and does not report are unreachable.
+/// Converts the replicas that a node reports. Those that it should have but does not report are listed as unreachable.
 fn replicas_out(
     account: &NodeStatus,
     all: &[NodeStatus],
@@ -411,7 +411,7 @@ fn replicas_out(
     let is_down = account.replicas.is_none();
     let mut replicas = account.replicas.clone().unwrap_or_default();
     for replica in &mut replicas {
-        // One that lacks the last recovery serves nothing.
+        // A replica that lacks the last recovery serves nothing.
         replica.voter &= layout
             .shard(replica.shard)
             .is_none_or(|it| replica.numbers_from >= it.numbers_from);
@@ -440,7 +440,7 @@ fn replicas_out(
         .collect()
 }
 
-/// The catalogue still lists the nodes that a recovery has lost, but they do not vote.
+/// Whether every voter of a recovered shard has responded. The catalogue still lists the nodes lost in the recovery, but they do not vote.
 fn has_all_recovered_voters(all: &[NodeStatus], shard: u32) -> bool {
     let replicas = || {
         all.iter()

@@ -44,7 +44,7 @@ pub(super) fn responses(
         let api = api.clone();
         let who = who.clone();
         let ended = ended.clone();
-        // A task, so that a client that stops reading holds no place in the queue for admission.
+        // Spawned, so that a client that stops reading does not block the admission queue.
         let task = tokio::spawn(async move { api.commit_all(&who, request?, &ended).await });
         let task = AbortOnDropHandle::new(task);
         async move { task.await.map_err(Failure::internal)? }

@@ -54,7 +54,7 @@ impl Consumer for Api {
     }
 }
 
-/// A session that is to be attached; its namespace is the context's.
+/// Converts an attach request. The namespace comes from the request context.
 fn attach_in(attach: v1::Attach) -> Attach {
     let v1::Attach {
         queue,

@@ -11,7 +11,7 @@ use quorate_proto::v1;
 use super::status::Failure;
 use crate::service::settle::Range;
 
-/// A stored message as the wire carries it.
+/// Converts a stored message to its wire form.
 pub fn message_out(stored: Bytes) -> Result<v1::Message, Failure> {
     let message = Message::decode(stored)
         .map_err(|e| Failure::internal(format!("failed to decode a stored message: {e}")))?;
@@ -34,7 +34,7 @@ pub fn message_out(stored: Bytes) -> Result<v1::Message, Failure> {
     })
 }
 
-/// A range of leases.
+/// Converts a range of leases to settle.
 pub fn range_in(range: v1::SettleRange) -> Range {
     let v1::SettleRange {
         first_position,
@@ -57,7 +57,7 @@ pub fn range_in(range: v1::SettleRange) -> Range {
     }
 }
 
-/// An outcome that is not known is refused by the machine, range by range.
+/// An unknown outcome becomes `Unspecified`, which the state machine rejects for that range only.
 fn outcome_in(outcome: i32) -> Outcome {
     match v1::Outcome::try_from(outcome) {
         Ok(v1::Outcome::Ack) => Outcome::Ack,
@@ -69,7 +69,7 @@ fn outcome_in(outcome: i32) -> Outcome {
     }
 }
 
-/// The answer to a settle.
+/// Converts the result of a settle.
 pub fn settled_out(id: u64, settled: Settled, now_ms: u64) -> v1::Settled {
     let refused = settled.refused.into_iter().map(not_settled_out).collect();
     let left = settled.left.into_iter().map(|left| v1::SettleLeft {
@@ -92,7 +92,7 @@ pub fn settled_out(id: u64, settled: Settled, now_ms: u64) -> v1::Settled {
     }
 }
 
-/// A lease that is no more.
+/// Converts a revoked lease.
 pub fn revoked_out(lease: &Lease) -> v1::Revoked {
     let Lease {
         first_position,
@@ -116,7 +116,7 @@ fn not_settled_out(not_settled: NotSettled) -> v1::SettleRefused {
     }
 }
 
-/// An open producer session.
+/// Converts an opened producer session.
 pub fn opened_out(opened: ProducerOpened, partitions: u32) -> v1::ProducerOpened {
     let ProducerOpened {
         producer,
@@ -131,7 +131,7 @@ pub fn opened_out(opened: ProducerOpened, partitions: u32) -> v1::ProducerOpened
     }
 }
 
-/// Positions of published messages.
+/// Converts the positions of published messages.
 pub fn positions_out(runs: Vec<PositionRun>) -> Vec<v1::PositionRun> {
     let out = |run: PositionRun| {
         let PositionRun {
@@ -146,7 +146,7 @@ pub fn positions_out(runs: Vec<PositionRun>) -> Vec<v1::PositionRun> {
         }
     };
     if runs.iter().any(|run| run.first_position == 0) {
-        // Clients count up from a run's first position.
+        // Clients count up from a run's first position, so each relayed message (position 0) needs its own run.
         let relayed = |run: &PositionRun| run.first_position == 0;
         let mut all = Vec::new();
         for run in runs {
@@ -162,7 +162,7 @@ pub fn positions_out(runs: Vec<PositionRun>) -> Vec<v1::PositionRun> {
     runs.into_iter().map(out).collect()
 }
 
-/// A variant's name as users read it: `CreateQueue` as `create-queue`.
+/// A variant's user-facing name: `CreateQueue` becomes `create-queue`.
 pub fn name_of(variant: impl std::fmt::Debug) -> String {
     let variant = format!("{variant:?}");
     let word = |at: usize, c: char| {

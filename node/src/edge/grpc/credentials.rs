@@ -9,14 +9,14 @@ use crate::edge::listen::Connection;
 use crate::service::access::credentials::Credentials;
 use crate::service::connections::ConnectionId;
 
-/// What a call's metadata says: who calls, and which shard the call is for.
+/// The caller's credentials and the target shard, from a call's metadata.
 #[derive(Clone)]
 pub(super) struct Who {
     pub(super) credentials: Credentials,
     pub(super) shard: Option<u32>,
 }
 
-/// The id in a `quorate-shard` header. One that is no number names no existing shard.
+/// Parses a `quorate-shard` header. An invalid value maps to an id that no shard has.
 pub(super) fn shard_in(header: &[u8]) -> u32 {
     str::from_utf8(header)
         .ok()
@@ -24,7 +24,7 @@ pub(super) fn shard_in(header: &[u8]) -> u32 {
         .unwrap_or(u32::MAX)
 }
 
-/// The credentials of a call; those of its connection if it has none.
+/// A call's credentials. Falls back to the connection's client certificate.
 pub(super) fn credentials<T>(request: &Request<T>) -> Who {
     let shard = request
         .metadata()
@@ -47,7 +47,7 @@ pub(super) fn credentials<T>(request: &Request<T>) -> Who {
     Who { credentials, shard }
 }
 
-/// Which connection a call came on.
+/// The connection that a call arrived on.
 pub(super) fn connection<T>(request: &Request<T>) -> Option<ConnectionId> {
     request
         .extensions()

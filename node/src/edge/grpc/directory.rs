@@ -14,10 +14,10 @@ use crate::service::Service;
 use crate::service::describe::Describe as _;
 use crate::service::layout::Directory;
 
-/// The most of the catalogue in one response.
+/// The most catalogue bytes in one response.
 const PART_BYTES: usize = 1 << 20;
 
-/// How long a stream may stay without its first request.
+/// The timeout for a stream's first request.
 const FIRST_WITHIN: std::time::Duration = std::time::Duration::from_secs(5);
 
 pub(crate) struct Api(Service);

@@ -21,7 +21,7 @@ use crate::service::FIRST;
 const OF_NODE: [&str; 7] = [
     "Members", "Status", "Version", "Diagnose", "Drain", "Locate", "Shards",
 ];
-/// Those that every node with a replica of the shard serves.
+/// The methods that every node with a replica of the shard serves itself.
 const OF_REPLICA: [&str; 3] = ["Compact", "Scrub", "Recover"];
 
 fn is_one_of(methods: &[&str], path: &str) -> bool {

@@ -15,7 +15,7 @@ use prost::Message;
 use tonic::body::Body;
 use tonic::{Response, Status};
 
-/// Messages that are ready share a frame until it has so many bytes.
+/// Ready messages are batched into one frame until it reaches this size.
 const GATHERED_BYTES: usize = 32 * 1024;
 /// gRPC's compression flag and length.
 const PREFIX_BYTES: usize = 5;
@@ -27,11 +27,11 @@ struct Replacement(Arc<Mutex<Option<Body>>>);
 struct Encoded<T> {
     /// `None` after the end.
     messages: Option<BoxStream<'static, Result<T, Status>>>,
-    /// Follows the last data.
+    /// The status to send after the last data frame.
     status: Option<Status>,
 }
 
-/// A response with these messages, once [`replace_body`] has seen it.
+/// A response that streams these messages. It must pass through [`replace_body`].
 pub(super) fn response<T: Message + 'static>(
     messages: impl Stream<Item = Result<T, Status>> + Send + 'static,
 ) -> Response<BoxStream<'static, Result<T, Status>>> {
@@ -73,7 +73,7 @@ impl<T: Message> http_body::Body for Encoded<T> {
                     let length = message.encoded_len();
                     data.reserve(PREFIX_BYTES + length);
                     data.put_u8(0);
-                    data.put_u32(length as u32); // a response has little more than one message of 16 MiB
+                    data.put_u32(length as u32); // at most about one 16 MiB message
                     message.encode_raw(&mut data);
                 }
                 Poll::Ready(end) => {

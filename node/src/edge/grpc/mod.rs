@@ -57,14 +57,14 @@ use credentials::Who;
 use request_stream::Requests;
 use status::Failure;
 
-/// Largest request of a service that is sent no messages, in bytes.
+/// The request size limit of services that receive no queue messages, in bytes.
 const SETTINGS_BYTES_MAX: usize = 1024 * 1024;
 /// Largest reflection request, in bytes. Its stream keeps a buffer of that size.
 const REFLECTION_BYTES_MAX: usize = 8 * 1024;
-/// What a client may send ahead, in bytes: on a call, and on a connection. As much lies here unread at worst.
+/// HTTP/2 flow-control windows per call and per connection. They bound the unread bytes buffered here.
 const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
 const CONNECTION_WINDOW_BYTES: u32 = 2 * 1024 * 1024;
-/// Headers of a request, in bytes.
+/// The limit on a request's headers, in bytes.
 const HEADER_BYTES_MAX: u32 = 16 * 1024;
 const STREAMS_PER_CONNECTION_MAX: u32 = 1024;
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
@@ -72,14 +72,13 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 type Call = http::Request<Body>;
 type Answer = http::Response<Body>;
-/// Around every service, from the outside: limits for incomplete requests, forwarding to the leader, a reason
-/// for requests that cannot be decoded, and the decoding of request streams.
+/// The middleware around every service, outermost first: limits for incomplete requests, forwarding to the leader, reason codes for undecodable requests, and the decoding of request streams.
 type Layers = Stack<
     MapRequestLayer<fn(Call) -> Call>,
     Stack<MapResponseLayer<fn(Answer) -> Answer>, Stack<Forwarder, Stack<HalfRead, Identity>>>,
 >;
 
-/// All services, each a trait that this implements.
+/// Implements the traits of all gRPC services.
 #[derive(Clone)]
 pub struct Api(Service);
 
@@ -87,8 +86,7 @@ fn finish(answer: Answer) -> Answer {
     status::with_reason(large_stream::replace_body(answer))
 }
 
-/// The requests of a stream as the service takes them. Ends when the client is gone; what cannot be read is
-/// told.
+/// Converts a request stream for the service layer. Decoding errors are passed on, and a client disconnect ends the stream.
 fn requests<R, T>(
     stream: Requests<R>,
     read: impl Fn(R) -> Result<T, Failure>,
@@ -100,7 +98,7 @@ fn requests<R, T>(
 }
 
 impl Api {
-    /// The API of a node.
+    /// Creates the gRPC API of a node.
     pub fn new(service: Service) -> Self {
         Self(service)
     }
@@ -125,7 +123,7 @@ impl Api {
         Ok(self.0.admit_for(&who.credentials, Target::Node).await?)
     }
 
-    /// An answer that may be long, with the room that it takes until the client has taken it.
+    /// Builds a potentially large response, which counts against the send budget until the client has read it.
     fn long<T: prost::Message>(&self, context: &Context, answer: T) -> Result<Response<T>, Status> {
         let room = self
             .0
@@ -148,7 +146,7 @@ impl Api {
         })?)
     }
 
-    /// The node's budget for partially received requests, which hold at most so many bytes.
+    /// Creates the node's memory budget for partially received requests.
     pub fn half_read(&self, half_read_bytes_max: usize) -> HalfRead {
         let send_budget = self.0.send_budget().clone();
         let meters = self.0.meters();

@@ -96,7 +96,7 @@ impl Producer for Api {
     }
 }
 
-/// A session that is to be opened; its namespace is the context's.
+/// Converts a request to open a session. The namespace comes from the request context.
 pub(super) fn open_in(open: v1::OpenProducer) -> OpenProducer {
     let v1::OpenProducer {
         session,

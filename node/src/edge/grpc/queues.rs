@@ -444,7 +444,7 @@ pub(super) fn queue_out(queue: QueueInfo) -> v1::Queue {
     }
 }
 
-/// The index is 0 where the answer around it has one.
+/// `applied_index` is 0 if the enclosing response has its own.
 pub(super) fn stat_out(stat: &Stat, applied_index: u64) -> v1::StatResponse {
     v1::StatResponse {
         length: stat.length,

@@ -26,7 +26,7 @@ const PATHS: [&str; 3] = [
 /// gRPC's compression flag and length.
 const PREFIX_BYTES: usize = 5;
 
-/// Ends after the first error.
+/// A request stream, which ends after its first error.
 pub(super) type Requests<T> = BoxStream<'static, Result<T, Status>>;
 
 /// Carries the real body past tonic, among the request's extensions.
@@ -43,7 +43,7 @@ pub(super) fn divert_body(mut request: http::Request<Body>) -> http::Request<Bod
     request
 }
 
-/// The messages of a request that [`divert_body`] has seen.
+/// Decodes the messages of a request that has passed through [`divert_body`].
 pub(super) fn messages<T>(request: Request<Streaming<T>>) -> Requests<T>
 where
     T: Message + Parts + Default + 'static,

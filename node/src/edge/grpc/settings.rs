@@ -10,7 +10,7 @@ use quorate_proto::v1::start::Start as From;
 
 use super::status::Failure;
 
-/// Settings of a subscription, what it takes and what it forwards; none means all defaults.
+/// Converts a subscription's settings, filter and forward rules. `None` means all defaults.
 pub fn settings_in(
     settings: Option<v1::SubscriptionSettings>,
 ) -> Result<(Settings, Option<Filter>, Forward), Failure> {
@@ -64,7 +64,7 @@ pub fn settings_in(
     Ok((found, settings.filter.map(filter_in), forward))
 }
 
-/// Settings as the wire carries them.
+/// Converts a subscription's settings to their wire form.
 pub fn settings_out(
     settings: &Settings,
     filter: Option<Filter>,
@@ -116,7 +116,7 @@ pub fn order_out(settings: &Settings) -> v1::Order {
     }
 }
 
-/// What a subscription takes.
+/// Converts a subscription's filter.
 pub fn filter_in(filter: v1::Filter) -> Filter {
     let headers = filter.headers.into_iter().map(|h| Header {
         name: h.name,
@@ -139,7 +139,7 @@ fn filter_out(filter: Filter) -> v1::Filter {
     }
 }
 
-/// Settings of a queue itself and its routes; none means no rules.
+/// Converts a queue's own settings and its routes. `None` means all defaults.
 pub fn queue_in(
     settings: Option<v1::QueueSettings>,
 ) -> Result<(QueueSettings, Vec<String>), Failure> {
@@ -179,7 +179,7 @@ pub fn queue_in(
     ))
 }
 
-/// Settings of a queue as the wire carries them.
+/// Converts a queue's settings to their wire form.
 pub fn queue_out(settings: &QueueSettings, routes: Vec<String>) -> v1::QueueSettings {
     let on_full = full_out(settings.on_full()).into();
     let retain = Some(retain_out(settings.retain));
@@ -261,7 +261,7 @@ fn full_out(on_full: OnFull) -> v1::OnFull {
     }
 }
 
-/// Where a subscription begins; none means at the earliest message.
+/// Converts a subscription's start. `None` means the earliest message.
 pub fn start_in(start: Option<v1::Start>) -> Start {
     let (kind, at) = match start.and_then(|start| start.start) {
         None | Some(From::Earliest(_)) => (StartKind::Earliest, 0),

@@ -13,11 +13,11 @@ use crate::service::Ended;
 use crate::service::describe::{Describe, Description};
 use crate::service::reason::Reason;
 
-/// A request that was not carried out.
+/// A failed request: its gRPC code and error description.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
     code: Code,
-    /// What is told.
+    /// The error as reported to the client.
     pub told: Description,
 }
 
@@ -44,7 +44,7 @@ impl Failure {
         }
     }
 
-    /// The request cannot be understood.
+    /// The request is invalid.
     pub fn invalid(message: impl Into<String>) -> Self {
         Self::new(Description::new(Reason::Invalid, message))
     }
@@ -55,13 +55,13 @@ impl Failure {
         Self::new(Description::new(Reason::Invalid, message).with([("field", &field)]))
     }
 
-    /// Half-sent requests hold as much as they may, and did so for as long as one waits.
+    /// The budget for partially received requests stayed exhausted for as long as a request may wait.
     pub fn too_much_half_sent() -> Self {
         let message = "this node's memory limit for partially received requests is reached";
         Self::new(Description::new(Reason::Overloaded, message))
     }
 
-    /// A request was begun and not finished.
+    /// A partially received request timed out.
     pub fn too_slow(bytes: usize, of_bytes: usize) -> Self {
         let message =
             format!("timed out reading the request: received {bytes} of {of_bytes} bytes");
@@ -69,7 +69,7 @@ impl Failure {
         Self::new(told.action("send smaller messages, or use a faster connection"))
     }
 
-    /// A request was opened and nothing followed.
+    /// A call was opened, but no request arrived in time.
     pub fn says_nothing(after: Duration) -> Self {
         let message = format!(
             "no request received within {} s of opening the call",
@@ -79,7 +79,7 @@ impl Failure {
         Self::new(told.action("send the first request as soon as the call is open"))
     }
 
-    /// What a request of a stream that cannot be read has for an answer; `None` if the client is gone.
+    /// The failure for a request that could not be read. `None` if the client has disconnected.
     pub fn unreadable(status: &Status) -> Option<Self> {
         let code = status.code();
         if status
@@ -102,12 +102,12 @@ impl Failure {
         codes.contains(&code).then(|| Self::invalid(says))
     }
 
-    /// What is stored cannot be read.
+    /// An internal error, such as unreadable stored data.
     pub fn internal(what: impl Display) -> Self {
         Self::new(Description::new(Reason::Internal, what.to_string()))
     }
 
-    /// The failure inside a stream's answer.
+    /// Converts the failure for embedding in a stream's response.
     pub fn into_refusal(self) -> v1::Refusal {
         let Description {
             reason,
@@ -150,14 +150,13 @@ impl From<Failure> for Status {
     }
 }
 
-/// Gives a refusal a reason that was made before a service was asked, of a request that is too long or cannot
-/// be read.
+/// Adds a reason code to an error that was raised before the handler ran, because the request was too large or could not be decoded.
 pub fn with_reason(answer: http::Response<Body>) -> http::Response<Body> {
     let refused = Status::from_header_map(answer.headers())
         .filter(|status| status.details().is_empty() && status.code() != Code::Unimplemented);
     let failure = refused.and_then(|status| {
         let failure = Failure::unreadable(&status)?;
-        // gRPC calls it internal if a request does not follow the grammar: it is who sent it.
+        // gRPC reports a malformed request as an internal error, but the client is at fault.
         let code = if status.code() == Code::Internal {
             failure.code
         } else {
@@ -168,7 +167,7 @@ pub fn with_reason(answer: http::Response<Body>) -> http::Response<Body> {
     failure.map_or(answer, |failure| Status::from(failure).into_http())
 }
 
-/// The reason in the head of an answer, if it is a refusal.
+/// The reason code in a response's headers, if it is an error.
 pub fn reason(answer: &http::Response<Body>) -> Option<String> {
     let refused =
         Status::from_header_map(answer.headers()).filter(|status| status.code() != Code::Ok)?;
@@ -176,7 +175,7 @@ pub fn reason(answer: &http::Response<Body>) -> Option<String> {
     Some(reason.unwrap_or_else(|| format!("{:?}", refused.code()).to_uppercase()))
 }
 
-/// The code of a reason's status.
+/// The gRPC status code for a reason.
 fn code(reason: Reason) -> Code {
     match reason {
         Reason::NotLeader | Reason::NoQuorum | Reason::ShuttingDown | Reason::AccessChanged => {
@@ -250,7 +249,7 @@ mod tests {
         AdmitError, ConsumeError, LeadError, NoSpace, Overload, Unavailable, Unfit,
     };
 
-    /// A refusal of each kind, and of each kind of facts.
+    /// One refusal of each kind, and of each set of details.
     #[allow(clippy::too_many_lines)] // a table of cases
     fn refusals() -> Vec<Refusal> {
         let name = || "n".to_owned();
@@ -444,7 +443,7 @@ mod tests {
             .collect()
     }
 
-    /// What stands between two `|`, of rows like this one: `| reason | status | details | …`.
+    /// The cells after the first, in the table rows for a reason: `| reason | status | details | …`.
     fn row<'a>(page: &'a str, reason: &str) -> Vec<&'a str> {
         let begin = format!("| `{reason}` | ");
         let rows = page.lines().filter(|line| line.starts_with(&begin));

@@ -104,7 +104,7 @@ fn counts(request: &v1::TransactRequest) -> Counts {
 }
 
 fn transaction_in(mut request: v1::TransactRequest) -> Result<Transaction, Failure> {
-    // It is there to make older servers refuse the request.
+    // This requirement exists only to make older servers reject the request.
     request
         .require
         .pop_if(|last| matches!(last.condition, Some(Wanted::Joins(_))));
@@ -157,7 +157,7 @@ fn transaction_in(mut request: v1::TransactRequest) -> Result<Transaction, Failu
     })
 }
 
-/// A requirement without a condition is refused by the machine.
+/// The state machine rejects a requirement without a condition.
 fn require_in(require: v1::Require) -> Require {
     let condition = require.condition.and_then(|wanted| {
         Some(match wanted {

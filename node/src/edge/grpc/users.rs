@@ -184,7 +184,7 @@ impl Users for Api {
     }
 }
 
-// Resources and permissions have the same numbers on the wire as in the log, which a test holds.
+// Resources and permissions have the same numbers on the wire as in the log. A test checks this.
 
 fn grant_in(grant: v1::Grant) -> Grant {
     let v1::Grant {

@@ -22,7 +22,7 @@ pub(super) struct Heads(Arc<AtomicU64>);
 pub(super) struct Handling(Heads);
 
 impl Heads {
-    /// A request's head has arrived.
+    /// Records that a request's head has arrived.
     pub(super) fn complete(&self, version: http::Version) -> Option<Handling> {
         if version == http::Version::HTTP_2 {
             self.stop();
@@ -32,7 +32,7 @@ impl Heads {
         Some(Handling(self.clone()))
     }
 
-    /// Ends the timeout for good. HTTP/2 sends frames between requests, and has its own keep-alive.
+    /// Disables the timeout permanently. HTTP/2 sends frames between requests, and has its own keep-alive.
     pub(super) fn stop(&self) {
         self.0.store(1, Ordering::Relaxed);
     }
@@ -56,7 +56,7 @@ impl Drop for Handling {
 pub(super) struct Watched<T> {
     io: T,
     heads: Heads,
-    /// The count at which a head began, and when.
+    /// The counter's value and the time when the current head began.
     begun: Option<(u64, Instant)>,
     /// Created only for a head that does not arrive in one piece.
     timer: Option<Pin<Box<Sleep>>>,

@@ -30,27 +30,26 @@ use crate::service::metrics::table::{CERTIFICATE, CONNECTIONS};
 
 type Answer = (StatusCode, Json<Value>);
 
-/// What is shown.
+/// The state of the health and metrics handlers.
 #[derive(Clone)]
 struct Shown {
     service: Service,
-    /// Of all ports.
+    /// The connection slots of all ports.
     connections: Vec<Slots>,
-    /// Clients need a certificate, which a scraper does not: what they may see is for who has a token.
+    /// Whether queue metrics require a token. Set if clients need a certificate, which a scraper does not.
     only_by_token: bool,
     acceptors: Vec<Arc<Acceptor>>,
 }
 
-/// How the node is secured.
+/// The node's TLS setup.
 pub struct Secured {
-    /// What serves its certificate on each port.
+    /// The TLS acceptor of each port.
     pub acceptors: Vec<Arc<Acceptor>>,
-    /// Clients need one, too.
+    /// Whether clients need a certificate, in which case queue metrics require a token.
     pub only_by_token: bool,
 }
 
-/// The routes. `connections` are the slots of all ports. Where clients need a certificate, whoever has no
-/// token sees no queues, also while there are no users.
+/// Builds the routes. `connections` are the slots of all ports. If clients need a certificate, a caller without a token sees no queue metrics, even while there are no users.
 pub fn routes(service: Service, connections: Vec<Slots>, secured: Option<Secured>) -> Router {
     let only_by_token = secured
         .as_ref()
@@ -77,7 +76,7 @@ async fn readyz(State(Shown { service, .. }): State<Shown>) -> Answer {
     answer(&service.readiness())
 }
 
-/// Without credentials it tells how the node is, with them also of the queues that their user may see.
+/// Serves node metrics to anyone. With credentials, adds those of the queues that the user may see.
 async fn metrics(State(shown): State<Shown>, headers: HeaderMap) -> Response {
     let given = headers
         .get(AUTHORIZATION)
@@ -108,7 +107,7 @@ async fn metrics(State(shown): State<Shown>, headers: HeaderMap) -> Response {
     }
 }
 
-/// 200 if every check holds, else 503 with the names of those that do not.
+/// 200 if every check passes, otherwise 503 with the names of the failing checks.
 fn answer(checks: &[(&str, bool)]) -> Answer {
     let failing: Vec<&str> = checks
         .iter()

@@ -27,10 +27,10 @@ use super::listen::{self, Guarded};
 use complete::Complete;
 use head::Heads;
 
-/// A request's line and headers, which can carry a message's key and headers.
+/// The limit on a request's line and headers, which can carry a message's key and headers.
 const HEAD_BYTES_MAX: u32 = 128 * 1024;
 const HEADERS_MAX: usize = 128;
-/// Of HTTP/2.
+/// The HTTP/2 flow-control window.
 const WINDOW_BYTES: u32 = 1024 * 1024;
 /// Concurrent requests of a client that speaks HTTP/2.
 const STREAMS_MAX: u32 = 16;
@@ -63,7 +63,7 @@ pub fn incoming(
     )
 }
 
-/// Serves until `stop` is cancelled and the open requests have ended, or their grace has.
+/// Serves until `stop` is cancelled and the open requests have ended, or their grace period has expired.
 pub fn serve(
     router: Router,
     incoming: impl Stream<Item = Guarded> + Send + 'static,
@@ -82,7 +82,7 @@ pub fn serve(
     })
 }
 
-/// Serves HTTP/1.1 and HTTP/2, over which followers forward. A connection's errors are its client's concern.
+/// Serves HTTP/1.1 and HTTP/2; followers forward over the latter. Connection errors are ignored, since they concern only the client.
 async fn serve_connection(
     io: Guarded,
     router: Router,

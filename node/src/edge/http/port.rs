@@ -47,7 +47,7 @@ impl Default for Settings {
 
 /// The node as the HTTP API sees it.
 pub struct Port {
-    /// The operations.
+    /// The service layer.
     pub service: Service,
     /// The API's settings.
     pub settings: Settings,

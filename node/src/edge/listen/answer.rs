@@ -17,14 +17,14 @@ use tonic::body::Body;
 use super::slots::Call;
 use crate::service::send_budget::{LEAST_BYTES, Permit, SendBudget, Taker};
 
-/// The room of an answer that is one message, among the extensions of its response.
+/// The send budget permit of a unary response, stored in its extensions.
 #[derive(Clone)]
 pub struct Whole {
     _permit: Arc<Permit>,
 }
 
 impl Whole {
-    /// Until the client has taken the answer.
+    /// Holds the permit until the client has read the response.
     pub fn new(permit: Permit) -> Self {
         Self {
             _permit: Arc::new(permit),
@@ -32,14 +32,14 @@ impl Whole {
     }
 }
 
-/// See the module.
+/// A response body that tracks how much of it the client has read.
 pub(in crate::edge) struct Taken {
     body: Body,
     _call: Option<Call>,
     taker: Option<Taker>,
-    /// Whether the client was handed something.
+    /// Whether the last poll yielded a frame.
     handed: bool,
-    /// Until the client has taken it.
+    /// Held until the client has read the response.
     permit: Option<Whole>,
     /// The part of a large frame that the transport has not been given yet.
     rest: Bytes,
@@ -60,7 +60,7 @@ impl AsRef<[u8]> for Tracked {
 }
 
 impl Taken {
-    /// Around the body of an answer to `call`.
+    /// Wraps the body of the response to `call`.
     pub(in crate::edge) fn around(
         mut answer: Response<Body>,
         call: Option<Call>,
@@ -85,8 +85,7 @@ impl Taken {
         })
     }
 
-    /// hyper asks for the next frame as soon as it has queued one, however large. Polling the body releases
-    /// the last frame's budget, so that waits until a large frame is written. Its pieces show progress.
+    /// hyper asks for the next frame as soon as it has queued one, however large. Polling the body releases the previous frame's budget, so this waits until a large frame is written. Such a frame is sent in pieces, which shows the client's progress.
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         if self.rest.is_empty() {
             if let Some(written) = &mut self.written {

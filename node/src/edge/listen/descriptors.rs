@@ -4,21 +4,21 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 
 use super::slots::Slots;
 
-/// Descriptors that are not for clients: connections of peers and of health, files, maps and pipes.
+/// Descriptors that clients cannot use: for peer and health connections, files, maps and pipes.
 pub const RESERVED: u64 = (PEER_CONNECTIONS_MAX + HTTP_CONNECTIONS_MAX) as u64 + 128;
-/// Most connections of peers without data shards. Each member has up to six.
+/// The limit on peer connections without data shards. Each member opens up to six.
 pub const PEER_CONNECTIONS_MAX: usize = 192;
-/// Most connections for health over HTTP. One that uses the HTTP API counts as a client's instead.
+/// The limit on HTTP connections for health checks. One that uses the HTTP API counts as a client connection instead.
 pub const HTTP_CONNECTIONS_MAX: usize = 64;
-/// With fewer, a node says that it has few.
+/// Below this open file limit, the node logs a warning.
 const FEW: u64 = 4096;
 
-// A common bound is 1024, and clients need some of them.
+// A common limit is 1024, and clients need some of that.
 const _: () = assert!(RESERVED < 512);
 
-/// What each replica of a data shard adds: connections that it accepts, and all its descriptors.
+/// What each replica of a data shard adds: inbound peer connections, and total descriptors.
 const PER_REPLICA: (usize, usize) = (12, 48);
-/// The same for each node of a cluster with data shards.
+/// What each node adds in a cluster with data shards, in the same form.
 const PER_NODE: (usize, usize) = (2, 4);
 
 /// Divides a node's descriptors between its clients and its replicas.
@@ -31,12 +31,12 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
-    /// Makes room for this many replicas of data shards, and other nodes.
+    /// Resizes the connection limits for this many data shard replicas and other nodes.
     pub(crate) fn fit(&self, replicas: usize, nodes: usize) {
         self.peers
             .resize(PEER_CONNECTIONS_MAX + replicas * PER_REPLICA.0 + nodes * PER_NODE.0);
         let lacking = (replicas * PER_REPLICA.1 + nodes * PER_NODE.1).saturating_sub(self.spare);
-        // The figures are worst cases, so clients keep a quarter.
+        // The estimates are worst cases, so clients always keep a quarter of their limit.
         self.clients.resize(
             self.clients_max
                 .saturating_sub(lacking)
@@ -45,7 +45,7 @@ impl Budget {
     }
 }
 
-/// Raises the bound on descriptors as far as the system lets, and returns it.
+/// Raises the open file limit as far as the system allows, and returns it.
 pub fn raise() -> u64 {
     let mut limits = getrlimit(Resource::Nofile);
     let before = limits.current;
@@ -67,7 +67,7 @@ pub fn raise() -> u64 {
     now
 }
 
-/// How many connections of clients each of `nodes` in this process may have, if it is to have `wanted`.
+/// The client connection limit for each of the `nodes` in this process: `wanted`, capped by the available descriptors.
 pub fn for_clients(wanted: usize, descriptors: u64, nodes: u64) -> usize {
     let each = (descriptors / nodes.max(1)).saturating_sub(RESERVED);
     wanted

@@ -19,7 +19,7 @@ use crate::edge::forward::Upstream;
 /// A connection has this long to send its first bytes.
 pub const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What requests know of their connection.
+/// Connection details that are attached to each request.
 #[derive(Clone)]
 pub struct Connection {
     /// Its slot.
@@ -30,11 +30,11 @@ pub struct Connection {
     pub has_certificate: bool,
     /// Whether a follower opened it on behalf of a client.
     pub is_forwarded: bool,
-    /// Where this node forwards its requests.
+    /// The links over which this node forwards the connection's requests.
     pub upstream: Arc<Upstream>,
 }
 
-/// See the module.
+/// A connection that fails when it is evicted, or if its first bytes do not arrive in time.
 pub struct Guarded {
     io: BoxedIo,
     slot: Arc<Slot>,
@@ -42,7 +42,7 @@ pub struct Guarded {
     is_forwarded: bool,
     /// A byte that the next read returns first.
     peeked: Option<u8>,
-    /// Until the first bytes are there.
+    /// `None` once the first bytes have arrived.
     greeting: Option<Greeting>,
 }
 
@@ -86,7 +86,7 @@ impl Guarded {
         }
     }
 
-    /// The next byte, which stays to be read.
+    /// Returns the next byte without consuming it.
     pub(in crate::edge) async fn peek(&mut self) -> io::Result<u8> {
         let byte = self.read_u8().await?;
         Ok(*self.peeked.insert(byte))
@@ -145,7 +145,7 @@ impl AsyncRead for Guarded {
 }
 
 impl AsyncWrite for Guarded {
-    /// A connection that is not read either is to end all the same; the read before has left its waker.
+    /// Writes check for eviction too, so that a connection that is no longer read still closes. An earlier read has registered the waker.
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -235,7 +235,7 @@ mod tests {
         assert!(more.is_err(), "it still waits");
     }
 
-    /// Its client reads nothing, so that nothing is read of it, either.
+    /// When a client stops reading, the server stops reading from it too.
     #[tokio::test(start_paused = true)]
     async fn write_fails_after_the_server_evicts_the_connection() {
         let slots = Slots::new("tests", 1);

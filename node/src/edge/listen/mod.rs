@@ -19,16 +19,16 @@ use tower::Layer;
 pub use guard::{Connection, Guarded};
 use slots::Slots;
 
-/// After a failed accept, such as one without a free descriptor, the next is tried this much later.
+/// The pause after a failed accept, such as when no descriptor is free.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
-/// Open calls have this long to end after the stop.
+/// The grace period for open calls at shutdown.
 const GRACE: Duration = Duration::from_secs(2);
-/// How often connections are looked for that have been idle for too long.
+/// How often to close connections that have been idle for too long.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
-/// What opens an HTTP/2 connection, in bytes.
+/// The length of the HTTP/2 connection preface.
 pub(super) const HTTP2_PREFACE_BYTES: usize = 24;
 
-/// Serves gRPC until `stop` is cancelled and the open calls have ended, or their grace has.
+/// Serves gRPC until `stop` is cancelled and the open calls have ended, or their grace period has expired.
 pub fn serve<L>(
     router: Router<L>,
     incoming: impl Stream<Item = Guarded> + Send + 'static,
@@ -61,8 +61,7 @@ pub fn incoming(listener: Box<dyn Listener>, slots: Slots) -> impl Stream<Item =
     })
 }
 
-/// The next connection that has a slot, however many fail or are one too many before it. It has to send
-/// `greeting_bytes` soon, or it is closed.
+/// Accepts connections until one gets a slot. That connection must send `greeting_bytes` promptly, or it is closed.
 pub(super) async fn accept(
     listener: &mut Box<dyn Listener>,
     slots: &Slots,
@@ -77,9 +76,9 @@ pub(super) async fn accept(
     }
 }
 
-/// A connection, or nothing after a while or a failure.
+/// Accepts one connection. After a timeout or an error, closes expired idle connections and returns `None`.
 pub(super) async fn next(listener: &mut Box<dyn Listener>, slots: &Slots) -> Option<BoxedIo> {
-    // A cancelled accept loses no connection: it takes one only when it returns.
+    // `accept` is cancel-safe, so the timeout loses no connection.
     match tokio::time::timeout(SWEEP_INTERVAL, listener.accept()).await {
         Ok(Ok(io)) => return Some(io),
         Ok(Err(e)) => {
@@ -92,7 +91,7 @@ pub(super) async fn next(listener: &mut Box<dyn Listener>, slots: &Slots) -> Opt
     None
 }
 
-/// Runs a server that ends by itself after the stop, and cuts it off if it does not.
+/// Runs a server that shuts down gracefully on `stop`, and drops it once the grace period expires.
 pub async fn until_cut(stop: CancellationToken, server: impl Future<Output = Result<(), String>>) {
     let cut = async {
         stop.cancelled().await;

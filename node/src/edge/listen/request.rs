@@ -32,29 +32,28 @@ use super::slots::{Slot, Wait};
 use crate::edge::grpc::status::Failure;
 use crate::service::send_budget::SendBudget;
 
-/// The first message of a request has to begin within this.
+/// A call's first message must begin within this time.
 const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
-/// A message that was begun has to be complete within this, and a second more for each
-/// [`BYTES_PER_SECOND_MIN`].
+/// A started message must complete within this time, plus one second for every [`BYTES_PER_SECOND_MIN`] bytes.
 pub const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// See [`MESSAGE_TIMEOUT`].
 pub const BYTES_PER_SECOND_MIN: usize = 256 * 1024;
 /// A message waits this long for the budget.
 const BUDGET_TIMEOUT: Duration = Duration::from_secs(5);
-/// Messages up to this length are short.
+/// Messages up to this length use the budget for small messages.
 pub const SHORT_BYTES_MAX: usize = 64 * 1024;
-/// What half-sent short messages hold together, in bytes.
+/// The budget for partially received small messages, in bytes.
 const SHORT_BUDGET_BYTES: usize = 32 * 1024 * 1024;
 /// A shorter message counts as this long.
 const LEAST_BYTES: usize = 1024;
-/// Of a message: whether it is compressed, and its length.
+/// The length of a gRPC message's prefix: its compression flag and length.
 const HEADER_BYTES: usize = 5;
 
-/// The budgets of a node. Clones share them.
+/// A node's budgets for partially received requests. Clones share them.
 #[derive(Clone)]
 pub struct HalfRead(Arc<Budgets>);
 
-/// Sees the head of an answer.
+/// A callback that observes each response's headers.
 type Told = dyn Fn(&Response<Body>) + Send + Sync;
 
 struct Budgets {
@@ -66,15 +65,14 @@ struct Budgets {
 }
 
 impl HalfRead {
-    /// Half-sent messages hold at most `bytes_max`; one of more than `message_bytes_max` is refused by its
-    /// service and holds nothing. `send_budget` follows how answers are taken; `told` sees the head of each.
+    /// Partially received messages hold at most `bytes_max`. A message larger than `message_bytes_max` reserves nothing, since its service rejects it. `send_budget` tracks how clients read responses, and `told` observes each response's headers.
     pub fn new(
         bytes_max: usize,
         message_bytes_max: usize,
         send_budget: SendBudget,
         told: impl Fn(&Response<Body>) + Send + Sync + 'static,
     ) -> Self {
-        // One message must always fit, or it would wait for ever.
+        // One message must always fit, or it would wait forever.
         let long = Budget::new(bytes_max.max(message_bytes_max));
         let short = Budget::new(SHORT_BUDGET_BYTES);
         let told = Arc::new(told);
@@ -96,7 +94,7 @@ impl HalfRead {
             .ok()
     }
 
-    /// The budget that a message of this length is held against.
+    /// The budget that a message of this length is charged to.
     fn of(&self, bytes: usize) -> Option<&Budget> {
         match bytes {
             0..=SHORT_BYTES_MAX if !planted(Bug::RequestBudgetShared) => Some(&self.0.short),
@@ -117,7 +115,7 @@ impl<S> tower::Layer<S> for HalfRead {
     }
 }
 
-/// A service whose requests are bounded, and whose connections are in use while it answers.
+/// A service that applies the request limits, and marks a connection as busy until its response ends.
 #[derive(Clone)]
 pub struct Bounded<S> {
     inner: S,
@@ -161,16 +159,16 @@ where
     }
 }
 
-/// The body of a request.
+/// A request body whose incomplete messages are subject to the budget and deadlines.
 struct Gathered {
     body: Body,
     budgets: HalfRead,
     slot: Option<Arc<Slot>>,
     credentials: Option<http::HeaderValue>,
     message: Message,
-    /// What the message that is being gathered holds.
+    /// The permit of the message that is being received.
     held: Option<Permit>,
-    /// Data that is not handed on before its message has its budget.
+    /// Data that is withheld until its message gets a permit.
     waiting: Option<Waiting>,
     deadline: Instant,
     timer: Option<Pin<Box<Sleep>>>,
@@ -180,25 +178,24 @@ struct Gathered {
 struct Waiting {
     data: Bytes,
     permit: BoxFuture<'static, Permit>,
-    /// That it may wait; of a connection that has no slot any number may.
+    /// The connection's permission to wait. Without a slot, any number of messages may wait.
     _wait: Option<Wait>,
 }
 
-/// Where in a message the data handed on so far ends.
+/// The position within the current gRPC message at which the data seen so far ends.
 #[derive(Default)]
 struct Message {
     /// Counts the messages that have begun, this one included.
     number: u64,
     header: [u8; HEADER_BYTES],
     header_bytes: usize,
-    /// Once the header is whole.
+    /// Valid once the header is complete.
     length: usize,
     missing: usize,
 }
 
 impl Message {
-    /// Goes over data. If it ends in the middle of a message whose length became known in it: where that
-    /// message begins, at the front if it began before.
+    /// Advances over `data`. If `data` ends inside a message whose header it completed, returns the offset at which that message begins, or 0 if it began earlier.
     fn go_over(&mut self, data: &[u8]) -> Option<usize> {
         let whole = data.len();
         let mut data = data;
@@ -255,7 +252,7 @@ impl Gathered {
         }
     }
 
-    /// Data has come. Returns it, but for what waits until its message has its budget.
+    /// Processes received data. Returns it, except for any part that must wait for a permit.
     fn take_in(&mut self, mut data: Bytes) -> Option<Bytes> {
         let before = self.message.number;
         let begins = self.message.go_over(&data);
@@ -303,12 +300,12 @@ impl Gathered {
                     } else {
                         BUDGET_TIMEOUT
                     };
-                (!data.is_empty()).then_some(data) // what is complete waits for nobody
+                (!data.is_empty()).then_some(data) // complete messages never wait
             }
         }
     }
 
-    /// Data that waits for its budget.
+    /// Returns the withheld data once its permit is granted.
     fn poll_waiting(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
         let Some(Waiting { permit, .. }) = &mut self.waiting else {
             return Poll::Ready(None);
@@ -322,10 +319,10 @@ impl Gathered {
         Poll::Ready(self.waiting.take().map(|waiting| waiting.data))
     }
 
-    /// Nothing comes now: is it too late for what was to come?
+    /// Polls the deadline while no data is available. Yields the failure once it has passed.
     fn poll_late(&mut self, cx: &mut Context<'_>) -> Poll<Failure> {
         if self.message.number > 0 && self.message.is_complete() && self.waiting.is_none() {
-            return Poll::Pending; // between two messages of a stream there is all the time in the world
+            return Poll::Pending; // there is no deadline between messages
         }
         let deadline = self.deadline;
         let timer = self

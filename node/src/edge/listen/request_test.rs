@@ -23,7 +23,7 @@ fn gathered(pieces: Vec<Vec<u8>>, budgets: &HalfRead) -> Gathered {
     on_connection(pieces, budgets, None)
 }
 
-/// The pieces are there, and then nothing more comes for ever.
+/// A body that yields these pieces and then stays pending forever.
 fn on_connection(pieces: Vec<Vec<u8>>, budgets: &HalfRead, slot: Option<Arc<Slot>>) -> Gathered {
     let pieces = iter(pieces).map(|piece| Ok::<_, Status>(Frame::data(Bytes::from(piece))));
     Gathered::new(
@@ -44,7 +44,7 @@ async fn next(body: &mut Gathered) -> Result<usize, Status> {
     frame.map(|frame| frame.into_data().expect("data").len())
 }
 
-/// What is handed on at once.
+/// The sizes of the frames that are available immediately.
 async fn now(body: &mut Gathered) -> Vec<usize> {
     let mut found = Vec::new();
     while let Ok(Ok(bytes)) = tokio::time::timeout(Duration::ZERO, next(body)).await {
@@ -53,7 +53,7 @@ async fn now(body: &mut Gathered) -> Vec<usize> {
     found
 }
 
-/// Waits for the refusal. Returns how long that took and what it says.
+/// Waits for the error. Returns how long that took, and its message.
 async fn refused(body: &mut Gathered) -> (Duration, String) {
     let begun = Instant::now();
     loop {
@@ -92,7 +92,7 @@ async fn partly_received_message_reserves_memory_for_its_full_length_until_compl
     assert_eq!(free_bytes(&budgets), all - LONG);
     drop(body);
     assert_eq!(free_bytes(&budgets), all);
-    // The next one begins in the piece in which it ends, and has no length yet.
+    // The next message begins in the piece that ends this one, and its length is not known yet.
     let whole = message(LONG);
     let pieces = vec![whole[..99].to_vec(), [&whole[99..], &[0, 0]].concat()];
     let mut body = gathered(pieces, &budgets);

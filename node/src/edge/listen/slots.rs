@@ -17,9 +17,9 @@ use tokio::time::Instant;
 
 use crate::service::connections::ConnectionId;
 
-/// A connection without a call is closed after this long. Pings of HTTP/2 are no use of it.
+/// A connection without a call is closed after this long. HTTP/2 pings do not count as activity.
 pub const IDLE_MAX: Duration = Duration::from_secs(300);
-/// Connections that are refused are counted, and told of this often at most.
+/// The minimum interval between warnings about refused connections.
 const TELL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The slots of a port. Clones share them.
@@ -27,7 +27,7 @@ const TELL_INTERVAL: Duration = Duration::from_secs(10);
 pub struct Slots(Arc<Shared>);
 
 struct Shared {
-    /// Who connects there, for the log.
+    /// The port's name, for logs and metrics.
     whose: &'static str,
     max: AtomicUsize,
     idle_max: Duration,
@@ -38,7 +38,7 @@ struct Shared {
 struct Table {
     last_id: u64,
     open: BTreeMap<u64, Open>,
-    /// Those without a call, by the time since when.
+    /// The connections without a call, ordered by when they became idle.
     idle: BTreeSet<(Instant, u64)>,
     refused: u64,
     told: Option<Instant>,
@@ -47,36 +47,36 @@ struct Table {
 struct Open {
     ending: Arc<Ending>,
     calls: usize,
-    /// Since when it has had none.
+    /// When the connection last became idle.
     idle_since: Instant,
 }
 
-/// How a connection is told to end.
+/// Signals a connection to close.
 #[derive(Default)]
 struct Ending {
     is_over: AtomicBool,
     waker: AtomicWaker,
 }
 
-/// The slot of one connection, until it is dropped.
+/// One connection's slot, released on drop.
 pub struct Slot {
     shared: Arc<Shared>,
     id: u64,
     ending: Arc<Ending>,
-    /// A message of it waits for its budget.
+    /// Whether one of the connection's messages is waiting for the memory budget.
     waits: AtomicBool,
     /// The slot that replaced this one.
     moved: OnceLock<Arc<Slot>>,
 }
 
-/// That a message of a connection waits, until it is dropped.
+/// Marks a connection as having a waiting message, until dropped.
 pub(super) struct Wait(Arc<Slot>);
 
-/// A call on a connection, until it is dropped.
+/// Marks a connection as busy with a call, until dropped.
 pub struct Call(Arc<Slot>);
 
 impl Slots {
-    /// So many slots for the connections of `whose`.
+    /// Creates `max` slots for the port named `whose`.
     pub fn new(whose: &'static str, max: usize) -> Self {
         Self::with_idle_max(whose, max, IDLE_MAX)
     }
@@ -90,7 +90,7 @@ impl Slots {
         }))
     }
 
-    /// Changes the number of slots. Connections above it stay open.
+    /// Changes the number of slots. Connections above the new limit stay open.
     pub fn resize(&self, max: usize) {
         self.0.max.store(max.max(1), Ordering::Relaxed);
     }
@@ -104,7 +104,7 @@ impl Slots {
         self.take_for(Arc::default())
     }
 
-    /// Moves a connection here from another port's slots. Returns its slot here; `None` as [`Self::take`].
+    /// Moves a connection here from another port's slots, and returns its new slot. Fails like [`Self::take`].
     pub fn adopt(&self, slot: &Arc<Slot>) -> Option<Arc<Slot>> {
         if Arc::ptr_eq(&slot.shared, &self.0) {
             return Some(Arc::clone(slot));
@@ -116,7 +116,7 @@ impl Slots {
         slot.moved.get().cloned()
     }
 
-    /// Whether fewer than this part of the slots are taken: 1 for all, 2 for half.
+    /// Whether fewer than `1 / divisor` of the slots are taken.
     pub fn is_below(&self, divisor: usize) -> bool {
         self.0.table.lock().open.len() < self.max() / divisor
     }
@@ -150,12 +150,12 @@ impl Slots {
         }))
     }
 
-    /// Who connects there, and how many do.
+    /// The port's name and its number of open connections.
     pub fn open_now(&self) -> (&'static str, usize) {
         (self.0.whose, self.0.table.lock().open.len())
     }
 
-    /// Ends the connections that have been idle for too long.
+    /// Closes the connections that have been idle for too long.
     pub fn sweep(&self) {
         let now = Instant::now();
         let mut table = self.0.table.lock();
@@ -170,7 +170,7 @@ impl Slots {
 }
 
 impl Table {
-    /// Ends the connection that has been idle for longest. False if none is idle.
+    /// Closes the longest-idle connection. Returns false if none is idle.
     fn end_idle(&mut self, now: Instant) -> bool {
         let Some((since, id)) = self.idle.pop_first() else {
             return false;
@@ -207,29 +207,28 @@ impl Ending {
 }
 
 impl Slot {
-    /// Which connection it is.
+    /// The connection's id.
     pub fn id(&self) -> ConnectionId {
         (self.shared.whose, self.id)
     }
 
-    /// Ends the connection.
+    /// Signals the connection to close.
     pub(super) fn end(&self) {
         self.ending.end();
     }
 
-    /// Whether the connection has to end.
+    /// Whether the connection must close.
     pub(super) fn is_over(&self) -> bool {
         self.ending.is_over.load(Ordering::Acquire)
     }
 
-    /// Whether the connection has to end; if not, the task is woken when it has to.
+    /// Whether the connection must close. If not, wakes the task when it must.
     pub(super) fn poll_over(&self, cx: &mut Context<'_>) -> bool {
         self.ending.waker.register(cx.waker());
         self.is_over()
     }
 
-    /// The right to let a message wait. One at a time has it: what is not read of a message takes up half of
-    /// what a connection may send ahead, and two that wait would be all that its other calls have.
+    /// Grants one message per connection permission to wait for the budget. A waiting message's unread data fills half of the connection's flow-control window, so two would starve its other calls.
     pub(super) fn wait(self: &Arc<Self>) -> Option<Wait> {
         (!self.waits.swap(true, Ordering::AcqRel)).then(|| Wait(Arc::clone(self)))
     }
@@ -248,7 +247,7 @@ impl Slot {
 }
 
 impl Call {
-    /// Its connection's.
+    /// The slot of the call's connection.
     pub(super) fn slot(&self) -> &Arc<Slot> {
         &self.0
     }
@@ -311,7 +310,7 @@ mod tests {
         let fourth = slots.take().expect("the idle one's");
         assert!(is_over(&idle) && !is_over(&used) && !is_over(&younger) && !is_over(&fourth));
         assert_eq!(slots.open_now().1, 3);
-        // The call has ended just now: of all, this one has been idle for the shortest time.
+        // The call ends now, so this connection has been idle for the shortest time.
         drop(call);
         tokio::time::advance(Duration::from_secs(1)).await;
         let _calls = (younger.call(), fourth.call());

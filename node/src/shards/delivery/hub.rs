@@ -12,22 +12,21 @@ use tokio::time::Instant;
 
 use super::watches::{Watch, Watches};
 
-/// News that wait for one consumer's stream. Credit bounds what is assigned; a consumer that lets more than
-/// this gather has stopped reading and loses its stream.
+/// The most notifications queued for one consumer's stream. Credit limits assignments, so a consumer that exceeds this has stopped reading, and loses its stream.
 const NOTIFICATIONS_MAX: usize = 16 * 1024;
 
-/// News for one consumer.
+/// A notification for one consumer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Notification {
-    /// It holds these now.
+    /// The consumer now holds these leases.
     Assigned(Lease),
-    /// It no longer holds these.
+    /// The consumer no longer holds these leases.
     Revoked(Lease),
-    /// Its session is over.
+    /// The consumer's session has ended.
     Ended,
 }
 
-/// The consumers of a shard, as the leader's shell knows them.
+/// The leader's in-memory record of a shard's consumers and watches.
 #[derive(Default)]
 pub struct Hub {
     consumers: Mutex<BTreeMap<u64, Known>>,
@@ -39,13 +38,13 @@ pub struct Hub {
 struct Known {
     generation: u64,
     session_timeout: Duration,
-    /// The stream that is open; its end is noticed by the receiver's drop.
+    /// Sends to the open stream, if any. The receiver is dropped when the stream ends.
     news: Option<mpsc::Sender<Notification>>,
-    /// Since when there has been no stream.
+    /// When the session lost its stream, or was registered without one.
     lost_at: Option<Instant>,
-    /// It is to be handed nothing until somebody attaches it again.
+    /// Whether deliveries are paused until the session is attached again.
     is_muted: bool,
-    /// It had a stream here: if that is gone, it is the consumer that went.
+    /// Whether the session had a stream to this leader. If so, a missing stream means that the consumer disconnected.
     was_here: bool,
 }
 
@@ -53,7 +52,7 @@ struct Known {
 pub(super) struct Absent {
     pub(super) consumer: u64,
     pub(super) generation: u64,
-    /// Whether its stream ended here, and not with the leader before.
+    /// Whether its stream ended on this leader, rather than with the previous one.
     pub(super) was_here: bool,
 }
 
@@ -87,26 +86,24 @@ impl Known {
 }
 
 impl Hub {
-    /// Somebody waits for a key of the KV to change; `None` if too many do.
+    /// Watches a KV key for changes. `None` if the owner has too many watches.
     pub fn watch(&self, owner: &str, key: &str) -> Option<Watch> {
         self.watches
             .add(owner, quorate_machine::effect::key_hash(key))
     }
 
-    /// The same for the status of a message with this id.
+    /// Like [`Self::watch`], for the status of the message with this id.
     pub fn watch_status(&self, owner: &str, id: &str) -> Option<Watch> {
         self.watches
             .add(owner, quorate_machine::effect::id_hash(id))
     }
 
-    /// The same for the queue with this id.
+    /// Like [`Self::watch`], for the queue with this id.
     pub fn watch_queue(&self, owner: &str, queue: u64) -> Option<Watch> {
         self.queue_watches.add(owner, queue)
     }
 
-    /// A stream opened for the consumer. It gets every news from now on; the stream of an earlier generation
-    /// ends, and so does this one at once if there is a later, or if it came so late that its session was
-    /// [muted](Self::mute).
+    /// Registers a consumer's stream, which receives all later notifications, and ends the stream of an earlier generation. The new stream ends immediately if a later generation exists, or if its session was already [muted](Self::mute).
     pub fn open(
         &self,
         consumer: u64,
@@ -125,8 +122,7 @@ impl Hub {
         receiver
     }
 
-    /// A session without a stream: it ends if none opens in time. What is known of this generation already
-    /// stays.
+    /// Registers a session without a stream; it expires unless one opens in time. Does nothing if this or a later generation is already known.
     pub(super) fn expect(&self, consumer: u64, generation: u64, session_timeout_ms: u64) {
         let mut consumers = self.consumers.lock();
         if consumers
@@ -138,7 +134,7 @@ impl Hub {
         }
     }
 
-    /// The consumer's stream ended without ending the session.
+    /// Records that the consumer's stream ended while its session remains.
     pub fn lost(&self, consumer: u64, generation: u64) {
         if let Some(known) = self
             .consumers
@@ -151,7 +147,7 @@ impl Hub {
         }
     }
 
-    /// Whether no later stream took the session over.
+    /// Whether this is still the session's latest generation.
     pub fn is_current(&self, consumer: u64, generation: u64) -> bool {
         self.consumers
             .lock()
@@ -167,13 +163,12 @@ impl Hub {
             .is_some_and(|known| known.was_here)
     }
 
-    /// Sees every change of the outboxes to other partitions from now on.
+    /// Subscribes to changes of the outboxes to other partitions.
     pub fn transit_changes(&self) -> tokio::sync::watch::Receiver<()> {
         self.transit.subscribe()
     }
 
-    /// Carries an effect on. Only a leader keeps an eye on sessions that have no stream yet: what others do
-    /// not hear of, they find in the state when they lead.
+    /// Routes an effect to its stream or watches. Only a leader tracks sessions that have no stream yet; another node loads them from the state when it becomes leader.
     pub(super) fn tell(&self, effect: Effect, leading: bool) {
         let (consumer, news) = match effect {
             Effect::Attached {
@@ -206,12 +201,12 @@ impl Hub {
         if news == Notification::Ended {
             consumers.remove(&consumer);
         } else if !told {
-            known.news = None; // it stopped reading: its stream ends, and it may resume
+            known.news = None; // it stopped reading, but may resume
             known.lost_at = Some(Instant::now());
         }
     }
 
-    /// The sessions that had no stream for longer than they may.
+    /// The sessions that have been without a stream for their session timeout.
     pub(super) fn overdue(&self, now: Instant) -> Vec<Absent> {
         let consumers = self.consumers.lock();
         let is_over = |known: &Known| {
@@ -225,7 +220,7 @@ impl Hub {
             .collect()
     }
 
-    /// The sessions that have had no stream for so long, each once: they are to be handed nothing.
+    /// Mutes and returns the sessions that have been without a stream for `after`, so that their deliveries can be paused. Each is returned only once.
     pub(super) fn mute(&self, now: Instant, after: Duration) -> Vec<Absent> {
         let mut muted = Vec::new();
         for (consumer, known) in self.consumers.lock().iter_mut() {
@@ -249,7 +244,7 @@ impl Hub {
         }
     }
 
-    /// Another node leads: its shell takes over, and the streams here end.
+    /// Forgets all sessions and ends their streams, after this node has lost leadership.
     pub(super) fn clear(&self) {
         self.consumers.lock().clear();
     }

@@ -24,28 +24,28 @@ use crate::shards::proposal::{LeaderTime, Proposer};
 pub use hub::{Hub, Notification};
 pub use watches::Watch;
 
-/// How late effects are carried on when a simulation wants them late.
+/// How long a simulation may delay the dispatch of effects.
 const LATE: std::time::Duration = std::time::Duration::from_millis(20);
 
-/// What the shell of a shard is built from.
+/// The dependencies of a shard's delivery tasks.
 pub struct Parts {
     /// The shard's replica.
     pub replica: Replica,
-    /// Where ticks and session ends are proposed.
+    /// Proposes ticks and the ends of sessions.
     pub proposer: Proposer,
-    /// By which deadlines fall due.
+    /// The replicated time that deadlines are compared with.
     pub time: Arc<LeaderTime>,
     /// The consumers.
     pub hub: Arc<Hub>,
-    /// What was applied.
+    /// The effects of applied entries.
     pub applied: mpsc::UnboundedReceiver<Applied>,
     /// Watches the effects, in a test cluster.
     pub interceptor: Option<Arc<dyn Interceptor>>,
-    /// Ends the shell.
+    /// Stops the tasks.
     pub stop: CancellationToken,
 }
 
-/// Starts the shell's tasks; they end when `stop` is cancelled.
+/// Starts the delivery tasks, which run until `stop` is cancelled.
 pub fn start(parts: Parts) -> Vec<JoinHandle<()>> {
     let Parts {
         replica,
@@ -86,7 +86,7 @@ pub fn start(parts: Parts) -> Vec<JoinHandle<()>> {
     ]
 }
 
-/// Carries effects to the streams of this node while it leads, and deadlines to the ticker.
+/// Routes effects to this node's streams while it leads, and deadlines to the ticker.
 async fn dispatch(
     hub: Arc<Hub>,
     mut applied: mpsc::UnboundedReceiver<Applied>,
@@ -98,7 +98,7 @@ async fn dispatch(
     due.send_replace(stored.unwrap_or_default());
     let leadership = replica.leadership();
     while let Some(entry) = applied.recv().await {
-        // Nearly every settle puts the deadline off. The ticker sees that when it wakes for the former one.
+        // Wake the ticker only for an earlier deadline. Nearly every settle postpones it, which the ticker sees when it wakes for the old one.
         due.send_if_modified(|due| {
             let former = std::mem::replace(due, entry.next_deadline_ms);
             due.unwrap_or(u64::MAX) < former.unwrap_or(u64::MAX)

@@ -19,21 +19,21 @@ use super::hub::{Absent, Hub};
 use super::one_shot::{is_one_shot, is_working};
 use crate::shards::proposal::Proposer;
 
-/// How often the timers are looked at.
+/// How often to check the timers.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
-/// So long a stream may be away before its session is handed nothing: most come back sooner.
+/// How long a session may be without a stream before its deliveries pause. Most reconnect sooner.
 const MUTE_AFTER: Duration = LOOK_INTERVAL;
-/// Deadline of the first look at the state after an election.
+/// The timeout for the read barrier after an election.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Runs while the node does; acts while it leads.
+/// Runs for the life of the replica, but acts only while it leads.
 pub async fn run(replica: Replica, proposer: Proposer, hub: Arc<Hub>) {
     let mut leadership = replica.leadership();
     loop {
         let Ok(term) = leadership.wait_for(|l| l.mine).await.map(|l| l.term) else {
             return;
         };
-        // Every session of former leaders is in the state only after the barrier.
+        // The state includes all sessions from earlier terms only after the barrier.
         if replica.read_barrier(BARRIER_TIMEOUT).await.is_err() {
             tokio::time::sleep(LOOK_INTERVAL).await;
             continue;
@@ -41,10 +41,9 @@ pub async fn run(replica: Replica, proposer: Proposer, hub: Arc<Hub>) {
         if !planted(Bug::SessionsNotAdopted) {
             adopt(&hub, &replica);
         }
-        // Leadership that was lost and won again between two looks is another: sessions were attached
-        // elsewhere.
+        // Compare terms: if leadership was lost and regained between two checks, sessions may have attached elsewhere.
         while leads_in(&leadership, term) {
-            // Whoever attaches a session again says anew how much it takes. If this fails, it ends later.
+            // Pause deliveries with a credit of 0; the next attach sets a new credit. If the proposal fails, the session still expires later.
             let absent = hub.mute(Instant::now(), MUTE_AFTER).into_iter();
             let muted = absent
                 .filter(|one| one_shot(&replica, one.consumer).is_none())
@@ -89,9 +88,9 @@ pub async fn run(replica: Replica, proposer: Proposer, hub: Arc<Hub>) {
                 if buggify("node/sessions/end_twice") {
                     let _ = proposer.propose(end()).await;
                 }
-                // The effect of the entry forgets the session; an unknown outcome is asked for again.
+                // On success, the entry's effect removes the session from the hub. An unknown outcome is retried in the next round.
                 if let Ok(Err(_)) = proposer.propose(end()).await {
-                    // It ended, or was resumed under another generation, whose timer must run then.
+                    // The session has ended, or was resumed under another generation, whose timer must then start.
                     hub.forget(consumer, generation);
                     adopt(&hub, &replica);
                 }

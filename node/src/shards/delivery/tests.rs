@@ -43,7 +43,7 @@ fn overdue_after(hub: &Hub, waited: Duration) -> Vec<(u64, u64)> {
     known(hub.overdue(Instant::now() + waited))
 }
 
-/// The client was gone before its stream opened, or the answer to its attach was.
+/// The client disconnected before its stream opened, or the response to its attach was lost.
 #[test]
 fn session_times_out_if_its_stream_never_opens() {
     let hub = Hub::default();
@@ -94,8 +94,7 @@ fn non_leader_tracks_no_sessions() {
     assert_eq!(overdue_after(&hub, TIMEOUT), []);
 }
 
-/// A session without a stream is muted once. A stream of the same attach that opens after that would hear
-/// nothing: it ends, and its client attaches again.
+/// A session without a stream is muted once. A stream of the same generation that opens later would receive nothing, so it ends and its client attaches again.
 #[test]
 fn deliveries_to_a_disconnected_consumer_pause_until_it_reconnects() {
     let hub = Hub::default();

@@ -11,12 +11,11 @@ use tokio::sync::watch;
 
 use crate::shards::proposal::{LeaderTime, Proposer, STAMP_AGE_MS_MAX};
 
-/// Shortest time between two ticks: what is due and cannot be carried out is not tried without a pause.
+/// The minimum pause between ticks, so that due work that cannot complete causes no busy loop.
 const TICK_INTERVAL_MIN: Duration = Duration::from_millis(5);
-/// The longest of these pauses. It is as long as the tick before it took: while a million messages are due,
-/// others have half of the time.
+/// The maximum pause between ticks. A pause lasts as long as the preceding tick took, so other commands get half of the time even if a million messages are due.
 const TICK_PAUSE_MAX: Duration = Duration::from_millis(50);
-/// Longest sleep: time may run a little faster than the sleep.
+/// The maximum sleep, because replicated time may run slightly faster than the timer.
 const TICK_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
 /// Proposes ticks while this node leads.
@@ -43,7 +42,7 @@ pub async fn run(
             if buggify("node/ticker/twice") {
                 let _ = proposer.propose(Op::Tick(Tick {})).await;
             }
-            // Whatever the answer: the deadline is looked at again.
+            // The result does not matter, since the loop checks the deadline again.
             let began = tokio::time::Instant::now();
             let _ = proposer.propose(Op::Tick(Tick {})).await;
             tokio::time::sleep(began.elapsed().clamp(TICK_INTERVAL_MIN, TICK_PAUSE_MAX)).await;

@@ -41,7 +41,7 @@ impl Watches {
         })
     }
 
-    /// A key has changed.
+    /// Wakes the watches of a key that has changed.
     pub fn tell(&self, key: u64) {
         if let Some((changed, _)) = self.by_key.lock().get(&key) {
             changed.notify_waiters();
@@ -49,7 +49,7 @@ impl Watches {
     }
 }
 
-/// Waits for a key, until it is dropped.
+/// A watch on one key, unregistered on drop.
 pub struct Watch {
     changed: Arc<Notify>,
     key: u64,

@@ -12,10 +12,10 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
 use super::limits::Limits;
 
-/// The answer to a command.
+/// The result of proposing a command.
 pub type Answer = Result<Outcome, NotDone>;
 
-/// What holds a command's bytes against a bound of the server until it is answered.
+/// Charges a command's bytes to the server's memory limits until it is answered.
 pub type Permit = Option<Hold>;
 
 /// See [`Permit`].
@@ -26,7 +26,7 @@ pub struct Hold {
 }
 
 impl Hold {
-    /// So many bytes are held.
+    /// Wraps a budget permit for `bytes` bytes.
     pub fn new(permit: quorate_budget::Permit, bytes: usize) -> Self {
         Self {
             _permit: permit,
@@ -35,7 +35,7 @@ impl Hold {
         }
     }
 
-    /// They are held against another bound besides.
+    /// Also holds a permit of a second limit.
     #[must_use]
     pub fn with(self, besides: Option<OwnedSemaphorePermit>) -> Self {
         Self {
@@ -45,19 +45,19 @@ impl Hold {
     }
 }
 
-/// When a command is to have its entry.
+/// How soon a command must be proposed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Urgency {
-    /// Somebody waits for it.
+    /// Immediately, because a caller is waiting.
     AtOnce,
-    /// It shares the entry of what comes next, or has its own after 1 ms.
+    /// With the next command, or on its own after 1 ms.
     WithNext,
 }
 
 /// See [`Urgency::WithNext`].
 const COMPANY_WAIT: Duration = Duration::from_millis(1);
 
-/// A command on its way into an entry.
+/// A command that is queued for the next entry.
 pub(super) struct Waiting {
     pub(super) command: Measured,
     pub(super) urgency: Urgency,
@@ -65,17 +65,17 @@ pub(super) struct Waiting {
     pub(super) _held: Holding,
 }
 
-/// Who waits for the answer to a command.
+/// The caller's reply channel, and the permit that is held until it is answered.
 pub(super) struct Asker {
     pub(super) answer: oneshot::Sender<Answer>,
     pub(super) _permit: Permit,
 }
 
-/// Gathers the commands of one entry after the other.
+/// Collects queued commands into batches, one per entry.
 pub(super) struct Gathering {
     limits: Limits,
     waiting: mpsc::Receiver<Waiting>,
-    /// Did not fit into the last entry.
+    /// A command that did not fit into the previous entry.
     held: Option<Waiting>,
 }
 
@@ -88,7 +88,7 @@ impl Gathering {
         }
     }
 
-    /// Waits for a command, then takes what else is there, up to a full entry.
+    /// Waits for a command, then adds the other queued ones, up to a full entry.
     pub(super) async fn next_batch(&mut self) -> Option<(Vec<Measured>, VecDeque<Asker>)> {
         let first = match self.held.take().filter(Waiting::is_awaited) {
             Some(held) => held,
@@ -99,7 +99,7 @@ impl Gathering {
                         break first;
                     }
                 };
-                // Those who are ready to hand in their commands come first.
+                // Let tasks that are about to submit commands run first.
                 if first.urgency == Urgency::AtOnce {
                     tokio::task::yield_now().await;
                 }
@@ -136,7 +136,7 @@ impl Gathering {
         Some((commands, askers))
     }
 
-    /// What is there; while all that was taken can wait, until then what comes.
+    /// The next queued command. While the batch has only deferrable commands, waits for one until `alone_until`.
     async fn another(&mut self, alone_until: &mut Option<tokio::time::Instant>) -> Option<Waiting> {
         let next = match (self.waiting.try_recv(), *alone_until) {
             (Ok(next), _) => next,
@@ -156,7 +156,7 @@ impl Gathering {
     }
 }
 
-/// What a command takes in an entry, in bytes.
+/// A command's size in an entry, in bytes.
 fn size_of(command: &Measured) -> usize {
     if planted(Bug::EntryCapIgnored) {
         128
@@ -166,8 +166,7 @@ fn size_of(command: &Measured) -> usize {
 }
 
 impl Waiting {
-    /// Whether somebody still waits for the answer. Who has gone was told that nobody knows, and may have
-    /// gone on: what has not been proposed by then is better left.
+    /// Whether the caller is still waiting. A caller that gave up got an unknown outcome and may have moved on, so its command is better dropped than proposed late.
     fn is_awaited(&self) -> bool {
         !self.asker.answer.is_closed()
     }

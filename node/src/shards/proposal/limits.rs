@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-/// See the module.
+/// The proposer's limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Commands that wait for an entry; more are not taken until there is room.
+    /// The capacity of the command queue. Submitting waits while it is full.
     pub waiting_commands_max: usize,
-    /// An entry is closed before it is longer than this, in bytes; one with a single command may be.
+    /// The maximum entry size, in bytes. An entry with a single command may exceed it.
     pub entry_bytes: usize,
-    /// Commands in one entry.
+    /// The maximum number of commands in one entry.
     pub entry_commands_max: usize,
-    /// Entries under way at once.
+    /// The maximum number of entries in flight.
     pub entries_in_flight_max: usize,
-    /// An entry without an answer for this long counts as unknown.
+    /// A command without a result after this long has an unknown outcome.
     pub answer_timeout: Duration,
 }
 

@@ -35,7 +35,7 @@ pub use gather::{Answer, Hold, Permit, Urgency};
 pub use limits::Limits;
 pub use time::{LeaderTime, STAMP_AGE_MS_MAX, UNSTAMPED_MS_MAX};
 
-/// How long a proposal waits when a simulation wants it to.
+/// How long a simulation may delay a proposal.
 const WAIT: Duration = Duration::from_millis(20);
 
 /// Entries below this size cost more to replicate than their commands cost to apply.
@@ -43,7 +43,7 @@ const SMALL_BYTES: usize = 128 * 1024;
 /// While this many small entries are in flight, commands gather for the next one.
 const SMALL_IN_FLIGHT_MAX: usize = 2;
 
-/// Takes commands; clones share the proposer.
+/// The handle for submitting commands. Clones share the same proposer.
 #[derive(Clone)]
 pub struct Proposer {
     queue: mpsc::Sender<Waiting>,
@@ -51,8 +51,7 @@ pub struct Proposer {
 }
 
 impl Proposer {
-    /// Starts the proposer of a shard. It ends when `stop` is cancelled; what waits then is answered
-    /// [`NotDone::NotLeader`], since it went nowhere.
+    /// Starts a shard's proposer, which runs until `stop` is cancelled. Commands that are still queued then fail with [`NotDone::NotLeader`], since they were never proposed.
     pub fn start(
         replica: Replica,
         time: Arc<LeaderTime>,
@@ -83,11 +82,10 @@ impl Proposer {
         )
     }
 
-    /// Hands a command in and returns once it has its place in the order of commands; waits for room. The
-    /// answer comes later, through the returned future.
+    /// Queues a command, waiting for capacity if necessary. On return, its order among the commands is fixed. The result comes later, through the returned [`Pending`].
     pub async fn submit(&self, command: Measured, urgency: Urgency, permit: Permit) -> Pending {
         let (answer, receiver) = oneshot::channel();
-        // If the proposer has stopped, the sender is dropped here and the pending answer says so.
+        // If the proposer has stopped, the send below drops the reply channel, which `Pending` reports.
         let held = Holding::new(Component::Waiting, command.bytes());
         let asker = Asker {
             answer,
@@ -109,7 +107,7 @@ impl Proposer {
         }
     }
 
-    /// Submits a command of the node itself and waits for its answer.
+    /// Submits an internal command and waits for its result.
     pub async fn propose(&self, op: Op) -> Answer {
         match Measured::of(op) {
             Ok(command) => {
@@ -123,7 +121,7 @@ impl Proposer {
     }
 }
 
-/// A command whose answer is to come.
+/// A submitted command whose result is pending.
 pub struct Pending {
     receiver: oneshot::Receiver<Answer>,
     deadline: tokio::time::Instant,
@@ -145,7 +143,7 @@ impl Pending {
         Self { rewrite, ..self }
     }
 
-    /// The answer; [`NotDone::Unknown`] if it does not come in time, since the entry may still be committed.
+    /// Waits for the result. A timeout gives [`NotDone::Unknown`], since the entry may still be committed.
     pub async fn answer(self) -> Answer {
         match tokio::time::timeout_at(self.deadline, self.receiver).await {
             Ok(Ok(_)) if buggify("node/proposal/lose_answer") => Err(NotDone::Unknown),
@@ -225,7 +223,7 @@ impl Packer {
                 None
             };
             is_new = first.is_some();
-            // Last, since nobody waits for its reply. It fits in what an entry reserves for its head.
+            // The raise goes last, since no caller waits for its reply. It fits in the space reserved for the entry's header.
             commands.extend(
                 first.and_then(|to| Measured::of(Op::RaiseVersion(RaiseVersion { to })).ok()),
             );
@@ -256,7 +254,7 @@ impl Packer {
     }
 }
 
-/// Runs inside openraft's tasks: it only hands on.
+/// Sends each caller its result. It runs inside openraft's tasks, so it does nothing else.
 fn answer_all(askers: VecDeque<Asker>, result: Result<Vec<Outcome>, NotDone>) {
     match result {
         Ok(mut outcomes) => {
@@ -264,7 +262,7 @@ fn answer_all(askers: VecDeque<Asker>, result: Result<Vec<Outcome>, NotDone>) {
                 outcomes.reverse();
             }
             for (asker, outcome) in askers.into_iter().zip(outcomes) {
-                let _ = asker.answer.send(Ok(outcome)); // the asker may be gone
+                let _ = asker.answer.send(Ok(outcome)); // the caller may have given up
             }
         }
         Err(e) => {

@@ -40,35 +40,34 @@ use tokio::time::Instant;
 
 use crate::clock::Clock;
 
-/// A leader lets the last stamp grow no older than this.
+/// A leader writes a timestamp at least this often.
 pub const STAMP_AGE_MS_MAX: u64 = 10_000;
-/// A leader's time that is further beyond the last stamp has stepped, or its entries do not get through.
+/// If a leader's time is further than this past the last timestamp, it has stepped or its entries are not committing.
 pub const UNSTAMPED_MS_MAX: u64 = 2 * STAMP_AGE_MS_MAX;
-/// How long a read waits for the stamp of a step, which the ticker sees within a second.
+/// How long a read waits for the timestamp after a step. The ticker notices a step within a second.
 const STAMP_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time is drawn towards the wall clock by one part in so many.
+/// Time slews towards the wall clock by at most this fraction (1/n) of the elapsed time.
 const SLEW: u64 = 10;
-/// How often those who do not stamp look at the stamps of the leader.
+/// How often a replica checks the latest applied timestamp.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
-/// What docs/semantics.md promises of the lag at a change of leaders, in a cluster that replicates within the
-/// rest of it.
+/// The maximum lag at a leader change that `docs/semantics.md` promises, provided that replication takes no longer than this minus [`LOOK_INTERVAL`].
 #[cfg(test)]
 const LAG_MS_MAX: u64 = 250;
-/// A difference between a new leader's clock and replicated time that is worth a word, or a step.
+/// A new leader warns if its clock differs from replicated time by more than this. It is also the threshold for a corrective step.
 const DIFFERENCE_TOLD_MS: u64 = 5_000;
 
-/// The time of a shard, as this node would stamp it.
+/// A shard's replicated time, as this node would write it into an entry.
 pub struct LeaderTime {
     replica: Replica,
     clock: Arc<dyn Clock>,
     leadership: watch::Receiver<Leadership>,
-    /// From here on monotonic time is counted.
+    /// The origin of monotonic time.
     begun: Instant,
     leader_clock: Mutex<LeaderClock>,
 }
 
 impl LeaderTime {
-    /// The time of the replica's shard.
+    /// Creates the time source for the replica's shard.
     pub fn new(replica: Replica, clock: Arc<dyn Clock>) -> Self {
         let leadership = replica.leadership();
         let leader_clock = Mutex::new(LeaderClock::default());
@@ -119,38 +118,37 @@ impl LeaderTime {
         now_ms
     }
 
-    /// The same if this process leads, or has applied a stamp of a term under way.
+    /// Like [`Self::now_ms`], but `None` unless this process leads or has applied a timestamp from a then-current term.
     pub fn known_ms(&self) -> Option<u64> {
         let now_ms = self.now_ms();
         let leader_clock = self.leader_clock.lock();
         (leader_clock.knows || leader_clock.leading.is_some()).then_some(now_ms)
     }
 
-    /// The time for a request that may have arrived before this node leads. A process that does not know the
-    /// time yet goes by its wall clock: its last stamp may be days old.
+    /// The time for a request that may have arrived before this node became leader. A process that does not know the time yet uses its wall clock, because its last timestamp may be days old.
     pub fn likely_ms(&self) -> u64 {
         self.known_ms()
             .unwrap_or_else(|| self.now_ms().max(self.clock.now_ms()))
     }
 
-    /// A time that had not passed at that moment, by what this leader knows now.
+    /// An upper bound on the replicated time at `moment`, based on this leader's current time.
     pub fn not_passed_at(&self, moment: Instant) -> u64 {
         let since_us = micros(moment.elapsed());
         self.now_ms()
             .saturating_sub((since_us - since_us / SLEW) / 1000)
     }
 
-    /// Monotonic time, and what a test has skipped of it.
+    /// Monotonic time, plus the time that a test has skipped.
     fn elapsed(&self) -> Duration {
         self.begun.elapsed() + self.clock.skipped()
     }
 
-    /// The latest stamp that was applied here; 0 if there was none.
+    /// The latest timestamp applied here, or 0 if there was none.
     pub fn last_stamp_ms(&self) -> u64 {
         self.seen().stamp_ms
     }
 
-    /// Returns when the last stamp is recent, or when the next one is overdue.
+    /// Returns once the last timestamp is recent, or the wait for the next one has timed out.
     pub async fn stamped(&self) {
         while self.now_ms().saturating_sub(self.last_stamp_ms()) > UNSTAMPED_MS_MAX
             && self.leader_clock.lock().awaits_stamp(self.elapsed())
@@ -159,7 +157,7 @@ impl LeaderTime {
         }
     }
 
-    /// Keeps up with the stamps of whoever leads, as long as the node runs.
+    /// Tracks the leader's timestamps for as long as the replica runs.
     pub async fn follow(&self) {
         loop {
             let seen = self.seen();
@@ -171,7 +169,7 @@ impl LeaderTime {
 
     fn seen(&self) -> Seen {
         let state = self.replica.state().read();
-        // A state that cannot be read any more is about to end the node; no stamp is older than none.
+        // An unreadable state is about to stop the node. Until then, 0 is safe, since it is older than any timestamp.
         let stamp_ms = read::now_ms(&state).unwrap_or_default();
         Seen {
             stamp_ms,
@@ -183,29 +181,28 @@ impl LeaderTime {
 /// What a replica has applied.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Seen {
-    /// The latest stamp.
+    /// The latest timestamp.
     stamp_ms: u64,
     /// The term of the last entry.
     term: u64,
 }
 
-/// The rule, without a clock.
+/// The rules for replicated time, as a state machine that reads no clock itself.
 #[derive(Debug, Default)]
 struct LeaderClock {
-    /// The latest stamp that was applied, and when it was seen first.
+    /// The latest applied timestamp, and when it was first seen.
     stamp_ms: u64,
     seen_at: Duration,
-    /// What time it was at least, and when.
+    /// A lower bound on replicated time, and when it was computed.
     least_us: u64,
     least_at: Duration,
-    /// The latest term of which an entry was applied, and the latest stamp when that was seen first: a later
-    /// stamp is one of that term.
+    /// The term of the last applied entry, and the latest timestamp when that term was first seen. Any later timestamp belongs to that term.
     term: u64,
     stamp_before_ms: u64,
-    /// Whether a stamp was applied of a term that was under way: this process knows what time it is.
+    /// Whether a timestamp from a then-current term was applied, so that this process knows the time.
     knows: bool,
     leading: Option<Leading>,
-    /// Since when reads wait for the next stamp.
+    /// When reads began to wait for the next timestamp.
     awaited_at: Option<Duration>,
 }
 
@@ -215,12 +212,12 @@ struct Leading {
     term: u64,
     now_us: u64,
     at: Duration,
-    /// Voters whose clocks may still show that it is much later.
+    /// The number of voters that have not reported their clocks, which may yet show a much later time.
     unheard: usize,
 }
 
 impl LeaderClock {
-    /// Takes in what was applied, in the term that is under way.
+    /// Records the latest applied timestamp. `term` is the current term.
     fn see(&mut self, seen: Seen, term: u64, at: Duration) {
         if seen.stamp_ms > self.stamp_ms {
             self.least_us = self.at_least_us(at).max(seen.stamp_ms.saturating_mul(1000));
@@ -237,7 +234,7 @@ impl LeaderClock {
         }
     }
 
-    /// The time, for a leader in this term or for somebody who does not lead.
+    /// The current replicated time. `leads_in` is the term in which this node leads, if it does.
     fn time_ms(
         &mut self,
         leads_in: Option<u64>,
@@ -272,14 +269,13 @@ impl LeaderClock {
                 }
             }
         };
-        // What a leader before this one has stamped, and was not applied here when this one began, counts all
-        // the same.
+        // A former leader's timestamp still counts if it was applied here only after this leadership began.
         let now_us = leading.now_us.max(self.stamp_ms.saturating_mul(1000));
         self.leading = Some(Leading { now_us, ..leading });
         now_us / 1000
     }
 
-    /// What time it is by the last stamp.
+    /// The time extrapolated from the last timestamp.
     fn reckoned_us(&self, at: Duration) -> u64 {
         let passed = micros(at.saturating_sub(self.seen_at));
         self.stamp_ms
@@ -288,7 +284,7 @@ impl LeaderClock {
             .max(self.at_least_us(at))
     }
 
-    /// What time it is by the stamp that got here the fastest, if whoever leads is drawn back all the time.
+    /// A lower bound on the time: extrapolated from the timestamp that arrived fastest, assuming that the leader always slews backwards.
     fn at_least_us(&self, at: Duration) -> u64 {
         let passed = micros(at.saturating_sub(self.least_at));
         self.least_us.saturating_add(passed - passed / SLEW)
@@ -323,7 +319,7 @@ impl Leading {
     fn at_later(self, wall_us: u64, at: Duration) -> Self {
         let passed = micros(at.saturating_sub(self.at));
         if passed < 1000 {
-            return self; // what is shorter counts later, so that calls in a row are drawn as far as one
+            return self; // accumulate short intervals, or frequent calls would slew less
         }
         let steady = self.now_us.saturating_add(passed);
         let most = passed / SLEW;
@@ -342,7 +338,7 @@ mod tests {
 
     const HOUR: u64 = 3_600_000;
     const DAY: u64 = 24 * HOUR;
-    /// Some time in the past of the cluster.
+    /// An arbitrary time in the cluster's past.
     const THEN: u64 = 1_700_000_000_000;
 
     fn s(seconds: u64) -> Duration {
@@ -350,7 +346,7 @@ mod tests {
     }
 
     impl LeaderClock {
-        /// Where all clocks show the same.
+        /// The time when all voters' clocks agree.
         fn now_ms(&mut self, leads_in: Option<u64>, wall_ms: u64, at: Duration) -> u64 {
             self.time_ms(
                 leads_in,
@@ -381,8 +377,7 @@ mod tests {
         assert_eq!(with(THEN + 500, 0), THEN);
     }
 
-    /// A process that has followed, in term 1, a leader that stamped `THEN` ten seconds after the process
-    /// began.
+    /// A follower in term 1 that applied the timestamp `THEN` ten seconds after it started.
     fn follower() -> LeaderClock {
         let mut leader_clock = LeaderClock::default();
         leader_clock.see(
@@ -465,7 +460,7 @@ mod tests {
     fn first_leader_after_an_outage_or_bootstrap_adopts_its_wall_clock() {
         let mut leader_clock = LeaderClock::default();
         assert_eq!(leader_clock.now_ms(Some(1), THEN, s(1)), THEN);
-        // Entries of before the outage are applied when the new leader's first is: they say nothing.
+        // Entries from before the outage are applied along with the new leader's first entry, and say nothing about the current time.
         let mut leader_clock = LeaderClock::default();
         leader_clock.see(
             Seen {
@@ -548,9 +543,7 @@ mod tests {
         assert_eq!(leader_clock.now_ms(Some(2), THEN, s(12)), THEN + 5900);
     }
 
-    /// A leader whose time runs at `percent`, stamps now and then, and falls silent; a follower whom the
-    /// stamps reach late, who looks at them every [`LOOK_INTERVAL`], and leads after it. How far its time is
-    /// ahead of the former leader's, and how much had passed since the last stamp, in milliseconds.
+    /// Simulates a leader whose time runs at `percent`, which writes occasional timestamps and then fails. A follower receives them late, checks them every [`LOOK_INTERVAL`], and takes over. Returns how far its time is ahead of the former leader's, and the time since the last timestamp, in milliseconds.
     fn change_of_leaders(percent: u64, draw: &mut impl FnMut(u64) -> u64) -> (i64, u64) {
         let by_leader = |at_ms: u64| THEN + at_ms * percent / 100;
         let late_ms = 200;
@@ -612,7 +605,7 @@ mod tests {
     #[test]
     fn entry_applied_late_does_not_set_cluster_time_back_to_its_timestamp() {
         let mut leader_clock = follower();
-        // Made after a second, applied after five: its leader was cut off, and somebody else led in between.
+        // Written after one second but applied after five: its leader was cut off, and another node led in between.
         leader_clock.see(
             Seen {
                 stamp_ms: THEN + 1000,

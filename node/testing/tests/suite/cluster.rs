@@ -49,7 +49,7 @@ async fn test_can_advance_the_clock_by_days() {
     }
 }
 
-/// A handler that hangs, a worker that was killed: what holds a message is over when its time is.
+/// The lease of a hung handler or a killed worker expires when its time is up.
 #[tokio::test]
 async fn advancing_the_clock_expires_leases() {
     let cluster = TestCluster::start().await;
@@ -86,7 +86,7 @@ async fn advancing_the_clock_expires_leases() {
     next.ack().await.unwrap();
 }
 
-/// Time that a test has paused is the test's own.
+/// Pausing Tokio's time in a test does not affect the cluster.
 #[tokio::test(start_paused = true)]
 async fn test_cluster_works_while_tokio_time_is_paused() {
     let cluster = TestCluster::start().await;
@@ -107,7 +107,7 @@ fn test_cluster_cleans_up_without_blocking_the_test() {
     let consumer = runtime
         .block_on(client.queue::<String>("orders").consumer().attach())
         .unwrap();
-    drop(cluster); // its consumer is attached, and on this very thread
+    drop(cluster); // its consumer is still attached on this thread
     let listed = runtime.block_on(async {
         client
             .with_timeout(Duration::from_millis(500))

@@ -44,7 +44,7 @@ async fn publish(client: &Client, message: Message<u32>) {
         .unwrap();
 }
 
-/// Its handlers never return, and pass their jobs on, as to a thread that cannot be cancelled.
+/// Starts a worker whose handlers never return and hand their jobs off, as if to a thread that cannot be cancelled.
 fn passing_on(worker: Worker<u32, Json>) -> (Working, mpsc::Receiver<Job<u32>>) {
     let (sender, jobs) = mpsc::channel(8);
     let handler = move |job: Job<u32>| {

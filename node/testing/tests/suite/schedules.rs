@@ -1,6 +1,6 @@
 //! Tests schedules over several days by advancing the clock.
 #![allow(clippy::unwrap_used)] // a test fails by panicking
-#![allow(clippy::disallowed_methods)] // the clock of this process, which that of the cluster leaves behind
+#![allow(clippy::disallowed_methods)] // the tests compare with the real clock
 
 use std::time::{Duration, SystemTime};
 
@@ -9,7 +9,7 @@ use quorate_testing::TestCluster;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// The schedule as soon as it is past this time.
+/// Waits until the schedule's next run is later than `time`, and returns the schedule.
 async fn past(client: &Client, name: &str, time: SystemTime) -> Schedule {
     for _ in 0..100 {
         let all = client.schedules().list().await.unwrap();
@@ -59,7 +59,7 @@ async fn nightly_schedule_fires_daily_also_when_the_clock_advances_by_days() {
         let left = next
             .duration_since(SystemTime::now() + (nights - 1) * DAY)
             .unwrap_or_default();
-        // To the second after it: the clocks of the test and of the cluster are days apart by now.
+        // Advance to one second after the due time. On later nights, the test's and the cluster's clocks are days apart.
         cluster
             .advance(if nights == 1 {
                 left + Duration::from_secs(1)

@@ -216,7 +216,7 @@ async fn lease_stays_valid_when_an_unpartitioned_queue_becomes_partitioned() {
         .commit()
         .await
         .unwrap();
-    // It attaches again for this.
+    // This makes the consumer attach again.
     consumer.set_discard_parked(true);
     fill(&client, 3, 3).await;
     for _ in 0..3 {

@@ -5,10 +5,10 @@ use quorate_client::{Job, Quotas};
 use super::*;
 
 const DAY: Duration = Duration::from_secs(86_400);
-/// A step is ahead of these in a fair race.
+/// The number of earlier steps. It is large enough that a later step would overtake them if order were not enforced.
 const EARLIER: u32 = 12;
 
-/// Runs steps in partition 1 that publish to the full queue `next`, and then one that decides a name.
+/// Runs steps in partition 1 that publish to the full queue `next`, then one that completes a fan-in or receives an event, and checks that its message arrives last.
 async fn assert_decision_follows(client: &Client, key: String, is_event: bool) {
     let target = client.queue::<u32>("next");
     let keyed = move |value| Message::new(value).key(key.clone());

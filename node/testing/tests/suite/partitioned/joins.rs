@@ -490,7 +490,7 @@ async fn children_do_not_overtake_their_parents_deletion_of_a_new_or_open_name()
             outcome(child().ack(&next(&mut consumer).await)).await,
             StepOutcome::Kept
         );
-        // It returns after the deletion has arrived.
+        // This commit returns only after the deletion has arrived.
         client
             .partition(1)
             .transaction()

@@ -1,4 +1,4 @@
-//! Raising the count under running producers and workers.
+//! Raising the partition count while producers and workers are running.
 
 use std::collections::BTreeMap;
 

@@ -59,7 +59,7 @@ async fn transaction_is_confined_to_the_partition_of_the_message_it_acks() {
             .is_some()
     );
     assert!(client.kv().get("mine").await.unwrap().is_none());
-    // Its bound clients have shared one session.
+    // The clients bound to this partition have shared one producer session.
     assert_eq!(
         client
             .local_to(&b)

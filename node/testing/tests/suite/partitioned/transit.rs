@@ -4,7 +4,7 @@ use quorate_client::{Job, QueueInfo, Tolerance};
 
 use super::*;
 
-/// With a wait of 2 s for each, they would outlast [`PATIENCE`].
+/// Enough steps that waiting 2 s for each would exceed [`PATIENCE`].
 const STEPS: u32 = 60;
 
 /// `q` has numbered messages in partition 0, and partition 1 of `next` is full.
@@ -117,7 +117,7 @@ async fn transaction_without_a_lease_waits_and_then_reports_that_it_is_committed
         error.to_string().starts_with("the request is committed"),
         "{error}"
     );
-    // As the AMQP gateway publishes.
+    // Publish as the AMQP gateway does.
     let routed = Message::new("1".into()).key(key_in(1, 2)).subject("next");
     let tolerant = hasty
         .transaction()
@@ -149,7 +149,7 @@ async fn waiting_transaction_does_not_hold_up_the_later_ones_of_its_client() {
         .transaction()
         .publish(&client.queue::<u32>("next"), onward(0))
         .commit();
-    // More than a session may have between its oldest open transaction and its newest.
+    // More transactions than a session allows between its oldest open one and its newest.
     let later = async {
         for _ in 0..42 {
             let some = (0..100).map(|_| client.transaction().put("key", "1").commit());
