@@ -11,7 +11,7 @@ use quorate_simpoint::{Bug, planted};
 
 use crate::types::Peer;
 
-/// Where a node is reached. Both are empty if it does not know.
+/// A node's addresses. Both are empty if unknown.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Place {
     /// `host:port` of the peer API.
@@ -33,19 +33,18 @@ impl Place {
     }
 }
 
-/// What is known of members that are elsewhere.
+/// Tracks members whose addresses differ from those in the membership.
 #[derive(Debug, Default)]
 pub struct Addresses {
-    /// This node, and where it is.
+    /// This node's id and addresses.
     own: (u64, Place),
     claims: Mutex<BTreeMap<u64, Place>>,
-    /// Where the membership had a member, and where it is. The latter counts as long as the former is there:
-    /// afterwards the membership is newer.
+    /// Each moved member's recorded and actual addresses. The override applies only while the membership still has the recorded ones; after that, the membership is newer.
     moved: Mutex<BTreeMap<u64, (Place, Place)>>,
 }
 
 impl Addresses {
-    /// What a node knows when it starts.
+    /// Starts with only this node's own addresses.
     pub(crate) fn of(node_id: u64, place: Place) -> Self {
         Self {
             own: (node_id, place),
@@ -53,7 +52,7 @@ impl Addresses {
         }
     }
 
-    /// A member says where it is. Nobody has looked yet. `written` is what the membership has of it.
+    /// Records a member's announced, still unverified addresses. `written` is its record in the membership.
     pub(crate) fn claim(&self, id: u64, written: &Peer, place: Place) {
         let mut known = written.clone();
         self.correct(id, &mut known);
@@ -62,19 +61,19 @@ impl Addresses {
         }
     }
 
-    /// Whom to look for, and where. Who is not found claims it again.
+    /// Takes the unverified claims. A member whose claim fails verification announces it again.
     pub(crate) fn take_claims(&self) -> BTreeMap<u64, Place> {
         std::mem::take(&mut *self.claims.lock())
     }
 
-    /// The member is there.
+    /// Records that the member responded at `place`.
     pub(crate) fn found(&self, id: u64, written: &Peer, place: Place) {
         if !planted(Bug::NewAddressIgnored) {
             self.moved.lock().insert(id, (Place::of(written), place));
         }
     }
 
-    /// Puts into `written` where the member is. Returns whether that is elsewhere.
+    /// Updates `written` with the member's actual addresses. Returns whether they changed.
     pub(crate) fn correct(&self, id: u64, written: &mut Peer) -> bool {
         let moved = self.moved.lock();
         let found = moved

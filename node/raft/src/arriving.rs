@@ -10,15 +10,15 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 use twox_hash::XxHash3_128;
 
-/// A sender that has lost its stream tries to resume for so long.
+/// How long a sender tries to resume after losing its stream.
 pub(crate) const RESUME_WITHIN: Duration = Duration::from_secs(15);
 
-/// Names a sequence of chunks: where two nodes have the same digest, they have the same rows so far.
+/// Identifies a sequence of chunks: nodes with equal digests have the same rows so far.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Digest(u128);
 
 impl Digest {
-    /// With one more chunk.
+    /// Extends the digest with one more chunk.
     pub fn and(self, chunk: &[u8]) -> Self {
         let both = [
             self.0.to_be_bytes(),
@@ -32,18 +32,18 @@ impl Digest {
     }
 }
 
-/// One stream of chunks. A stream that its sender has given up may still bring some, which must not count.
+/// Identifies one stream of chunks. An abandoned stream may still deliver some, which must be ignored.
 #[derive(Default)]
 pub(crate) struct Ticket(Arc<()>);
 
-/// Why a stream cannot go on.
+/// Why a stream cannot continue.
 pub(crate) enum NotTaken {
-    /// Another one has taken its place, or what it was to follow is not there.
+    /// Another stream superseded it, or the partial snapshot to resume is missing.
     Replaced,
     Store(quorate_storage::Error),
 }
 
-/// See the module.
+/// The partially received snapshot, if any.
 #[derive(Default)]
 pub(crate) struct Arriving(Mutex<Option<Part>>);
 
@@ -61,7 +61,7 @@ impl Part {
 }
 
 impl Arriving {
-    /// Another snapshot begins.
+    /// Starts a new snapshot, discarding any partial one.
     pub async fn begin(&self, installer: Installer) -> Ticket {
         let ticket = Ticket::default();
         let digest = Digest::default();
@@ -75,7 +75,7 @@ impl Arriving {
         ticket
     }
 
-    /// Takes nothing more from the present stream, and says what has arrived.
+    /// Detaches the current stream and returns the digest of the chunks received so far.
     pub async fn interrupt(&self) -> Option<Digest> {
         let mut part = self.0.lock().await;
         let part = part.as_mut()?;
@@ -83,7 +83,7 @@ impl Arriving {
         Some(part.digest)
     }
 
-    /// A stream goes on after the chunks with this digest.
+    /// Attaches a stream that resumes after the chunks with this digest.
     pub async fn resume(&self, after: &[u8]) -> Result<Ticket, NotTaken> {
         let mut part = self.0.lock().await;
         let ticket = Ticket::default();
@@ -95,7 +95,7 @@ impl Arriving {
         Ok(ticket)
     }
 
-    /// Takes the next chunk. Cancel safe: the digest and the installer have it both, or neither.
+    /// Adds the next chunk. Cancel safe: either both the digest and the installer get it, or neither.
     pub async fn chunk(&self, ticket: &Ticket, chunk: Bytes) -> Result<(), NotTaken> {
         let mut slot = self.0.lock().await;
         let part = slot
@@ -111,7 +111,7 @@ impl Arriving {
             .inspect_err(|_| *slot = None)
     }
 
-    /// The stream has brought its last chunk.
+    /// Takes the snapshot after the stream's last chunk.
     pub async fn end(&self, ticket: &Ticket) -> Result<(Installer, Digest), NotTaken> {
         let part = self
             .0
@@ -122,7 +122,7 @@ impl Arriving {
         Ok((part.installer, part.digest))
     }
 
-    /// Frees the room of a part without a stream: when nobody will resume it, or at once if room is short.
+    /// Discards a partial snapshot that has no stream: after the resume window, or at once if disk space is low.
     pub fn expire(&self, is_low_on_space: bool) {
         if let Ok(mut part) = self.0.try_lock() {
             let is_due =

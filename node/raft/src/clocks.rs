@@ -6,16 +6,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// What the clock of each peer showed last, and when that was heard.
+/// Each peer's last reported wall clock, and when it was received.
 #[derive(Default)]
 pub(crate) struct Clocks(Mutex<BTreeMap<u64, (u64, Instant)>>);
 
-/// What the clocks of the voters show.
+/// The time according to a majority of the voters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AgreedTime {
-    /// The latest time that a majority has reached, in milliseconds since 1970; 0 if too few were heard.
+    /// The latest time that a majority has reached, in milliseconds since 1970; 0 if too few clocks are known.
     pub wall_ms: u64,
-    /// How many voters were not heard. With them it may be later.
+    /// The number of voters whose clocks are unknown. Including them might give a later time.
     pub unheard: usize,
 }
 
@@ -24,7 +24,7 @@ impl Clocks {
         self.0.lock().insert(peer, (wall_ms, Instant::now()));
     }
 
-    /// For the node with this id and this clock.
+    /// The majority's time as seen by node `me`, whose own clock reads `own_ms`.
     pub fn agreed(&self, me: u64, own_ms: u64, voters: &BTreeSet<u64>) -> AgreedTime {
         let heard = self.0.lock();
         let by_now = |(wall_ms, at): &(u64, Instant)| {

@@ -24,13 +24,13 @@ use tokio::time::Instant;
 use crate::fatal::Fatal;
 use crate::hex::hex;
 
-/// Every index that this divides is a checkpoint.
+/// Every index that is a multiple of this is a checkpoint.
 const EVERY_ENTRIES: u64 = 64;
-/// Checkpoints that are kept. A follower that is further behind is compared when it has caught up.
+/// How many checkpoints to keep. A follower that lags further is compared once it has caught up.
 const KEPT_MAX: usize = 256;
-/// A majority is waited for this long.
+/// How long to wait for a majority to agree on a digest.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(3);
-/// After this, what was found out is forgotten, and a difference that is still there is found anew.
+/// A dispute expires after this long. A mismatch that persists is then detected again.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(10);
 
 type Digest = [u8; 16];
@@ -38,9 +38,9 @@ type Digest = [u8; 16];
 /// The digest of a state after an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Checkpoint {
-    /// Of the entry.
+    /// The entry's index.
     pub index: u64,
-    /// Of all rows.
+    /// The digest of all rows.
     pub digest: Digest,
 }
 
@@ -53,7 +53,7 @@ impl From<Checkpoint> for wire::Checkpoint {
     }
 }
 
-/// What a peer sent; nothing if it is none.
+/// Decodes a peer's checkpoint; `None` if it is missing or malformed.
 pub(crate) fn from_wire(checkpoint: Option<&wire::Checkpoint>) -> Option<Checkpoint> {
     let checkpoint = checkpoint?;
     Some(Checkpoint {
@@ -62,7 +62,7 @@ pub(crate) fn from_wire(checkpoint: Option<&wire::Checkpoint>) -> Option<Checkpo
     })
 }
 
-/// Where a state stands; nothing if it cannot be read, which is its own to say.
+/// The state's current index and digest; `None` if the read fails, which the store reports itself.
 pub(crate) fn now(state: &State) -> Option<Checkpoint> {
     let reader = state.read();
     let index = reader.applied().last?.index;
@@ -77,12 +77,12 @@ pub(crate) fn now(state: &State) -> Option<Checkpoint> {
 pub struct Checkpoints(Arc<Mutex<VecDeque<Checkpoint>>>);
 
 impl Checkpoints {
-    /// An entry was applied. Its digest is asked for if it is a checkpoint.
+    /// Called after each applied entry. Computes the digest only at a checkpoint.
     pub(crate) fn applied(&self, index: u64, digest: impl FnOnce() -> Option<Digest>) {
         if index == 0 || !index.is_multiple_of(EVERY_ENTRIES) {
             return;
         }
-        let Some(digest) = digest() else { return }; // a disk that cannot be read says so elsewhere
+        let Some(digest) = digest() else { return }; // the store reports read errors itself
         self.keep(Checkpoint { index, digest });
     }
 
@@ -112,8 +112,7 @@ impl Checkpoints {
         kept.push_back(checkpoint);
     }
 
-    /// What to answer to whoever asks for an index: that one, or the newest that there is. `now` is where the
-    /// state stands.
+    /// The checkpoint at the requested index, or else the newest one. `now` is the state's current index and digest.
     pub(crate) fn answer(
         &self,
         asked: Option<Checkpoint>,
@@ -126,8 +125,7 @@ impl Checkpoints {
         there.or_else(|| self.newest())
     }
 
-    /// Why this replica must end if `theirs` is what the others have. Where the state stands, `now`, counts
-    /// only as long as it stands there: a replica that had moved on could not be heard about it.
+    /// The fatal error if this replica's digest differs from `theirs`. The current digest, `now`, is compared only while the state is still at that index.
     pub(crate) fn against(&self, theirs: Checkpoint, now: Option<Checkpoint>) -> Option<Fatal> {
         let mine = self.answer(Some(theirs), now);
         let mine =
@@ -144,7 +142,7 @@ fn differs(mine: Checkpoint, theirs: Checkpoint) -> Fatal {
     }
 }
 
-/// The leader's side.
+/// The leader's side of the digest check.
 pub(crate) struct Comparison {
     me: u64,
     mine: Checkpoints,
@@ -153,20 +151,20 @@ pub(crate) struct Comparison {
 
 #[derive(Default)]
 struct Found {
-    /// Up to which checkpoint each other replica was found to agree.
+    /// The latest checkpoint at which each other replica's digest matched.
     agreed: BTreeMap<u64, u64>,
     dispute: Option<Dispute>,
-    /// Where the state stood when somebody was asked last.
+    /// The state's index and digest at the previous request.
     stood: Option<Checkpoint>,
 }
 
-/// Two replicas differ.
+/// A digest mismatch that is being resolved.
 struct Dispute {
     at: Checkpoint,
     since: Instant,
-    /// What everybody has there who was asked.
+    /// The digest that each replica reported at this checkpoint.
     heard: BTreeMap<u64, Digest>,
-    /// What is right there, once that is settled.
+    /// The correct digest, once decided.
     right: Option<Digest>,
 }
 
@@ -179,8 +177,7 @@ impl Comparison {
         }
     }
 
-    /// What to ask the others for. `now` is where the state stands: if that is where it stood before, it is a
-    /// checkpoint.
+    /// The checkpoint to request from the followers. `now` is the state's current index and digest, which becomes a checkpoint if it has not changed since the previous call.
     pub(crate) fn question(&self, now: Option<Checkpoint>) -> Option<Checkpoint> {
         let mut found = self.found.lock();
         if let Some(dispute) = &found.dispute {
@@ -193,7 +190,7 @@ impl Comparison {
         self.mine.newest()
     }
 
-    /// What a replica has to be told: where it differs from the others, and what they have.
+    /// The correct checkpoint to send to `node`, if it has diverged.
     pub(crate) fn verdict_on(&self, node: u64) -> Option<Checkpoint> {
         let found = self.found.lock();
         let dispute = found.dispute.as_ref()?;
@@ -205,13 +202,12 @@ impl Comparison {
         })
     }
 
-    /// Up to which checkpoint each other replica was found to agree with this one.
+    /// The latest checkpoint at which each other replica's digest matched this one's.
     pub(crate) fn agreed(&self) -> BTreeMap<u64, u64> {
         self.found.lock().agreed.clone()
     }
 
-    /// Takes an answer in. Returns why this replica must end, if it must. `voters` are asked for when there
-    /// is a difference.
+    /// Records a follower's digest. Returns a fatal error if this replica has diverged. `voters` is called only during a dispute.
     pub(crate) fn answered(
         &self,
         node: u64,

@@ -62,7 +62,7 @@ fn follower_whose_state_digest_differs_from_the_majority_is_stopped() {
     assert_eq!(cluster.answered(3, 7, Duration::ZERO), None);
     assert_eq!(cluster.0.verdict_on(2), Some(checkpoint(7)));
     assert_eq!(cluster.0.verdict_on(3), None);
-    // And it does what it is told.
+    // The follower stops when it receives the verdict.
     let its = applied(8);
     assert!(matches!(
         its.against(checkpoint(7), None),
@@ -113,7 +113,7 @@ fn follower_is_no_longer_marked_as_diverged_once_its_old_digest_expires() {
     let cluster = Cluster::new();
     cluster.answered(2, 8, Duration::ZERO);
     cluster.answered(3, 7, Duration::ZERO);
-    // It has come back with what it should have, and is asked again.
+    // The follower has restarted with the correct state and is checked again.
     assert_eq!(cluster.answered(2, 7, FORGOTTEN_AFTER * 2), None);
     assert_eq!(cluster.0.verdict_on(2), None);
 }

@@ -21,16 +21,16 @@ use tonic::{Response, Status};
 use crate::peers::{self, PEER_MESSAGE_BYTES_MAX};
 use crate::transport::Transport;
 
-/// How long the leader holds back its answer to a report if there is no news.
+/// How long the leader delays its response to a report if nothing has changed.
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
-/// For answers that may be long, or need a majority.
+/// For responses that may be large or need a quorum.
 const SLOW_TIMEOUT: Duration = Duration::from_secs(5);
-/// For each part of a backup.
+/// Timeout for each part of a backup.
 const BACKUP_TIMEOUT: Duration = Duration::from_secs(60);
-/// A relay gets another second for so many bytes, since its link may be slow.
+/// A relay's timeout grows by one second per this many bytes, since its link may be slow.
 const RELAY_BYTES_PER_SECOND: usize = 32 << 10;
-/// Addresses change, so all connections are dropped when there are more.
+/// Addresses change over time, so the connection cache is cleared when it reaches this size.
 const LINKS_MAX: usize = 256;
 
 /// Connections to other nodes, by peer address.
@@ -95,7 +95,7 @@ impl Links {
             .map(drop)
     }
 
-    /// Asks a shard's leader what namespaces hold.
+    /// Fetches the namespaces' usage from a shard's leader.
     pub async fn usage(
         &self,
         addr: &str,

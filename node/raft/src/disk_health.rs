@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::disk_policy::Report;
 
-/// What a node knows of its own disk, and was told of leading.
+/// The local node's disk health and drain status.
 pub struct Health {
     log: ShardLog,
     state: State,
@@ -23,16 +23,15 @@ pub struct Health {
     compacting: AtomicBool,
 }
 
-/// Whether a log goes on.
+/// Detects stalled log writes.
 #[derive(Debug, Default)]
 struct Progress {
     durable: Option<u64>,
     /// See [`ShardLog::chores`].
     chores: u64,
-    /// Since when something waits for the disk and nothing got there.
+    /// Since when writes have been pending without progress.
     since: Option<Instant>,
-    /// When a leader last spoke and Raft's own task did not answer in time: it waits for the disk, too, if it
-    /// is to write a vote or to cut the log off.
+    /// When the Raft core last failed to answer a leader in time. The core also blocks on the disk, to persist a vote or truncate the log.
     unanswered: Option<Instant>,
 }
 
@@ -44,9 +43,7 @@ impl Progress {
         }
     }
 
-    /// For how long nothing of what waits got to the disk, which has everything up to `durable` of a log that
-    /// ends at
-    /// `last`.
+    /// How long pending writes have made no progress. The log ends at `last` and is on disk up to `durable`.
     fn look(
         &mut self,
         durable: Option<u64>,
@@ -71,7 +68,7 @@ impl Progress {
 }
 
 impl Health {
-    /// Of a node that hears from a leader at least every `silent_after`.
+    /// `silent_after` is the longest expected gap between two messages from a leader.
     pub fn new(log: ShardLog, state: State, silent_after: Duration) -> Self {
         Self {
             log,
@@ -83,7 +80,7 @@ impl Health {
         }
     }
 
-    /// How it is now.
+    /// The current disk report.
     pub fn report(&self) -> Report {
         let index = |id: Option<quorate_storage::log::LogId>| id.map(|id| id.index);
         let durable = index(self.log.durable());
@@ -112,28 +109,28 @@ impl Health {
         }
     }
 
-    /// From now on others are to lead, or this one may again.
+    /// Marks the node as drained of leadership, or clears the mark.
     pub fn set_drained(&self, drained: bool) {
         self.drained
             .store(drained && !planted(Bug::DrainIgnored), Ordering::Relaxed);
     }
 
-    /// A node counts as drained while it compacts its state, whatever an operator has said.
+    /// A node counts as drained while it compacts its state, regardless of the operator's setting.
     pub fn set_compacting(&self, compacting: bool) {
         self.compacting.store(compacting, Ordering::Relaxed);
     }
 
-    /// Whether others are to lead.
+    /// Whether this node should avoid leadership.
     pub fn is_drained(&self) -> bool {
         self.drained.load(Ordering::Relaxed) || self.compacting.load(Ordering::Relaxed)
     }
 
-    /// Whether the log takes no more.
+    /// Whether the log's write buffer is full.
     pub fn is_log_full(&self) -> bool {
         self.log.queued_bytes() > self.log.queue_bytes_max()
     }
 
-    /// Raft's own task answered a leader, or did not answer in time.
+    /// Records whether the Raft core answered a leader in time.
     pub fn core_answered(&self, in_time: bool) {
         self.progress.lock().unanswered = (!in_time).then(Instant::now);
     }

@@ -13,43 +13,43 @@ use std::time::Duration;
 
 use quorate_simpoint::{Bug, planted};
 
-/// A successor may lag behind the leader's log by so many entries: one that lags more would take over late.
+/// How many entries a successor may lag behind the leader. More would delay the handover.
 pub const LAG_ENTRIES_MAX: u64 = 256;
 
-/// What a node says of its disk, and whether it is to lead.
+/// A node's report on its disk and its fitness to lead.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Report {
     /// Bytes that can still be stored.
     pub free_bytes: u64,
-    /// Of these, bytes that are kept for what makes room.
+    /// The part of `free_bytes` that is reserved for operations that free space.
     pub reserve_bytes: u64,
-    /// A store of it waits for room.
+    /// A write is waiting for disk space.
     pub waiting: bool,
-    /// For so long nothing of what waits for the log's disk got there.
+    /// How long pending log writes have made no progress.
     pub stalled: Duration,
-    /// It was asked to let others lead.
+    /// The node was asked to give up leadership.
     pub drained: bool,
-    /// How far its wall clock is ahead of the leader's, in milliseconds. What the way took makes it less.
+    /// How far its wall clock is ahead of the leader's, in milliseconds. Network delay lowers this value.
     pub ahead_ms: i64,
-    /// Where its log ends. A new leader would otherwise know that only of followers that it sends entries.
+    /// Its last log index. A new leader would otherwise learn this only from followers that it sends entries to.
     pub last_index: u64,
 }
 
-/// How much room there is.
+/// Free disk space relative to the reserve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
     /// Less than the reserve.
     Short,
-    /// Close to the reserve: whoever leads lets another lead.
+    /// Close to the reserve: a leader tries to hand over.
     Low,
-    /// Enough, and not enough to take over from one that is low, who may be better off a moment later.
+    /// Enough, but too little to take over from a `Low` leader, which may recover a moment later.
     Fair,
     /// Enough.
     Roomy,
 }
 
 impl Report {
-    /// How much room there is.
+    /// Classifies the free space.
     pub fn level(&self) -> Level {
         let above = |more: u64| self.free_bytes >= self.reserve_bytes.saturating_add(more);
         match () {
@@ -60,7 +60,7 @@ impl Report {
         }
     }
 
-    /// Whether it has less than three quarters of its reserve; once it is spared, less than all of it.
+    /// Whether free space is below three quarters of the reserve, or below the whole reserve if replication to it is already paused (`is_spared`).
     pub fn is_nearly_full(&self, is_spared: bool) -> bool {
         self.free_bytes
             < if is_spared {
@@ -70,17 +70,17 @@ impl Report {
             }
     }
 
-    /// Whether the log does not go on.
+    /// Whether log writes have been stalled for at least `after`.
     pub fn is_stalled(&self, after: Duration) -> bool {
         self.stalled >= after
     }
 
-    /// Whether its disk needs somebody to look at it.
+    /// Whether the disk is low on space or stalled, and needs an operator's attention.
     pub fn is_unwell(&self, stall_after: Duration) -> bool {
         self.level() <= Level::Low || self.is_stalled(stall_after)
     }
 
-    /// Whether another had better lead.
+    /// Whether another node should lead instead.
     pub fn is_in_need(&self, stall_after: Duration) -> bool {
         self.drained || self.is_unwell(stall_after)
     }
@@ -91,24 +91,23 @@ impl Report {
 pub struct Voters<'a> {
     /// One set, or two while they change: each needs a majority of its own.
     pub sets: &'a [BTreeSet<u64>],
-    /// Who leads.
+    /// The leader's id.
     pub leader: u64,
-    /// What was said lately, by the leader itself, too.
+    /// Recent disk reports, including the leader's own.
     pub reports: &'a BTreeMap<u64, Report>,
-    /// The leader is so new that not everybody had the time to report.
+    /// The leader was elected so recently that some voters may not have reported yet.
     pub is_new: bool,
-    /// A log that does not go on for so long is stalled.
+    /// A log counts as stalled after this long without progress.
     pub stall_after: Duration,
-    /// The leader's log takes no more, because for so long its disk took nothing: nobody's writes go on.
+    /// Set if the leader's write buffer is full and its disk has made no progress for this long, which blocks all writes.
     pub blocked: Option<Duration>,
 }
 
 impl Voters<'_> {
-    /// Whether new bytes may be taken; if not, who is short of room. Of somebody who says nothing it is not
-    /// known: he may be down, and then does not help a majority, but he is not what room has to be made at.
+    /// Checks whether new data may be accepted. A voter without a report may be down, so it does not count towards the majority, but it is not listed as short of space either.
     ///
     /// # Errors
-    /// Who is short.
+    /// The voters that are short of disk space.
     pub fn admit(&self) -> Result<(), BTreeSet<u64>> {
         if planted(Bug::ReserveIgnored) {
             return Ok(());
@@ -133,10 +132,7 @@ impl Voters<'_> {
         Ok(())
     }
 
-    /// Which followers are sent nothing more, being nearly full: those that no majority needs. Where not all
-    /// can be spared, first those that lack more than they have room for: they would be filled in vain. Then
-    /// those that are spared `already`, then those with the least room. `fits` tells whether all that a
-    /// follower lacks fits into its room.
+    /// The nearly full followers to which replication is paused: those that no majority needs. If not all can be paused, prefers those whose missing entries would not fit anyway, then those `already` paused, then those with the least free space. `fits` returns whether a follower has space for all its missing entries.
     pub fn spared(&self, already: &BTreeSet<u64>, fits: impl Fn(&Report) -> bool) -> BTreeSet<u64> {
         let is_able = |id: &u64| {
             self.reports
@@ -167,23 +163,21 @@ impl Voters<'_> {
         spared
     }
 
-    /// Who had better lead, if the leader is in need and somebody is better off: by two levels, so that
-    /// leadership is not handed to and fro, or with a log that goes on where the leader's does not. `matched`
-    /// tells how far the log of a voter is known to be like the leader's, which ends at `last`.
+    /// The node to hand over to, if this leader is unfit and another voter is healthier: two free-space levels higher, to prevent flapping, or writing while the leader's log is stalled. `matched` returns a voter's match index, and `last` is the leader's last index.
     pub fn successor(&self, matched: impl Fn(u64) -> Option<u64>, last: u64) -> Option<u64> {
         let own = self.reports.get(&self.leader)?;
         let stands_still = own.is_stalled(self.stall_after) || self.blocked.is_some();
         if !stands_still && !own.is_in_need(self.stall_after) {
             return None;
         }
-        // One that is drained leads rather than that nobody can.
+        // A drained leader is better than none.
         let is_last_choice = stands_still || own.level() == Level::Short;
         let is_better = |other: &Report| match stands_still || own.drained {
             _ if other.drained && (own.drained || !is_last_choice) => false,
             true => other.level() > Level::Short,
             false => other.level() as u8 >= own.level() as u8 + 2,
         };
-        // Who waits as long for a disk as a leader that is blocked would be blocked next.
+        // A node whose disk is as slow as the blocked leader's would be blocked next.
         let too_long = self
             .blocked
             .map_or(self.stall_after, |after| after.min(self.stall_after));
@@ -213,7 +207,7 @@ mod tests {
 
     const STALL: Duration = Duration::from_secs(5);
     const RESERVE: u64 = 100;
-    /// A follower with so much room lacks more than that.
+    /// The free space of a follower whose missing entries do not fit.
     const TOO_LITTLE: u64 = 33;
 
     fn with(free_bytes: u64) -> Report {
@@ -231,7 +225,7 @@ mod tests {
         }
     }
 
-    /// The voters 1, 2, … with these reports; 1 leads.
+    /// Runs the admission check for voters 1, 2, … with these reports. Node 1 leads.
     fn judge(reports: &[Option<Report>], is_new: bool) -> Result<(), Vec<u64>> {
         let all = (1..).zip(reports);
         let set: BTreeSet<u64> = all.clone().map(|(id, _)| id).collect();
@@ -606,7 +600,7 @@ mod tests {
         );
     }
 
-    /// Whoever hands over to another is never handed it back by that one with the same figures.
+    /// With unchanged reports, a successor never hands leadership back.
     #[test]
     fn leadership_does_not_flap() {
         let drained = |report| Report {

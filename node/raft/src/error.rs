@@ -4,27 +4,27 @@ use openraft::errors::Fatal;
 
 use crate::types::Types;
 
-/// The replica cannot go on.
+/// Why a replica cannot start or continue.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Error {
     /// Settings that contradict each other.
     #[error("invalid Raft settings: {0}")]
     Settings(String),
-    /// The state is of a version that this program cannot read.
+    /// The state has a format version that this build cannot read.
     #[error(
         "the state has format version {active}, but this build supports up to version {reads_to}: upgrade \
          this node"
     )]
     NewerState {
-        /// The active version in it.
+        /// The state's active version.
         active: u32,
-        /// The newest that is read.
+        /// The newest version that this build reads.
         reads_to: u32,
     },
-    /// The log has an entry that this program cannot read.
+    /// The log has an entry that this build cannot read.
     #[error("{0}")]
     Unreadable(String),
-    /// What the disk has kept is not what was written.
+    /// Stored data is corrupt or missing.
     #[error(transparent)]
     Damaged(quorate_storage::Error),
     /// The replica has stopped.

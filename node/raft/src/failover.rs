@@ -23,30 +23,28 @@ use crate::replica::Replica;
 use crate::transport::{BoxedIo, Transport};
 use crate::types::Vote;
 
-/// A connection that cannot be made within this is silence, not a refusal.
+/// A connection attempt that takes longer counts as unreachable, not as refused.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// After silence, or a connection that broke within this, the next connection is tried this much later.
+/// The reconnect delay after an unreachable host, or after a connection that broke within this time.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(5);
-/// After a connection that had held, the next one is tried this much later. Sockets of a process that dies
-/// are closed one by one: its listener may accept once more.
+/// The reconnect delay after a longer-lived connection breaks. A dying process closes its sockets one by one, so its listener may accept once more.
 const RECONNECT_INTERVAL_FIRST: Duration = Duration::from_millis(1);
-/// A host that does not answer, or a name that is not found, is tried again after twice as long each time, up
-/// to this: neither is the process that ended, and each try is a lookup and a connection.
+/// The backoff limit for an unreachable or unresolvable host. Neither shows that the process has exited, and each attempt costs a lookup and a connection.
 const UNREACHABLE_INTERVAL_MAX: Duration = Duration::from_millis(500);
-/// While the members are not known, they are looked up this often.
+/// How often to look up the leader's address while the members are unknown.
 const MEMBERS_INTERVAL: Duration = Duration::from_millis(50);
-/// The candidate that comes first in the order of ids campaigns after this.
+/// The campaign delay of the candidate with the lowest id.
 const STAGGER_FIRST: Duration = Duration::from_millis(2);
 /// Each further candidate campaigns this much later, so that votes are not split.
 const STAGGER: Duration = Duration::from_millis(15);
 /// Time between two rounds of a campaign.
 const ROUND_INTERVAL: Duration = Duration::from_millis(25);
-/// A candidate that had better not lead campaigns this much later than the others.
+/// The extra campaign delay of a candidate that is unfit to lead.
 const STEP_BACK: Duration = Duration::from_millis(250);
-/// Rounds after which it is left to the timers.
+/// After this many rounds, the normal election timers take over.
 const ROUNDS_MAX: u32 = 20;
 
-/// Watches one leader after the other until the replica stops.
+/// Watches each successive leader until the replica stops.
 pub async fn run(replica: Replica, transport: Arc<dyn Transport>) {
     let mut leadership = replica.leadership();
     loop {
@@ -72,8 +70,7 @@ pub async fn run(replica: Replica, transport: Arc<dyn Transport>) {
             changed = leadership.changed() => if changed.is_err() { return },
             () = gone => {
                 tracing::warn!("the leader process (id {}) is down", led.leader.unwrap_or(0));
-                // Who is full, stalled or drained leaves it to the others, as long as they need for it. They
-                // may need its vote.
+                // A full, stalled or drained node gives the others time to win. It drops the lease first, because they may need its vote.
                 if replica.health().report().is_in_need(replica.settings().log_stall_after) {
                     let vote = replica.raft().server_metrics().borrow_watched().vote;
                     let is_its = vote.committed && vote.leader_id.term == led.term;
@@ -83,7 +80,7 @@ pub async fn run(replica: Replica, transport: Arc<dyn Transport>) {
                     tokio::time::sleep(STEP_BACK).await;
                 }
                 campaign(&replica, &led).await;
-                // Whatever came of it, this leadership is not doubted again.
+                // Whatever the outcome, each leadership is challenged only once.
                 if leadership.wait_for(|l| *l != led).await.is_err() {
                     return;
                 }
@@ -132,8 +129,7 @@ async fn until_broken(mut connection: BoxedIo) {
     {}
 }
 
-/// Gives up the lease of `led` and asks for votes, until somebody else leads or it is time to leave it to the
-/// timers.
+/// Drops the lease of `led` and campaigns until there is a new leader or the rounds run out.
 async fn campaign(replica: &Replica, led: &Leadership) {
     let Some(rank) = replica.rank_among_followers(led.leader) else {
         return;
@@ -147,13 +143,12 @@ async fn campaign(replica: &Replica, led: &Leadership) {
             return; // there is a new leader
         }
         if !vote.committed && others != Some(vote) {
-            // Somebody was voted for, perhaps this node: the vote has its time before it is given up, too.
-            // Votes that were split would otherwise wait for the timers.
+            // This node has voted, perhaps for itself. Give that election time before retrying; without a retry, split votes would wait for the election timers.
             others = Some(vote);
             tokio::time::sleep(ROUND_INTERVAL + STAGGER * rank).await;
             continue;
         }
-        // That comes first: until then this node refuses the others, too.
+        // Drop the lease first: while it holds, this node rejects the other candidates too.
         if !let_go(replica, vote, led).await {
             return;
         }
@@ -170,8 +165,7 @@ async fn campaign(replica: &Replica, led: &Leadership) {
     }
 }
 
-/// Gives up the lease of `led`: told that the leader hands over to somebody else, openraft lets go of the
-/// lease, and of nothing more. False if the replica has stopped.
+/// Drops the lease of `led` by faking a leadership transfer to another node, which has no other effect in openraft. Returns false if the replica has stopped.
 async fn let_go(replica: &Replica, vote: Vote, led: &Leadership) -> bool {
     let handed_over = TransferLeaderRequest::new(vote, led.leader.unwrap_or_default(), None);
     replica
@@ -192,7 +186,7 @@ mod tests {
     use super::*;
     use crate::transport::Listener;
 
-    /// Fails as it is told, for so many times, and counts.
+    /// Fails with each scripted error the given number of times, and counts the attempts.
     struct Failing(Mutex<(VecDeque<(ErrorKind, u32)>, u32)>);
 
     impl Transport for Failing {

@@ -4,31 +4,30 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-/// Why a replica has stopped, or has to.
+/// Why a replica has stopped or must stop.
 #[derive(Debug, Clone, thiserror::Error, PartialEq, Eq)]
 pub enum Fatal {
-    /// What its disk has kept is not what was written.
+    /// Stored data is corrupt or missing.
     #[error(transparent)]
     Damaged(quorate_storage::Error),
-    /// It met a failed disk, or a fault of the program.
+    /// A disk failure or a bug.
     #[error("{0}")]
     Failed(String),
-    /// The node is no member any more.
+    /// The node was removed from the cluster.
     #[error("{name} (id {id}) was removed from the cluster")]
     Removed {
         /// Its name.
         name: String,
-        /// The id that it had, which nobody gets again.
+        /// Its former id, which is never reused.
         id: u64,
     },
-    /// Most of the others are lost, and it goes on without them: it has to be started anew for that.
+    /// A majority was lost, and the node must restart to continue as the only member.
     #[error("{name} is restarting as the only member, as requested by recovery")]
     Recovers {
         /// Its name.
         name: String,
     },
-    /// It leads with an entry that a peer cannot take: nothing behind it could be committed, and no other
-    /// node can lead with it.
+    /// This leader has an entry that is too large for a peer. No later entry could be committed, and no other node has it to lead with.
     #[error(
         "entry {index} needs {bytes} bytes, but {peer} accepts messages of at most {limit} bytes. The entry \
          was not confirmed to any client; the other nodes continue without it"
@@ -36,37 +35,37 @@ pub enum Fatal {
     TooLarge {
         /// Index of the entry.
         index: u64,
-        /// Length of the message, in bytes.
+        /// The message size, in bytes.
         bytes: usize,
-        /// The longest message, in bytes.
+        /// The message size limit, in bytes.
         limit: usize,
-        /// Who cannot take it.
+        /// The peer that cannot receive it.
         peer: String,
     },
-    /// It met what its program cannot read. The others may have gone on after it.
+    /// The replica encountered data that this build cannot read. The others may have continued past it.
     #[error("{what} cannot be read: {why}: upgrade this node")]
     Unreadable {
         /// Which entry, snapshot or member it was.
         what: String,
-        /// What is not known of it, and what would be.
+        /// What is unsupported, and what this build supports.
         why: String,
     },
-    /// Its rows are not those of the others, though it applied the same entries.
+    /// Its state differs from the other replicas' after applying the same entries.
     #[error(
         "this node's state has diverged from the other nodes: at index {index} its digest is {mine}, theirs \
          is {theirs}"
     )]
     Differs {
-        /// Where they were compared.
+        /// The index at which the digests were compared.
         index: u64,
         /// This replica's digest, in hexadecimal.
         mine: String,
-        /// What the others have.
+        /// The other replicas' digest.
         theirs: String,
     },
 }
 
-/// Where it is said that a replica must end. The first reason counts. Clones share it.
+/// Signals that a replica must stop. The first reason wins. Clones share the signal.
 #[derive(Clone, Debug)]
 pub struct End(Arc<watch::Sender<Option<Fatal>>>);
 
@@ -77,12 +76,12 @@ impl Default for End {
 }
 
 impl End {
-    /// The replica must end, unless it must already.
+    /// Signals the stop, unless it was already signalled.
     pub fn because(&self, why: Fatal) {
         self.0.send_if_modified(|first| {
             let is_first = first.is_none();
             if is_first {
-                // The node says what these mean: for a data shard they are routine.
+                // The node logs these itself, because they are routine for a data shard.
                 if !matches!(why, Fatal::Removed { .. } | Fatal::Recovers { .. }) {
                     tracing::error!("{why}");
                 }
@@ -92,12 +91,12 @@ impl End {
         });
     }
 
-    /// Why it must, if it must.
+    /// The reason, if the stop was signalled.
     pub fn why(&self) -> Option<Fatal> {
         self.0.borrow().clone()
     }
 
-    /// Returns why, once it must.
+    /// Waits for the signal and returns the reason.
     pub async fn reached(&self) -> Fatal {
         let mut ending = self.0.subscribe();
         loop {
@@ -105,7 +104,7 @@ impl End {
             if let Some(why) = why {
                 return why;
             }
-            // The sender lives as long as this.
+            // Cannot fail: `self` owns the sender.
             let _ = ending.changed().await;
         }
     }

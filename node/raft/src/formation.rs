@@ -22,20 +22,20 @@ use crate::peers::{self, HELLO_TIMEOUT, Me};
 use crate::transport::Transport;
 use crate::types::{Peer, versions_from_wire};
 
-/// How often the others are asked.
+/// How often to poll the other nodes.
 const ASK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A node of the list, by its name, and what it says of itself.
+/// A bootstrap node's name and hello response.
 type Answer = (String, wire::HelloResponse);
 
-/// Why each node of the list gave no answer, as it was last logged: a node that waits says it once.
+/// The last logged error for each bootstrap node, so that it is logged only once.
 type Told = BTreeMap<String, String>;
 
 /// A node that has no cluster yet, and the list it was started with.
 pub struct Formation {
     /// This node's name.
     pub name: String,
-    /// This node's data directory.
+    /// The unique id of this node's data directory.
     pub incarnation: [u8; 16],
     /// The first members, by name, with the addresses of their peer APIs; includes this node.
     pub bootstrap: Vec<(String, String)>,
@@ -43,14 +43,14 @@ pub struct Formation {
     pub transport: Arc<dyn Transport>,
 }
 
-/// What a node becomes.
+/// The outcome of bootstrapping for this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Founding {
-    /// All are new and this node is the first: it founds the cluster under this id.
+    /// All nodes are new and this one is first in the list, so it founds the cluster.
     Found,
     /// There is a cluster already: this node may join it as a new member.
     Late,
-    /// The founder told this node who it is.
+    /// The founder assigned this node its identity.
     Adopted {
         /// The cluster.
         cluster_id: [u8; 16],
@@ -62,13 +62,13 @@ pub enum Founding {
 /// Why a node cannot become a member.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum FormationError {
-    /// The list does not name this node, or names somebody twice.
+    /// The list omits this node or contains a duplicate.
     #[error("--bootstrap must include {name:?} and must not list any node twice")]
     BadList {
         /// This node.
         name: String,
     },
-    /// There is a cluster, and this node is no part of it.
+    /// A cluster exists, and this node is not a member.
     #[error(
         "{at} belongs to cluster {cluster}, and {name} is not a member of it: --bootstrap only forms a \
          cluster from new nodes"
@@ -76,7 +76,7 @@ pub enum FormationError {
     AlreadyFormed {
         /// This node.
         name: String,
-        /// Who said so.
+        /// The node that reported it.
         at: String,
         /// The cluster, in hexadecimal.
         cluster: String,
@@ -87,12 +87,12 @@ pub enum FormationError {
          stored. Empty the data directories of all nodes and start again"
     )]
     FounderLost {
-        /// Who said so.
+        /// The node that reported it.
         at: String,
         /// The cluster, in hexadecimal.
         cluster: String,
     },
-    /// The answers make no sense together.
+    /// The responses are inconsistent.
     #[error("cannot form the cluster: {0}")]
     Confused(String),
 }
@@ -120,8 +120,7 @@ impl Formation {
         }
     }
 
-    /// Waits until this node is adopted, or may found the cluster. Asks without end: a node that waits for
-    /// others to start is not in error.
+    /// Waits until this node is adopted or may found the cluster. Retries forever, because waiting for other nodes to start is not an error.
     pub async fn decide(
         &self,
         adoptions: &mut mpsc::Receiver<wire::AdoptRequest>,
@@ -156,7 +155,7 @@ impl Formation {
         }
     }
 
-    /// Tells every other node who it is, until all of them have it on disk. Returns the members.
+    /// Sends every other node its identity until all have persisted it. Returns the members.
     pub async fn adopt_all(
         &self,
         me: &Me,
@@ -241,7 +240,7 @@ impl Formation {
         }
     }
 
-    /// Every node's own account, in the order of the list; this node's is made up, silent ones are `None`.
+    /// Each node's hello response, in list order. This node's is synthesized, and an unreachable node's is `None`.
     async fn ask_all(&self, told: &mut Told) -> Vec<Option<Answer>> {
         let asked = self
             .bootstrap
@@ -291,9 +290,9 @@ impl Formation {
     }
 }
 
-/// What the answers, in the order of the list, mean for a node without data. `None` is to ask again.
+/// Decides what a new node should do from the responses, which are in list order. `None` means poll again.
 ///
-/// One node's word shows that there is a cluster. That there is none takes the word of all.
+/// One response proves that a cluster exists. Proving that none exists takes all of them.
 fn conclude(answers: &[Option<Answer>], first: bool) -> Result<Option<Founding>, FormationError> {
     if answers
         .iter()
@@ -309,7 +308,7 @@ fn conclude(answers: &[Option<Answer>], first: bool) -> Result<Option<Founding>,
     for (place, answer) in (1..).zip(answers) {
         match answer {
             Some((_, hello)) if hello.cluster_id.is_empty() => {}
-            // A founder numbers the nodes by their places. Any other id was given by a cluster that began.
+            // A founder numbers the nodes by list position. Any other id came from a running cluster.
             Some((at, hello)) if hello.node_id == place && has_empty_log(hello) => {
                 let at = at.clone();
                 let cluster = hex(&hello.cluster_id);
@@ -321,7 +320,7 @@ fn conclude(answers: &[Option<Answer>], first: bool) -> Result<Option<Founding>,
     left_behind.map_or(Ok(Some(Founding::Found)), Err)
 }
 
-/// A node that starts names no log at first, and then no members for a moment, whatever it has stored.
+/// A starting node reports no log at first, and then briefly no members, whatever it has stored.
 fn has_empty_log(hello: &wire::HelloResponse) -> bool {
     !hello.tails.is_empty() && hello.tails.iter().all(|tail| tail.last.is_none())
 }
@@ -344,7 +343,7 @@ mod tests {
         Some(Answer::default())
     }
 
-    /// A node with an identity that names no members. `None` is a log that is not open yet.
+    /// A node that has an identity but reports no members. `None` means that its log is not open yet.
     fn node(node_id: u64, entries: Option<u64>) -> Option<Answer> {
         let last = |index| {
             (index > 0).then_some(wire::LogId {

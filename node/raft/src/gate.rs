@@ -12,7 +12,7 @@ use quorate_proto::peer::v1 as wire;
 use crate::fatal::{End, Fatal};
 use crate::types::{Entry, Unreadable, entry_from_wire};
 
-/// See the module. Clones share it.
+/// The version gate of one replica. Clones share it.
 #[derive(Clone, Debug)]
 pub struct Gate(Arc<Shared>);
 
@@ -24,7 +24,7 @@ struct Shared {
 }
 
 impl Gate {
-    /// For a program of these versions, which has seen no version raised.
+    /// A gate for a build that supports `versions`, with the first version active.
     pub fn new(versions: Versions) -> Self {
         Self(Arc::new(Shared {
             versions,
@@ -33,27 +33,27 @@ impl Gate {
         }))
     }
 
-    /// What the program reads and writes.
+    /// The format versions that this build reads and writes.
     pub fn versions(&self) -> Versions {
         self.0.versions
     }
 
-    /// The version that is active in what was applied here.
+    /// The active version in this replica's applied state.
     pub fn active(&self) -> u32 {
         self.0.active.load(Ordering::Acquire)
     }
 
-    /// Where the replica's end is said.
+    /// The replica's stop signal.
     pub fn end(&self) -> &End {
         &self.0.end
     }
 
-    /// It was applied here that a version is active.
+    /// Records that the applied state has activated `version`.
     pub(crate) fn is_active(&self, version: u32) {
         self.0.active.fetch_max(version, Ordering::AcqRel);
     }
 
-    /// Ends the replica: its program cannot read `what`.
+    /// Stops the replica because this build cannot read `what`.
     pub(crate) fn cannot_read(&self, what: impl fmt::Display, why: impl fmt::Display) {
         self.0.end.because(Fatal::Unreadable {
             what: what.to_string(),
@@ -61,8 +61,7 @@ impl Gate {
         });
     }
 
-    /// Whether the program reads a version that the cluster writes, as a member or a snapshot says; ends the
-    /// replica if not.
+    /// Checks that this build reads a version announced by a member or a snapshot, and stops the replica if not.
     pub(crate) fn check(&self, version: u32, what: impl fmt::Display) -> Result<(), String> {
         if self.versions().read(version) {
             return Ok(());
@@ -75,8 +74,7 @@ impl Gate {
         Err(why)
     }
 
-    /// An entry that a leader sends. What cannot be read is not even stored: whoever confirms an entry must
-    /// be able to apply it.
+    /// Decodes an entry from the leader. An unreadable entry is not stored, because a replica must be able to apply whatever it acknowledges.
     pub(crate) fn entry(&self, entry: wire::Entry) -> Result<Entry, String> {
         let index = entry.id.map_or(0, |id| id.index);
         let what = || format!("the entry at index {index}");
@@ -98,7 +96,7 @@ impl Gate {
         }
     }
 
-    /// What a store says. Ends the replica if it is damage: openraft passes on no more than the words.
+    /// Converts a storage result. Stops the replica here on data loss, because openraft keeps only the error's text.
     pub(crate) fn stored<T>(
         &self,
         result: Result<T, quorate_storage::Error>,
@@ -111,7 +109,7 @@ impl Gate {
         })
     }
 
-    /// An entry that stands in the log and cannot be read.
+    /// Stops the replica because a log entry is unreadable, and returns the error for openraft.
     pub(crate) fn met(&self, index: u64, why: Unreadable) -> std::io::Error {
         self.cannot_read(format!("the entry at index {index} of the log"), why);
         why.into()

@@ -16,17 +16,17 @@ use crate::leadership::Leadership;
 use crate::replica::Replica;
 use crate::reports::{Short, Shortage};
 
-/// How often a node looks at itself.
+/// How often a node checks its own health.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
-/// How long a leader waits for another one to take over before it goes on; then the elections decide.
+/// How long a leader waits for its successor to take over. After that, normal elections decide.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// A leader that could not hand over tries again after this.
 const HAND_OVER_INTERVAL: Duration = Duration::from_secs(5);
 
-/// What a node remembers between two looks.
+/// State kept between health checks.
 #[derive(Default)]
 struct Watch {
-    /// Since when it leads.
+    /// When this node became the leader.
     leads_since: Option<Instant>,
     tried: Option<Instant>,
     in_need: bool,
@@ -57,8 +57,7 @@ impl Watch {
         let own = replica.health().report();
         let settings = replica.settings();
         self.say(replica, &own);
-        // Who is in need leaves it to the others to stand for election, as long as there is or may be another
-        // leader.
+        // An unfit node does not stand for election while there is, or may soon be, another leader.
         let others_first = replica
             .heard()
             .within(3 * Duration::from_millis(settings.election_ms_max));
@@ -132,7 +131,7 @@ impl Watch {
         replica.hand_over_to(to, HAND_OVER_TIMEOUT).await;
     }
 
-    /// Tells the log of the node, once for each change.
+    /// Updates the health flags and logs each change of the disk's health once.
     fn say(&mut self, replica: &Replica, own: &Report) {
         let stall_after = replica.settings().log_stall_after;
         self.in_need = own.is_in_need(stall_after);
@@ -157,7 +156,7 @@ impl Watch {
     }
 }
 
-/// Ends the streams to followers that are sent nothing more from now on.
+/// Updates the set of paused followers and resets the streams to newly paused ones.
 fn spare(replica: &Replica, voters: &Voters<'_>) {
     let before = replica.reports().spared();
     let fits = |report: &Report| {

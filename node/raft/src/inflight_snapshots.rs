@@ -8,17 +8,16 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// A receiver has its snapshot some time before the first entry behind it is ordered to be sent: openraft
-/// keeps the log from then on.
+/// Covers the gap between a snapshot's arrival and the request to send the next entry, from which point openraft retains the log itself.
 const GRACE: Duration = Duration::from_secs(3);
 
-/// See the module.
+/// The snapshots that this node is sending.
 #[derive(Default)]
 pub struct InflightSnapshots(Mutex<Sending>);
 
 #[derive(Default)]
 struct Sending {
-    /// How many there ever were.
+    /// The number of transfers started so far.
     begun: u64,
     by_number: BTreeMap<u64, OneOf>,
 }
@@ -30,7 +29,7 @@ struct OneOf {
     forget_at: Option<Instant>,
 }
 
-/// A snapshot that is being sent. Dropped without [`arrived`](Transfer::arrived), it holds nothing any more.
+/// A snapshot being sent. Dropping it without [`arrived`](Transfer::arrived) releases the log at once.
 pub struct Transfer {
     all: Arc<InflightSnapshots>,
     number: u64,
@@ -38,7 +37,7 @@ pub struct Transfer {
 }
 
 impl InflightSnapshots {
-    /// A snapshot whose last entry has this index begins to be sent.
+    /// Registers the transfer of a snapshot that ends at index `last`.
     pub fn begin(self: &Arc<Self>, last: u64) -> Transfer {
         let mut sending = self.0.lock();
         sending.begun += 1;
@@ -57,7 +56,7 @@ impl InflightSnapshots {
         }
     }
 
-    /// Index of the last entry of the oldest: what follows it is needed soon.
+    /// The last index of the oldest snapshot in flight. The entries after it are needed soon.
     pub fn oldest(&self) -> Option<u64> {
         let mut sending = self.0.lock();
         let now = Instant::now();
@@ -69,7 +68,7 @@ impl InflightSnapshots {
 }
 
 impl Transfer {
-    /// Its receiver has it.
+    /// Marks the snapshot as delivered.
     pub fn arrived(mut self) {
         self.has_arrived = true;
     }

@@ -22,20 +22,20 @@ use crate::types::versions_to_wire;
 
 /// Pause between two rounds.
 const ASK_INTERVAL: Duration = Duration::from_millis(200);
-/// A leader looks at the new node, and has two entries committed, before it answers.
+/// Long enough for the leader to verify the new node and commit two entries before it responds.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A node that has no cluster yet.
 pub struct Joiner {
     /// Its name.
     pub name: String,
-    /// Its data directory.
+    /// The unique id of its data directory.
     pub incarnation: [u8; 16],
     /// `host:port` where the members reach its peer API.
     pub peer_addr: String,
     /// `host:port` of its client API.
     pub client_addr: String,
-    /// What its program reads and writes.
+    /// The format versions that its build reads and writes.
     pub versions: Versions,
     /// Opens connections.
     pub transport: Arc<dyn Transport>,
@@ -43,35 +43,34 @@ pub struct Joiner {
     pub shard: Option<(u32, Bytes)>,
 }
 
-/// What a new member is told.
+/// The identity assigned to a new member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TakenIn {
     /// The cluster.
     pub cluster_id: [u8; 16],
     /// The new member's id.
     pub node_id: u64,
-    /// Index of a membership that it is in.
+    /// The index of a membership entry that includes it.
     pub joined_at: u64,
 }
 
-/// The cluster does not take this node in, and asking again would not help.
+/// The cluster rejected the join request, and retrying would not help.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("the cluster rejected the join request of {name}: {why}")]
 pub struct Refused {
     /// This node.
     pub name: String,
-    /// What the leader said.
+    /// The leader's reason.
     pub why: String,
 }
 
 impl Joiner {
-    /// Asks `seeds`, and whom they name as the leader, until this node is a member. Asks without end: a node
-    /// that waits for a majority to be there is not in error.
+    /// Sends join requests to `seeds`, following leader hints, until this node is a member. Retries forever, because waiting for a quorum is not an error.
     ///
     /// # Errors
     /// [`Refused`].
     pub async fn join(&self, seeds: &[String]) -> Result<TakenIn, Refused> {
-        // What each address said last: a node that waits says it once.
+        // The last error from each address, so that it is logged only once.
         let mut told = BTreeMap::new();
         loop {
             let mut to_ask: VecDeque<String> = seeds.iter().cloned().collect();

@@ -22,7 +22,7 @@ pub struct Leadership {
     pub mine: bool,
 }
 
-/// Tells of every change, until the replica stops.
+/// Publishes every leadership change until the replica stops.
 pub(crate) async fn watch(
     raft: Raft,
     me: u64,
@@ -38,8 +38,7 @@ pub(crate) async fn watch(
         let mut now = {
             let seen = metrics.borrow_watched();
             let mine = seen.state == ServerState::Leader && seen.current_leader == Some(me);
-            // The vote is the one on disk, the leader that of the vote in memory: told together only if they
-            // belong together.
+            // The vote is the persisted one, but the leader comes from the vote in memory. Publish the leader only if the two match.
             let vote = &seen.vote.leader_id;
             if vote.term > std::mem::replace(&mut term, vote.term) && vote.node_id == me {
                 meters.began_election();
@@ -50,9 +49,7 @@ pub(crate) async fn watch(
                 mine,
             }
         };
-        // A node whose disk hangs cannot put its vote for the next leader there: it takes itself for the
-        // leader until it can, or knows of none, when another has long been heard. Once that was told,
-        // nothing older is.
+        // A node with a stalled disk cannot persist its vote for the next leader. Until it can, openraft reports this node or no node as the leader, although a newer one has been heard. Publish the newer one, and never an older one after it.
         let known = (
             now.term,
             now.leader.unwrap_or(if now.mine { me } else { 0 }),

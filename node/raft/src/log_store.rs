@@ -21,11 +21,9 @@ use crate::types::{
     vote_from_store, vote_to_store,
 };
 
-/// Bytes that one request to a follower carries at most, and that one step of applying reads at most.
+/// The byte limit of one replication request, and of one read for applying entries.
 pub(crate) const READ_BYTES_MAX: u64 = 4 * 1024 * 1024;
-/// Bytes that a request carries at most if it does not continue the one before, or one entry. A new leader
-/// finds the end of each follower's log by a binary search with such requests. It commits nothing meanwhile,
-/// and reads their entries from the disk only for the follower to drop them.
+/// The byte limit of a request that does not continue the previous one; it always carries at least one entry. A new leader uses such requests to binary-search for the end of each follower's log. It commits nothing meanwhile, and reads their entries from disk only for the follower to drop them.
 const PROBE_BYTES_MAX: u64 = 16 * 1024;
 
 /// The log of one shard, for openraft.
@@ -38,7 +36,7 @@ pub struct LogStore {
 }
 
 impl LogStore {
-    /// Wraps the log of a shard. What cannot be read in it is said at the gate.
+    /// Wraps a shard's log. Unreadable entries are reported to `gate`.
     pub fn new(log: ShardLog, gate: Gate) -> Self {
         Self {
             log,
@@ -47,13 +45,12 @@ impl LogStore {
         }
     }
 
-    /// The log behind it.
+    /// The underlying log.
     pub fn shard_log(&self) -> &ShardLog {
         &self.log
     }
 
-    /// Bytes that one read takes, and the entry that overshoots them. With less to keep for the disk it is
-    /// less, by the same part.
+    /// The byte limit of one read, which its last entry may exceed. It shrinks in proportion to a small write buffer.
     fn read_bytes(&self) -> u64 {
         if buggify("raft/log_store/tiny_reads") {
             return 1;
@@ -65,7 +62,7 @@ impl LogStore {
         self.entries(self.log.read(from, to, bytes_max))
     }
 
-    /// The last entry before `to` of the leader that made the one at `from`.
+    /// The last entry before `to` that has the same leader as the entry at `from`.
     fn last_of_leader(&self, from: u64, mut to: u64) -> io::Result<LogId> {
         let missing = |index| io::Error::other(format!("the log has no entry {index}"));
         let id = |index| {
@@ -101,11 +98,11 @@ impl RaftLogReader<Types> for LogStore {
         range: RB,
     ) -> io::Result<Vec<Entry>> {
         let (from, to) = bounds(&range);
-        // openraft's contract for this call: what is there of the range, even if its start was purged.
+        // openraft expects the available part of the range, even if its start was purged.
         self.read(from.max(self.log.first()), to, u64::MAX)
     }
 
-    /// What is applied comes through here: a part of the range at a time, and without a gap at its start.
+    /// Reads entries for applying, one part of the range at a time. A purged start is an error.
     async fn entries_stream<RB>(
         &mut self,
         range: RB,
@@ -138,8 +135,7 @@ impl RaftLogReader<Types> for LogStore {
         } else {
             PROBE_BYTES_MAX
         });
-        // Only replication reads through here, and its order may be older than the last purge: an error would
-        // end the leader. Nothing is sent for it: `network.rs` ends the stream.
+        // Only replication calls this, and its request may predate the last purge. An error would stop the leader, so return no entries; `network.rs` then ends the stream.
         let entries = match self.log.read(start, end, bytes_max) {
             Err(quorate_storage::Error::Purged { .. }) => Vec::new(),
             read => self.entries(read)?,

@@ -16,30 +16,30 @@ use crate::addresses::Place;
 use crate::replica::Replica;
 use crate::types::{LogId, Peer, Types};
 
-/// Deadline of a change; the outcome of one that takes longer is seen in the membership.
+/// Timeout of a membership change. If it expires, the outcome shows up in the membership later.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// Given out by the cluster, once.
+    /// Assigned by the cluster and never reused.
     pub id: u64,
-    /// Who and where it is.
+    /// Its identity and addresses.
     pub peer: Peer,
 }
 
-/// Who takes part, as a replica knows it.
+/// A shard's members, as one replica knows them.
 #[derive(Debug, Clone, Default)]
 pub struct Membership {
     /// Voters and learners, in the order of their ids.
     pub members: Vec<Member>,
-    /// One set of voters, or two while they change: the last is what they change to.
+    /// One set of voters, or two during joint consensus, of which the last is the target.
     pub voters: Vec<BTreeSet<u64>>,
-    /// Whether a majority has it.
+    /// Whether this membership is committed.
     pub committed: bool,
-    /// Who is elsewhere than it says. `members` has where they are.
+    /// Members whose recorded addresses are outdated. `members` has their actual addresses.
     pub moved: BTreeSet<u64>,
-    /// Of the entry that set it.
+    /// The log id of the entry that set this membership.
     log_id: Option<LogId>,
 }
 
@@ -49,7 +49,7 @@ impl Membership {
         self.log_id.as_ref().map_or(0, |id| id.index)
     }
 
-    /// Who votes, or will when the change under way is done.
+    /// The voters once any change in progress completes.
     pub fn target(&self) -> BTreeSet<u64> {
         self.voters.last().cloned().unwrap_or_default()
     }
@@ -78,15 +78,14 @@ impl Membership {
         self.members.iter().any(|member| member.id == id)
     }
 
-    /// Members that only follow.
+    /// The non-voting members.
     pub fn learners(&self) -> impl Iterator<Item = &Member> {
         self.members
             .iter()
             .filter(|member| !self.is_voter(member.id))
     }
 
-    /// Members without a vote whose name a later member has: that was taken in only because they were gone,
-    /// so nobody waits for them. A join that was interrupted may have left them behind.
+    /// Learners whose name a newer member has. The newer one was admitted only because they were gone, so nothing waits for them. An interrupted join can leave them behind.
     pub fn leftovers(&self) -> BTreeSet<u64> {
         let later = |one: &Member| self.named(&one.peer.name).any(|other| other.id > one.id);
         self.learners()
@@ -95,7 +94,7 @@ impl Membership {
             .collect()
     }
 
-    /// A change of the members that share a name is under way while there are two of them.
+    /// The members with this name. There are two while one replaces the other.
     pub fn named<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Member> {
         self.members
             .iter()
@@ -103,7 +102,7 @@ impl Membership {
     }
 }
 
-/// Why a membership was not changed, or not for certain.
+/// Why a membership change failed or has an unknown outcome.
 #[derive(Debug, Clone, thiserror::Error, PartialEq, Eq)]
 pub enum NotChanged {
     /// Another node leads.
@@ -115,12 +114,12 @@ pub enum NotChanged {
     /// Nothing was changed: another change is under way, or the membership is not the expected one any more.
     #[error("another membership change is in progress: {0}")]
     Busy(String),
-    /// It was not done in time, or leadership was lost meanwhile: the membership will tell.
+    /// The change timed out or leadership was lost. The membership will show the outcome.
     #[error("the outcome of the membership change is not known yet")]
     Unknown,
 }
 
-/// The change, and before it in the same step that these are no members any more.
+/// Prepends the removal of `gone` to `change`, as one step.
 fn with_removed(gone: BTreeSet<u64>, change: ChangeMembers<u64, Peer>) -> ChangeMembers<u64, Peer> {
     match gone.is_empty() {
         true => change,
@@ -129,7 +128,7 @@ fn with_removed(gone: BTreeSet<u64>, change: ChangeMembers<u64, Peer>) -> Change
 }
 
 impl Replica {
-    /// The membership in force.
+    /// The effective membership.
     pub fn membership(&self) -> Membership {
         let metrics = self.raft().server_metrics().borrow_watched().clone();
         let stored = &metrics.membership_config;
@@ -152,7 +151,7 @@ impl Replica {
         }
     }
 
-    /// A member says where it is.
+    /// Records the addresses that a member announces.
     pub fn claim(&self, id: u64, incarnation: &[u8], place: Place) {
         if let Some(written) = self
             .written(id)
@@ -162,19 +161,19 @@ impl Replica {
         }
     }
 
-    /// Members that say they are elsewhere, each once: whether they are is to be looked at.
+    /// Takes the announced address changes, which the caller must verify.
     pub fn take_claims(&self) -> BTreeMap<u64, Place> {
         self.addresses().take_claims()
     }
 
-    /// The member answers there. From now on connections go there.
+    /// Records that the member responds at `place`, which new connections then use.
     pub fn found(&self, id: u64, place: Place) {
         if let Some(written) = self.written(id) {
             self.addresses().found(id, &written, place);
         }
     }
 
-    /// What the membership has of a member.
+    /// A member's record in the membership.
     fn written(&self, id: u64) -> Option<Peer> {
         let metrics = self.raft().server_metrics().borrow_watched().clone();
         metrics
@@ -184,8 +183,7 @@ impl Replica {
             .cloned()
     }
 
-    /// Takes a member in that gets the log and has no vote, in the place of those of `gone`, who have none
-    /// either: in one step. Returns the index of the membership that it is in.
+    /// Adds a learner and removes the learners in `gone`, in one step. Returns the index of the new membership entry.
     ///
     /// # Errors
     /// See [`NotChanged`].
@@ -199,7 +197,7 @@ impl Replica {
         self.change(with_removed(gone, new), based_on).await
     }
 
-    /// Writes down what a member says of itself anew. Who it is must be as before.
+    /// Updates the members' records. Their identities must not change.
     ///
     /// # Errors
     /// See [`NotChanged`].
@@ -217,7 +215,7 @@ impl Replica {
             .map(drop)
     }
 
-    /// Lets go of members that have no vote.
+    /// Removes learners.
     ///
     /// # Errors
     /// See [`NotChanged`].
@@ -231,9 +229,7 @@ impl Replica {
             .map(drop)
     }
 
-    /// Makes these the voters; who voted before and is not among them is no member any more, and neither is
-    /// who is in `gone`, who have no vote. Finishes a change that was left half done if these are what it
-    /// changes to.
+    /// Makes `ids` the voters, removing all other voters and the learners in `gone`. Completes an interrupted change that has the same target.
     ///
     /// # Errors
     /// See [`NotChanged`].
@@ -254,8 +250,7 @@ impl Replica {
         change: ChangeMembers<u64, Peer>,
         based_on: &Membership,
     ) -> Result<u64, NotChanged> {
-        // A leader whose own removal is committed has not stepped down yet, and openraft takes it for no
-        // leader any more.
+        // A leader whose own removal is committed may not have stepped down yet, but openraft no longer treats it as the leader.
         if !based_on.has(self.node_id()) {
             return Err(NotChanged::NotLeader { leader: None });
         }
@@ -284,7 +279,7 @@ impl Replica {
         }
     }
 
-    /// How far the log of another member is known to match, if this node leads and it has answered.
+    /// A member's match index, if this node leads and the member has responded.
     pub fn matched(&self, id: u64) -> Option<u64> {
         let metrics = self.raft().data_metrics().borrow_watched().clone();
         metrics.replication?.get(&id)?.as_ref().map(|id| id.index)
@@ -295,8 +290,7 @@ impl Replica {
         self.log().last().map_or(0, |id| id.index)
     }
 
-    /// Index of the entry that set the last membership that this node applied, and who is in it. Both are
-    /// facts: what was applied was committed.
+    /// The index and member ids of the last applied membership, which is known to be committed.
     pub fn applied_membership(&self) -> (u64, BTreeSet<u64>) {
         let applied = self.state().applied().membership;
         let Ok(members) = crate::types::members_from_bytes(&applied) else {

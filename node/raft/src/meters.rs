@@ -34,27 +34,27 @@ impl Default for Meters {
 }
 
 impl Meters {
-    /// Another replica has taken a snapshot.
+    /// Counts a snapshot delivered to another replica.
     pub(crate) fn sent_snapshot(&self) {
         self.sent.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// A snapshot was installed here.
+    /// Counts a snapshot installed here.
     pub(crate) fn installed_snapshot(&self) {
         self.installed.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// This replica asked for votes.
+    /// Counts an election started by this replica.
     pub(crate) fn began_election(&self) {
         self.elections.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Another leads than the last one that was known.
+    /// Counts a change of leader.
     pub(crate) fn changed_leader(&self) {
         self.leader_changes.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// How many elections this replica began, and how often another leader followed the last one.
+    /// The number of elections that this replica started, and of leader changes that it saw.
     pub fn leadership(&self) -> (u64, u64) {
         (
             self.elections.load(Ordering::Relaxed),

@@ -61,64 +61,61 @@ use crate::types::{
     Peer, Types, log_id_from_wire, log_id_to_wire, members_from_bytes, vote_from_wire, vote_to_wire,
 };
 
-/// A restarted follower is tried again this often.
+/// How often to retry a follower that is restarting.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-/// A snapshot that did not arrive is sent again after this, then after twice as long each time, up to the
-/// greatest.
+/// The first delay before resending a failed snapshot. It doubles each time, up to the maximum below.
 const SNAPSHOT_RETRY_INTERVAL: Duration = RETRY_INTERVAL;
 const SNAPSHOT_RETRY_INTERVAL_MAX: Duration = Duration::from_secs(5);
-/// A follower that takes nothing more is asked after this often.
+/// How often to recheck a follower whose disk accepts no more data.
 const STUCK_LOOK_INTERVAL: Duration = Duration::from_millis(100);
-/// For so long it is waited for; then openraft is told that it cannot be reached, so that its part of the log
-/// may go.
+/// How long to wait for such a follower before reporting it to openraft as unreachable, so that its part of the log can be purged.
 const STUCK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Makes the connections of one shard to its other replicas.
 pub struct Network {
-    /// Who is speaking.
+    /// This node's identity.
     pub me: Me,
     /// The shard.
     pub shard: u32,
     /// Opens connections.
     pub transport: Arc<dyn Transport>,
-    /// Who the members are; known once the replica has started.
+    /// The source of the current membership; set once the replica has started.
     pub(crate) members: OnceLock<WatchReceiverOf<Types, RaftServerMetrics<Types>>>,
-    /// Where peers are that have moved.
+    /// The addresses of peers that have moved.
     pub(crate) addresses: Arc<Addresses>,
-    /// What followers confirmed.
+    /// What each follower has acknowledged.
     pub confirmed: Arc<Confirmed>,
     /// Rows of snapshots are read from here.
     pub state: State,
-    /// What of the log is still there.
+    /// The local log, to check what has been purged.
     pub log: ShardLog,
-    /// A snapshot that does not get on for so long is given up.
+    /// A snapshot transfer is aborted after this long without progress.
     pub snapshot_stall: Duration,
-    /// Bytes a second of a snapshot that is sent; 0: no limit.
+    /// The snapshot rate limit in bytes per second; 0 means unlimited.
     pub(crate) snapshot_rate: u64,
-    /// Longest message that a peer takes, in bytes.
+    /// The largest message that a peer accepts, in bytes.
     pub peer_message_bytes_max: usize,
     /// The snapshots that are being sent.
     pub under_way: Arc<InflightSnapshots>,
-    /// What followers say of their disks.
+    /// The followers' disk reports.
     pub reports: Arc<Reports>,
-    /// Ends streams that hold the log.
+    /// Resets streams that prevent log purging.
     pub resets: Arc<Resets>,
-    /// For how long a report counts, and how long a log may stand still until it is stalled.
+    /// How long a disk report stays valid, and how long a log may make no progress before it counts as stalled.
     pub stuck: (Duration, Duration),
-    /// Which version is active, and where this replica's end is said.
+    /// The active version and the replica's stop signal.
     pub(crate) gate: Gate,
-    /// What is counted.
     pub(crate) meters: Arc<Meters>,
     /// The wall clock.
     pub(crate) wall_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
-    /// Those of the others.
+    /// The peers' wall clocks.
     pub(crate) clocks: Clocks,
-    /// What of the states of the others was compared with this one's.
+    /// Compares the followers' state digests with this replica's.
     pub(crate) comparison: Comparison,
 }
 
 impl Network {
-    /// Adds to a heartbeat what a follower is asked and told of its state.
+    /// Adds the digest request, and any divergence verdict, to a heartbeat.
     fn ask_for_digest(&self, target: u64, request: &mut wire::AppendRequest) {
         request.checkpoint = self
             .comparison
@@ -127,8 +124,7 @@ impl Network {
         request.differs = self.comparison.verdict_on(target).map(Into::into);
     }
 
-    /// What the membership in force has of a peer that it had like this before. That may not be committed
-    /// yet, and never be: it is the one that openraft counts votes by.
+    /// A peer's record in the effective membership, or `before` if there is none. That membership may never be committed, but it is the one by which openraft counts votes.
     fn written(&self, id: u64, before: &Peer) -> Peer {
         let Some(members) = self.members.get() else {
             return before.clone();
@@ -142,14 +138,14 @@ impl Network {
             .clone()
     }
 
-    /// Where a peer is now.
+    /// A peer's current address.
     fn addr_of(&self, id: u64, before: &Peer) -> String {
         let mut peer = self.written(id, before);
         self.addresses.correct(id, &mut peer);
         peer.peer_addr
     }
 
-    /// Compares what a follower answered.
+    /// Checks the state digest in a follower's response.
     fn compare(&self, target: u64, answer: &wire::AppendResponse) {
         let Some(checkpoint) = digest_check::from_wire(answer.checkpoint.as_ref()) else {
             return;
@@ -186,7 +182,7 @@ pub struct Connection {
     problem: Problem,
 }
 
-/// Hands out the connections.
+/// openraft's connection factory.
 pub struct Connections(pub Arc<Network>);
 
 impl Connections {
@@ -237,9 +233,7 @@ impl RaftNetworkFactory<Types> for Connections {
 }
 
 impl Network {
-    /// Whether a peer can take a request. One that it cannot would be tried again for ever, and nothing
-    /// behind it committed, while heartbeats go on and nobody elects another: so this replica ends, and the
-    /// others elect without the entry, which is on one disk only.
+    /// Whether a request fits the peer's message limit. An oversized one would be retried forever and block all later commits, while heartbeats prevent an election. So this replica stops, and the others elect a leader without the entry, which only this disk has.
     fn can_send(&self, request: &AppendEntriesRequest<Types>, peer: &str) -> bool {
         let limit = self.peer_message_bytes_max;
         let bytes = message_bytes(request);
@@ -265,7 +259,7 @@ impl Connection {
         Some(self.shared.me.route(self.target))
     }
 
-    /// A call under its deadline.
+    /// Runs a call with a timeout.
     async fn within<T>(
         &self,
         deadline: Duration,
@@ -326,14 +320,14 @@ impl Connection {
         ))
     }
 
-    /// Returns once the follower does not say that it takes nothing more, or says nothing.
+    /// Waits until the follower no longer reports a full or stalled disk, or its report expires.
     async fn until_unstuck(&self) {
         while self.is_stuck() {
             tokio::time::sleep(STUCK_LOOK_INTERVAL).await;
         }
     }
 
-    /// Returns once the follower may be sent entries.
+    /// Waits until replication to the follower may proceed.
     async fn until_sent_entries(&self) {
         while self.is_stuck() || self.shared.reports.spared().contains(&self.target) {
             tokio::time::sleep(STUCK_LOOK_INTERVAL).await;
@@ -356,7 +350,7 @@ impl Connection {
         )))
     }
 
-    /// Makes sure who is at the other end.
+    /// Verifies the peer's identity with a hello handshake.
     async fn greet(&mut self, term: u64) -> Result<(), Unreachable<Types>> {
         let shared = &self.shared;
         let peer = (self.target, &self.peer);
@@ -396,7 +390,7 @@ impl Connection {
         }
     }
 
-    /// Opens the replication stream after making sure who is at the other end.
+    /// Opens the replication stream after verifying the peer's identity.
     async fn open_stream<S>(
         &mut self,
         input: S,
@@ -525,8 +519,7 @@ impl RaftNetworkV2<Types> for Connection {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         debug_assert!(self.purpose == Purpose::Snapshot);
-        // A whole state is not sent again and again to a disk that takes nothing. What openraft knows of the
-        // snapshot is old when the disk is back: it asks for the one of then.
+        // Avoid resending the whole state to a disk that accepts nothing. Fail once the disk recovers, so that openraft replaces this now outdated snapshot with a current one.
         if self.is_stuck() {
             return tokio::select! {
                 biased;

@@ -20,50 +20,49 @@ use crate::runtime::Executor;
 use crate::transport::Transport;
 use crate::types::{LogId, Peer, log_id_from_wire, versions_from_wire, versions_to_wire};
 
-/// Entries that one request to a follower carries at most.
+/// The maximum number of entries in one replication request.
 pub(crate) const READ_ENTRIES_MAX: u64 = 300;
-/// What a message between peers has besides the bytes of entries: heads of as many as openraft puts into one,
-/// and room for growth.
+/// The allowance in a peer message for entry headers and future fields.
 const MESSAGE_HEAD_BYTES_MAX: usize = 1024 * 1024;
 /// Largest message between peers, in bytes: one read of the log, and an entry on top of it.
 pub const PEER_MESSAGE_BYTES_MAX: usize =
     READ_BYTES_MAX as usize + ENTRY_BYTES_MAX + MESSAGE_HEAD_BYTES_MAX;
 
 const _: () = assert!(READ_ENTRIES_MAX as usize * ENTRY_HEAD_BYTES <= MESSAGE_HEAD_BYTES_MAX);
-// A snapshot sends rows as they are, in parts of a quarter of a MiB: the longest row is a batch of messages.
+// Snapshots send whole rows in chunks of 256 KiB. The largest row is a batch of messages.
 const _: () = assert!(PUBLISH_BYTES_MAX + MESSAGE_HEAD_BYTES_MAX < PEER_MESSAGE_BYTES_MAX);
 /// Deadline of a hello, and of opening a connection.
 pub const HELLO_TIMEOUT: Duration = Duration::from_secs(1);
-/// A member that is opening its log is asked again for so long, and this often: it needs entries to be ready.
+/// How long, and how often, to retry a member that is still opening its log. It needs entries to become ready.
 const START_TIMEOUT: Duration = Duration::from_millis(200);
 const START_LOOK_INTERVAL: Duration = Duration::from_millis(5);
 
-/// What an entry takes in a message besides its payload, in bytes.
+/// The overhead of one entry in a message, in bytes.
 pub(crate) const ENTRY_HEAD_BYTES: usize = 64;
 
-/// An entry that arrives in one HTTP/2 frame is not copied, and most are half as long.
+/// An entry that arrives in one HTTP/2 frame is not copied, and most entries are at most half this size.
 pub(crate) const FRAME_BYTES_MAX: u32 = 1024 * 1024;
 pub(crate) const STREAM_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 64 * 1024 * 1024;
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Who this node is, as its peers are told.
+/// This node's identity, as sent to its peers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Me {
     /// The cluster.
     pub cluster_id: [u8; 16],
     /// This node.
     pub node_id: u64,
-    /// Its data directory.
+    /// The unique id of its data directory.
     pub incarnation: [u8; 16],
     /// Its name.
     pub name: String,
-    /// Index of a membership that it was in.
+    /// The index of a membership entry that included it.
     pub joined_at: u64,
-    /// What its program reads and writes.
+    /// The format versions that its build reads and writes.
     pub versions: Versions,
-    /// Where it is reached.
+    /// Its addresses.
     pub place: Place,
     /// The shard in which it has this identity.
     pub shard: u32,
@@ -81,7 +80,7 @@ impl Me {
         }
     }
 
-    /// `active_version` is 0 but for a leader.
+    /// `active_version` is 0 unless this node leads.
     fn hello(&self, active_version: u32) -> wire::HelloRequest {
         wire::HelloRequest {
             versions: Some(versions_to_wire(self.versions)),
@@ -132,31 +131,31 @@ pub fn channel(
         .connect_with_connector_lazy(connector)
 }
 
-/// What a node says of itself.
+/// A node's description of itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeStatus {
     /// Its id; 0 while it is new.
     pub node_id: u64,
     /// Its name.
     pub name: String,
-    /// Its data directory.
+    /// The unique id of its data directory.
     pub incarnation: Bytes,
-    /// What its program reads and writes.
+    /// The format versions that its build reads and writes.
     pub versions: Versions,
-    /// It is a member of the same cluster, and knows that the asking node is none any more.
+    /// It belongs to the same cluster and knows that the calling node was removed.
     pub removed: bool,
-    /// Where it is reached.
+    /// Its addresses.
     pub place: Place,
-    /// Where the members serve their peers, as it knows; none if it is of another cluster.
+    /// The members' peer addresses as it knows them; empty if it belongs to another cluster.
     pub members: Vec<String>,
     /// Term and index of the last entry of its log.
     pub tail: (u64, u64),
 }
 
-/// Asks a node who it is.
+/// Fetches a node's identity and status.
 ///
 /// # Errors
-/// Why there was no answer.
+/// Why the node did not respond.
 pub async fn ask(
     transport: &Arc<dyn Transport>,
     me: &Me,
@@ -196,7 +195,7 @@ pub async fn ask(
     })
 }
 
-/// The answer to a greeting on a new connection, or why there was none.
+/// Sends a hello on a new connection.
 pub(crate) async fn greet(
     transport: &Arc<dyn Transport>,
     addr: &str,
@@ -210,7 +209,7 @@ pub(crate) async fn greet(
         .into_inner())
 }
 
-/// Why a peer is not spoken to.
+/// Why the handshake with a peer failed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum HelloError {
     /// It did not answer.
@@ -223,7 +222,7 @@ pub enum HelloError {
         /// What happened.
         problem: String,
     },
-    /// Somebody else answers at its address.
+    /// A different node responds at its address.
     #[error(
         "expected {name} (id {id}) at {addr}, but found {found}: check the addresses and the data \
          directories"
@@ -231,60 +230,59 @@ pub enum HelloError {
     Stranger {
         /// The address.
         addr: String,
-        /// Who answered.
+        /// The node that responded.
         found: String,
-        /// Who should have.
+        /// The expected name.
         name: String,
-        /// Who should have.
+        /// The expected id.
         id: u64,
     },
-    /// Its program cannot read what this leader writes.
+    /// Its build cannot read the active version.
     #[error(
         "{name} (id {id}) supports {versions}, but the cluster is at version {active}: upgrade it"
     )]
     Unfit {
-        /// The peer.
+        /// The peer's name.
         name: String,
-        /// The peer.
+        /// The peer's id.
         id: u64,
-        /// What it reads.
+        /// The versions that it supports.
         versions: Versions,
-        /// What is active.
+        /// The active version.
         active: u32,
     },
-    /// It lost entries that it had confirmed.
+    /// It lost entries that it had acknowledged.
     #[error(
         "{name} (id {id}) acknowledged the log up to {confirmed}, but its log now ends at {found}: its disk \
          lost data; remove it, keep its directory, and add it with a new one"
     )]
     WentBack {
-        /// The peer.
+        /// The peer's name.
         name: String,
-        /// The peer.
+        /// The peer's id.
         id: u64,
-        /// Up to where it had confirmed.
+        /// The last index that it had acknowledged.
         confirmed: u64,
-        /// Where it ends now.
+        /// Its current last index.
         found: u64,
     },
 }
 
-/// What each follower confirmed to this node while it led one term: openraft checks only in debug builds that
-/// a follower does not go back behind it.
+/// What each follower acknowledged to this node in its term as leader. Used to detect a follower that loses entries, which openraft checks only in debug builds.
 #[derive(Default)]
 pub struct Confirmed {
     by_peer: Mutex<BTreeMap<(u64, u32), (u64, LogId)>>,
-    /// What each follower's program reads and writes.
+    /// The format versions that each follower supports.
     versions: Mutex<BTreeMap<u64, Versions>>,
 }
 
 impl Confirmed {
-    /// The peer confirmed its log up to `last` to the leader of `term`.
+    /// Records that the peer acknowledged the log up to `last` in `term`.
     pub fn note(&self, peer: u64, shard: u32, term: u64, last: LogId) {
         self.by_peer.lock().insert((peer, shard), (term, last));
     }
 
-    /// What a peer said that it reads and writes, last.
+    /// The format versions that a peer last declared.
     pub fn declared(&self, peer: u64) -> Option<Versions> {
         self.versions.lock().get(&peer).copied()
     }
@@ -298,8 +296,7 @@ impl Confirmed {
     }
 }
 
-/// Asks a peer who it is, and refuses it if it is somebody else, cannot read what is written now, or has lost
-/// what it confirmed. Returns where it says that it is.
+/// Performs the hello handshake. Rejects a peer that has the wrong identity, cannot read the active version or has lost acknowledged entries. Returns the addresses that it announces.
 pub async fn hello(
     client: &mut PeerClient<Channel>,
     (me, active): (&Me, u32),
@@ -313,10 +310,10 @@ pub async fn hello(
         problem,
     };
     if buggify("raft/peers/hello_twice") {
-        // The second counts.
+        // Only the second response is used.
         let _ = tokio::time::timeout(HELLO_TIMEOUT, client.hello(me.hello(active))).await;
     }
-    // What it acknowledges during the call may be newer than its answer.
+    // Read this first: acknowledgements that arrive during the call may be newer than its response.
     let acknowledged = confirmed.get(id, shard, term);
     let starts_until = tokio::time::Instant::now() + START_TIMEOUT;
     let answer = loop {
@@ -365,7 +362,7 @@ pub async fn hello(
             active,
         });
     }
-    // A node that starts or stops has no log open: that says nothing of what is in it.
+    // A node that is starting or stopping has no open log, which does not imply data loss.
     let tail = answer.tails.iter().find(|t| t.shard == shard);
     let tail = tail.ok_or_else(|| silent(format!("it is not serving shard {shard}")))?;
     let last = tail.last.map(log_id_from_wire);

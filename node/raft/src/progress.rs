@@ -5,27 +5,27 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// How often a deadline that may have changed is looked at.
+/// How often to re-read the timeout, which may change.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// When something came of some work last.
+/// Tracks when a task last made progress.
 pub struct Progress {
     last: Mutex<Instant>,
     deadline: Box<dyn Fn() -> Duration + Send + Sync>,
 }
 
-/// Nothing came of it for so long.
+/// The task made no progress for this long.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("no progress for {0:?}")]
 pub struct Stalled(pub Duration);
 
 impl Progress {
-    /// Work that begins now and is given up when nothing comes of it for `deadline`.
+    /// Starts a watchdog that fires after `deadline` without progress.
     pub fn new(deadline: Duration) -> Self {
         Self::with(move || deadline)
     }
 
-    /// The same where the deadline is not always the same.
+    /// Like [`new`](Self::new), with a timeout that may change.
     pub fn with(deadline: impl Fn() -> Duration + Send + Sync + 'static) -> Self {
         Self {
             last: Mutex::new(Instant::now()),
@@ -33,12 +33,12 @@ impl Progress {
         }
     }
 
-    /// Something came of it.
+    /// Records progress.
     pub fn note(&self) {
         *self.last.lock() = Instant::now();
     }
 
-    /// Carries out the work.
+    /// Runs `work` until it completes or stalls.
     ///
     /// # Errors
     /// [`Stalled`].

@@ -21,16 +21,16 @@ use crate::types::{
     members_from_bytes, members_to_bytes,
 };
 
-/// So many ids are left out: the lost members may have given out some of which this one has not heard.
+/// How many node ids to skip: the lost members may have assigned ids that this node never saw.
 const IDS_LOST_MAX: u64 = 1000;
 
-/// The node that goes on.
+/// The node that continues as the only member.
 pub struct Survivor {
     /// Its id.
     pub id: u64,
-    /// What the membership is to say of it.
+    /// Its record in the new membership.
     pub peer: Peer,
-    /// What the record of acts is to say.
+    /// The audit record of the recovery.
     pub note: RecordAudit,
     /// Its wall clock, in milliseconds since 1970.
     pub wall_ms: u64,
@@ -38,8 +38,7 @@ pub struct Survivor {
     pub then: Vec<Op>,
 }
 
-/// Makes this node the only member, with the log that it has. The replica must not run, and the state must
-/// have the commands of the whole log, in memory at least.
+/// Makes this node the only member, keeping its log. The replica must not be running, and the state must have applied the whole log, at least in memory.
 ///
 /// # Errors
 /// The disk failed.
@@ -73,15 +72,15 @@ pub async fn go_on_alone(log: &ShardLog, state: &State, survivor: Survivor) -> R
         entry(1, alone),
         entry(2, Payload::Normal(Commands(batch.encode()))),
     ];
-    // What failed is said by who waits for it.
+    // `wait_durable` reports any write error.
     log.append(records, Box::new(|_| {})).map_err(stopped)?;
     log.wait_durable(index + 2).await.map_err(stopped)
 }
 
-/// What the state's membership says of a node.
+/// A node's record in the state's membership.
 ///
 /// # Errors
-/// It is no member there.
+/// The node is not a member.
 pub fn known_as(state: &State, id: u64) -> Result<Peer, Error> {
     let members = members_from_bytes(&state.applied().membership).map_err(stopped)?;
     members
@@ -91,10 +90,10 @@ pub fn known_as(state: &State, id: u64) -> Result<Peer, Error> {
         .ok_or_else(|| stopped("this node is not in its own stored membership"))
 }
 
-/// A membership of one node since an entry, as a state keeps it.
+/// Encodes a single-node membership set at entry `since`, in the state's format.
 ///
 /// # Errors
-/// openraft does not take it.
+/// openraft rejects the membership.
 pub fn membership_of(id: u64, peer: Peer, since: LogId) -> Result<Bytes, Error> {
     Ok(members_to_bytes(&Members::new(
         Some(log_id_from_store(since)),

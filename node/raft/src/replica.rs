@@ -46,7 +46,7 @@ use crate::types::{Commands, Done, LeaderId, Peer, WriteResult};
 /// How long a leader that stops, or is to be removed, waits for another to take over.
 pub const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Why a proposal or a read was not carried out.
+/// Why a proposal or a read failed.
 #[derive(Debug, Clone, thiserror::Error, PartialEq, Eq)]
 pub enum NotDone {
     /// Another node leads; nothing happened here.
@@ -55,18 +55,18 @@ pub enum NotDone {
         /// Its id, if known.
         leader: Option<u64>,
     },
-    /// This node leads but hears from no majority; nothing happened.
+    /// This node leads but cannot reach a majority; nothing happened.
     #[error("a majority of the members is unreachable")]
     NoQuorum,
-    /// The entry is longer than peers could take; nothing happened.
+    /// The entry exceeds the size that peers accept; nothing happened.
     #[error("a log entry can have at most {limit} bytes, got {bytes}")]
     TooLarge {
         /// Its length, in bytes.
         bytes: usize,
-        /// The longest that there may be, in bytes.
+        /// The size limit, in bytes.
         limit: usize,
     },
-    /// The outcome is unknown: leadership was lost, or the replica stopped, after the entry was taken.
+    /// The outcome is unknown: leadership was lost, or the replica stopped, after the entry was accepted.
     #[error("leadership was lost before the outcome was known")]
     Unknown,
 }
@@ -75,7 +75,7 @@ pub enum NotDone {
 pub struct Parts {
     /// This node.
     pub me: Me,
-    /// Times and sizes.
+    /// Timeouts and size limits.
     pub settings: Settings,
     /// Its log.
     pub log: ShardLog,
@@ -83,11 +83,11 @@ pub struct Parts {
     pub state: State,
     /// Opens connections to peers.
     pub transport: Arc<dyn Transport>,
-    /// Told of every applied entry.
+    /// Notified of every applied entry.
     pub applied: mpsc::UnboundedSender<Applied>,
-    /// What this node's program reads and writes.
+    /// The format versions that this build supports, and the stop signal.
     pub gate: Gate,
-    /// The wall clock, in milliseconds since 1970. Only compared with that of others.
+    /// The wall clock, in milliseconds since 1970. Used only for comparison with other nodes' clocks.
     pub wall_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
 }
 
@@ -107,12 +107,12 @@ struct Inner {
     checkpoints: Checkpoints,
     network: Arc<Network>,
     health: Health,
-    /// What the others say of their disks.
+    /// The peers' disk reports.
     reports: Arc<Reports>,
-    /// Whom this node heard lead.
+    /// The last leader that this node heard from.
     heard: Arc<Heard>,
     resets: Arc<Resets>,
-    /// Why new bytes are refused.
+    /// Why new data is being rejected, if it is.
     refusal: watch::Sender<Option<Shortage>>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
     under_way: Arc<InflightSnapshots>,
@@ -142,9 +142,7 @@ impl Replica {
             .map_err(|e| Error::Stopped(e.to_string()))
     }
 
-    /// Proposes an entry of so many commands, once this node's log keeps up with what it was given. Calls
-    /// keep their order.
-    /// `done` is called exactly once, from inside openraft: it must not block.
+    /// Proposes an entry that holds `commands` commands, waiting while the log's write buffer is full. Calls keep their order. `done` is called exactly once, from inside openraft, and must not block.
     pub async fn propose(
         &self,
         entry: Bytes,
@@ -158,8 +156,7 @@ impl Replica {
                 limit: ENTRY_BYTES_MAX,
             }));
         }
-        // A leader whose disk hangs has its majority elsewhere: only this keeps it from taking more and more.
-        // And one that was replaced while its disk hung does not know it.
+        // A leader with a stalled disk still commits through its followers, so only this wait bounds its backlog. Also watch the leadership, since openraft does not notice being replaced during a stall.
         let mut leadership = self.leadership();
         tokio::select! {
             biased;
@@ -170,7 +167,7 @@ impl Replica {
             () = self.0.log.ready() => {}
         }
         let responder = Done::new(move |result| done(answers(result, commands)));
-        // A stopped core drops the responder, which answers «unknown».
+        // A stopped core drops the responder, which reports `NotDone::Unknown`.
         let _ = self
             .0
             .raft
@@ -178,9 +175,7 @@ impl Replica {
             .await;
     }
 
-    /// Like [`propose`](Replica::propose) for one command, and only if this node leads the term still,
-    /// without a break. So what was known of the members then is true when the entry is written: only their
-    /// leader changes them.
+    /// Like [`propose`](Replica::propose) for one command, but only if this node has led continuously in `term`. Only the leader changes the membership, so the caller's view of it still holds when the entry is written.
     pub async fn propose_in(&self, term: u64, entry: Bytes) -> Result<Outcome, NotDone> {
         let (send, receive) = oneshot::channel();
         let responder = Done::new(move |result| drop(send.send(answers(result, 1))));
@@ -200,8 +195,7 @@ impl Replica {
         outcomes.pop().ok_or(NotDone::Unknown)
     }
 
-    /// Returns once this replica's state is at least as new as every write that was acknowledged before the
-    /// call: a read of the state is then linearizable. Only the leader can tell; by ReadIndex.
+    /// Waits until the state includes every write acknowledged before the call, so that a read is linearizable. Uses ReadIndex, and succeeds only on the leader.
     pub async fn read_barrier(&self, timeout: Duration) -> Result<(), NotDone> {
         let deadline = tokio::time::Instant::now() + timeout;
         let policy = if planted(Bug::LeaseRead) {
@@ -245,24 +239,23 @@ impl Replica {
         &self.0.me
     }
 
-    /// Who leads; the receiver sees every change.
+    /// Subscribes to leadership changes.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.0.leadership.clone()
     }
 
-    /// Returns why the process must end rather than stay without the replica, if it ever must.
+    /// Waits for a fatal condition, after which the process must not keep running without this replica.
     pub async fn ended(&self) -> Fatal {
         self.0.gate.end().reached().await
     }
 
-    /// Returns when the replica is shut down. A call of a leader that has vanished never ends by itself, and
-    /// would keep the replica's files open.
+    /// Resolves on shutdown. A call from a vanished leader never ends by itself, and would keep the replica's files open.
     pub(crate) fn shut_down(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut is_shut_down = self.0.is_shut_down.subscribe();
         async move { drop(is_shut_down.wait_for(|it| *it).await) }
     }
 
-    /// A majority has decided that this node is no member any more.
+    /// Stops the replica because this node was removed from the cluster.
     pub fn end_as_removed(&self) {
         let Me { name, node_id, .. } = &self.0.me;
         self.0.gate.end().because(Fatal::Removed {
@@ -271,14 +264,14 @@ impl Replica {
         });
     }
 
-    /// Most of the others are lost, and this node is to go on without them.
+    /// Stops the replica so that this node can restart as the only member after losing the majority.
     pub fn end_to_recover(&self) {
         self.0.gate.end().because(Fatal::Recovers {
             name: self.0.me.name.clone(),
         });
     }
 
-    /// The version that is active in what was applied here.
+    /// The active version in this replica's applied state.
     pub fn active_version(&self) -> u32 {
         self.0.gate.active()
     }
@@ -288,17 +281,17 @@ impl Replica {
         self.0.gate.versions().write(self.0.gate.active())
     }
 
-    /// Which versions another member said that it reads and writes, when this node began to replicate to it.
+    /// The format versions that a member declared when this node began to replicate to it.
     pub fn declared_versions(&self, id: u64) -> Option<Versions> {
         self.0.network.confirmed.declared(id)
     }
 
-    /// What was counted of entries and snapshots.
+    /// The replica's metrics.
     pub fn meters(&self) -> &Meters {
         &self.0.network.meters
     }
 
-    /// Up to which checkpoint the digests of the other replicas were found to be this one's, while it led.
+    /// The latest checkpoint at which each other replica's digest matched, while this node led.
     pub fn agreed(&self) -> BTreeMap<u64, u64> {
         self.0.network.comparison.agreed()
     }
@@ -335,11 +328,10 @@ impl Replica {
         &self.0.resets
     }
 
-    /// The voter that had better lead next, as far as this node knows while it leads: of those that answer,
-    /// one that is well, with the longest log.
+    /// The best successor to this leader: among the responsive voters, a healthy one with the longest log.
     pub fn successor(&self) -> Option<u64> {
         let me = self.0.me.node_id;
-        // Who is full, stalled or drained comes last.
+        // Full, stalled and drained nodes rank last.
         let reports = self.0.reports.within(self.0.settings.silent_after());
         let stall_after = self.0.settings.log_stall_after;
         let is_well = |id: &u64| {
@@ -361,16 +353,14 @@ impl Replica {
             .map(|(id, _)| *id)
     }
 
-    /// Hands leadership to another voter, if this node leads and there is one. Returns once another node
-    /// leads or the deadline has passed; then the elections decide.
+    /// Transfers leadership to the best successor, if this node leads and there is one. Returns once another node leads or the deadline passes, after which normal elections decide.
     pub async fn hand_over(&self, deadline: Duration) {
         if let Some(best) = self.successor() {
             self.hand_over_to(best, deadline).await;
         }
     }
 
-    /// From now on others are to lead, or this node may again. It stands for election only if nobody else
-    /// does. Returns once another node leads or [`HAND_OVER_TIMEOUT`] has passed.
+    /// Drains this node of leadership, or undoes that. A drained node stands for election only if no other does. Returns once another node leads or [`HAND_OVER_TIMEOUT`] has passed.
     pub async fn drain(&self, drained: bool) {
         self.0.health.set_drained(drained);
         if drained {
@@ -388,7 +378,7 @@ impl Replica {
         }
     }
 
-    /// Stops the replica and its tasks; what was taken and not answered is answered «unknown».
+    /// Stops the replica and its tasks. Pending proposals fail with [`NotDone::Unknown`].
     pub async fn shutdown(&self) {
         self.0.is_shut_down.send_replace(true);
         if let Err(e) = self.0.raft.shutdown().await {
@@ -419,14 +409,13 @@ impl Replica {
         &self.0.settings
     }
 
-    /// Index of the last entry of the oldest snapshot that this node is sending: whoever gets it needs what
-    /// follows.
+    /// The last index of the oldest snapshot that this node is sending. Its receiver needs the entries after it.
     pub fn inflight_snapshots(&self) -> Option<u64> {
         self.0.under_way.oldest()
     }
 }
 
-/// What openraft's answer to an entry of so many commands means.
+/// Converts openraft's result for an entry that holds `commands` commands.
 fn answers(result: Option<WriteResult>, commands: usize) -> Result<Vec<Outcome>, NotDone> {
     match result {
         Some(Ok(answer)) if answer.data.0.len() == commands => Ok(answer.data.0),

@@ -19,14 +19,14 @@ use crate::types::Vote;
 #[derive(Default)]
 pub struct Reports {
     by_peer: Mutex<BTreeMap<u64, (Instant, Report)>>,
-    /// Counts reports that say something else than the one before of the same peer.
+    /// Counts reports that differ significantly from the same peer's previous one.
     news: watch::Sender<u64>,
-    /// Who is sent nothing more for now, see [`crate::disk_policy::Voters::spared`].
+    /// The followers to which replication is paused; see [`crate::disk_policy::Voters::spared`].
     spared: Mutex<BTreeSet<u64>>,
 }
 
 impl Reports {
-    /// A peer said this.
+    /// Records a peer's report.
     pub fn note(&self, peer: u64, report: Report) {
         let before = self.by_peer.lock().insert(peer, (Instant::now(), report));
         let class = |report: Report| {
@@ -42,12 +42,12 @@ impl Reports {
         }
     }
 
-    /// Told when a peer says something else than before.
+    /// Notifies when a peer's report changes significantly.
     pub fn news(&self) -> watch::Receiver<u64> {
         self.news.subscribe()
     }
 
-    /// What was said within the last `age`.
+    /// The reports received within the last `age`.
     pub fn within(&self, age: Duration) -> BTreeMap<u64, Report> {
         self.within_at(age, Instant::now())
     }
@@ -60,17 +60,17 @@ impl Reports {
         fresh.map(|(id, (_, report))| (*id, *report)).collect()
     }
 
-    /// Who is sent nothing more for now.
+    /// The followers to which replication is paused.
     pub fn spared(&self) -> BTreeSet<u64> {
         self.spared.lock().clone()
     }
 
-    /// From now on these are.
+    /// Replaces the set of paused followers.
     pub fn spare(&self, peers: BTreeSet<u64>) {
         *self.spared.lock() = peers;
     }
 
-    /// Whether a peer said within the last `age` that it takes nothing more for now.
+    /// Whether a peer reported a full or stalled disk within the last `age`.
     pub fn is_stuck(&self, peer: u64, age: Duration, stall_after: Duration) -> bool {
         let by_peer = self.by_peer.lock();
         by_peer.get(&peer).is_some_and(|(at, report)| {
@@ -79,8 +79,7 @@ impl Reports {
     }
 }
 
-/// Who was heard to lead, straight from the network: a node whose disk hangs learns of a new leader here long
-/// before its own vote for it is on disk.
+/// The latest leader seen on the network. A node with a stalled disk learns of a new leader here long before it can persist its vote.
 #[derive(Default)]
 pub struct Heard {
     /// Term and node of the latest leader.
@@ -89,7 +88,7 @@ pub struct Heard {
 }
 
 impl Heard {
-    /// A leader spoke.
+    /// Records a message from a leader.
     pub fn note(&self, vote: &Vote) {
         let spoke = (vote.leader_id.term, vote.leader_id.node_id);
         if !vote.committed || *self.leader.borrow() > Some(spoke) {
@@ -100,18 +99,18 @@ impl Heard {
             .send_if_modified(|latest| latest.replace(spoke) != Some(spoke));
     }
 
-    /// Term and node of the latest leader that spoke.
+    /// Subscribes to the term and id of the latest leader.
     pub fn leader(&self) -> watch::Receiver<Option<(u64, u64)>> {
         self.leader.subscribe()
     }
 
-    /// Whether a leader spoke within the last `age`.
+    /// Whether a leader's message arrived within the last `age`.
     pub fn within(&self, age: Duration) -> bool {
         self.at.lock().is_some_and(|at| at.elapsed() <= age)
     }
 }
 
-/// A report, for the wire.
+/// Converts a report to its wire format.
 pub fn report_to_wire(report: &Report, clock_ms: u64) -> wire::Report {
     wire::Report {
         free_bytes: report.free_bytes,
@@ -124,13 +123,13 @@ pub fn report_to_wire(report: &Report, clock_ms: u64) -> wire::Report {
     }
 }
 
-/// How far a clock that shows `theirs` is ahead of one that shows `own`, in milliseconds.
+/// How far `theirs` is ahead of `own`, in milliseconds.
 pub fn ahead(theirs: u64, own: u64) -> i64 {
     let apart = i64::try_from(theirs.abs_diff(own)).unwrap_or(i64::MAX);
     if theirs < own { -apart } else { apart }
 }
 
-/// A report, from the wire.
+/// Converts a report from its wire format.
 pub fn report_from_wire(report: &wire::Report) -> Report {
     Report {
         free_bytes: report.free_bytes,
@@ -143,21 +142,21 @@ pub fn report_from_wire(report: &wire::Report) -> Report {
     }
 }
 
-/// Why new bytes are refused: too few of the voters have more than their reserve.
+/// Why new data is rejected: too few voters have more free space than their reserve.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shortage {
-    /// Those that have less.
+    /// The voters that are below their reserve.
     pub nodes: Vec<Short>,
     /// How many voters there are.
     pub voters: usize,
 }
 
-/// A node with less room than its reserve.
+/// A node with less free space than its reserve.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Short {
     /// Its name.
     pub name: String,
-    /// Its figures.
+    /// Its disk report.
     pub report: Report,
 }
 
@@ -191,7 +190,7 @@ fn in_mib(bytes: u64) -> String {
     }
 }
 
-/// In a word, for people and programs.
+/// A one-word disk status, for both people and programs.
 pub fn in_a_word(report: &Report, stall_after: Duration) -> &'static str {
     match report.level() {
         _ if report.is_stalled(stall_after) => "stalled",

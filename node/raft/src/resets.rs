@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-/// One switch for each follower.
+/// One reset signal per follower.
 #[derive(Default)]
 pub struct Resets(Mutex<BTreeMap<u64, watch::Sender<()>>>);
 
@@ -22,11 +22,11 @@ impl Resets {
             .is_some_and(|switch| switch.send(()).is_ok())
     }
 
-    /// Returns when a stream that is opened now is to end.
+    /// Resolves at the follower's next reset.
     pub fn asked(&self, follower: u64) -> impl Future<Output = ()> + Send + use<> {
         let mut switched = self.0.lock().entry(follower).or_default().subscribe();
         async move {
-            // The switch is never thrown away; if it were, nobody could ask any more.
+            // The sender is never dropped. If it were, no reset could follow.
             if switched.changed().await.is_err() {
                 std::future::pending().await
             }

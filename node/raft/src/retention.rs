@@ -11,13 +11,13 @@ use crate::error::Error;
 use crate::leadership::Leadership;
 use crate::replica::Replica;
 
-/// The log's bound where room is short, in bytes.
+/// The log's size limit while disk space is low, in bytes.
 const SHORT_OF_ROOM_BYTES_MAX: u64 = 4 << 20;
 
-/// While a snapshot is on its way, the log may have so many times its bound.
+/// While a snapshot is in flight, the log may grow to this multiple of its limit.
 const INFLIGHT_FACTOR: u64 = 4;
 
-/// A follower that is sent no entries is given a snapshot once in this time.
+/// The minimum interval between snapshots forced for paused followers.
 const SPARED_SNAPSHOT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Flushes the state, so that a restart replays little, and purges the log whenever it holds more than its
@@ -57,20 +57,17 @@ pub async fn run(replica: Replica) {
     }
 }
 
-/// Followers that are sent no entries, being nearly full, see [`crate::disk_policy::Voters::spared`]. What
-/// would make room there may lie behind more entries than it can hold: a snapshot has no such entries. It is
-/// offered where the log lacks what the follower lacks, and taken if it fits.
+/// Forces snapshots for nearly full followers to which replication is paused; see [`crate::disk_policy::Voters::spared`]. The entries that would free their space may come after more entries than they can store, and a snapshot skips those. It is offered once a follower's missing entries are purged, and accepted if it fits.
 #[derive(Default)]
 struct Spared {
-    /// When one was last made to need a snapshot.
+    /// When a snapshot was last forced.
     at: Option<Instant>,
-    /// The term in which this node leads, and an index that is not before its first entry in that term.
+    /// The term in which this node leads, and an index at or after its first entry in that term.
     began: Option<(u64, u64)>,
 }
 
 impl Spared {
-    /// Has the log forget what they lack, if it is time and the state can do without it. Whoever is down and
-    /// lags further gets a snapshot, too.
+    /// Purges the paused followers' next entries, if the interval has passed and the state does not need them. A follower that is down and lags further then needs a snapshot too.
     async fn look(&mut self, replica: &Replica) -> Result<(), Error> {
         let Some(began) = self.began(replica) else {
             return Ok(());
@@ -86,8 +83,7 @@ impl Spared {
         {
             return Ok(());
         }
-        // A new leader cannot search the log of a follower that it sends nothing. openraft ends that search
-        // only when all that the leader had at its election is purged.
+        // A new leader cannot probe the log of a paused follower. openraft ends the probe only when everything that the leader had at its election is purged.
         let lacks = |id| {
             replica
                 .matched(id)
@@ -112,7 +108,7 @@ impl Spared {
         Ok(())
     }
 
-    /// See the field; `None` unless this node leads.
+    /// An index at or after this leader's first entry in its term; `None` unless this node leads.
     fn began(&mut self, replica: &Replica) -> Option<u64> {
         let Leadership { term, mine, .. } = *replica.leadership().borrow();
         let last = replica
@@ -124,8 +120,7 @@ impl Spared {
     }
 }
 
-/// Whether the log holds bodies, and so few that they fit into this node's state and on each spared follower.
-/// Otherwise one old message would keep the log, and with it the snapshot from being offered.
+/// Whether the log holds message bodies, and few enough to fit in this node's state and on each paused follower. Unless they are moved, one old message would pin the log and prevent the snapshot.
 fn are_bodies_few(replica: &Replica) -> bool {
     let bytes = replica.state().bytes_in_log();
     let room = replica.state().room();
@@ -139,8 +134,7 @@ fn are_bodies_few(replica: &Replica) -> bool {
         && replica.reports().spared().iter().all(fits)
 }
 
-/// The log's bound now: what is kept only so that followers who were away need no snapshot goes when room is
-/// short.
+/// The log's current size limit. When disk space is low, entries kept only to save lagging followers a snapshot are purged.
 fn bound(is_short: bool, bytes_max: u64) -> u64 {
     if is_short {
         bytes_max.min(SHORT_OF_ROOM_BYTES_MAX)
@@ -149,9 +143,7 @@ fn bound(is_short: bool, bytes_max: u64) -> u64 {
     }
 }
 
-/// Purges the log if it is over its bound. What the state has in it stays, so a backlog is not written again,
-/// and the log is as long as the backlog; unless more of it is of no use than of use, or it takes up half of
-/// its room. Returns up to where it was asked to be purged.
+/// Purges the log if it exceeds its limit. Entries whose bodies the state references are kept, so that a backlog is not written twice, unless most of the log is garbage or it uses half its quota. Returns the index up to which a purge was requested.
 async fn keep_within_bounds(replica: &Replica, bytes_max: u64) -> Result<Option<u64>, Error> {
     let log = replica.log();
     let state = replica.state();
@@ -188,14 +180,12 @@ async fn keep_within_bounds(replica: &Replica, bytes_max: u64) -> Result<Option<
     purge(replica, upto).await.map(Some)
 }
 
-/// openraft keeps what a replication stream may still have to send. If that is as much as the whole bound
-/// since the purge up to `asked` was asked for, a follower does not keep up: the log is not kept for it any
-/// more, and it will be given a snapshot.
+/// Resets the streams of followers that hold back the purge requested up to `asked` by more than the log's size limit. openraft retains whatever a stream may still have to send. These followers catch up from a snapshot instead.
 fn let_go_of_laggards(replica: &Replica, asked: Option<u64>, bytes_max: u64) -> Result<(), Error> {
     let Some(asked) = asked else { return Ok(()) };
     let log = replica.log();
     let first_bytes = log.index_leaving(log.bytes().saturating_sub(bytes_max));
-    // Where the stretch of useless entries is longer than the bound, this one ends within it.
+    // This index is below `asked` if the entries awaiting the purge exceed the limit.
     if first_bytes.is_none_or(|id| id.index >= asked) || planted(Bug::LaggardHoldsLog) {
         return Ok(());
     }
@@ -214,16 +204,14 @@ fn let_go_of_laggards(replica: &Replica, asked: Option<u64>, bytes_max: u64) -> 
     Ok(())
 }
 
-/// Up to where the log may go in view of the snapshots that are being sent: what follows them is needed soon.
-/// But one that takes for ever does not let the log grow for ever.
+/// The purge limit imposed by snapshots in flight, whose following entries are needed soon. It is lifted once the log is too large, so that a slow transfer cannot grow it without bound.
 fn kept_for_snapshots(under_way: Option<u64>, bytes: u64, bytes_max: u64) -> u64 {
     under_way
         .filter(|_| bytes <= bytes_max.saturating_mul(INFLIGHT_FACTOR))
         .unwrap_or(u64::MAX)
 }
 
-/// Has openraft take a snapshot, which is a flush of the state, and forget the log before it.
-/// Returns up to where the log may go now.
+/// Asks openraft to take a snapshot, which flushes the state, and to purge the log up to `upto`. Returns the index up to which it can purge now.
 async fn purge(replica: &Replica, upto: u64) -> Result<u64, Error> {
     let snapshot = replica
         .raft()
@@ -235,7 +223,7 @@ async fn purge(replica: &Replica, upto: u64) -> Result<u64, Error> {
     if snapshot < upto {
         replica.raft().trigger().snapshot().await?;
     }
-    // Purges as far as the last finished snapshot reaches; the next round goes on from there.
+    // Purges only up to the last finished snapshot; the next round continues from there.
     replica.raft().trigger().purge_log(upto).await?;
     Ok(upto.min(snapshot))
 }

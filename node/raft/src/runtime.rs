@@ -9,7 +9,7 @@ use openraft_rt_tokio::TokioRuntime as Tokio;
 #[derive(Debug)]
 pub struct Runtime(Tokio);
 
-/// The same for hyper and tonic.
+/// The equivalent executor for hyper and tonic.
 #[derive(Clone, Copy)]
 pub(crate) struct Executor;
 

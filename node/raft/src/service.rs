@@ -32,8 +32,7 @@ use seats::{Seat, Shared};
 
 pub use port::Port;
 
-/// What the peer API answers from. It serves from the moment the node starts: a node without an identity says
-/// so, which is how a cluster forms.
+/// The peer API's handler. It serves from startup, even before the node has an identity, because cluster formation depends on that response.
 #[derive(Clone)]
 pub struct PeerApi(Arc<Shared>);
 
@@ -42,61 +41,61 @@ pub struct PeerApi(Arc<Shared>);
 pub struct LocalNode {
     /// Its name.
     pub name: String,
-    /// Its data directory.
+    /// The unique id of its data directory.
     pub incarnation: [u8; 16],
-    /// Where it is reached.
+    /// Its addresses.
     pub place: Place,
-    /// What its program reads and writes.
+    /// The format versions that its build reads and writes.
     pub versions: Versions,
 }
 
-/// A new node that asks for membership. Dropping `answer` tells it to ask again.
+/// A new node's join request. Dropping `answer` makes the node retry.
 #[derive(Debug)]
 pub struct Join {
-    /// Who asks.
+    /// The joining node.
     pub new: NewNode,
-    /// What becomes of it.
+    /// The reply channel.
     pub answer: oneshot::Sender<Result<Joined, NotJoined>>,
 }
 
-/// What a node that asks for membership is told.
+/// The response to a join request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Joined {
     /// It is a member.
     Member {
         /// Its id.
         id: u64,
-        /// Index of a membership that it is in.
+        /// The index of a membership entry that includes it.
         joined_at: u64,
     },
-    /// Another node leads, which serves its peers there, if one is known.
+    /// Another node leads; holds its peer address, if known.
     Elsewhere(Option<String>),
 }
 
-/// Why a node is not taken in.
+/// Why a join request failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotJoined {
-    /// Not as it is.
+    /// Rejected permanently.
     #[error("{0}")]
     Refused(String),
-    /// Not now.
+    /// Rejected for now; the node should retry.
     #[error("{0}")]
     Later(String),
 }
 
-/// Whether the asking node, which was a member, is none any more. An id that has left never comes back.
+/// Whether the calling node, a former member, has been removed. Ids are never reused.
 fn has_removed(replica: &Replica, asking: &wire::HelloRequest) -> bool {
     let (index, members) = replica.applied_membership();
     index >= asking.joined_at && !members.is_empty() && !members.contains(&asking.node_id)
 }
 
-/// Ends the replica if a leader names an active version that this program does not read.
+/// Stops the replica if a leader announces an active version that this build cannot read.
 fn leave_if_unfit(replica: &Replica, asking: &wire::HelloRequest) {
     let is_member = replica
         .incarnation_of(asking.node_id)
         .is_some_and(|it| it == asking.incarnation[..]);
     if asking.active_version != 0 && is_member {
-        // What it returns is said at the gate.
+        // The gate reports the failure itself.
         let _ = replica
             .gate()
             .check(asking.active_version, "the cluster's data");
@@ -174,7 +173,7 @@ impl Peer for PeerApi {
                 Err(refusal())
             };
         }
-        // Answered before the identity is on disk: the former asks again until a hello shows the identity.
+        // Respond before the identity is persisted: the founder retries until a hello shows it.
         self.0
             .adoptions
             .try_send(request)
@@ -286,7 +285,7 @@ impl Peer for PeerApi {
             ));
         }
         response.report = Some(report_to_wire(&report, replica.wall_ms()));
-        // Only who leads is answered; what it says is for this replica if that has another digest there.
+        // Exchange digests only with a current leader, and stop if its verdict shows that this replica has diverged.
         if !matches!(response.result, Some(Answer::HigherVote(_))) {
             let now = digest_check::now(replica.state());
             response.checkpoint = replica.checkpoints().answer(asked, now).map(Into::into);

@@ -8,32 +8,29 @@ use openraft::{Config, SnapshotPolicy};
 use crate::error::Error;
 use crate::peers::{PEER_MESSAGE_BYTES_MAX, READ_ENTRIES_MAX};
 
-/// A volume that writes so fast is slow, and does not hang.
+/// The write rate of a slow but working volume.
 const SLOW_BYTES_PER_SECOND: u64 = 32 << 20;
 
-/// Times and sizes of a replica.
+/// A replica's timeouts and size limits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// The leader speaks to its followers this often, in milliseconds.
+    /// The heartbeat interval, in milliseconds.
     pub heartbeat_ms: u64,
     /// A follower that hears nothing campaigns after at least `election_ms_max` plus this, in milliseconds.
     pub election_ms_min: u64,
     /// How long the leader's lease lasts, in milliseconds; a silent leader is replaced within twice this.
     pub election_ms_max: u64,
-    /// The log is purged when it holds more than this, in bytes, and about half of it is kept; more, while
-    /// messages in queues need it: see `retention.rs`.
+    /// The log is purged to about half this size in bytes when it exceeds it. More is kept while queued messages need it; see `retention.rs`.
     pub log_bytes_max: u64,
-    /// How often the size of the log is looked at.
+    /// How often to check the log's size.
     pub retention_interval: Duration,
-    /// A snapshot, which may take as long as it likes, is given up when it does not get on for so long.
+    /// A snapshot transfer has no overall deadline, but is aborted after this long without progress.
     pub snapshot_stall: Duration,
-    /// A snapshot is sent no faster than this; 0: no limit.
+    /// The snapshot rate limit; 0 means unlimited.
     pub snapshot_bytes_per_second: u64,
-    /// Longest message that a peer takes, in bytes. Less only where a test wants to see what happens beyond
-    /// it.
+    /// The largest message that a peer accepts, in bytes. Only tests lower it.
     pub peer_message_bytes_max: usize,
-    /// A log is stalled if something waits for its disk and for so long nothing gets there: its node does not
-    /// lead. Nor, after a tenth of it, does one that takes no more because what waits is all it may hold.
+    /// A log is stalled if pending writes make no progress for this long, and its node then gives up leadership. With a full write buffer, it does so after a tenth of this time.
     pub log_stall_after: Duration,
 }
 
@@ -54,25 +51,23 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// Of a node that has not reported for so long nothing is known.
+    /// A disk report expires after this long.
     pub(crate) fn silent_after(&self) -> Duration {
         Duration::from_millis(2 * self.election_ms_max)
     }
 
-    /// A log that takes no more is blocked when for so long nothing got to its disk. A long write gets the
-    /// time that a slow volume needs for it.
+    /// How long a log with a full write buffer may make no progress before it counts as blocked. A large write gets the extra time that a slow volume needs for it.
     pub(crate) fn log_blocked_after(&self, writing_bytes: u64) -> Duration {
         self.log_stall_after / 10
             + Duration::from_millis(writing_bytes * 1000 / SLOW_BYTES_PER_SECOND)
     }
 
-    /// A leader is not asked to let another lead because its log is blocked before it has led for so long:
-    /// where all disks are slow, leadership would go round.
+    /// How long a node must have led before it hands over because of a blocked log. Otherwise leadership would keep rotating when all disks are slow.
     pub(crate) fn settled_after(&self) -> Duration {
         self.log_stall_after
     }
 
-    /// openraft's own settings. Why each is as it is: docs/adr/001-openraft-alpha.md.
+    /// The openraft configuration. See docs/adr/001-openraft-alpha.md for the rationale.
     pub(crate) fn config(&self) -> Result<Arc<Config>, Error> {
         let config = Config {
             cluster_name: "quorate".into(),
@@ -81,7 +76,7 @@ impl Settings {
             election_timeout_max: self.election_ms_max,
             enable_pre_vote: Some(true),
             quorum_loss_probe_interval: Some(2 * self.election_ms_max),
-            // Snapshots and purges go by bytes: see retention.rs.
+            // Snapshots and purges are triggered by size in bytes; see `retention.rs`.
             snapshot_policy: SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: u64::MAX,
             // A follower gets a snapshot only when its part of the log is gone.

@@ -26,22 +26,21 @@ use crate::types::{Vote, log_id_from_store, log_id_to_wire, vote_from_wire, vote
 
 pub use receive::receive;
 
-/// Chunks that wait to be sent. One may have the longest row, of some MiB; besides it one is read and one
-/// written.
+/// How many chunks may be queued for sending, besides one being read and one being written. Each may hold a row of several MiB.
 const CHUNKS_IN_FLIGHT: usize = 1;
-/// How late [`Bug::SnapshotClaimsTooMuch`] looks.
+/// The delay with which [`Bug::SnapshotClaimsTooMuch`] reads the applied index.
 const LATE: Duration = Duration::from_millis(100);
-/// A snapshot can resume after so many of the last chunks: four times what fits a stream's window.
+/// How many recent chunks a transfer can resume from: four times what fits in a stream's window.
 const MARKS_MAX: usize = 256;
-/// After the last chunk a snapshot can resume for so long at most: a lost connection shows within 4 s.
+/// How long a transfer stays resumable after its last chunk. A lost connection is detected within 4 s.
 const LINGER: Duration = Duration::from_secs(5);
-/// A receiver that cannot be reached is asked this often.
+/// How often to retry an unreachable receiver.
 const ASK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Why a snapshot was not sent.
 #[derive(Debug, thiserror::Error)]
 pub enum NotSent {
-    /// The receiver has no room for it, or is about to install another.
+    /// The receiver lacks the disk space, or is about to install another snapshot.
     #[error("{0}")]
     Refused(String),
     /// The connection failed.
@@ -57,7 +56,7 @@ impl From<Status> for NotSent {
         let what = status.message().to_owned();
         match status.code() {
             Code::ResourceExhausted => NotSent::Refused(what),
-            // What the receiver itself answers has no source.
+            // A status that the receiver returned has no source error; a transport failure does.
             _ if std::error::Error::source(&status).is_some() => NotSent::Interrupted(what),
             _ => NotSent::Failed(what),
         }
@@ -95,8 +94,7 @@ pub async fn send(
         vote: Some(vote_to_wire(vote)),
         last: Some(log_id_to_wire(&log_id_from_store(last))),
         membership: snapshot.membership(),
-        // What is active now may be later than what the rows say. Whoever cannot read it cannot take part
-        // anyway.
+        // The current active version may be newer than the snapshot's, but a node that cannot read it cannot participate anyway.
         version: quorate_machine::read::active_version(&state.read()).map_err(failed)?,
         bytes: snapshot.bytes(),
         ..Default::default()
@@ -128,17 +126,17 @@ pub async fn send(
 /// A snapshot that is being sent.
 struct Sending {
     head: wire::SnapshotHead,
-    /// They hold their part of the log, so they are released soon after the last one.
+    /// The chunks pin part of the log, so they are released soon after the last one is sent.
     chunks: Option<Chunks>,
     throttle: Throttle,
-    /// The ends of the last chunks.
+    /// Resume points at the ends of the most recent chunks.
     marks: VecDeque<Mark>,
-    /// Rows that are sent again are no progress.
+    /// The highest row count reached. Resent rows do not count as progress.
     rows_most: u64,
     began: Instant,
 }
 
-/// All that was sent up to the end of a chunk.
+/// A resume point at the end of a chunk.
 #[derive(Clone, Default)]
 struct Mark {
     digest: Digest,
@@ -170,7 +168,7 @@ impl Sending {
             if let Err(why) = self.produce(parts, progress).await {
                 return why;
             }
-            // A short one is sent again sooner than it is waited for.
+            // Resending a small snapshot is quicker than lingering for the full time.
             tokio::time::sleep(LINGER.min(self.began.elapsed())).await;
             self.chunks = None;
             std::future::pending().await
@@ -187,7 +185,7 @@ impl Sending {
             .ok_or_else(|| failed("the response has no vote"))
     }
 
-    /// A channel that is closed shows in the answer.
+    /// Feeds the chunks into `parts`. Send errors are ignored, because the response reports the failure.
     async fn produce(
         &mut self,
         parts: mpsc::Sender<wire::SnapshotRequest>,
@@ -257,7 +255,7 @@ impl Sending {
         }
     }
 
-    /// Goes back to the end of what has arrived.
+    /// Rewinds to the end of what the receiver has.
     async fn rewind(&mut self, arrived: Bytes) -> Result<(), NotSent> {
         let at = self
             .marks

@@ -26,18 +26,18 @@ use crate::types::{
     members_to_bytes,
 };
 
-/// How long an entry waits when a simulation wants to see commit and apply apart.
+/// The delay that a simulation injects between committing and applying an entry.
 const SLOW: Duration = Duration::from_millis(20);
 
-/// openraft over this state machine.
+/// The openraft instance for this state machine.
 pub(crate) type Raft = openraft::Raft<Types, StateMachine>;
 
-/// What the shell is told of an applied entry.
+/// Notifies the node of an applied entry.
 #[derive(Debug)]
 pub struct Applied {
     /// Index of the entry.
     pub index: u64,
-    /// What the leader's shell has to do.
+    /// Side effects for the leader to perform.
     pub effects: Vec<quorate_machine::effect::Effect>,
     /// The ids of the queues that it may have changed or deleted.
     pub queues: Vec<u64>,
@@ -64,8 +64,7 @@ pub struct StateMachine {
 }
 
 impl StateMachine {
-    /// Wraps the state of a shard. Every applied entry is told to `applied`; its reader only hands it on, so
-    /// what waits there is bounded by the entries in flight. What cannot be read is said at the gate.
+    /// Wraps a shard's state. Every applied entry is sent to `applied`, whose reader only forwards it, so the channel is bounded by the entries in flight. Unreadable data is reported to `gate`.
     pub fn new(state: State, applied: mpsc::UnboundedSender<Applied>, gate: Gate) -> Self {
         Self {
             state,
@@ -81,12 +80,11 @@ impl StateMachine {
         self.checkpoints.clone()
     }
 
-    /// What is counted.
     pub(crate) fn meters(&self) -> Arc<Meters> {
         self.meters.clone()
     }
 
-    /// The rows.
+    /// The underlying state.
     pub fn state(&self) -> &State {
         &self.state
     }
@@ -115,7 +113,7 @@ impl StateMachine {
             .note(u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX));
         self.meters.entries.note(entry.len() as u64);
         self.show(id, Some(entry));
-        // The receiver lives in the shell; while the node shuts down nobody needs the effects.
+        // The node owns the receiver, and does not need the effects while it shuts down.
         let _ = self.applied.send(Applied {
             index: id.index,
             effects: outcome.effects,
@@ -231,7 +229,7 @@ impl RaftStateMachine<Types> for StateMachine {
     ) -> io::Result<()> {
         let SnapshotData::Received(received) = data else {
             return Ok(());
-        }; // our own state is already here
+        }; // a local snapshot is already installed
         let last = meta
             .last_log_id
             .as_ref()
@@ -248,7 +246,7 @@ impl RaftStateMachine<Types> for StateMachine {
                 quorate_machine::read::next_deadline(&state).map_err(io::Error::other)?,
             )
         };
-        // Its head said so, too, or lied.
+        // Check again, in case the snapshot's header was wrong.
         self.gate
             .check(active, "the snapshot")
             .map_err(io::Error::other)?;

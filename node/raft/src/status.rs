@@ -8,16 +8,16 @@ use quorate_proto::peer::v1 as wire;
 use crate::peers::{self, Me};
 use crate::transport::Transport;
 
-/// How a replica is doing.
+/// A replica's status.
 #[derive(Debug, Clone, Default)]
 pub struct ReplicaStatus {
-    /// Of which shard.
+    /// Its shard.
     pub shard: u32,
-    /// Its member id there; 0 if its node's release does not say.
+    /// Its member id in the shard; 0 if its node's release does not report it.
     pub id: u64,
     /// Whether it votes there, as far as it knows.
     pub voter: bool,
-    /// How many vote there; 0 if its node's release does not say.
+    /// The number of voters in the shard; 0 if its node's release does not report it.
     pub voters: u32,
     /// `leader`, `follower`, `learner` or `candidate`.
     pub role: String,
@@ -25,13 +25,13 @@ pub struct ReplicaStatus {
     pub term: u64,
     /// Index of the last entry of its log.
     pub last: u64,
-    /// … of the last that it knows to be committed.
+    /// The last index that it knows to be committed.
     pub committed: u64,
-    /// … of the last that it has applied.
+    /// The last applied index.
     pub applied: u64,
-    /// … of the last whose effects are on disk.
+    /// The last index whose effects are on disk.
     pub flushed: u64,
-    /// … of the last that was removed from its log.
+    /// The last index purged from its log.
     pub purged: u64,
     /// Index at which the digest was taken.
     pub digest_index: u64,
@@ -41,23 +41,23 @@ pub struct ReplicaStatus {
     pub disk_free: u64,
     /// Bytes that can still be stored.
     pub room: u64,
-    /// Of these, bytes that are kept for what makes room.
+    /// The part of `room` that is reserved for operations that free space.
     pub reserve: u64,
     /// `ok`, `low`, `short`, `waiting` or `stalled`.
     pub disk: String,
-    /// For so long nothing of what waits for the log's disk got there, in milliseconds.
+    /// How long pending log writes have made no progress, in milliseconds.
     pub log_stalled_ms: u64,
-    /// Others are to lead.
+    /// Whether it is drained of leadership.
     pub drained: bool,
     /// The node's wall clock, in milliseconds since 1970.
     pub clock_ms: u64,
-    /// How often the cluster went on without most of its members.
+    /// How many times the cluster has recovered from losing a majority.
     pub data_loss_epoch: u64,
     /// Where its positions and tokens continued after the last such loss, or 0.
     pub numbers_from: u64,
-    /// Bytes of the file of its state.
+    /// The size of its state file, in bytes.
     pub state_bytes: u64,
-    /// Of these, bytes of free pages, which a compaction gives back to the file system.
+    /// The part of `state_bytes` in free pages, which a compaction returns to the file system.
     pub state_free_bytes: u64,
 }
 
@@ -93,10 +93,10 @@ impl From<wire::PeerReplica> for ReplicaStatus {
     }
 }
 
-/// Asks another member for its replica. A member of shard 0, or a data node, lists all its replicas.
+/// Fetches the status of another member's replica. A member of shard 0, or a data node, lists all its replicas.
 ///
 /// # Errors
-/// Why it gave no answer within the deadline, in words.
+/// A message if the call fails or times out.
 pub async fn fetch_status(
     transport: &Arc<dyn Transport>,
     me: &Me,
@@ -119,11 +119,10 @@ pub async fn fetch_status(
         .collect())
 }
 
-/// Tells another member to let others lead, or that it may lead again. Returns when it does not lead any
-/// more, or when nobody took over within [`HAND_OVER_TIMEOUT`](crate::HAND_OVER_TIMEOUT).
+/// Drains another member of leadership, or undoes that. Returns once it no longer leads, or if no node took over within [`HAND_OVER_TIMEOUT`](crate::HAND_OVER_TIMEOUT).
 ///
 /// # Errors
-/// Why it gave no answer within the deadline, in words.
+/// A message if the call fails or times out.
 pub async fn ask_to_drain(
     transport: &Arc<dyn Transport>,
     me: &Me,
@@ -143,10 +142,10 @@ pub async fn ask_to_drain(
     Ok(())
 }
 
-/// Tells another member to go on alone. It answers before it does.
+/// Asks another member to recover as the only member. It responds before doing so.
 ///
 /// # Errors
-/// Why it gave no answer within the deadline, in words.
+/// A message if the call fails or times out.
 pub async fn ask_to_recover(
     transport: &Arc<dyn Transport>,
     me: &Me,

@@ -5,17 +5,17 @@ use std::time::Duration;
 use quorate_terms::limits::RATE_MIN;
 use tokio::time::Instant;
 
-/// So much time that was not used is made up for: timers fire late.
+/// How much unused time carries over, to compensate for late timers.
 const SLACK: Duration = Duration::from_millis(50);
 
-/// See the module.
+/// Limits a task to a number of bytes per second.
 pub struct Throttle {
     bytes_per_second: u64,
     paid_until: Instant,
 }
 
 impl Throttle {
-    /// 0 means no limit, and less than [`RATE_MIN`] means that.
+    /// 0 means unlimited. Any other rate below [`RATE_MIN`] is raised to it.
     pub fn new(bytes_per_second: u64) -> Self {
         Self {
             bytes_per_second,
@@ -23,7 +23,7 @@ impl Throttle {
         }
     }
 
-    /// Waits for the time that so many bytes take.
+    /// Waits as long as `bytes` take at this rate.
     pub async fn pass(&mut self, bytes: u64) {
         if self.bytes_per_second == 0 {
             return;

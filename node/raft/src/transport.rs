@@ -13,7 +13,7 @@ use tonic::transport::server::Connected;
 
 pub use reserved::Reserved;
 
-/// A connection. Whoever knows of a transport that says more of it may look whether it is of that one.
+/// A connection. It can be downcast to a transport's concrete type for more details.
 pub trait Io: AsyncRead + AsyncWrite + Send + Unpin + Any {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin + Any> Io for T {}
@@ -39,11 +39,10 @@ pub trait Listener: Send + 'static {
     fn local_addr(&self) -> io::Result<SocketAddr>;
 }
 
-/// So many connections may wait to be accepted, if the system allows for it. Who finds no room tries again
-/// after a second: with the 128 of the standard library a busy node kept its clients waiting.
+/// The listen backlog, if the system allows it. A client that overflows it retries only after a second, so the standard library's 128 is too small for a busy node.
 const BACKLOG: u32 = 4096;
 
-/// TCP, without delay for small packets.
+/// TCP with `TCP_NODELAY`.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Tcp;
 
@@ -61,7 +60,7 @@ impl Transport for Tcp {
     }
 }
 
-/// Listens on the first of the addresses of `host:port` where it can.
+/// Listens on the first address of `host:port` that can be bound.
 async fn bind(addr: String) -> io::Result<TcpListener> {
     let mut failed = io::Error::new(
         io::ErrorKind::InvalidInput,
@@ -73,7 +72,7 @@ async fn bind(addr: String) -> io::Result<TcpListener> {
         } else {
             TcpSocket::new_v6()?
         };
-        // A node that comes back finds its port free, as with the standard library.
+        // Lets a restarted node rebind its port, as the standard library does.
         socket.set_reuseaddr(true)?;
         match socket.bind(addr).and_then(|()| socket.listen(BACKLOG)) {
             Ok(listener) => return Ok(listener),

@@ -20,7 +20,7 @@ pub struct Commands(pub Bytes);
 
 impl fmt::Debug for Commands {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} bytes", self.0.len()) // openraft prints entries; bodies are nobody's business
+        write!(f, "{} bytes", self.0.len()) // openraft logs entries, and bodies are confidential
     }
 }
 
@@ -30,11 +30,11 @@ impl fmt::Display for Commands {
     }
 }
 
-/// What the machine answered to the commands of one entry, in their order.
+/// The state machine's replies to the commands of one entry, in order.
 #[derive(Debug)]
 pub struct Answers(pub Vec<Outcome>);
 
-/// What the membership says of a node.
+/// A node's record in the membership.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Peer {
     /// Stable name, such as a pod's.
@@ -43,9 +43,9 @@ pub struct Peer {
     pub peer_addr: String,
     /// `host:port` of the client API.
     pub client_addr: String,
-    /// Drawn once for each data directory.
+    /// A random id, generated once per data directory.
     pub incarnation: [u8; 16],
-    /// What its program reads and writes, as it said last.
+    /// The format versions that it last declared.
     pub versions: Versions,
 }
 
@@ -77,13 +77,11 @@ impl openraft::RaftTypeConfig for Types {
     type ErrorSource = openraft::AnyError;
 }
 
-/// How the answer to a proposal comes back from openraft: called once with the result, or with `None` if
-/// openraft dropped it: what became of the entry is unknown. Runs inside openraft's tasks, so it only hands
-/// the result on.
+/// The completion callback of a proposal. It is called once with the result, or with `None` if openraft dropped it and the outcome is unknown. It runs inside openraft's tasks, so it must only forward the result.
 pub struct Done<T: Send + 'static>(Option<Box<dyn FnOnce(Option<T>) + Send>>);
 
 impl<T: Send + 'static> Done<T> {
-    /// Calls `call` when the result is there.
+    /// Calls `call` when the result is available.
     pub fn new(call: impl FnOnce(Option<T>) + Send + 'static) -> Self {
         Self(Some(Box::new(call)))
     }
@@ -121,7 +119,7 @@ pub type Members = StoredMembership<LeaderId, Membership<u64, Peer>>;
 /// The result of a proposal.
 pub type WriteResult = ClientWriteResult<Types>;
 
-/// The log id as the log keeps it.
+/// Converts a log id to the storage format.
 pub fn log_id_to_store(id: &LogId) -> log::LogId {
     log::LogId {
         term: id.leader_id.term,
@@ -130,7 +128,7 @@ pub fn log_id_to_store(id: &LogId) -> log::LogId {
     }
 }
 
-/// The log id as openraft wants it.
+/// Converts a log id from the storage format.
 pub fn log_id_from_store(id: log::LogId) -> LogId {
     LogId {
         leader_id: LeaderId {
@@ -141,7 +139,7 @@ pub fn log_id_from_store(id: log::LogId) -> LogId {
     }
 }
 
-/// The log id as peers send it.
+/// Converts a log id to the wire format.
 pub fn log_id_to_wire(id: &LogId) -> wire::LogId {
     wire::LogId {
         term: id.leader_id.term,
@@ -150,7 +148,7 @@ pub fn log_id_to_wire(id: &LogId) -> wire::LogId {
     }
 }
 
-/// The log id as openraft wants it.
+/// Converts a log id from the wire format.
 pub fn log_id_from_wire(id: wire::LogId) -> LogId {
     LogId {
         leader_id: LeaderId {
@@ -161,7 +159,7 @@ pub fn log_id_from_wire(id: wire::LogId) -> LogId {
     }
 }
 
-/// The vote as the log keeps it.
+/// Converts a vote to the storage format.
 pub fn vote_to_store(vote: &Vote) -> log::Vote {
     log::Vote {
         term: vote.leader_id.term,
@@ -170,7 +168,7 @@ pub fn vote_to_store(vote: &Vote) -> log::Vote {
     }
 }
 
-/// The vote as openraft wants it.
+/// Converts a vote from the storage format.
 pub fn vote_from_store(vote: log::Vote) -> Vote {
     Vote {
         leader_id: LeaderId {
@@ -181,7 +179,7 @@ pub fn vote_from_store(vote: log::Vote) -> Vote {
     }
 }
 
-/// The vote as peers send it.
+/// Converts a vote to the wire format.
 pub fn vote_to_wire(vote: &Vote) -> wire::Vote {
     wire::Vote {
         term: vote.leader_id.term,
@@ -190,7 +188,7 @@ pub fn vote_to_wire(vote: &Vote) -> wire::Vote {
     }
 }
 
-/// The vote as openraft wants it.
+/// Converts a vote from the wire format.
 pub fn vote_from_wire(vote: wire::Vote) -> Vote {
     Vote {
         leader_id: LeaderId {
@@ -201,14 +199,14 @@ pub fn vote_from_wire(vote: wire::Vote) -> Vote {
     }
 }
 
-/// The entry as the log keeps it. The commands are shared, not copied.
+/// Converts an entry to a log record. The commands are shared, not copied.
 pub fn entry_to_record(entry: Entry) -> Record {
     let id = log_id_to_store(&entry.log_id);
     let (kind, payload) = payload_to_bytes(entry.payload);
     Record { id, kind, payload }
 }
 
-/// The entry as openraft wants it; an error if the membership cannot be read.
+/// Converts a log record to an entry. Fails if it holds an unreadable membership.
 pub fn entry_from_record(record: Record) -> Result<Entry, Unreadable> {
     let payload = payload_from_bytes(record.kind, record.payload)?;
     Ok(Entry {
@@ -217,7 +215,7 @@ pub fn entry_from_record(record: Record) -> Result<Entry, Unreadable> {
     })
 }
 
-/// The entry as peers send it.
+/// Converts an entry to the wire format.
 pub fn entry_to_wire(entry: Entry) -> wire::Entry {
     let id = Some(log_id_to_wire(&entry.log_id));
     let (kind, payload) = payload_to_bytes(entry.payload);
@@ -228,7 +226,7 @@ pub fn entry_to_wire(entry: Entry) -> wire::Entry {
     }
 }
 
-/// The entry as openraft wants it; an error if a part is missing or unknown.
+/// Converts an entry from the wire format. Fails if a part is missing or unknown.
 pub fn entry_from_wire(entry: wire::Entry) -> Result<Entry, Unreadable> {
     let id = entry.id.ok_or(Unreadable("an entry without a log id"))?;
     let kind = match entry.kind {
@@ -262,7 +260,7 @@ fn payload_from_bytes(kind: Kind, payload: Bytes) -> Result<Payload, Unreadable>
     })
 }
 
-/// A membership of which nothing is lost: what this program does not know may say who votes.
+/// Decodes a membership, rejecting unknown fields because they might affect who votes.
 fn membership_from_bytes(bytes: Bytes) -> Result<MembershipRecord, Unreadable> {
     let length = bytes.len();
     let record = MembershipRecord::decode(bytes)
@@ -359,7 +357,7 @@ pub fn members_from_bytes(bytes: &Bytes) -> Result<Members, Unreadable> {
     Ok(Members::new(log_id, record.try_into()?))
 }
 
-/// A member as peers send it.
+/// Converts a member to the wire format.
 pub fn peer_to_wire(id: u64, peer: &Peer) -> wire::Member {
     wire::Member {
         id,
@@ -371,7 +369,7 @@ pub fn peer_to_wire(id: u64, peer: &Peer) -> wire::Member {
     }
 }
 
-/// The versions as peers send them.
+/// Converts supported versions to the wire format.
 pub fn versions_to_wire(versions: Versions) -> wire::Versions {
     let Versions {
         reads_from,

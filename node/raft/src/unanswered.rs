@@ -10,11 +10,11 @@ use parking_lot::Mutex;
 use quorate_simpoint::{Bug, planted};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The side of a stream that takes requests.
+/// The request side of a stream's byte budget.
 #[derive(Clone)]
 pub(crate) struct Requests(Arc<Shared>);
 
-/// The side that answers them, in their order. When it is dropped no request is taken any more.
+/// The response side, which releases the budget in request order. Dropping it rejects further requests.
 pub(crate) struct Answers(Arc<Shared>);
 
 struct Shared {
@@ -23,8 +23,7 @@ struct Shared {
     held: Mutex<VecDeque<OwnedSemaphorePermit>>,
 }
 
-/// The two sides of a stream, of which so many bytes are taken before the first of them is answered; a longer
-/// request is taken alone.
+/// Creates the two sides for a stream with at most `bytes_max` unacknowledged bytes. A larger request is admitted alone.
 pub(crate) fn sides(bytes_max: u64) -> (Requests, Answers) {
     let bytes_max = u32::try_from(bytes_max).unwrap_or(u32::MAX).max(1);
     let budget = Arc::new(Semaphore::new(bytes_max as usize));
@@ -37,7 +36,7 @@ pub(crate) fn sides(bytes_max: u64) -> (Requests, Answers) {
 }
 
 impl Requests {
-    /// Waits until a request of so many bytes may be taken. False if nobody answers any more.
+    /// Waits for budget for a request of this size. Returns false if the response side was dropped.
     pub(crate) async fn take(&self, bytes: usize) -> bool {
         if planted(Bug::ReadyIgnored) {
             return true;
@@ -54,7 +53,7 @@ impl Requests {
 }
 
 impl Answers {
-    /// The first request that was taken and not answered is answered.
+    /// Releases the budget of the oldest unanswered request.
     pub(crate) fn answered(&self) {
         self.0.held.lock().pop_front();
     }

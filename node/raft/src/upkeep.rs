@@ -9,37 +9,37 @@ use quorate_proto::peer::v1 as wire;
 use crate::peers::{self, Me};
 use crate::transport::Transport;
 
-/// What is to be done.
+/// The kind of maintenance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Work {
-    /// Free pages of the state go back to the file system.
+    /// Returns the state's free pages to the file system.
     Compact,
-    /// The log and the state are read and checked.
+    /// Reads and verifies the log and the state.
     Scrub {
         /// 0: no limit.
         bytes_per_second: u64,
     },
 }
 
-/// One piece of work. A replica does one at a time.
+/// One maintenance job. A replica runs one at a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Upkeep {
-    /// Chosen by whoever asks. The same again asks how far it is.
+    /// Chosen by the caller. Repeating a request polls its progress.
     pub id: u64,
-    /// What is to be done.
+    /// The kind of maintenance.
     pub work: Work,
 }
 
-/// How far it is.
+/// The progress of a maintenance job.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SoFar {
-    /// It is over.
+    /// Whether it has finished.
     pub done: bool,
-    /// Bytes that were given back, or checked.
+    /// Bytes freed or verified.
     pub bytes: u64,
 }
 
-/// The work that was asked for last, and what has come of it.
+/// The most recently requested job, and its progress or error.
 pub(crate) type Last = Option<(Upkeep, Result<SoFar, String>)>;
 
 impl From<&wire::UpkeepRequest> for Upkeep {
@@ -54,7 +54,7 @@ impl From<&wire::UpkeepRequest> for Upkeep {
     }
 }
 
-/// What [`ask_for_upkeep`] is answered.
+/// Builds the response to [`ask_for_upkeep`].
 pub(crate) fn answer(outcome: Result<SoFar, String>) -> wire::UpkeepResponse {
     match outcome {
         Ok(SoFar { done, bytes }) => wire::UpkeepResponse {
@@ -69,10 +69,10 @@ pub(crate) fn answer(outcome: Result<SoFar, String>) -> wire::UpkeepResponse {
     }
 }
 
-/// Asks another member for it.
+/// Starts or polls a maintenance job on another member.
 ///
 /// # Errors
-/// Why it is not done, as the rest of a sentence that begins with the member's name.
+/// The reason for the failure, phrased to follow the member's name.
 pub async fn ask_for_upkeep(
     transport: &Arc<dyn Transport>,
     me: &Me,

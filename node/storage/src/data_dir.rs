@@ -20,24 +20,24 @@ pub(crate) const LOCK: &str = "LOCK";
 pub(crate) const LOG: &str = "log";
 const STATE: &str = "state-";
 const ASIDE: &str = "aside-";
-/// Says why the node must not go on with this directory.
+/// The marker file that records corruption and keeps the node from starting.
 const DAMAGED: &str = "damaged";
-/// Both copies begin like this.
+/// The file name prefix of both identity copies.
 const IDENTITY: &str = "identity.";
-/// Names the pod in which the node was a member last.
+/// The file that names the pod in which the node was last a member.
 const POD: &str = "pod";
-/// Says that a backup is on its way into the directory.
+/// The marker file of a restore in progress.
 const RESTORING: &str = "restoring";
-/// Says that the directory is being cleared.
+/// The marker file of a discard in progress.
 const DISCARD: &str = "discard";
-/// Is left behind then: whoever the directory belongs to next was a member before.
+/// Left behind by a discard, to show that the directory's next owner was a member before.
 const DISCARDED: &str = "aside-removed";
 pub(crate) const DATA_FILE: &str = "data.mdb";
 
 /// What a directory holds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Contents {
-    /// Nothing: it can be given to a node with [`DataDir::create`].
+    /// Nothing; [`DataDir::create`] can assign it to a node.
     New,
     /// The node that it belongs to.
     Member(Identity),
@@ -52,20 +52,16 @@ struct Inner {
     path: PathBuf,
     /// Closing it releases the lock.
     lock: File,
-    /// Which directory it is, whatever is called like it later.
+    /// The directory's device and inode, to detect a replacement at the same path.
     number: Number,
     identity: Mutex<Option<(u64, Identity)>>,
 }
 
 impl DataDir {
-    /// Opens `path`, making it if it is not there, and looks at what it holds without touching the
-    /// environments.
+    /// Opens `path`, creating it if necessary, and validates its contents without opening the LMDB environments.
     ///
     /// # Errors
-    /// [`Error::InUse`], [`Error::IdentityMissing`], [`Error::Amnesia`] if the log of a used identity is gone
-    /// or empty, [`Error::Corrupt`] if both identities are bad, an environment is cut short or damage was met
-    /// before, [`Error::NewerFormat`], [`Error::Disk`]. Whose the environments are is checked when they are
-    /// opened.
+    /// [`Error::InUse`], [`Error::IdentityMissing`], [`Error::Amnesia`] if a used identity's log is missing or empty, [`Error::Corrupt`] if both identity copies are invalid, an environment is truncated or corruption was recorded earlier, [`Error::NewerFormat`], [`Error::Disk`]. Each environment's owner is checked only when it is opened.
     pub fn open(path: &Path) -> Result<DataDir, Error> {
         make(path)?;
         let (path, lock) = enter(path)?;
@@ -76,10 +72,10 @@ impl DataDir {
         Self::load(path, lock)
     }
 
-    /// Opens the directory of a member to read what can be read, also if damage was met in it.
+    /// Opens a member's directory for reading, even if it is marked as corrupt.
     ///
     /// # Errors
-    /// As [`open`](DataDir::open); [`Error::Identity`] if it is no data directory.
+    /// As [`open`](DataDir::open); [`Error::Identity`] if it is not a data directory.
     pub fn open_to_read(path: &Path) -> Result<DataDir, Error> {
         if !names(path)?.iter().any(|name| name.starts_with(IDENTITY)) {
             let what = "not found, so this is not a node's data directory".into();
@@ -93,7 +89,7 @@ impl DataDir {
         Self::load(path, lock)
     }
 
-    /// Like [`open`](DataDir::open), but what a restore has left that did not finish is removed first.
+    /// Like [`open`](DataDir::open), but first removes the remains of an unfinished restore.
     ///
     /// # Errors
     /// As [`open`](DataDir::open).
@@ -102,7 +98,7 @@ impl DataDir {
             let (path, lock) = enter(path)?;
             if check_restored(&path).is_err() {
                 remove(&path, is_data)?;
-                // What was there before the restore has been set aside, and stays.
+                // Replicas that predate the restore were set aside, and are kept.
                 shard_dirs::list(&path)?
                     .into_iter()
                     .try_for_each(|id| shard_dirs::remove(&path, id))?;
@@ -113,8 +109,7 @@ impl DataDir {
         Self::open(path)
     }
 
-    /// Like [`create`](DataDir::create), for a directory that a backup is to become. No node starts in it
-    /// before [`restored`](DataDir::restored).
+    /// Like [`create`](DataDir::create), for the target of a restore. No node can start in it until [`restored`](DataDir::restored) is called.
     ///
     /// # Errors
     /// As [`create`](DataDir::create).
@@ -125,7 +120,7 @@ impl DataDir {
         self.create(identity)
     }
 
-    /// All of the backup is on disk.
+    /// Marks the restore as complete. Call it once the whole backup is on disk.
     ///
     /// # Errors
     /// [`Error::Disk`].
@@ -133,12 +128,12 @@ impl DataDir {
         remove(self.path(), |name| name == RESTORING)
     }
 
-    /// Whether this is a node's data directory. It changes nothing.
+    /// Whether `path` is a node's data directory. Does not modify it.
     pub fn is_at(path: &Path) -> bool {
         names(path).is_ok_and(|names| names.iter().any(|name| name.starts_with(IDENTITY)))
     }
 
-    /// The damage that was met in a directory, if any.
+    /// The corruption recorded in a directory, if any.
     pub fn damage(path: &Path) -> Option<String> {
         fs::read_to_string(path.join(DAMAGED)).ok()
     }
@@ -174,12 +169,12 @@ impl DataDir {
         self.identity().map_or(Contents::New, Contents::Member)
     }
 
-    /// Whether data was set aside in it: whoever it belongs to next was a member before.
+    /// Whether data was set aside in it, which means that its next owner was a member before.
     pub fn has_set_aside(&self) -> bool {
         names(&self.0.path).is_ok_and(|names| names.iter().any(|name| name.starts_with(ASIDE)))
     }
 
-    /// Who the directory belongs to, if it belongs to anybody.
+    /// The identity of the directory's owner, if it has one.
     pub fn identity(&self) -> Option<Identity> {
         self.0
             .identity
@@ -188,10 +183,10 @@ impl DataDir {
             .map(|(_, identity)| identity.clone())
     }
 
-    /// Gives a new directory to a node. Durable when it returns.
+    /// Assigns a new directory to a node. The identity is durable on return.
     ///
     /// # Errors
-    /// [`Error::Identity`] if it belongs to somebody already or the name is too long, [`Error::Disk`].
+    /// [`Error::Identity`] if it already has an owner or the name is too long, [`Error::Disk`].
     pub fn create(&self, identity: Identity) -> Result<(), Error> {
         let mut slot = self.0.identity.lock();
         let refuse = |what: &str| Error::Identity {
@@ -218,8 +213,7 @@ impl DataDir {
         &self.0.path
     }
 
-    /// Fails with [`Error::Gone`] unless the directory, its lock, its identity and its log are still those
-    /// that are in use. It blocks, so it is for disk actors.
+    /// Fails with [`Error::Gone`] if the directory, its lock, its identity or its log was removed or replaced. Blocks, so only disk actors may call it.
     pub(crate) fn check_place(&self, log: Number) -> Result<(), Error> {
         let Inner {
             path, lock, number, ..
@@ -250,7 +244,7 @@ impl DataDir {
         }
     }
 
-    /// Which file says whose the log is.
+    /// The device and inode of the log's owner file.
     pub(crate) fn log_number(&self) -> Result<Number, Error> {
         let path = self.log_path().join(OWNER_FILE);
         fs::metadata(&path)
@@ -262,7 +256,7 @@ impl DataDir {
         self.0.path.join(LOG)
     }
 
-    /// The data shard whose replica a directory is, whatever its name.
+    /// The data shard whose replica is in this directory, regardless of the directory's name.
     pub fn data_shard_at(path: &Path) -> Option<u32> {
         names(path)
             .ok()?
@@ -272,8 +266,7 @@ impl DataDir {
             .find(|id| *id != 0)
     }
 
-    /// Where the state of a shard is in this generation: each snapshot that is installed makes a new one,
-    /// beside the one before.
+    /// The path of one generation of a shard's state. Each installed snapshot creates a new generation next to the previous one.
     pub(crate) fn state_path(&self, shard: u32, generation: u64) -> PathBuf {
         self.0.path.join(match generation {
             0 => format!("{STATE}{shard}"),
@@ -281,7 +274,7 @@ impl DataDir {
         })
     }
 
-    /// The generation of the shard's state that counts: the highest that has its name. 0 if there is none.
+    /// The current generation of a shard's state: the highest one that is not a `.new` directory, or 0 if there is none.
     pub(crate) fn state_generation(&self, shard: u32) -> Result<u64, Error> {
         let states = names(&self.0.path)?
             .into_iter()
@@ -293,8 +286,7 @@ impl DataDir {
             .unwrap_or(0))
     }
 
-    /// Removes what is beside the shard's state: a generation that was replaced, and one that did not get its
-    /// name.
+    /// Removes a shard's replaced and unfinished state generations.
     pub(crate) fn remove_other_states(&self, shard: u32, generation: u64) -> Result<(), Error> {
         let kept = self.state_path(shard, generation);
         let plain = format!("{STATE}{shard}");
@@ -318,7 +310,7 @@ impl DataDir {
         })
     }
 
-    /// From now on a missing log is amnesia. Called when the log exists and before anything is promised.
+    /// Records that a missing log means data loss from now on. Called once the log exists, before any vote or acknowledgement.
     pub(crate) fn mark_voted(&self) -> Result<(), Error> {
         let mut slot = self.0.identity.lock();
         let Some((sequence, identity)) = slot.as_mut() else {
@@ -336,8 +328,7 @@ impl DataDir {
         Ok(())
     }
 
-    /// Remembers damage that was met while the node ran: a restart may not come across it before it has
-    /// promised something.
+    /// Records corruption found at run time, because a restarted node might vote or acknowledge entries before finding it again.
     pub(crate) fn mark_damaged(&self, error: &Error) {
         let path = self.0.path.join(DAMAGED);
         let what = match error {
@@ -348,7 +339,7 @@ impl DataDir {
             file.write_all(what.as_bytes())?;
             file.sync_all()
         });
-        // The process ends all the same; without the mark it may start again and meet the damage again.
+        // The process exits anyway. Without the marker, it may restart and hit the corruption again.
         if let Err(e) = written
             .map_err(|e| Error::io("writing", &path, &e))
             .and_then(|()| sync_dir(&self.0.path))
@@ -357,14 +348,14 @@ impl DataDir {
         }
     }
 
-    /// The pod in which the node was a member last, if it said so.
+    /// The pod in which the node was last a member, if recorded.
     pub fn pod(path: &Path) -> Option<String> {
         fs::read_to_string(path.join(POD))
             .ok()
             .filter(|uid| !uid.is_empty())
     }
 
-    /// Notes that the node is a member in this pod.
+    /// Records that the node is a member in this pod.
     ///
     /// # Errors
     /// [`Error::Disk`].
@@ -375,8 +366,7 @@ impl DataDir {
         write(self.path(), POD, uid)
     }
 
-    /// Removes what a member left that is none any more: the cluster has all of it. Data shards and what was
-    /// set aside stay. A crash on the way is made up for when the directory is opened.
+    /// Deletes a removed member's data, all of which the cluster still has. Data shards and files that were set aside are kept. After a crash, the next open completes the deletion.
     ///
     /// # Errors
     /// [`Error::InUse`] while a process has it open, [`Error::Disk`].
@@ -386,8 +376,7 @@ impl DataDir {
         finish_discard(path)
     }
 
-    /// Moves everything in `path` into a directory beside it called `aside-<n>`, so that the node can come
-    /// back as a new member, and keeps the evidence. Returns where it went. The replicas of data shards stay.
+    /// Moves the contents of `path` into a subdirectory `aside-<n>` and returns its path. The node can then rejoin as a new member, and the evidence is kept. Replicas of data shards stay in place.
     ///
     /// # Errors
     /// [`Error::InUse`] while a process has it open, [`Error::Disk`].
@@ -401,7 +390,7 @@ impl DataDir {
             .unwrap_or(0);
         let aside = path.join(format!("{ASIDE}{}", taken + 1));
         fs::create_dir(&aside).map_err(|e| Error::io("making", &aside, &e))?;
-        // The identity goes last: until then a crash leaves a directory that still says whose it is.
+        // Move the identity last, so that a crash leaves a directory that still names its owner.
         let (last, first): (Vec<_>, Vec<_>) = names
             .into_iter()
             .filter(|n| n != LOCK && n != SHARDS && !n.starts_with(ASIDE))
@@ -416,7 +405,7 @@ impl DataDir {
     }
 }
 
-/// Takes the lock of a directory. Returns its full path, too.
+/// Locks a directory and completes any interrupted discard. Returns its canonical path and the lock.
 fn enter(path: &Path) -> Result<(PathBuf, File), Error> {
     let path = path
         .canonicalize()
@@ -436,7 +425,7 @@ fn check_restored(path: &Path) -> Result<(), Error> {
     }
 }
 
-/// Whether a node has made it. A volume may have files of its own there.
+/// Whether a node created this directory entry. The volume may have its own files there.
 fn is_data(name: &str) -> bool {
     let name = name.strip_suffix(".new").unwrap_or(name);
     [LOG, POD, DAMAGED].contains(&name)
@@ -457,7 +446,7 @@ pub(crate) fn remove(path: &Path, which: impl Fn(&str) -> bool) -> Result<(), Er
     sync_dir(path)
 }
 
-/// Goes on where a crash ended [`DataDir::discard`]. Whoever calls it has the lock.
+/// Completes a pending [`DataDir::discard`]. The caller holds the lock.
 fn finish_discard(path: &Path) -> Result<(), Error> {
     let mark = path.join(DISCARD);
     if !mark.exists() {
@@ -481,15 +470,14 @@ pub(crate) fn write(dir: &Path, name: &str, text: &str) -> Result<(), Error> {
     sync_dir(dir)
 }
 
-/// A file, by its device and its number there.
+/// A file's device and inode numbers.
 pub(crate) type Number = (u64, u64);
 
 fn number_of(meta: &Metadata) -> Number {
     (meta.dev(), meta.ino())
 }
 
-/// Makes the directory, and those above it, where they are not there. Their names are on disk when this
-/// returns: whoever has a directory that outlives a loss of power may promise something in it.
+/// Creates the directory and any missing parents, and syncs their entries. The directory must survive a power loss before the node acknowledges anything stored in it.
 fn make(path: &Path) -> Result<(), Error> {
     let above = |path: &Path| match path.parent() {
         Some(above) if above != Path::new("") => above.to_owned(),
@@ -537,7 +525,7 @@ pub(crate) fn names(path: &Path) -> Result<Vec<String>, Error> {
     Ok(names)
 }
 
-/// The shard and the generation of a state that has its name; what is still called `.new` never counted.
+/// Parses a state directory's name into shard and generation; `None` for an unfinished `.new` one.
 fn state_of(name: &str) -> Option<(u32, u64)> {
     let rest = name.strip_prefix(STATE)?;
     match rest.split_once('.') {
@@ -546,7 +534,7 @@ fn state_of(name: &str) -> Option<(u32, u64)> {
     }
 }
 
-/// The environments that count. What was replaced does not: of it anything may be gone.
+/// The current environment of each shard. Replaced ones are skipped, since they may be partly deleted.
 fn environments(path: &Path) -> Result<Vec<PathBuf>, Error> {
     let mut states = BTreeMap::new();
     for name in names(path)? {

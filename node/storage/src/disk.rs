@@ -14,11 +14,10 @@ pub trait DiskRunner: Send + Sync + 'static {
     /// and [`pause`](DiskRunner::pause).
     fn run(&self, name: &str, actor: BoxFuture<'static, ()>) -> Running;
 
-    /// Ends after `d`. Only an actor may await it: it may block the thread that it runs on.
+    /// Completes after `d`. Only an actor may await it, because it may block the thread.
     fn pause(&self, d: Duration) -> BoxFuture<'static, ()>;
 
-    /// What the file system of `path` says of itself; nothing free if it does not answer, so that nothing is
-    /// admitted.
+    /// Queries the file system that holds `path`. Reports no free space if the query fails, so that no new data is accepted.
     fn volume(&self, path: &Path) -> Volume {
         match ask(path) {
             Ok(volume) => volume,
@@ -30,25 +29,24 @@ pub trait DiskRunner: Send + Sync + 'static {
     }
 }
 
-/// A file system, as it says of itself.
+/// A file system's free space and properties.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Volume {
-    /// Bytes that it still gives to this user.
+    /// Bytes available to this user.
     pub free_bytes: u64,
-    /// Bytes that it has in all; 0 if it does not answer.
+    /// Its total size in bytes; 0 if the query failed.
     pub total_bytes: u64,
-    /// Nothing can be written to it any more.
+    /// It is mounted read-only.
     pub is_read_only: bool,
-    /// A block that a file has is written where it is. Elsewhere each write takes new blocks, so that what a
-    /// file was given ahead does not help it when the volume is full.
+    /// It overwrites blocks in place. On a copy-on-write file system each write needs new blocks, so preallocation does not help on a full volume.
     pub writes_in_place: bool,
-    /// It is a tmpfs: a sync saves nothing from a loss of power.
+    /// It is a tmpfs, so synced data does not survive a power loss.
     pub is_in_memory: bool,
     /// It is a network file system, on which LMDB's memory map and locks are not safe.
     pub is_remote: bool,
 }
 
-/// File systems that write elsewhere: btrfs, ZFS, bcachefs.
+/// Copy-on-write file systems: btrfs, ZFS, bcachefs.
 const COPY_ON_WRITE: [u64; 3] = [0x9123_683E, 0x2FC1_2FC1, 0xCA45_1A4E];
 const TMPFS: u64 = 0x0102_1994;
 /// NFS, SMB, SMB2, CIFS, CephFS.
@@ -67,7 +65,7 @@ fn ask(path: &Path) -> rustix::io::Result<Volume> {
     })
 }
 
-/// An actor that was started. Whoever holds it owns the actor.
+/// The owning handle of a running actor.
 pub struct Running(Kind);
 
 enum Kind {
@@ -85,8 +83,7 @@ impl Running {
     pub async fn join(self) {
         match self.0 {
             Kind::Thread { ended, thread } => {
-                // A dropped sender means the same as a message: the thread is at its end, so the join is
-                // short.
+                // A dropped sender also means that the thread is exiting, so the join is quick.
                 let _ = ended.await;
                 if thread.join().is_err() {
                     tracing::error!("a disk I/O task panicked");

@@ -21,7 +21,7 @@ pub enum Error {
         /// The data directory.
         path: PathBuf,
     },
-    /// The directory was used, and what it had promised to remember is gone.
+    /// The directory was used, but has lost its log.
     #[error(
         "{} belongs to node {node} but lost its log ({what}): the node may have lost votes and acknowledged \
          entries, so it must not vote. Keep the directory, and {REJOIN}",
@@ -35,7 +35,7 @@ pub enum Error {
         /// What is missing.
         what: String,
     },
-    /// There is a log or a state, but nothing that says whose.
+    /// The directory has a log or a state, but no identity.
     #[error(
         "{} holds data but no identity: restore identity.a or identity.b from a copy, or {REJOIN}",
         .path.display()
@@ -44,7 +44,7 @@ pub enum Error {
         /// The data directory.
         path: PathBuf,
     },
-    /// The identity was asked for in a directory that has none, or given to one that has one.
+    /// The directory has no identity where one is required, or already has one where one is being assigned.
     #[error("node identity in {}: {what}", .path.display())]
     Identity {
         /// The data directory.
@@ -52,7 +52,7 @@ pub enum Error {
         /// What is wrong.
         what: String,
     },
-    /// An environment of another cluster or node lies in this directory.
+    /// The directory contains an environment of another cluster or node.
     #[error(
         "{} was written by {found}, but this directory belongs to {expected}: restore the correct files, or \
          {REJOIN}",
@@ -61,12 +61,12 @@ pub enum Error {
     Foreign {
         /// The environment.
         path: PathBuf,
-        /// Who wrote it.
+        /// The cluster and node that wrote it.
         found: String,
-        /// Who the directory belongs to.
+        /// The cluster and node that own the directory.
         expected: String,
     },
-    /// Written by a newer program.
+    /// Written by a newer build.
     #[error(
         "{what} has format {found}, but this build supports up to {supported}: use a newer build"
     )]
@@ -75,10 +75,10 @@ pub enum Error {
         what: String,
         /// The format found.
         found: u16,
-        /// The newest format that is understood.
+        /// The newest supported format.
         supported: u16,
     },
-    /// Bytes on disk are not what was written.
+    /// Stored data is corrupt.
     #[error(
         "{place} is corrupt: {what}. Nothing was changed. The node cannot run with this data: keep the \
          directory, and {REJOIN}"
@@ -86,11 +86,10 @@ pub enum Error {
     Corrupt {
         /// The file, or the shard and index.
         place: String,
-        /// What does not fit.
+        /// What is wrong.
         what: String,
     },
-    /// The directory is not there any more, or cannot be written to: what would be acknowledged now would be
-    /// lost.
+    /// The directory disappeared or became unwritable, so further acknowledged writes would be lost.
     #[error(
         "{} changed while in use: {what}. The node is stopping because its writes would be lost. Restore \
          the directory and restart the node, or, if it is lost, start with a new one to rejoin as a new member",
@@ -102,15 +101,15 @@ pub enum Error {
         /// What is missing, or different.
         what: String,
     },
-    /// A chunk of a snapshot is not what was sent.
+    /// A snapshot chunk is corrupt.
     #[error("a snapshot chunk of shard {shard} is corrupt ({what}): request the snapshot again")]
     BadChunk {
         /// The shard.
         shard: u32,
-        /// What does not fit.
+        /// What is wrong.
         what: String,
     },
-    /// A snapshot was announced that there is no room for. Nothing was changed.
+    /// There is not enough space for an incoming snapshot. Nothing was changed.
     #[error(
         "the snapshot of shard {shard} needs about {needed_bytes} bytes, but {} has {free_bytes} available: \
          free up disk space; the leader retries automatically",
@@ -119,23 +118,23 @@ pub enum Error {
     NoSpaceForSnapshot {
         /// The shard.
         shard: u32,
-        /// The environment that it was to become.
+        /// The environment that it would have been written to.
         path: PathBuf,
-        /// About how many bytes it takes.
+        /// Its approximate size in bytes.
         needed_bytes: u64,
-        /// How many there are, on the disk or under `--map-bytes-max`.
+        /// The bytes available on disk or under `--map-bytes-max`.
         free_bytes: u64,
     },
-    /// The state was not compacted, and is as it was.
+    /// The compaction failed, and the state is unchanged.
     #[error("{why}")]
     NotCompacted {
-        /// What stood in the way.
+        /// The reason.
         why: String,
     },
-    /// A backup is not what was written.
+    /// A backup is corrupt or invalid.
     #[error("invalid backup: {what}")]
     BadBackup {
-        /// What does not fit.
+        /// What is wrong.
         what: String,
     },
     /// A backup has to be decompressed before it is read.
@@ -156,7 +155,7 @@ pub enum Error {
         /// The directory.
         path: PathBuf,
     },
-    /// A backup was to become this directory, and did not.
+    /// A restore into this directory did not finish.
     #[error("a restore into {} did not finish: run it again", .path.display())]
     HalfRestored {
         /// The data directory.
@@ -168,7 +167,7 @@ pub enum Error {
         /// The shard.
         shard: u32,
     },
-    /// A snapshot cannot begin, since another one has arrived and is not installed yet.
+    /// A snapshot transfer cannot start while another snapshot is waiting to be installed.
     #[error("shard {shard}: another snapshot is waiting to be installed")]
     SnapshotWaits {
         /// The shard.
@@ -199,10 +198,10 @@ pub enum Error {
     Disk {
         /// What was being done, and to which file.
         what: String,
-        /// What the system said.
+        /// The system's error message.
         reason: String,
     },
-    /// An earlier error ended this store.
+    /// An earlier error stopped this store.
     #[error("the store stopped after an earlier error, restart the process: {0}")]
     Poisoned(String),
     /// The store was closed.
@@ -211,7 +210,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// Whether what the data directory promised to remember is gone or damaged, and not merely out of reach.
+    /// Whether stored data is lost or corrupt, as opposed to merely inaccessible.
     pub fn is_loss(&self) -> bool {
         matches!(
             self,

@@ -17,7 +17,7 @@ use twox_hash::XxHash3_64;
 
 use crate::error::Error;
 
-/// The identity format this program writes, and the newest it reads.
+/// The identity format that this build writes, and the newest that it reads.
 pub const FORMAT: u16 = 1;
 /// Longest name of a node, in bytes.
 pub const NAME_BYTES_MAX: usize = 1024;
@@ -27,22 +27,22 @@ const MAGIC: &[u8; 4] = b"QIDN";
 const FIXED: usize = 66;
 pub(crate) const COPIES: [&str; 2] = ["identity.a", "identity.b"];
 
-/// Who a data directory belongs to. Cluster and node id never change; a new incarnation is a new directory.
+/// The owner of a data directory. The cluster and node ids never change; a new incarnation means a new directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
     /// The format of the file, [`FORMAT`] for a new one.
     pub format_version: u16,
-    /// The cluster, drawn at random when it was formed.
+    /// The cluster's id, generated randomly when it was formed.
     pub cluster_id: [u8; 16],
-    /// The node's number, given out by the cluster once and never again.
+    /// The node's id, assigned by the cluster and never reused.
     pub node_id: u64,
     /// The node's stable name, at most [`NAME_BYTES_MAX`] bytes.
     pub name: String,
-    /// Drawn at random when the directory was made.
+    /// Generated randomly when the directory was created.
     pub incarnation: [u8; 16],
-    /// Index of a membership that the node was in: if it is in none of a later index, it was removed.
+    /// The index of a membership entry that included the node. If a later membership lacks it, it was removed.
     pub joined_at: u64,
-    /// Whether the node may have voted or acknowledged anything: set, for ever, once its log exists.
+    /// Whether the node may have voted or acknowledged anything. Set permanently once its log exists.
     pub voted: bool,
 }
 
@@ -73,7 +73,7 @@ impl Identity {
         if body.len() < 6 || &body[..4] != MAGIC || XxHash3_64::oneshot(body).to_le_bytes() != sum {
             return Ok(None);
         }
-        // A newer format may have any length, so it is told before anything after it is read.
+        // A newer format may have any length, so check the version before reading further.
         let format_version = u16::from_le_bytes([body[4], body[5]]);
         if format_version > FORMAT {
             return Err(format_version);
@@ -106,7 +106,7 @@ impl Identity {
     }
 }
 
-/// Reads the newer of the two copies and mends the other. `None` if there is no copy at all.
+/// Reads the newer of the two copies and repairs the other. `None` if neither exists.
 pub(crate) fn load(dir: &Path) -> Result<Option<(u64, Identity)>, Error> {
     let mut copies = Vec::new();
     let mut missing = 0;
@@ -156,12 +156,12 @@ pub(crate) fn load(dir: &Path) -> Result<Option<(u64, Identity)>, Error> {
     Ok(good)
 }
 
-/// Whether one of the copies is there.
+/// Whether at least one copy exists.
 pub(crate) fn is_there(dir: &Path) -> bool {
     COPIES.iter().any(|copy| dir.join(copy).exists())
 }
 
-/// Writes both copies, one after the other: at any moment one of them is whole.
+/// Writes the copies one after the other, so that one is always intact.
 pub(crate) fn save(dir: &Path, sequence: u64, identity: &Identity) -> Result<(), Error> {
     let bytes = identity.encode(sequence);
     COPIES
@@ -179,7 +179,7 @@ fn write(path: &Path, bytes: &[u8]) -> Result<(), Error> {
     sync_dir(path.parent().unwrap_or(path))
 }
 
-/// Makes the names in `dir` durable.
+/// Makes the directory entries of `dir` durable.
 pub(crate) fn sync_dir(dir: &Path) -> Result<(), Error> {
     File::open(dir)
         .and_then(|d| d.sync_all())
@@ -190,7 +190,7 @@ pub(crate) fn sync_dir(dir: &Path) -> Result<(), Error> {
 mod tests {
     use super::*;
 
-    /// Pinned: it is on disks.
+    /// This is an on-disk format, so it must not change.
     #[test]
     fn identity_encoding_is_stable() {
         let identity = Identity {

@@ -10,7 +10,7 @@ use crate::data_dir::{DataDir, remove, write};
 use crate::error::Error;
 use crate::identity::sync_dir;
 
-/// The files are still in place. Lists the peer addresses at which the node is to rejoin, if it is.
+/// The marker while the files are still in place. Lists the peer addresses at which to rejoin, if any.
 const PENDING: &str = "aside-pending";
 /// The same list, once the files were set aside.
 const SEEDS: &str = "aside-seeds";
@@ -45,7 +45,7 @@ pub fn set_aside(dir: &Path) -> Result<PathBuf, Error> {
     Ok(aside)
 }
 
-/// Where the node of a directory that was set aside finds the cluster.
+/// The peer addresses at which the node rejoins after its files were set aside.
 pub fn seeds(dir: &Path) -> Vec<String> {
     lines(&dir.join(SEEDS))
 }

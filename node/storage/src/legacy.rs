@@ -1,7 +1,6 @@
 //! Reads a data directory of release `1b0962f`, which kept its log in LMDB. Nothing in it is written.
 //!
-//! Its state has today's container. A log record has the key `shard u32 | index u64`, big-endian, and this
-//! value, little-endian:
+//! Its state uses the current storage format. A log record has the key `shard u32 | index u64`, big-endian, and this value, little-endian:
 //!
 //! ```text
 //! 0 "QREC" | 4 version u16 | 6 kind | 8 shard u32 | 12 length u32 | 16 index | 24 term | 32 node | 40 offset
@@ -30,7 +29,7 @@ use crate::{owner, preflight};
 
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// Whether a directory has that format.
+/// Whether a directory has the legacy format.
 pub(crate) fn is_legacy(path: &Path) -> bool {
     path.join(LOG).join(DATA_FILE).exists()
 }
@@ -84,9 +83,9 @@ impl Environment {
     }
 }
 
-/// The directory of a stopped node. No node can start in it while this lives.
+/// The directory of a stopped node. No node can start in it while this value exists.
 pub struct LegacyNode {
-    /// Whose directory it is.
+    /// The directory's owner.
     pub identity: Identity,
     /// What its state has applied.
     pub applied: Applied,
@@ -219,7 +218,7 @@ impl LegacyNode {
         })
     }
 
-    /// One of the state's single rows, or zeros.
+    /// A row of the state's `Meta` table, or zeros if it is missing.
     fn meta<const N: usize>(&self, number: u8) -> Result<[u8; N], Error> {
         let key = [Rows::Meta as u8, number];
         let Some(stored) = self
@@ -268,7 +267,7 @@ impl LegacyNode {
         }))
     }
 
-    /// The next rows after a key, which is moved on; `None` at the end.
+    /// The next chunk of rows after the key `after`, which is advanced; `None` at the end.
     fn chunk(&self, after: &mut Vec<u8>) -> Result<Option<Vec<u8>>, Error> {
         let mut filling = Filling::new(CHUNK_BYTES);
         let mut verified = None;

@@ -60,16 +60,13 @@ pub use watch::Watch;
 
 use std::sync::Arc;
 
-/// What is called, once, when a store met an error after which it must not go on. The default ends the
-/// process.
+/// Called once when a store hits a fatal error. The default exits the process.
 pub type OnFatal = Arc<dyn Fn(&Error) + Send + Sync>;
 
-/// What a process exits with whose data directory is gone.
+/// The process's exit code when its data directory has disappeared.
 pub const GONE_EXIT_CODE: i32 = 5;
 
-/// The [`OnFatal`] of a real node: says why and aborts, since whoever goes on after a failed sync may promise
-/// what the disk does not hold. A directory that is gone is nothing that a core dump would explain: an exit
-/// code says it.
+/// The production [`OnFatal`]: logs the error and aborts, since continuing after a failed sync could acknowledge data that is not on disk. A missing directory exits with [`GONE_EXIT_CODE`] instead, because a core dump would not help.
 pub fn abort_process() -> OnFatal {
     Arc::new(|error| {
         tracing::error!(%error, "storage failed; exiting");

@@ -34,13 +34,11 @@ const IN_LOG: &str = "in_log";
 const READERS_MAX: u32 = 512;
 const GIB: u64 = 1 << 30;
 const GROW_PAUSE: Duration = Duration::from_millis(10);
-/// A volume that cut a write short and has less is full. A file system cuts where a folio of its cache ends,
-/// which on ext4 may be 2 MiB long, so as much may be left over.
+/// After a short write, a volume with less free space than this counts as full. File systems cut a write at a page cache folio, which on ext4 can be 2 MiB, so that much may remain free.
 const FULL_BELOW_BYTES: u64 = 4 << 20;
-/// Or less than this part of a small one.
+/// On a small volume, the threshold is its size divided by this instead.
 const FULL_BELOW_PART: u64 = 64;
-/// Unused bytes in the file, besides what is to be written and half as much again, with which an append is
-/// tried on a full volume: these are for what makes room.
+/// On a full volume, a write is attempted only if the file's unused space exceeds 1.5 times its size by this much. The margin is for operations that free space.
 const INSIDE_MIN: u64 = 1 << 20;
 
 /// Opens an environment of `bytes` without writing to its directory. The caller holds the data directory's
@@ -58,12 +56,12 @@ pub(crate) fn open_read_only(path: &Path, bytes: u64) -> heed::Result<Env<Withou
     }
 }
 
-/// How big an environment may become.
+/// The size limits of an LMDB environment.
 #[derive(Debug, Clone, Copy)]
 pub struct MapSize {
-    /// Bytes of live pages it starts with; the address space is reserved, the disk is not.
+    /// The initial limit on live pages, in bytes. It reserves address space, not disk space.
     pub initial_bytes: u64,
-    /// Bytes of live pages it may grow to; a store that reaches it waits for room.
+    /// The maximum size of the live pages, in bytes. At this limit, writes wait for space.
     pub max_bytes: u64,
 }
 
@@ -76,7 +74,7 @@ impl Default for MapSize {
     }
 }
 
-/// Why a transaction did not happen. It left nothing behind.
+/// Why a transaction failed. It had no effect.
 #[derive(Debug)]
 pub(crate) enum Failure {
     /// The quota or the map is full.
@@ -87,7 +85,7 @@ pub(crate) enum Failure {
     Fatal(Error),
 }
 
-/// What a transaction's filling may fail with.
+/// An error from a transaction's `fill` callback.
 pub(crate) enum Fault {
     Lmdb(heed::Error),
     Other(Error),
@@ -109,14 +107,14 @@ impl From<Error> for Fault {
 pub(crate) struct Map {
     pub rows: Table,
     pub meta: Table,
-    /// Which records of the log the rows need; empty in the log's own environment.
+    /// The log records that the rows reference.
     pub in_log: Table,
     env: Env<WithoutTls>,
     path: PathBuf,
     runner: Arc<dyn DiskRunner>,
-    /// The file beyond the pages that are in use.
+    /// The file's preallocated space beyond the pages in use.
     preallocation: Preallocation,
-    /// The volume, as of the last look at it.
+    /// The volume's status at the last check.
     volume: Mutex<Volume>,
     retry: SpaceRetry,
     /// Held shared by every read transaction: LMDB may move its map only while there is none.
@@ -131,7 +129,7 @@ pub(crate) struct Map {
 }
 
 impl Map {
-    /// Opens the environment at `path`, made whole before it gets its name.
+    /// Opens the environment at `path`, creating it atomically if it is missing.
     pub fn open(
         path: &Path,
         identity: &Identity,
@@ -144,8 +142,7 @@ impl Map {
         Self::open_as(path, identity, size, runner, EnvFlags::empty())
     }
 
-    /// Makes an environment that counts for nothing before it was synced and has got its name: nothing that
-    /// is written to it is synced but by [`sync`](Map::sync). Whatever was at `path` goes.
+    /// Creates a temporary environment, replacing anything at `path`. Only [`sync`](Map::sync) makes its writes durable, and it is not valid until it has been synced and renamed.
     pub fn begin(
         path: &Path,
         identity: &Identity,
@@ -221,9 +218,7 @@ impl Map {
         })
     }
 
-    /// One transaction, synced when this returns. `added` is about how many bytes it adds, or `None` if it
-    /// may use the reserve beyond the quota. `seal` runs before the commit and its value is given back after
-    /// it.
+    /// Runs one transaction, which is synced on return. `added` is the approximate number of bytes that it adds, or `None` if it may use the reserve beyond the quota. `seal` runs just before the commit, and its value is returned afterwards.
     pub fn write<G>(
         &self,
         added: Option<u64>,
@@ -237,7 +232,7 @@ impl Map {
         {
             return Err(Failure::Full);
         }
-        // What an append claims is known. A transaction without a quota may go beyond any stretch.
+        // Only a transaction with a known size is sure to stay within the preallocated space.
         let covered = self.lengthen(bytes, added.is_some())? && added.is_some();
         let failure = |error| self.failure(error, covered);
         let mut txn = self.env.write_txn().map_err(failure)?;
@@ -253,24 +248,22 @@ impl Map {
         Ok(guard)
     }
 
-    /// Puts on disk what was written to an environment that [`begin`](Map::begin) made.
+    /// Syncs an environment created by [`begin`](Map::begin).
     pub fn sync(&self) -> Result<(), Failure> {
         self.env
             .force_sync()
             .map_err(|e| Failure::Fatal(Error::lmdb("syncing", &self.path, &e)))
     }
 
-    /// Whether [`recover`](Map::recover) can make it larger.
+    /// Whether [`recover`](Map::recover) can grow the map.
     pub fn can_grow(&self) -> bool {
         self.limit.load(Ordering::Relaxed) < self.limit_max
     }
 
-    /// Makes or waits for room after a [`Failure`] that is not the end; the transaction is then tried again.
-    /// `alone` takes what whoever has a [`held_view`](Map::held_view) holds meanwhile.
+    /// Grows the map or waits for space after a non-fatal [`Failure`], so that the caller can retry the transaction. `alone` acquires the lock that excludes all users of [`held_view`](Map::held_view).
     ///
     /// # Errors
-    /// What is fatal; [`Error::Closed`] instead of a wait once there is no
-    /// [`space_retry`](Map::lose_patience).
+    /// The fatal error, or [`Error::Closed`] instead of waiting after [`stop_waiting_for_space`](Map::stop_waiting_for_space).
     pub async fn recover<G>(
         &self,
         failure: Failure,
@@ -305,7 +298,7 @@ impl Map {
         self.retry.is_lost()
     }
 
-    /// Whether a transaction waits for room, or for long readers to end.
+    /// Whether a transaction is waiting for space, or for long readers to finish.
     pub fn is_held_up(&self) -> bool {
         self.retry.is_waiting() || self.waits_to_grow.load(Ordering::Relaxed)
     }
@@ -344,7 +337,7 @@ impl Map {
         Ok(())
     }
 
-    /// How full it is, and will be when the `owed_bytes` are in it.
+    /// The quota usage, with `owed_bytes` still to be written.
     pub fn quota(&self, owed_bytes: u64) -> Quota {
         Quota {
             used_bytes: self.used.load(Ordering::Relaxed),
@@ -353,25 +346,23 @@ impl Map {
         }
     }
 
-    /// Bytes that its volume still gave to this user at the last look; 0 if it did not answer, so that
-    /// nothing is admitted.
+    /// The volume's available bytes at the last check; 0 if the check failed, so that no new data is accepted.
     pub fn disk_free_bytes(&self) -> u64 {
         self.volume.lock().free_bytes
     }
 
-    /// Asks the volume how full it is. It may block, so it is for disk actors.
+    /// Refreshes the volume's status. May block, so only disk actors may call it.
     pub fn look(&self) -> Volume {
         let volume = self.runner.volume(&self.path);
         *self.volume.lock() = volume;
         volume
     }
 
-    /// How much room there is when what is owed is stored, of which `reserve_bytes` of the volume, or a tenth
-    /// of the quota, are kept.
+    /// The free space once `owed` is written. The reserve is `reserve_bytes` of the volume, or a tenth of the quota.
     pub fn room(&self, owed: Owed, reserve_bytes: u64) -> FreeSpace {
         let volume = *self.volume.lock();
         let used = self.used.load(Ordering::Relaxed);
-        // What was never written helps only where it can be written in place.
+        // Preallocated space is usable only if the file system overwrites in place.
         let held = if volume.writes_in_place {
             self.preallocation.held_bytes()
         } else {
@@ -388,24 +379,22 @@ impl Map {
         )
     }
 
-    /// Where it is.
+    /// The environment's directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Bytes up to the last page that the newest transaction has a claim on.
+    /// The file's size up to the last page that the newest transaction uses.
     fn claimed_bytes(&self) -> u64 {
         (self.env.info().last_page_number as u64 + 1) * u64::from(self.env.stat().page_size)
     }
 
-    /// Takes room for a transaction without a quota that writes about so much.
+    /// Preallocates space for a transaction of about `bytes` that is exempt from the quota.
     pub fn foresee(&self, bytes: u64) -> Result<(), Failure> {
         self.lengthen(bytes, false).map(drop)
     }
 
-    /// Takes the next stretch of the file before pages are written to it, so that a full volume is met here
-    /// and not in the middle of a write. Whether so many bytes have their place now. If that is no `must`,
-    /// the transaction goes ahead in any case, since it may be what makes room.
+    /// Preallocates file space before pages are written, so that a full volume is detected here and not in the middle of a write. Returns whether space for `bytes` is guaranteed. Unless `must` is set, the transaction proceeds anyway, since it may be what frees space.
     fn lengthen(&self, bytes: u64, must: bool) -> Result<bool, Failure> {
         if planted(Bug::ShortWriteFatal) {
             return Ok(false);
@@ -422,7 +411,7 @@ impl Map {
                 Ok(taken.is_whole && volume.writes_in_place)
             }
             Err(error) if is_full(&error) => {
-                // Deleted rows have left pages in the file; whether they lie well, the transaction will see.
+                // Deleted rows left free pages in the file. The transaction will find out whether they are usable.
                 let inside = self
                     .preallocation
                     .held_bytes()
@@ -441,11 +430,7 @@ impl Map {
         }
     }
 
-    /// What an error of a transaction means. LMDB says `EIO` of a write that was cut short, which is how a
-    /// volume runs full in the middle of one. Where the transaction may have gone beyond what was taken for
-    /// it, and the volume has indeed nothing left, that is what it was. The whole transaction, of which
-    /// nothing counts, is then made again from its start, every page of it written anew: no sync is repeated
-    /// that has failed.
+    /// Classifies a transaction's error. LMDB reports a short write as `EIO`, which is how a volume that fills up mid-write appears. `EIO` therefore counts as a full disk if the transaction may have exceeded its preallocated space and the volume really is full. The whole transaction is then redone with every page rewritten, so a failed sync is never simply retried.
     fn failure(&self, error: heed::Error, covered: bool) -> Failure {
         match &error {
             heed::Error::Mdb(MdbError::MapFull) => Failure::Full,
@@ -457,25 +442,24 @@ impl Map {
         }
     }
 
-    /// Whether the volume has nothing left, for this file at least.
+    /// Whether the volume is full, at least for this file.
     fn has_run_full(&self) -> bool {
         !planted(Bug::ShortWriteFatal)
             && (is_nothing_left(self.look()) || self.preallocation.is_stuck())
     }
 }
 
-/// The map of an environment with this quota: with room for the transactions that free pages when the quota
-/// is used up.
+/// The map size for this quota, with headroom for transactions that free pages once the quota is exhausted.
 fn reserved(limit: u64) -> u64 {
     (limit + limit / 8 + (1 << 20)).next_multiple_of(1 << 20)
 }
 
-/// Whether a write that was cut short says that the volume is full.
+/// Whether the volume has so little free space that it explains a short write.
 fn is_nothing_left(volume: Volume) -> bool {
     volume.free_bytes < FULL_BELOW_BYTES.min(volume.total_bytes / FULL_BELOW_PART)
 }
 
-/// What LMDB says of a write that was cut short, and the system of one that failed.
+/// Whether the error is `EIO`, which LMDB reports for a short write and the system for a failed one.
 fn is_short(error: &std::io::Error) -> bool {
     rustix::io::Errno::from_io_error(error) == Some(rustix::io::Errno::IO)
 }
@@ -491,7 +475,7 @@ fn live_bytes<const N: usize>(tables: [Table; N], txn: &RoTxn) -> Result<u64, he
 }
 
 fn open_env(path: &Path, map_bytes: u64, flags: EnvFlags) -> Result<Env<WithoutTls>, Error> {
-    // The actor of a store that was just dropped may still be at its last lines.
+    // The actor of a store that was just dropped may not have closed the environment yet.
     if let Some(closing) = heed::env_closing_event(path) {
         closing.wait_timeout(Duration::from_secs(2));
     }
@@ -507,15 +491,14 @@ fn open_env(path: &Path, map_bytes: u64, flags: EnvFlags) -> Result<Env<WithoutT
         .map_err(|e| Error::lmdb("opening", path, &e))
 }
 
-/// Makes an environment beside `path` and gives it its name only after its first commit, so that one that is
-/// found without a commit is damage and not a crash at birth.
+/// Creates an environment next to `path` and renames it after its first commit. One found without a commit is therefore corrupt, not the result of a crash during creation.
 fn create(path: &Path, identity: &Identity) -> Result<(), Error> {
     let fresh = PathBuf::from(format!("{}.new", path.display()));
     make(&fresh, identity, EnvFlags::empty())?;
     give_name(&fresh, path)
 }
 
-/// Makes an environment with its tables. Whatever was at `path` goes.
+/// Creates an environment with its tables, replacing anything at `path`.
 fn make(path: &Path, identity: &Identity, flags: EnvFlags) -> Result<(), Error> {
     let io = |e: std::io::Error| Error::io("making", path, &e);
     let lmdb = |e: heed::Error| Error::lmdb("making", path, &e);
@@ -533,7 +516,7 @@ fn make(path: &Path, identity: &Identity, flags: EnvFlags) -> Result<(), Error> 
     txn.commit().map_err(lmdb)
 }
 
-/// From now on the environment at `from`, which nobody has open, is the one called `to`.
+/// Durably renames the directory `from`, which must not be open, to `to`.
 pub(crate) fn give_name(from: &Path, to: &Path) -> Result<(), Error> {
     sync_dir(from)?;
     fs::rename(from, to).map_err(|e| Error::io("making", to, &e))?;

@@ -13,9 +13,9 @@ use twox_hash::XxHash3_64;
 use crate::error::Error;
 use crate::identity::Identity;
 
-/// Where the row lies in the `meta` table. Other keys of that table are longer.
+/// The record's key in the `meta` table. All other keys there are longer.
 pub(crate) const OWNER_KEY: &[u8] = b"o";
-/// The file of the log that has it.
+/// The name of the log's owner file.
 pub(crate) const OWNER_FILE: &str = "owner";
 /// The format of every environment and of the log: rows, batches, records and heads.
 pub(crate) const FORMAT: u16 = 1;

@@ -9,38 +9,35 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::error::Error;
 
-/// How far ahead of what is needed the file is kept, in bytes: what makes room finds pages there on a full
-/// volume.
+/// How many bytes are preallocated beyond the need, so that operations that free space find pages even on a full volume.
 const AHEAD: u64 = 8 << 20;
-/// How much it is made longer at once: a quarter of what it is, within these, in bytes.
+/// The file grows in steps of a quarter of its size, clamped to this range in bytes.
 const STEP_MIN: u64 = 4 << 20;
 const STEP_MAX: u64 = 64 << 20;
-/// The least that is worth a sync, in bytes.
+/// The smallest extension worth making, in bytes.
 const TAKE_MIN: u64 = 64 << 10;
-/// Where the file system cannot take what is not written, zeros are written, so many bytes at once.
+/// The size of each write of zeros if the file system does not support `fallocate`.
 const ZEROS: usize = 1 << 20;
 
-/// What was taken of a volume.
+/// The result of a preallocation.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Taken {
-    /// So many bytes.
+    /// The number of bytes allocated.
     pub bytes: u64,
-    /// All that was wanted is there, with the stretch ahead of it.
+    /// Whether the full amount is allocated, including the margin ahead.
     pub is_whole: bool,
 }
 
-/// See the module. Only the writer of the environment takes.
+/// Preallocates one LMDB file. Only the environment's writer extends it.
 pub(crate) struct Preallocation {
     file: File,
     len: AtomicU64,
-    /// Bytes within the length that the volume has not given, in a file that was made elsewhere or by another
-    /// program.
+    /// The total size of the file's holes, which can exist if it was created elsewhere or by another program.
     hollow: u64,
 }
 
 impl Preallocation {
-    /// The stretch of the file at `path`, of which the environment has claimed so much. Holes in it are
-    /// filled, if there is room.
+    /// Opens the file at `path`, of which the environment uses `claimed` bytes. Fills any holes if there is space.
     pub fn open(path: &Path, claimed: u64) -> Result<Preallocation, Error> {
         let failed = |e: io::Error| Error::io("opening", path, &e);
         let file = File::options().write(true).open(path).map_err(failed)?;
@@ -58,17 +55,15 @@ impl Preallocation {
         })
     }
 
-    /// Bytes that the volume has given to the file.
+    /// The bytes allocated to the file on the volume.
     pub fn held_bytes(&self) -> u64 {
         self.len.load(Ordering::Relaxed).saturating_sub(self.hollow)
     }
 
-    /// Has the file reach beyond `needed` bytes, but not beyond `most`, on a volume with `free` bytes. Short
-    /// of these, as much as leaves something over.
+    /// Extends the file beyond `needed` bytes, up to the given limit, on a volume with `free` bytes. If the volume is nearly full, allocates less so that some space remains.
     ///
     /// # Errors
-    /// One that [`is_full`], if what is needed is not there and cannot be taken. Any other is of a disk
-    /// that fails.
+    /// An [`is_full`] error if `needed` bytes cannot be allocated. Any other error means a failing disk.
     pub fn take(&self, needed: u64, most: u64, free: impl Fn() -> u64) -> io::Result<Taken> {
         let wanted = (needed + AHEAD).min(most.max(needed));
         let mut len = self.len.load(Ordering::Relaxed);
@@ -78,7 +73,7 @@ impl Preallocation {
                 is_whole: true,
             });
         }
-        // LMDB makes it longer, too.
+        // LMDB extends the file too.
         len = len.max(self.file.metadata()?.len());
         self.len.store(len, Ordering::Relaxed);
         if wanted <= len {
@@ -91,7 +86,7 @@ impl Preallocation {
         let mut to = wanted.next_multiple_of(step).min(most.max(wanted));
         let free = free();
         if free < to - len {
-            // Half of what is left, or what is needed of it, and an eighth stays in any case.
+            // Take half of the free space, or more if needed, but always leave an eighth.
             let most = free / 8 * 7 / TAKE_MIN * TAKE_MIN;
             to = len + (free / 2 / TAKE_MIN * TAKE_MIN).max(needed.saturating_sub(len).min(most));
         }
@@ -113,19 +108,17 @@ impl Preallocation {
             _ => Err(error),
         });
         if let Err(error) = taken {
-            // A part of it may have been taken.
+            // Part of the range may have been allocated.
             self.len
                 .store(self.file.metadata()?.len(), Ordering::Relaxed);
             return Err(error);
         }
-        // Whoever opens the file again takes a short one for a damaged one. But nothing claims what was added
-        // before it was written, and LMDB syncs the data that it writes, and with them the length of their
-        // file, before the page that claims them.
+        // No sync is needed, although a truncated file counts as corrupt on open. Nothing refers to the new range until LMDB writes to it, and LMDB syncs that data, and with it the file's length, before the meta page that refers to it.
         self.len.store(to, Ordering::Relaxed);
         Ok(())
     }
 
-    /// Writes zeros: the file ends at `from`, so there is nothing that they could destroy.
+    /// Appends zeros. The file ends at `from`, so no data is overwritten.
     fn fill(&self, mut from: u64, to: u64) -> io::Result<()> {
         let zeros = vec![0; ZEROS.min((to - from) as usize)];
         while from < to {
@@ -136,7 +129,7 @@ impl Preallocation {
         Ok(())
     }
 
-    /// Whether the volume does not give it another page.
+    /// Whether the volume is too full to extend the file at all.
     pub fn is_stuck(&self) -> bool {
         let more = self
             .file
@@ -146,7 +139,7 @@ impl Preallocation {
     }
 }
 
-/// Whether the volume, or what this user may have of it, is full.
+/// Whether the error means that the volume, or this user's disk quota, is full.
 pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -154,8 +147,7 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
     )
 }
 
-/// Takes this part of the file from the volume; what is there stays. [`ErrorKind::Unsupported`] where the
-/// file system cannot. By libc's name, which a simulation answers.
+/// Allocates this range of the file, keeping existing data. Fails with [`ErrorKind::Unsupported`] if the file system cannot. Calls libc, so that the simulator can intercept it.
 #[cfg(target_os = "linux")]
 pub(crate) fn reserve(file: &File, from: u64, bytes: u64) -> io::Result<()> {
     use std::os::fd::AsRawFd;
@@ -177,7 +169,7 @@ pub(crate) fn reserve(file: &File, from: u64, bytes: u64) -> io::Result<()> {
     }
 }
 
-/// Takes nothing: zeros are written.
+/// Always unsupported, so the caller writes zeros instead.
 #[cfg(not(target_os = "linux"))]
 pub(crate) fn reserve(_: &File, _: u64, _: u64) -> io::Result<()> {
     Err(ErrorKind::Unsupported.into())

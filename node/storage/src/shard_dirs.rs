@@ -9,7 +9,7 @@ use crate::error::Error;
 use crate::identity::sync_dir;
 
 pub(crate) const SHARDS: &str = "shards";
-/// Ends the name of a directory that is being deleted.
+/// The suffix of a directory that is being deleted.
 const REMOVED: &str = ".removed";
 
 /// The directory of a shard in a node's data directory.
@@ -67,7 +67,7 @@ pub fn sweep(root: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// Moves a replica out of the way and keeps its files. Returns where they went.
+/// Moves a replica aside, keeping its files. Returns their new path.
 ///
 /// # Errors
 /// [`Error::InUse`] while it is open, [`Error::Disk`].

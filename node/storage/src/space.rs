@@ -4,26 +4,25 @@ use std::fmt;
 
 use quorate_simpoint::{Bug, planted};
 
-/// The room that an environment has. A server refuses publishes well before it runs out.
+/// A store's usage and limit. The server rejects publishes well before the limit is reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Quota {
     /// Bytes of live pages.
     pub used_bytes: u64,
-    /// About how many more will be used by what was taken already and is still in memory, or in the log.
+    /// The approximate extra bytes needed for accepted data that is still in memory or in the log.
     pub owed_bytes: u64,
-    /// Where `used_bytes` must stop: the store then waits for room instead of writing.
+    /// The limit on `used_bytes`, at which writes wait for space.
     pub limit_bytes: u64,
 }
 
 impl Quota {
-    /// Whether `more_bytes` fit and leave a tenth for what has to go on all the same: settling, and the flush
-    /// that frees.
+    /// Whether `more_bytes` fit while leaving a tenth of the quota for essential work: settles, and the flush that frees their space.
     pub fn admits(&self, more_bytes: u64) -> bool {
         self.used_bytes + self.owed_bytes + more_bytes <= self.limit_bytes / 10 * 9
     }
 }
 
-/// What comes to its end first.
+/// The limit that is reached first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Bound {
     /// The volume.
@@ -32,24 +31,21 @@ pub enum Bound {
     Quota,
 }
 
-/// The room of one environment, by what comes to its end first. Pages of its file that hold nothing are room
-/// like what the volume still gives: whatever was deleted makes room although the file does not shrink.
+/// A store's free space under its tightest limit. Unused pages in its file count as free, so deleting data frees space although the file does not shrink.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FreeSpace {
-    /// Bytes that can still be stored, when what was taken already is.
+    /// The bytes still available once all accepted data is stored.
     pub free_bytes: u64,
-    /// How many of these are kept for what makes room: settling, purging, deleting, and the flush behind
-    /// them.
+    /// The part of `free_bytes` reserved for operations that free space: settles, purges, deletes and the flush after them.
     pub reserve_bytes: u64,
-    /// What comes to its end first.
+    /// The limit that is reached first.
     pub bound: Bound,
-    /// A write waits for room right now.
+    /// Whether a write is currently waiting for space.
     pub waiting: bool,
 }
 
 impl FreeSpace {
-    /// What there is when what is owed is stored: on the volume, and below a quota of which so much is used.
-    /// A tenth of the quota is kept.
+    /// The free space once `owed` is stored, on the volume or under the quota, whichever is tighter. A tenth of the quota is reserved.
     pub(crate) fn of(
         volume_bytes: u64,
         used_bytes: u64,
@@ -73,7 +69,7 @@ impl FreeSpace {
         volume.tighter(quota)
     }
 
-    /// Whether `more_bytes` can be stored and leave the reserve alone.
+    /// Whether `more_bytes` can be stored without using the reserve.
     pub fn admits(&self, more_bytes: u64) -> bool {
         if planted(Bug::ReserveIgnored) {
             return true;
@@ -81,12 +77,12 @@ impl FreeSpace {
         !self.waiting && self.free_bytes >= self.reserve_bytes.saturating_add(more_bytes)
     }
 
-    /// Whether it is time to let go of what is kept only because there is room for it.
+    /// Whether space is low enough that optional data should be dropped.
     pub fn is_short(&self) -> bool {
         self.waiting || self.free_bytes < self.reserve_bytes.saturating_mul(2)
     }
 
-    /// The one of the two that has less left above its reserve.
+    /// Whichever of the two has less space above its reserve.
     #[must_use]
     pub fn tighter(self, other: FreeSpace) -> FreeSpace {
         let left = |room: &FreeSpace| {
@@ -103,7 +99,7 @@ impl FreeSpace {
     }
 }
 
-/// With the figures: `12 MiB free of a reserve of 64 MiB on the disk`.
+/// For example, `12 MiB free (reserve: 64 MiB) on disk`.
 impl fmt::Display for FreeSpace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let place = match self.bound {
@@ -124,7 +120,7 @@ impl fmt::Display for FreeSpace {
     }
 }
 
-/// Bytes for people, rounded down.
+/// A human-readable byte count, rounded down.
 struct Size(u64);
 
 impl fmt::Display for Size {
@@ -137,7 +133,7 @@ impl fmt::Display for Size {
     }
 }
 
-/// What an environment will still have to store of what was taken.
+/// The bytes that an environment still has to store for accepted data.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Owed {
     /// On its volume.

@@ -10,20 +10,20 @@ use crate::error::Error;
 /// How long a full store waits before it tries again.
 const FULL_PAUSE: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// The retry state of a store that is out of space.
 #[derive(Debug, Default)]
 pub(crate) struct SpaceRetry {
-    /// A write waits for room.
+    /// A write is waiting for space.
     waiting: AtomicBool,
-    /// Nobody is to wait for room any more.
+    /// Writes must fail instead of waiting.
     lost: AtomicBool,
 }
 
 impl SpaceRetry {
-    /// Waits a while before `what` found no room is tried again.
+    /// Pauses before a write that ran out of space is retried. Logs `what` at the first wait.
     ///
     /// # Errors
-    /// [`Error::Closed`] once it is [`lost`](Patience::lose).
+    /// [`Error::Closed`] after [`lose`](Self::lose).
     pub async fn wait(
         &self,
         runner: &dyn DiskRunner,
@@ -41,7 +41,7 @@ impl SpaceRetry {
         Ok(())
     }
 
-    /// Something was written.
+    /// Records a successful write, which ends the wait.
     pub fn relieved(&self, path: &Path) {
         if self.waiting.swap(false, Ordering::Relaxed) {
             tracing::info!(path = %path.display(), "disk space is available again");
@@ -53,13 +53,12 @@ impl SpaceRetry {
         self.waiting.load(Ordering::Relaxed)
     }
 
-    /// Whether it was [lost](Patience::lose).
+    /// Whether [`lose`](Self::lose) was called.
     pub fn is_lost(&self) -> bool {
         self.lost.load(Ordering::Relaxed)
     }
 
-    /// From now on nobody waits for room: what finds none was not written, and whoever asked is told that the
-    /// store is closed.
+    /// Stops waiting for space. From now on, a write that lacks space fails with [`Error::Closed`].
     pub fn lose(&self) {
         self.lost.store(true, Ordering::Relaxed);
     }

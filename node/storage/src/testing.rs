@@ -44,7 +44,7 @@ pub(crate) fn runner(threads: bool) -> Arc<dyn DiskRunner> {
     }
 }
 
-/// Keeps actors from running until it is opened.
+/// Blocks actors until the flag is set.
 pub(crate) struct Held(pub watch::Sender<bool>);
 
 impl DiskRunner for Held {
@@ -62,7 +62,7 @@ impl DiskRunner for Held {
     }
 }
 
-/// Waits a hundredth of what it is told to, on a disk of which it knows what is left.
+/// Shortens pauses a hundredfold and reports fixed free space.
 pub(crate) struct Quick;
 
 impl DiskRunner for Quick {
@@ -114,7 +114,7 @@ pub(crate) fn open_log(dir: &DataDir, threads: bool) -> Log {
     Log::open(dir, LogOptions::default(), &runner(threads)).unwrap()
 }
 
-/// Waits until whoever had the environment, or the log, open has let it go.
+/// Waits until the environment or log at `path` is closed.
 pub(crate) async fn gone(path: &Path) {
     let path = path.canonicalize().unwrap();
     for _ in 0..5000 {

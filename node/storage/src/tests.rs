@@ -35,7 +35,7 @@ fn used(path: &Path) -> Identity {
     })
 }
 
-/// The environment of a state that was used, and closed.
+/// Opens and closes a state, and returns the path of its data file.
 fn used_state(path: &Path) -> std::path::PathBuf {
     used(path);
     runtime().block_on(async {
@@ -172,7 +172,7 @@ fn used_directory_without_a_log_is_reported_as_data_loss() {
             DataDir::open(tmp.path()),
             Err(Error::Amnesia { node: 1, .. })
         ));
-        // And it stays so: looking at it repaired nothing.
+        // The error persists: opening the directory repaired nothing.
         assert!(matches!(
             DataDir::open(tmp.path()),
             Err(Error::Amnesia { node: 1, .. })
@@ -267,7 +267,7 @@ fn wiping_a_data_directory_completes_even_if_interrupted_by_a_crash() {
     fs::create_dir(tmp.path().join("aside-1")).unwrap();
     DataDir::open(tmp.path()).unwrap().note_pod("one").unwrap();
     assert_eq!(DataDir::pod(tmp.path()).as_deref(), Some("one"));
-    // The crash was here: some files are gone, and nothing says any more whose the others are.
+    // Simulates a crash midway through a discard, with some files already deleted.
     fs::write(tmp.path().join("discard"), "").unwrap();
     fs::remove_file(tmp.path().join("identity.a")).unwrap();
     for _ in 0..2 {

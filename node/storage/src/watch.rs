@@ -13,8 +13,7 @@ use crate::state::State;
 
 type Answer = oneshot::Sender<Result<(), Error>>;
 
-/// A disk actor that looks when it is asked to. There is no clock here: whoever runs the node asks, a few
-/// times a second.
+/// A disk actor that checks the directory on request. It has no timer: the node calls it a few times a second.
 pub struct Watch {
     looks: mpsc::Sender<Answer>,
     actor: Running,
@@ -22,17 +21,17 @@ pub struct Watch {
 
 struct Watched {
     dir: DataDir,
-    /// Which file says whose the log is.
+    /// The device and inode of the log's owner file.
     number: Number,
     log: ShardLog,
     state: State,
 }
 
 impl Watch {
-    /// Looks after what is in use of `dir`: its log, and the state of a shard.
+    /// Starts monitoring `dir`, its log and a shard's state.
     ///
     /// # Errors
-    /// [`Error::Disk`] if the log cannot be looked at.
+    /// [`Error::Disk`] if the log's owner file cannot be inspected.
     pub fn start(
         dir: &DataDir,
         log: &ShardLog,
@@ -48,7 +47,7 @@ impl Watch {
         let (looks, mut asked) = mpsc::channel::<Answer>(1);
         let actor = async move {
             while let Some(answer) = asked.recv().await {
-                let _ = answer.send(watched.look()); // whoever asked may not have waited
+                let _ = answer.send(watched.look()); // the caller may no longer be waiting
             }
         };
         Ok(Watch {
@@ -57,8 +56,7 @@ impl Watch {
         })
     }
 
-    /// Brings [`ShardLog::room`] and [`State::room`] up to date. It takes as long as the disk
-    /// takes to answer.
+    /// Checks the directory and refreshes [`ShardLog::room`] and [`State::room`]. Takes as long as the disk takes to respond.
     ///
     /// # Errors
     /// [`Error::Gone`]: nothing may be acknowledged any more.
@@ -70,7 +68,7 @@ impl Watch {
         looked.await.unwrap_or(Err(Error::Closed))
     }
 
-    /// Ends it, once it has looked.
+    /// Stops the actor after any pending check.
     pub async fn close(self) {
         drop(self.looks);
         self.actor.join().await;

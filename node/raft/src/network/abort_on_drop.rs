@@ -14,10 +14,10 @@ use futures::task::AtomicWaker;
 use futures::{Stream, StreamExt};
 use parking_lot::Mutex;
 
-/// Requests that are there until their [`AbortOnDrop`] is dropped.
+/// A request stream that ends when its [`AbortOnDrop`] is dropped.
 pub(super) struct Abortable<S>(Arc<Shared<S>>);
 
-/// Drops the requests with itself, whoever has them.
+/// Drops the requests when it is dropped, even if tonic still holds the stream.
 pub(super) struct AbortOnDrop<S>(Arc<Shared<S>>);
 
 struct Shared<S> {
@@ -25,7 +25,7 @@ struct Shared<S> {
     reader: AtomicWaker,
 }
 
-/// Puts requests on a leash.
+/// Wraps `requests` and returns the guard that aborts them.
 pub(super) fn abortable<S>(requests: S) -> (Abortable<S>, AbortOnDrop<S>) {
     let shared = Arc::new(Shared {
         requests: Mutex::new(Some(requests)),
@@ -35,7 +35,7 @@ pub(super) fn abortable<S>(requests: S) -> (Abortable<S>, AbortOnDrop<S>) {
 }
 
 impl<S> AbortOnDrop<S> {
-    /// The answers, which hold the leash.
+    /// Ties this guard's lifetime to the response stream.
     pub(super) fn held_by<A: Stream + Unpin>(
         self,
         mut answers: A,

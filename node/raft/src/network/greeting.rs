@@ -10,32 +10,31 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// For so long a hello serves further streams. It also says which versions the follower reads, and where it
-/// is.
+/// How long one handshake covers further streams. It expires because it also carries the follower's versions and addresses.
 const FRESH_FOR: Duration = Duration::from_millis(200);
 
-/// See the module.
+/// The last handshake with one follower.
 #[derive(Default)]
 pub(super) struct Greeting {
-    /// How often the channel has begun to connect.
+    /// The number of connection attempts that the channel has made.
     connects: Arc<AtomicU64>,
-    /// On which connection the last hello was answered, and when.
+    /// The connection number and time of the last successful handshake.
     answered: Option<(u64, Instant)>,
 }
 
 impl Greeting {
-    /// What the channel calls before it connects.
+    /// A callback for the channel to call before each connection attempt.
     pub fn on_connect(&self) -> impl Fn() + Send + Sync + use<> {
         let connects = self.connects.clone();
         move || _ = connects.fetch_add(1, Ordering::SeqCst)
     }
 
-    /// The follower is who it should be.
+    /// Records a successful handshake.
     pub fn answered(&mut self) {
         self.answered = Some((self.connects.load(Ordering::SeqCst), Instant::now()));
     }
 
-    /// Whether a stream needs no hello of its own.
+    /// Whether a new stream can skip the handshake.
     pub fn is_fresh(&self) -> bool {
         self.is_of_this_connection()
             && self
@@ -43,8 +42,7 @@ impl Greeting {
                 .is_some_and(|(_, at)| at.elapsed() < FRESH_FOR)
     }
 
-    /// The channel connects again by itself, also for the call that opens a stream. The answers on such a
-    /// stream may be those of another process, and must not count.
+    /// Whether the channel has not reconnected since the handshake. It reconnects transparently, even while opening a stream; the responses may then come from another process and must be ignored.
     pub fn is_of_this_connection(&self) -> bool {
         self.answered
             .is_some_and(|(on, _)| on == self.connects.load(Ordering::SeqCst))

@@ -14,13 +14,12 @@ use tokio::time::{Instant, Sleep};
 
 use crate::types::Types;
 
-/// So much later than the leader a follower hears of a commit, at most, if no entry follows.
+/// The longest that a commit notification waits for an entry to follow.
 pub(super) const NOTICE_WAIT_MAX: Duration = Duration::from_millis(2);
 
-/// The same requests, but for notices that a later one makes needless. The first is never a notice: it finds
-/// out where the follower's log ends.
+/// Drops commit notifications that a later request supersedes. The first request is never held back, because it probes for the end of the follower's log.
 ///
-/// openraft takes an answer for one to all requests up to its entry, so that none is missed.
+/// openraft treats a response as covering all requests up to its entry, so dropped ones need none.
 pub(super) fn with_next_entries<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin>(
     requests: S,
 ) -> impl Stream<Item = S::Item> + Unpin {
@@ -91,7 +90,7 @@ mod tests {
         }
     }
 
-    /// What was sent, and so many milliseconds after the beginning.
+    /// Whether the next request has entries, its commit index, and the milliseconds since `from`.
     async fn sent(
         from: Instant,
         requests: &mut (impl Stream<Item = AppendEntriesRequest<Types>> + Unpin),

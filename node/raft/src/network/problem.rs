@@ -5,14 +5,14 @@
 pub(super) struct Problem(Option<String>);
 
 impl Problem {
-    /// Whether this is another problem than the one before.
+    /// Records `problem` and returns whether it differs from the previous one.
     pub fn is_news(&mut self, problem: &str) -> bool {
         self.0
             .replace(problem.to_owned())
             .is_none_or(|before| before != problem)
     }
 
-    /// The peer was served.
+    /// Call after a successful request.
     pub fn clear(&mut self) {
         self.0 = None;
     }

@@ -12,14 +12,13 @@ use crate::progress::{Progress, Stalled};
 use crate::snapshot::{self, NotSent};
 use crate::types::{LogId, Types};
 
-/// A follower that has refused a snapshot is offered one again this often: each costs a flush.
+/// How long to wait after a follower rejects a snapshot, since each offer costs a flush.
 const REFUSED_INTERVAL: Duration = Duration::from_secs(1);
-/// A snapshot that does not get on for so long is given up where room is short.
+/// The stall timeout of a snapshot transfer while local disk space is low.
 const LOW_SPACE_STALL: Duration = Duration::from_secs(5);
 
 impl Connection {
-    /// Sends the state. The log keeps what follows `last`, which is where openraft goes on when the state has
-    /// arrived.
+    /// Sends the state. The log retains the entries after `last`, where openraft resumes replication afterwards.
     pub(super) async fn send_snapshot(
         &mut self,
         vote: &VoteOf<Types>,
@@ -28,7 +27,7 @@ impl Connection {
         let shared = self.shared.clone();
         let transfer = shared.under_way.begin(last.map_or(0, |last| last.index));
         let route = shared.me.route(self.target);
-        // It holds what it needs of the log: where room is short, nobody can wait for that.
+        // The transfer pins part of the log, so give up sooner when disk space is low.
         let log = shared.log.clone();
         let state = shared.state.clone();
         let stall = shared.snapshot_stall;

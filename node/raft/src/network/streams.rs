@@ -11,10 +11,10 @@ use quorate_storage::log::ShardLog;
 use crate::peers::ENTRY_HEAD_BYTES;
 use crate::types::{Entry, Types};
 
-/// What a stream answers to a request.
+/// One response on a replication stream.
 pub(super) type StreamItem = Result<AppendResult<Types>, RPCError<Types>>;
 
-/// What a request takes as a message, in bytes: at least that.
+/// An estimate of the request's size on the wire, in bytes, counting only its entries.
 pub(super) fn message_bytes(request: &AppendEntriesRequest<Types>) -> usize {
     let payload = |entry: &Entry| match &entry.payload {
         EntryPayload::Normal(commands) => commands.0.len(),
@@ -27,7 +27,7 @@ pub(super) fn message_bytes(request: &AppendEntriesRequest<Types>) -> usize {
         .sum()
 }
 
-/// Ends with an error when the stream is to be reset: openraft then forgets what was on its way.
+/// Ends with an error on a reset, which makes openraft discard its in-flight entries.
 pub(super) fn until_reset<S: Stream<Item = StreamItem> + Send + Unpin>(
     mut answers: S,
     asked: impl Future<Output = ()> + Send,
@@ -44,9 +44,7 @@ pub(super) fn until_reset<S: Stream<Item = StreamItem> + Send + Unpin>(
     })
 }
 
-/// Ends when the node has voted in a later term than the one in which it began to send. openraft ends its
-/// replication task a little later; meanwhile the task would go on from an entry of its own term that the new
-/// leader has replaced, to which its debug builds object.
+/// Ends once this node has voted in a term later than `term`. openraft stops its replication task slightly later. Meanwhile the task could continue from an entry that the new leader has replaced, which trips openraft's debug assertions.
 pub(super) fn until_deposed<S: Stream + Unpin>(
     mut input: S,
     term: u64,
@@ -58,9 +56,7 @@ pub(super) fn until_deposed<S: Stream + Unpin>(
     })
 }
 
-/// Whether openraft wanted to send entries that were purged meanwhile. It gives a follower that needs them a
-/// snapshot, but its replication task may still be at an older order, for which it read nothing (see
-/// `log_store.rs`). The stream ends there, and the task looks for the newer order before it tries again.
+/// Whether the request's entries were purged before they could be read (see `log_store.rs`). openraft sends such a follower a snapshot, but its replication task may still be working on an older command. Ending the stream makes the task pick up the newer one.
 pub(super) fn is_of_purged(request: &AppendEntriesRequest<Types>, log: &ShardLog) -> bool {
     let next = request.prev_log_id.map_or(0, |prev| prev.index + 1);
     request.entries.is_empty() && log.purged().is_some_and(|purged| next <= purged.index)

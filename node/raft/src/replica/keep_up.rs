@@ -10,9 +10,9 @@ use super::{HAND_OVER_TIMEOUT, Replica};
 use crate::throttle::Throttle;
 use crate::upkeep::{Last, SoFar, Upkeep, Work};
 
-/// A question waits so long for the end: less than a client waits before it asks another node, too.
+/// How long a poll waits for completion. Shorter than the time after which a client also tries another node.
 const WAIT_TIMEOUT: Duration = Duration::from_millis(200);
-/// A scrub that nobody has asked about for so long gives way to other work: at a low rate it takes days.
+/// A scrub that has not been polled for this long yields to other work, since at a low rate it takes days.
 const FORSAKEN_AFTER: Duration = Duration::from_secs(3);
 
 fn running(last: &Last) -> Option<Upkeep> {
@@ -23,10 +23,10 @@ fn running(last: &Last) -> Option<Upkeep> {
 }
 
 impl Replica {
-    /// Begins the work, unless it is the one that was asked for last. Returns how far it is after a moment.
+    /// Starts the work unless it is the most recently requested one. Waits briefly, then returns its progress.
     ///
     /// # Errors
-    /// Why it is not done, as the rest of a sentence that begins with this node's name.
+    /// The reason for the failure, phrased to follow this node's name.
     pub async fn upkeep(&self, asked: Upkeep) -> Result<SoFar, String> {
         self.0.upkeep.send_if_modified(|last| {
             let mut asked_at = self.0.upkeep_asked_at.lock();
@@ -54,7 +54,7 @@ impl Replica {
         outcome.ok_or("is busy with another compaction or scrub")?.1
     }
 
-    /// Does what is asked for, until the replica stops.
+    /// Runs the requested work until the replica stops.
     pub(super) async fn keep_up(self) {
         let mut last = self.0.upkeep.subscribe();
         while last.wait_for(|last| running(last).is_some()).await.is_ok() {
@@ -77,7 +77,7 @@ impl Replica {
         }
     }
 
-    /// Unless other work has taken its place.
+    /// Publishes the progress, unless other work has superseded this one.
     fn report(&self, upkeep: Upkeep, outcome: Result<SoFar, String>) {
         self.0.upkeep.send_modify(|last| {
             if running(last) == Some(upkeep) {
@@ -86,8 +86,7 @@ impl Replica {
         });
     }
 
-    /// Applying may have to wait meanwhile, so another member leads. The log goes on, and counts for the
-    /// majority.
+    /// Hands over leadership first, because compaction may block applying. The log keeps accepting entries and still counts towards the quorum.
     async fn compact(&self) -> Result<u64, Error> {
         self.0.health.set_compacting(true);
         self.hand_over(HAND_OVER_TIMEOUT).await;

@@ -79,7 +79,7 @@ impl Replica {
             machine,
         );
         let raft = raft.await.map_err(|e| not_started(&gate, &e))?;
-        let _ = network.members.set(raft.server_metrics()); // nobody else does
+        let _ = network.members.set(raft.server_metrics()); // set only here
         let (told, leadership) = watch::channel(Leadership::default());
         let heard = Arc::<Heard>::default();
         let end = gate.end().clone();
@@ -125,7 +125,7 @@ impl Replica {
     }
 }
 
-/// Tells the gate which version is active in the state, if this program reads it.
+/// Checks that this build reads the state's active version, and records it in the gate.
 fn check_version(state: &State, gate: &Gate) -> Result<(), Error> {
     let active = quorate_machine::read::active_version(&state.read());
     let active = active.map_err(|e| Error::Stopped(e.to_string()))?;
@@ -139,7 +139,7 @@ fn check_version(state: &State, gate: &Gate) -> Result<(), Error> {
     Ok(())
 }
 
-/// Why a replica does not start: damage that was met on the way says more than openraft does.
+/// The startup error. Prefers corruption or unreadable data recorded in the gate to openraft's vaguer error.
 fn not_started(gate: &Gate, e: &impl ToString) -> Error {
     match gate.end().why() {
         Some(Fatal::Damaged(e)) => Error::Damaged(e),

@@ -22,9 +22,9 @@ pub struct Follower {
     pub id: u64,
     /// Its name.
     pub name: String,
-    /// Entries that it lacks of the leader's log.
+    /// How many entries it lags behind the leader.
     pub lag_entries: u64,
-    /// What it said of its disk lately; `None` if it says nothing.
+    /// Its recent disk report, if any.
     pub report: Option<Report>,
 }
 
@@ -46,7 +46,7 @@ impl Replica {
         metrics.membership().nodes().map(member).collect()
     }
 
-    /// This replica's account of itself.
+    /// This replica's status.
     pub fn status(&self) -> Result<wire::PeerReplica, Error> {
         let metrics = self.0.raft.metrics().borrow_watched().clone();
         let (digest_index, digest, data_loss_epoch, numbers_from) = {
@@ -104,7 +104,7 @@ impl Replica {
         (self.0.wall_ms)()
     }
 
-    /// What the clocks of the voters show, as far as this node has heard as a candidate or a leader.
+    /// The time according to the voters' clocks, as far as this node has learned them as a candidate or a leader.
     pub fn agreed_time(&self) -> AgreedTime {
         let voters = self
             .0
@@ -129,7 +129,7 @@ impl Replica {
             .is_in_need(self.0.settings.log_stall_after)
     }
 
-    /// Whether others are to lead.
+    /// Whether this node should avoid leadership.
     pub fn is_drained(&self) -> bool {
         self.0.health.is_drained()
     }
@@ -159,8 +159,7 @@ impl Replica {
         others.map(follower).collect()
     }
 
-    /// Whether a leader spoke to this replica within the last two election timeouts, or it leads and a
-    /// majority answers.
+    /// Whether this replica heard from a leader within the last two election timeouts, or leads a responsive majority.
     pub fn is_in_touch(&self) -> bool {
         let lately = self.0.settings.silent_after();
         if self.0.heard.within(lately) {
@@ -173,7 +172,7 @@ impl Replica {
         self.0.leadership.borrow().mine && self.membership().voters.iter().all(is_majority)
     }
 
-    /// A leader sends its next heartbeats at once: a restarted member is not ready before it hears one.
+    /// Sends heartbeats at once if this node leads, because a restarted member is not ready until it receives one.
     pub(crate) fn beat_now(&self) {
         if self.0.leadership.borrow().mine {
             // If Raft's queue is full, the member waits for the interval.
@@ -181,7 +180,7 @@ impl Replica {
         }
     }
 
-    /// Why new bytes are refused, while they are and this node leads.
+    /// Subscribes to the reason why this leader rejects new data; `None` while it accepts data or does not lead.
     pub fn refusal(&self) -> watch::Receiver<Option<Shortage>> {
         self.0.refusal.subscribe()
     }
@@ -201,7 +200,7 @@ impl Replica {
         });
     }
 
-    /// Where a member serves its peers.
+    /// A member's peer address.
     pub(crate) fn peer_addr_of(&self, id: Option<u64>) -> Option<String> {
         let membership = self
             .0
@@ -216,7 +215,7 @@ impl Replica {
         Some(peer.peer_addr)
     }
 
-    /// This node's place among the voters without the leader, in the order of ids; none if it has no vote.
+    /// This node's rank by id among the voters other than the leader; `None` if it is not a voter.
     pub(crate) fn rank_among_followers(&self, leader: Option<u64>) -> Option<u32> {
         let membership = self
             .0

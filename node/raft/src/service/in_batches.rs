@@ -9,12 +9,12 @@ use openraft::raft::AppendEntriesRequest;
 
 use crate::types::Types;
 
-/// Raft hears of a commit when so many entries have arrived since the last one,
+/// The commit index is passed to Raft after this many entries.
 const ENTRIES_MAX: usize = 16;
-/// or so many bytes of them. A follower that becomes the leader has that much more to apply.
+/// It is also passed after this many bytes. A follower that becomes the leader must first apply up to this much.
 const BYTES_MAX: usize = 32 << 10;
 
-/// What has arrived on one stream since Raft last heard of a commit.
+/// What has arrived on one stream since the commit index was last passed to Raft.
 #[derive(Default)]
 pub(super) struct InBatches {
     entries: usize,
@@ -22,7 +22,7 @@ pub(super) struct InBatches {
 }
 
 impl InBatches {
-    /// The same request, without its commit if that can wait.
+    /// Removes the request's commit index if it can be deferred.
     pub(super) fn pass(
         &mut self,
         mut request: AppendEntriesRequest<Types>,
@@ -36,7 +36,7 @@ impl InBatches {
             self.entries += 1;
             match &entry.payload {
                 EntryPayload::Normal(commands) => self.bytes += commands.0.len(),
-                // A new leader or other members: until those are applied, nothing waits.
+                // Never defer a new leader's first entry or a membership change.
                 EntryPayload::Blank | EntryPayload::Membership(_) => can_wait = false,
             }
         }
@@ -71,7 +71,7 @@ mod tests {
         }]
     }
 
-    /// Whether Raft hears of the commit that comes with these entries.
+    /// Whether the commit index sent with these entries is passed to Raft.
     fn hears(batches: &mut InBatches, entries: Vec<Entry>, committed: u64) -> bool {
         let vote = Vote::new_committed(1, 1);
         let leader_commit = Some(id(committed));

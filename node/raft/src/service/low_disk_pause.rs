@@ -17,17 +17,17 @@ use quorate_simpoint::{Bug, planted};
 
 use crate::replica::Replica;
 
-/// A request up to this length never waits: settles make room.
+/// Requests up to this size never wait, because settles free space.
 const SHORT_BYTES: usize = 64 << 10;
-/// A request waits for so many heartbeats. One of them brings the report; the others allow for delays.
+/// The length of a pause, in heartbeats. One heartbeat carries the report; the others allow for delays.
 const HEARTBEATS: u64 = 3;
 
-/// Of one stream.
+/// The pause state of one replication stream.
 #[derive(Clone)]
 pub(super) struct LowDiskPause {
     replica: Replica,
     was_nearly_full: Arc<AtomicBool>,
-    /// The last index and the length of each request that has passed, until the log has it and counts it.
+    /// The last index and size of each admitted request that the log does not account for yet.
     passed: Arc<Mutex<VecDeque<(u64, u64)>>>,
 }
 
@@ -40,7 +40,7 @@ impl LowDiskPause {
         }
     }
 
-    /// Returns when the request may be taken.
+    /// Waits until the request may be processed.
     pub(super) async fn pass(&self, request: &wire::AppendRequest) {
         let bytes = request.encoded_len();
         if bytes <= SHORT_BYTES || planted(Bug::FullFollowerHurries) {

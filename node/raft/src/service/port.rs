@@ -34,7 +34,7 @@ use crate::peers::{
 use crate::runtime::Executor;
 use crate::transport::BoxedIo;
 
-/// Calls that are open on one connection of a peer: one stream, and a few questions beside it.
+/// The limit on concurrent calls per peer connection: one stream and a few unary calls.
 const STREAMS_PER_CONNECTION_MAX: u32 = 64;
 
 /// The services of the peer port.

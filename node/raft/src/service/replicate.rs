@@ -36,9 +36,7 @@ impl PeerApi {
         taken.take(first.encoded_len()).await;
         let first = append_request(first, &gate)?;
         replica.heard().note(&first.vote);
-        // A request that cannot be read ends the stream: the leader opens a new one from what was confirmed.
-        // If the program is too old for it, the gate has ended the replica. What a disk that hangs has not
-        // taken stays with the leader, or on its way here.
+        // An unreadable request ends the stream, and the leader reopens it from the last acknowledged entry. If this build is too old for the request, the gate has stopped the replica. While the disk is stalled, backpressure keeps further requests on the leader or in the network.
         let rest = requests
             .then(move |request| {
                 let log = log.clone();

@@ -33,9 +33,7 @@ pub(super) struct Seat {
 }
 
 impl PeerApi {
-    /// An API for a node that has a name and a data directory. `me` is `None` only if that directory is new:
-    /// the others found a cluster on that word. Adoptions by the node that forms the cluster arrive at
-    /// `adoptions`, and new nodes that ask for membership at `joins`.
+    /// Creates the API. `me` must be `None` only if the data directory is new, because other nodes rely on that to form a cluster. Identity assignments from the founder are sent to `adoptions`, and join requests to `joins`.
     pub fn new(
         node: LocalNode,
         me: Option<Me>,
@@ -62,7 +60,7 @@ impl PeerApi {
         }))
     }
 
-    /// From now on the node answers for a data shard, in which its directory has this incarnation.
+    /// Starts answering for a data shard whose directory has this incarnation.
     pub fn open_shard(&self, shard: u32, incarnation: [u8; 16], joins: mpsc::Sender<Join>) {
         self.0.seats.write().insert(
             shard,
@@ -75,24 +73,24 @@ impl PeerApi {
         );
     }
 
-    /// Lets go of a shard's replica, so that it can be shut down.
+    /// Releases a shard's replica, so that it can be shut down.
     pub fn close_shard(&self, shard: u32) {
         let mut seats = self.0.seats.write();
         match seats.get_mut(&shard) {
-            // Without its identity the node would look new to those who form a cluster.
+            // Keep the identity: without it, the node would look new to nodes that are forming a cluster.
             Some(seat) if shard == 0 => seat.replica = None,
             _ => drop(seats.remove(&shard)),
         }
     }
 
-    /// From now on the node is a member of the identity's shard.
+    /// Sets this node's identity in `me.shard`.
     pub fn set_identity(&self, me: Me) {
         if let Some(seat) = self.0.seats.write().get_mut(&me.shard) {
             seat.me = Some(me);
         }
     }
 
-    /// From now on the replica's shard is served.
+    /// Starts serving the replica's shard.
     pub fn add_replica(&self, replica: Replica) {
         if let Some(seat) = self.0.seats.write().get_mut(&replica.me().shard) {
             replica.health().set_drained(self.is_drained());
@@ -100,7 +98,7 @@ impl PeerApi {
         }
     }
 
-    /// Whether other nodes are to lead.
+    /// Whether this node is drained of leadership.
     pub fn is_drained(&self) -> bool {
         self.0.is_drained.load(Ordering::Relaxed)
     }
@@ -161,7 +159,7 @@ impl PeerApi {
         }
     }
 
-    /// The same for Raft's own messages. Those of another history would mix two logs.
+    /// Like [`replica`](Self::replica), for Raft messages. Also rejects senders excluded by a recovery, whose messages would mix two histories.
     pub(super) fn for_raft(&self, route: Option<wire::Route>) -> Result<Replica, Status> {
         let sender = route.as_ref().map_or(0, |route| route.from);
         let replica = self.replica(route)?;
@@ -174,8 +172,7 @@ impl PeerApi {
     }
 }
 
-/// Whether a recovery may have left out this sender, which is no member. A newer member has a higher id than
-/// the known ones, and cannot lead without a sole voter knowing.
+/// Whether a recovery may have excluded this sender, which is not a known member. A newer member would have a higher id than the known ones, and could not lead without a sole voter knowing.
 fn has_left_out(replica: &Replica, sender: u64) -> bool {
     let membership = replica.membership();
     let is_sole_voter =

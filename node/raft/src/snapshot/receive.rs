@@ -55,7 +55,7 @@ pub async fn receive(
             arrived,
         });
     }
-    // What waits for room would wait in front of it.
+    // The installation would queue behind the write that is waiting for disk space.
     if replica.state().room().waiting {
         return Err(Status::resource_exhausted(
             "the receiver's state store is waiting for disk space",
@@ -90,7 +90,7 @@ pub async fn receive(
     })
 }
 
-/// Takes the rows in, up to the end and its digest.
+/// Receives all rows and verifies the final digest.
 async fn rows(
     replica: &Replica,
     head: &wire::SnapshotHead,
@@ -147,12 +147,7 @@ fn not_taken(e: NotTaken) -> Status {
     }
 }
 
-/// Whether the log on disk has everything up to `last` already. That is so if it has that very entry, and not
-/// if it merely ends there or later: an entry of a later leader may lie at the same index, whose leader never
-/// had `last` (Raft, figure 8). What was purged is committed, and so is what a snapshot covers. A leader that
-/// does not know how far a follower got, and has purged its own log, sends a snapshot to one that needs none;
-/// openraft would then go back to where the snapshot ends, to which its debug builds object. Under another
-/// vote openraft decides.
+/// Whether the durable log already covers `last`. It must contain that exact entry, not merely reach its index: a later leader that never had `last` may have written another entry there (Raft paper, figure 8). Purged entries are committed, as is everything in a snapshot. A leader that has purged its log and does not know a follower's progress may send a needless snapshot. openraft would then move back to the snapshot's end, which trips its debug assertions. If the vote differs, openraft decides.
 fn holds(log: &ShardLog, vote: &Vote, last: &LogId) -> Result<bool, Error> {
     let last = log_id_to_store(last);
     if log.vote() != Some(vote_to_store(vote))
@@ -204,7 +199,7 @@ mod tests {
         }
     }
 
-    /// A log that has voted, with entries of these terms from index 0 on.
+    /// A log with this vote, and with entries of these terms starting at index 0.
     async fn log(dir: &std::path::Path, voted: &Vote, terms: &[u64]) -> (Log, ShardLog) {
         let data = DataDir::open(dir).expect("a new data directory");
         let identity = Identity {
@@ -254,8 +249,8 @@ mod tests {
             (id(2, 3), true),
             (id(4, 4), true),
             (id(1, 1), true),
-            (id(4, 5), false), // it ends before
-            (id(1, 2), false), // something else is there
+            (id(4, 5), false), // beyond the end of the log
+            (id(1, 2), false), // a different entry is at that index
         ] {
             assert_eq!(held(&log, &vote(4, 1), last), expected, "{last:?}");
         }

@@ -10,16 +10,14 @@ use parking_lot::Mutex;
 
 use super::{BoxedIo, Listener, Transport};
 
-/// The nodes of a cluster have to know all addresses before the first of them listens. So free ports are
-/// bound in advance, and handed out when a node listens on one: nobody else can get them in between. Other
-/// addresses go to the transport below.
+/// A transport that binds free ports in advance, because a cluster's nodes must know all addresses before the first one listens. Each port stays bound until its node listens on it, so no other process can take it. Other addresses go to the underlying transport.
 pub struct Reserved {
     transport: Arc<dyn Transport>,
     listeners: Mutex<BTreeMap<String, Box<dyn Listener>>>,
 }
 
 impl Reserved {
-    /// None yet.
+    /// Wraps `transport`, with no ports reserved yet.
     pub fn new(transport: Arc<dyn Transport>) -> Self {
         Self {
             transport,
@@ -27,7 +25,7 @@ impl Reserved {
         }
     }
 
-    /// Reserves a free port of this machine, which only this machine reaches. Returns its address.
+    /// Reserves a free loopback port and returns its address.
     pub async fn reserve(&self) -> io::Result<SocketAddr> {
         let listener = self.transport.listen("127.0.0.1:0".into()).await?;
         let addr = listener.local_addr()?;

@@ -29,12 +29,12 @@ use tokio::task::JoinHandle;
 
 /// What each node keeps in reserve, in bytes.
 pub const RESERVE: u64 = 64 << 20;
-/// What may wait for the disk of each, in bytes.
+/// The size of each node's log write buffer, in bytes.
 const QUEUE: u64 = 4 << 20;
-/// A disk with room.
+/// Ample free space, in bytes.
 pub const ROOMY: u64 = 1 << 40;
 
-/// Short times, so that a test is.
+/// Short intervals, to keep the tests fast.
 pub fn settings() -> Settings {
     Settings {
         retention_interval: Duration::from_millis(100),
@@ -43,7 +43,7 @@ pub fn settings() -> Settings {
     }
 }
 
-/// A disk whose log actor can be kept from its work, as a sync that does not return does.
+/// A disk that can suspend the log actor, to simulate a sync that never returns.
 #[derive(Default)]
 pub struct Disk {
     hangs: AtomicBool,
@@ -52,7 +52,7 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Waits until the actor is idle: one that is in the middle of a write would go on to the next ones.
+    /// Waits until the actor is idle first; otherwise it would continue with the writes after the current one.
     pub fn hang(&self, hangs: bool) {
         let mut waiting = self.waiting.lock();
         self.hangs.store(hangs, Ordering::SeqCst);
@@ -99,7 +99,7 @@ impl DiskRunner for Runner {
     }
 }
 
-/// As in production, but for a directory that is gone: an actor may still be at work when its test is over.
+/// Like the production handler, but ignores a missing directory, because an actor may outlive its test.
 fn on_fatal() -> OnFatal {
     let abort = abort_process();
     Arc::new(move |error| {
@@ -128,7 +128,7 @@ fn state_options() -> StateOptions {
     }
 }
 
-/// A replica and what it runs on; the directory is removed last.
+/// A replica and its resources. The directory is dropped last.
 pub struct Node {
     pub id: u64,
     pub replica: Replica,
@@ -245,7 +245,7 @@ impl Node {
         self.replica.leadership().borrow().clone()
     }
 
-    /// Proposes an entry of so many bytes, which the machine refuses and the log keeps.
+    /// Proposes an entry of about `bytes` bytes, which the state machine rejects and the log keeps.
     pub async fn propose(&self, bytes: usize) -> oneshot::Receiver<Result<(), NotDone>> {
         let publish = Publish {
             queue: "nowhere".into(),
@@ -260,7 +260,7 @@ impl Node {
         told
     }
 
-    /// The same, and waits for the answer.
+    /// Proposes an entry and waits for the result.
     pub async fn commit(&self, bytes: usize) -> Result<(), NotDone> {
         let told = self.propose(bytes).await;
         let answer = tokio::time::timeout(Duration::from_secs(5), told).await;
@@ -269,7 +269,7 @@ impl Node {
             .unwrap_or(Err(NotDone::Unknown))
     }
 
-    /// The same, again and again while a new leader has not heard from a majority yet.
+    /// Retries a small commit until it succeeds, since a new leader must first hear from a majority.
     pub async fn serves(&self) {
         for _ in 0..500 {
             match self.commit(100).await {
@@ -280,7 +280,7 @@ impl Node {
         panic!("n{} does not serve", self.id);
     }
 
-    /// Ends it as a process that is killed does, but for what it would still write.
+    /// Simulates killing the process, except that queued writes may still complete.
     pub async fn kill(self) {
         self.server.abort();
         self.looking.abort();
@@ -288,7 +288,7 @@ impl Node {
     }
 }
 
-/// The members, formed and with a leader.
+/// Forms a cluster of three nodes and waits for a leader.
 pub async fn cluster(settings: Settings) -> Vec<Node> {
     let mut nodes = Vec::new();
     let mut peers = BTreeMap::new();
@@ -302,7 +302,7 @@ pub async fn cluster(settings: Settings) -> Vec<Node> {
     nodes
 }
 
-/// Where the leader is, once there is one that the others know.
+/// Waits for a leader that all nodes know, and returns its index in `nodes`.
 pub async fn leader(nodes: &[Node]) -> usize {
     let mut found = None;
     until("there is a leader", || {
@@ -317,7 +317,7 @@ pub async fn leader(nodes: &[Node]) -> usize {
     found.expect("just found")
 }
 
-/// Waits until that is so.
+/// Polls until the condition holds, and panics after about 15 s.
 pub async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     for _ in 0..1500 {
         if is_so() {

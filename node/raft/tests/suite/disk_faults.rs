@@ -6,7 +6,7 @@ use crate::cluster::{Node, RESERVE, ROOMY, cluster, leader, settings, until};
 use quorate_raft::NotDone;
 use tokio::time::Instant;
 
-/// The two that are not at `at`.
+/// The two nodes other than the one at index `at`.
 fn others(nodes: &[Node], at: usize) -> Vec<&Node> {
     nodes
         .iter()
@@ -34,7 +34,7 @@ async fn leader_with_a_stalled_log_transfers_leadership() {
     while !others(&nodes, old).into_iter().any(Node::leads)
         && hung.elapsed() < Duration::from_secs(15)
     {
-        drop(nodes[old].propose(100).await); // the others are a majority, until one of them leads
+        drop(nodes[old].propose(100).await); // the followers commit it until one of them takes over
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     assert!(
@@ -50,7 +50,7 @@ async fn leader_with_a_stalled_log_transfers_leadership() {
     for _ in 0..10 {
         nodes[new].serves().await;
     }
-    // Its vote for the new one cannot get to its disk, and yet it sends clients there.
+    // The old leader cannot persist its vote for the new one, but still redirects clients to it.
     let elsewhere = NotDone::NotLeader {
         leader: Some(nodes[new].id),
     };
@@ -81,7 +81,7 @@ async fn leader_with_a_stalled_log_transfers_leadership() {
     );
 }
 
-/// P8: writes wait for a log that takes no more, so they do not wait until it counts as stalled.
+/// P8: a full write buffer blocks writes, so the leader must hand over before the stall timeout.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_with_a_full_log_write_queue_transfers_leadership_before_the_stall_timeout() {
     let log_stall_after = Duration::from_secs(4);
@@ -94,7 +94,7 @@ async fn leader_with_a_full_log_write_queue_transfers_leadership_before_the_stal
     let fill = async || {
         while nodes[old].replica.log().queued_bytes() <= nodes[old].replica.log().queue_bytes_max()
         {
-            // It waits once the log takes no more.
+            // The proposal blocks once the write buffer is full.
             drop(
                 tokio::time::timeout(Duration::from_millis(50), nodes[old].propose(1 << 20)).await,
             );
@@ -146,13 +146,12 @@ async fn follower_with_a_hung_disk_does_not_block_log_purging() {
             began.elapsed() < Duration::from_secs(60),
             "too slow to tell: {written}"
         );
-        // The others are a majority; on a machine that is busy a heartbeat may be late.
+        // The other two are a majority, but a commit may fail if a heartbeat is late on a busy machine.
         written += nodes[lead].commit(ENTRY).await.map_or(0, |()| ENTRY as u64);
         most = most.max(nodes[lead].replica.log().bytes());
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
-    // Four times its bound while a snapshot is on its way, once more while the follower is waited for, and
-    // what is written between looks.
+    // Allows four times the limit during a snapshot transfer, once more while waiting for the follower, and the writes between two retention checks.
     assert!(most < 7 * BOUND, "{most} of {written}");
     nodes[slow].disk.hang(false);
     until("it has caught up", || {
@@ -184,7 +183,7 @@ async fn new_data_is_rejected_before_a_majority_of_disks_is_full() {
         let named = format!("n{} has {figure} free (reserve: 64 MiB)", follower.id);
         assert!(why.contains(&named), "{why}");
     }
-    nodes[lead].serves().await; // what is proposed all the same goes on: settles make room
+    nodes[lead].serves().await; // proposals still commit, because settles free space
     followers[0].disk.has(ROOMY);
     until("it is taken again", || refusal(&nodes[lead]).is_none()).await;
     assert!(nodes[lead].leads(), "nobody was better off");
@@ -207,7 +206,7 @@ async fn leader_low_on_disk_space_transfers_leadership_and_stays_follower() {
     );
     nodes[new].serves().await;
     let term = nodes[new].leadership().term;
-    // The new one is no better off now, and neither is the third: it stays where it is.
+    // No node is healthier than the new leader now, so leadership does not move.
     others(&nodes, new)
         .into_iter()
         .for_each(|node| node.disk.has(RESERVE + RESERVE / 8));
@@ -220,7 +219,7 @@ async fn leader_low_on_disk_space_transfers_leadership_and_stays_follower() {
     );
 }
 
-/// What would make room lies behind more entries than it can hold.
+/// The entries that would free its space come after more entries than it can store.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nearly_full_follower_skips_entries_and_catches_up_by_snapshot() {
     let every = Duration::from_secs(3);
@@ -234,7 +233,7 @@ async fn nearly_full_follower_skips_entries_and_catches_up_by_snapshot() {
     let full = &nodes[full];
     let lead = &nodes[lead];
     full.disk.has(RESERVE / 4);
-    // Right after the election a follower may have none yet.
+    // Right after the election, a follower's log may still be empty.
     let last = |node: &Node| node.replica.log().last().map_or(0, |id| id.index);
     let began = Instant::now();
     while last(lead) < last(full) + 50 {
@@ -259,7 +258,7 @@ async fn nearly_full_follower_skips_entries_and_catches_up_by_snapshot() {
     assert!(lead.leads());
 }
 
-/// That leader sends it no entries, and so never learns where its log ends.
+/// The new leader sends it no entries, and so never learns where its log ends.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nearly_full_follower_also_gets_a_snapshot_from_a_new_leader() {
     let nodes = cluster(settings()).await;
@@ -277,7 +276,7 @@ async fn nearly_full_follower_also_gets_a_snapshot_from_a_new_leader() {
         );
         old.serves().await;
     }
-    // So it answers no search that the new leader begins before it has the follower's report.
+    // Keeps it from answering any probe that the new leader sends before it has the follower's report.
     full.disk.hang(true);
     old.replica
         .hand_over_to(new.id, Duration::from_secs(5))
@@ -293,7 +292,7 @@ async fn nearly_full_follower_also_gets_a_snapshot_from_a_new_leader() {
 async fn cluster_keeps_a_leader_when_all_disks_are_full() {
     let mut nodes = cluster(settings()).await;
     let old = leader(&nodes).await;
-    // The leader comes last: it would hand over while the others have room.
+    // Fill the leader's disk last, or it would hand over while the others still have space.
     others(&nodes, old)
         .into_iter()
         .for_each(|node| node.disk.has(RESERVE / 4));
@@ -314,7 +313,7 @@ async fn cluster_keeps_a_leader_when_all_disks_are_full() {
         "after {:?}",
         killed.elapsed()
     );
-    nodes[new].serves().await; // what makes room goes on
+    nodes[new].serves().await; // operations that free space still commit
     nodes.iter().for_each(|node| node.disk.has(ROOMY));
     until("it is taken again", || refusal(&nodes[new]).is_none()).await;
 }
@@ -369,12 +368,12 @@ async fn followers_with_slow_disks_count_for_quorum_until_they_stall() {
     let followers = others(&nodes, lead);
     followers.iter().for_each(|node| node.disk.hang(true));
     let hung = Instant::now();
-    // A sync that was under way may still let something through: what waits for their disks comes after it.
+    // A sync in progress may still complete, so propose several entries to leave some pending.
     for _ in 0..5 {
         drop(nodes[lead].propose(100).await);
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    // Its lease is long over by then, but for what the followers say of their own.
+    // By then the leader's lease has expired, unless the followers' heartbeat responses renew it.
     tokio::time::sleep(Duration::from_secs(2)).await;
     let reads = || nodes[lead].replica.read_barrier(Duration::from_millis(500));
     let mut read = 0;

@@ -21,14 +21,13 @@ use tokio::sync::mpsc;
 
 struct OnDisk;
 
-/// What has to outlive the stores of one test; the directory is removed last.
+/// Resources that must outlive one test's stores. The directory is dropped last.
 struct Guard {
     _log: Log,
     _dir: TempDir,
 }
 
-/// The suite applies entries that it never appended, while the state on disk waits for the log on disk. So
-/// the state gets a shard of its own to wait for, and this appends there what is applied.
+/// The suite applies entries that it never appended, but a state flush waits for its entries to be durable in the log. So the state gets a separate shard's log, to which this wrapper appends each applied entry.
 struct Witnessed {
     machine: StateMachine,
     log: ShardLog,
@@ -109,7 +108,7 @@ impl RaftStateMachine<Types> for Witnessed {
         meta: &SnapshotMetaOf<Types>,
         data: SnapshotData,
     ) -> io::Result<()> {
-        // What the network does on the way: rows out of one state, into another.
+        // Stands in for the network transfer by copying the rows from one state to the other.
         let SnapshotData::Local(from) = data else {
             return self.machine.install_snapshot(meta, data).await;
         };
@@ -160,7 +159,7 @@ fn id(index: u64) -> LogIdInStore {
     }
 }
 
-/// A log whose entries have so many bytes each.
+/// A log with ten entries of `bytes` bytes each.
 async fn with_ten_entries(bytes: usize) -> (Guard, LogStore) {
     let (guard, store, _) = OnDisk.build().await.expect("a store");
     let record = |index| Record {
@@ -194,8 +193,7 @@ async fn probing_a_followers_log_end_reads_little_data() {
     }
 }
 
-/// The task that sends to a follower may still be at an order that is older than the last purge. Nothing to
-/// read is what openraft copes with; an error would end the leader.
+/// A replication task may still be working on a request that predates the last purge. openraft handles an empty result, but an error would stop the leader.
 #[tokio::test]
 async fn reading_purged_entries_for_replication_returns_none() {
     let (_guard, mut store) = with_ten_entries(1).await;

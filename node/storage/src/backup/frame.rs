@@ -1,10 +1,10 @@
 //! The framing of a backup stream.
 
-/// The first bytes.
+/// The first bytes of each section.
 pub(crate) const MAGIC: &[u8] = b"quorate backup\n";
-/// Kind and length.
+/// The size of a frame's kind and length fields.
 pub(crate) const HEADER_BYTES: usize = 5;
-/// More than a chunk with the longest row, and the bound on a reader's memory.
+/// The frame size limit, which bounds a reader's memory. It exceeds a chunk that holds the largest row.
 pub(crate) const BYTES_MAX: usize = 2 * quorate_machine::limits::ENTRY_BYTES_MAX;
 
 pub(crate) const HEAD: u8 = 1;

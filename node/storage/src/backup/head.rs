@@ -14,24 +14,24 @@ use crate::log::LogId;
 const FORMAT: u16 = 1;
 const FIXED: usize = 82;
 
-/// What a backup is of.
+/// A backup's metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Head {
     /// The cluster.
     pub cluster_id: [u8; 16],
     /// The shard.
     pub shard: u32,
-    /// The last entry whose effects it has.
+    /// The last entry whose effects it includes.
     pub last: LogId,
     /// Replicated time at that entry, in milliseconds since 1970.
     pub time_ms: u64,
-    /// The active version: a program must read it to restore the backup.
+    /// The active version, which a build must support to restore the backup.
     pub version: u32,
     /// The digest of the rows.
     pub digest: [u8; 16],
-    /// About how many bytes of a disk the rows take.
+    /// The approximate disk space that the rows need, in bytes.
     pub state_bytes: u64,
-    /// The version of the program that made it.
+    /// The version of the build that created it.
     pub program: String,
 }
 

@@ -9,7 +9,7 @@ use super::head::Head;
 use crate::error::Error;
 use crate::state::chunk;
 
-/// The first bytes of compressed files, and the programs that write them.
+/// The magic numbers of compressed files, and the programs that write them.
 const PACKED: [(&[u8], &str); 4] = [
     (b"\x1f\x8b", "gzip"),
     (b"\x28\xb5\x2f\xfd", "zstd"),
@@ -17,10 +17,10 @@ const PACKED: [(&[u8], &str); 4] = [
     (b"BZh", "bzip2"),
 ];
 
-/// A backup, or one shard's section of it, that was found whole.
+/// A verified backup, or one shard's section of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Summary {
-    /// What it is of. For a whole backup, that is shard 0.
+    /// Its metadata. For a whole backup, that of shard 0.
     pub head: Head,
     /// How many rows it has.
     pub rows: u64,
@@ -30,25 +30,25 @@ pub struct Summary {
     pub shards: u32,
 }
 
-/// What some bytes of a backup complete.
+/// One parsed item of a backup stream.
 #[derive(Debug)]
 pub enum Piece {
-    /// A shard's section begins.
+    /// The start of a shard's section.
     Head(Head),
     /// Rows of that shard.
     Chunk(Bytes),
-    /// The section ends, and was verified.
+    /// The end of a verified section.
     End(Summary),
 }
 
-/// See the module. It holds one frame at most. Nothing that it gives out counts before [`Reader::finish`].
+/// An incremental backup parser that buffers at most one frame. Its output must not be trusted until [`Reader::finish`] succeeds.
 #[derive(Default)]
 pub struct Reader {
     pending: BytesMut,
-    /// Bytes before the pending ones.
+    /// The number of bytes consumed before `pending`.
     offset: u64,
     section: Section,
-    /// The sections so far, with the head of the last.
+    /// The totals of the sections so far, with the last one's head.
     whole: Option<Summary>,
 }
 
@@ -62,10 +62,10 @@ struct Section {
 }
 
 impl Reader {
-    /// Takes the next bytes. Returns the chunks that they complete.
+    /// Consumes the next bytes and returns the chunks that they complete.
     ///
     /// # Errors
-    /// [`Error::BadBackup`], [`Error::NewerFormat`]. The reader is of no use then.
+    /// [`Error::BadBackup`], [`Error::NewerFormat`]. The reader is unusable afterwards.
     pub fn push(&mut self, bytes: &[u8]) -> Result<Vec<Bytes>, Error> {
         let chunk = |piece| {
             if let Piece::Chunk(chunk) = piece {
@@ -77,7 +77,7 @@ impl Reader {
         Ok(self.pieces(bytes)?.into_iter().filter_map(chunk).collect())
     }
 
-    /// The same, with the beginnings and ends of sections.
+    /// Like [`Reader::push`], but also returns the start and end of each section.
     ///
     /// # Errors
     /// As [`Reader::push`].
@@ -108,7 +108,7 @@ impl Reader {
         Ok(pieces)
     }
 
-    /// What the current section is of, or else the last one.
+    /// The metadata of the current section, or else of the last one.
     pub fn head(&self) -> Option<&Head> {
         self.section
             .head
@@ -116,10 +116,10 @@ impl Reader {
             .or_else(|| self.whole.as_ref().map(|whole| &whole.head))
     }
 
-    /// There are no more bytes.
+    /// Ends the input and returns the backup's summary.
     ///
     /// # Errors
-    /// [`Error::BadBackup`] if it was cut short.
+    /// [`Error::BadBackup`] if the backup is truncated.
     pub fn finish(self) -> Result<Summary, Error> {
         let bytes = self.offset + self.pending.len() as u64;
         let whole = self.whole.filter(|whole| whole.head.shard == 0);
@@ -157,7 +157,7 @@ impl Reader {
         Ok(section)
     }
 
-    /// The next frame, if all of it is there.
+    /// The next frame, if it has arrived completely.
     fn frame(&mut self) -> Result<Option<Bytes>, Error> {
         if self
             .whole

@@ -11,12 +11,11 @@ use super::head::Head;
 use crate::error::Error;
 use crate::state::{Chunks, State};
 
-/// A backup that is being read from the state. Like a snapshot, it keeps pages and records from being reused
-/// while it lives.
+/// A backup being read from the state. Like a snapshot, it pins LMDB pages and log records while it exists.
 pub struct Backup {
-    /// Until it was given out.
+    /// `None` once the head frame has been returned.
     head: Option<Head>,
-    /// Until the end was given out.
+    /// `None` once the end frame has been returned.
     chunks: Option<Chunks>,
     hash: XxHash3_128,
 }

@@ -32,25 +32,25 @@ pub(crate) const BATCH_HEADER_BYTES: usize = 48;
 const SUMMED: usize = 40;
 const VERSION: u16 = 1;
 const MAGIC: &[u8; 4] = b"QBAT";
-/// A longer buffer is not kept.
+/// A larger buffer is freed after use.
 const BUFFER_BYTES_KEPT: usize = 4 << 20;
-/// How much of a segment is read at once where its records are short, or each block is looked at.
+/// The most that is read ahead at once when records are small or every block is scanned.
 const WINDOW_BYTES: u64 = 2 << 20;
-/// Behind a payload of this length only two blocks are read: the next payload is probably skipped, too.
+/// After skipping a payload this large, only two blocks are read, since the next payload is probably large too.
 const SKIP_BYTES: u64 = 32 << 10;
 
-/// Where a batch stands: what the next one must say.
+/// A position in the chain of batches: the values that the next batch must carry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Chain {
-    /// Number of the batch.
+    /// The batch's number.
     pub number: u64,
-    /// The checksum of the one before.
+    /// The previous batch's checksum.
     pub prev: u64,
-    /// Of all checksums.
+    /// The seed of all batch checksums.
     pub seed: u64,
 }
 
-/// The number of a batch, and the checksum of the one before.
+/// A batch's number and the previous batch's checksum.
 pub(crate) type Link = (u64, u64);
 
 impl Chain {
@@ -59,21 +59,21 @@ impl Chain {
     }
 }
 
-/// So many bytes a batch takes of its segment.
+/// A batch's size on disk in bytes, rounded up to whole blocks.
 pub(crate) fn blocks(heads: usize, record_bytes: u64) -> u64 {
     ((BATCH_HEADER_BYTES + heads * head::BYTES) as u64 + record_bytes).next_multiple_of(BLOCK)
 }
 
-/// A batch on its way to the disk, which may want it aligned.
+/// The buffer for the batch being written, aligned for direct I/O.
 #[derive(Default)]
 pub(crate) struct Buffer {
     bytes: Pages,
-    /// So much of the batch is there.
+    /// The number of bytes filled.
     len: usize,
 }
 
 impl Buffer {
-    /// Lays out a batch for this place. Returns where each record is in it.
+    /// Encodes a batch for this segment and chain position. Returns each record's offset in it, and its checksum.
     pub fn fill(
         &mut self,
         segment: u32,
@@ -128,7 +128,7 @@ impl Buffer {
         self.len += bytes.len();
     }
 
-    /// So many zeros, in the place of the last batch.
+    /// Overwrites the buffer with `bytes` zeros and returns them.
     pub fn zeros(&mut self, bytes: usize) -> &[u8] {
         self.begin(bytes);
         self.bytes[..bytes].fill(0);
@@ -140,7 +140,7 @@ impl Buffer {
         &self.bytes[..self.len]
     }
 
-    /// Gives back the memory of a batch that was longer than most.
+    /// Frees the buffer after an unusually large batch.
     pub fn shrink(&mut self) {
         if self.bytes.len() > BUFFER_BYTES_KEPT {
             *self = Buffer::default();
@@ -148,7 +148,7 @@ impl Buffer {
     }
 }
 
-/// A batch that was found on disk. Of its records the headers were checked, and not the payloads.
+/// A batch read from disk. Its record headers were verified, but not the payloads.
 #[derive(Debug)]
 pub(crate) struct Found {
     pub heads: Vec<(ShardId, Head)>,
@@ -157,11 +157,11 @@ pub(crate) struct Found {
     pub number: u64,
     pub prev: u64,
     pub checksum: u64,
-    /// Where the next one would begin.
+    /// The offset at which the next batch would start.
     pub end: u64,
 }
 
-/// The first bytes of a batch.
+/// A batch's raw header.
 struct Header([u8; BATCH_HEADER_BYTES]);
 
 impl Header {
@@ -174,14 +174,13 @@ impl Header {
     }
 }
 
-/// Reads a segment from its beginning to its end, a stretch at a time. It bypasses the page cache, which
-/// would read ahead into the payloads.
+/// Reads a segment front to back through a sliding window. It bypasses the page cache, which would read ahead into the payloads.
 pub(crate) struct Window<'a> {
     pub segment: &'a Segment,
     bytes: Pages,
-    /// The blocks that `bytes` begins with.
+    /// The range of the file that `bytes` holds.
     held: Range<u64>,
-    /// The place that was asked for last.
+    /// The most recently requested offset.
     asked: u64,
 }
 
@@ -195,7 +194,7 @@ impl<'a> Window<'a> {
         }
     }
 
-    /// `len` bytes from there; `None` beyond the end.
+    /// The `len` bytes at offset `at`; `None` beyond the end.
     fn get(&mut self, at: u64, len: usize) -> Result<Option<&[u8]>, Error> {
         let end = at + len as u64;
         if end > self.segment.len {
@@ -216,7 +215,7 @@ impl<'a> Window<'a> {
         Ok(Some(&self.bytes[from..from + len]))
     }
 
-    /// Reads from the beginning of a block up to the block that holds the byte before `until`.
+    /// Loads the range from the block boundary `from` to `until`, rounded up to a whole block.
     fn load(&mut self, from: u64, until: u64) -> Result<(), Error> {
         let until = until.next_multiple_of(BLOCK).min(self.segment.len);
         let len = (until - from) as usize;
@@ -229,7 +228,7 @@ impl<'a> Window<'a> {
         Ok(())
     }
 
-    /// What looks like the header of a batch there.
+    /// The batch header at `at`, if the magic number matches.
     fn header(&mut self, at: u64) -> Result<Option<Header>, Error> {
         let header = self
             .get(at, BATCH_HEADER_BYTES)?
@@ -239,8 +238,7 @@ impl<'a> Window<'a> {
             .map(|bytes| Header(*bytes)))
     }
 
-    /// The number of the segment and the place of its first batch, as that batch's header has them. Nothing
-    /// of it is checked.
+    /// The segment number and chain link in the first batch's header, unverified.
     ///
     /// # Errors
     /// [`Error::Disk`].
@@ -250,7 +248,7 @@ impl<'a> Window<'a> {
             .map(|h| (h.u32_at(8), (h.u64_at(24), h.u64_at(32)))))
     }
 
-    /// The batch that begins there; `None` if there is none that is whole.
+    /// The batch at offset `at`; `None` if there is no valid one.
     ///
     /// # Errors
     /// [`Error::NewerFormat`], [`Error::Disk`].
@@ -321,7 +319,7 @@ impl<'a> Window<'a> {
         }))
     }
 
-    /// Where the first batch begins, from the block at `from` on, that has a higher number than `chain`.
+    /// The offset of the first valid batch at or after block `from` that has a higher number than `chain`.
     ///
     /// # Errors
     /// [`Error::NewerFormat`], [`Error::Disk`].
@@ -347,7 +345,7 @@ impl<'a> Window<'a> {
         Ok(None)
     }
 
-    /// Whether the payloads of a batch are whole, too.
+    /// Whether all payloads of a batch match their checksums.
     ///
     /// # Errors
     /// [`Error::Disk`].

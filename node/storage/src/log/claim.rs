@@ -9,8 +9,7 @@ use crate::identity::Identity;
 use crate::map::give_name;
 use crate::owner::{self, OWNER_FILE};
 
-/// The log at `path`, which is made if it is not there, for as long as somebody has the file that is
-/// returned.
+/// Creates the log directory if necessary and locks it. The lock is held until the returned file is dropped.
 ///
 /// # Errors
 /// [`Error::InUse`], [`Error::Foreign`], [`Error::Corrupt`], [`Error::NewerFormat`], [`Error::Disk`].

@@ -11,7 +11,7 @@ use super::*;
 use crate::testing::{gone, member, record, runner, runtime};
 
 const ALL: u64 = u64::MAX;
-/// Where the first record of a batch with one head has its payload.
+/// The payload offset of the first record in a batch with one head.
 const PAYLOAD: usize = batch::BATCH_HEADER_BYTES + head::BYTES + record::HEADER_BYTES;
 
 fn options() -> LogOptions {
@@ -25,8 +25,7 @@ fn options() -> LogOptions {
     }
 }
 
-/// A log in which every append is a batch: the first is in the block after the first, which begins the log.
-/// Closed, it has one more behind them.
+/// A log with one batch per append, starting in block 1; block 0 holds the log's initial batch. Closing the log adds one more batch.
 struct Written {
     tmp: tempfile::TempDir,
     file: PathBuf,
@@ -57,7 +56,7 @@ impl Written {
         Written { tmp, file, bytes }
     }
 
-    /// What is read when the file has these bytes.
+    /// Replaces the segment file with `bytes`, reopens the log and reads all records.
     fn with(&self, bytes: &[u8]) -> Result<Vec<Record>, Error> {
         fs::write(&self.file, bytes).unwrap();
         runtime().block_on(async {
@@ -115,7 +114,7 @@ fn corruption_returns_an_error_instead_of_wrong_data() {
     assert!(matches!(log.with(&nothing), Err(Error::Amnesia { .. })));
 }
 
-/// The search for later batches skips what the file system has as never written.
+/// The search for later batches skips holes in the file.
 #[test]
 fn log_with_a_sparse_hole_before_later_batches_is_reported_as_corrupt() {
     let log = Written::new(&one_by_one(20, 500), true);
@@ -142,7 +141,7 @@ fn single_corrupt_byte_loses_at_most_the_in_flight_write() {
             bytes[block(number).start + at] ^= 0x10;
             let found = log.with(&bytes);
             match (at >= used, number) {
-                // Between batches there is nothing.
+                // The padding between batches is ignored.
                 (true, _) => assert_eq!(found.unwrap(), all),
                 (false, 5) => assert_eq!(found.unwrap(), all[..4], "byte {at} of the last batch"),
                 _ => assert!(
@@ -154,7 +153,7 @@ fn single_corrupt_byte_loses_at_most_the_in_flight_write() {
     }
 }
 
-/// The batch after a torn one may be of another length, and so go to another segment.
+/// The batch that replaces a torn one may have a different size, and so go to another segment.
 #[test]
 fn torn_batch_does_not_reappear_after_later_appends() {
     let mut wrong = Vec::new();
@@ -178,7 +177,7 @@ fn torn_batch_does_not_reappear_after_later_appends() {
             .unwrap();
         bytes[payload + 5000] = 0;
         fs::write(&file, bytes).unwrap();
-        // Files are used again, so their names say nothing of their order.
+        // Files are reused, so their names do not imply their order.
         fs::rename(
             log.tmp.path().join("log/segment-2"),
             log.tmp.path().join("log/segment-9"),
@@ -203,7 +202,7 @@ fn torn_batch_does_not_reappear_after_later_appends() {
     assert_eq!(wrong, []);
 }
 
-/// A log that goes on after a torn batch is whole again.
+/// Appending after a torn batch leaves a valid log.
 #[test]
 fn appends_after_recovery_overwrite_a_torn_write() {
     let log = Written::new(
@@ -265,8 +264,7 @@ fn corrupt_vote_is_not_mistaken_for_a_torn_write() {
 }
 
 proptest! {
-    /// Each sector of the last write got there or not, and what was there before is of a segment that was
-    /// used before.
+    /// Each sector of the last write either reached the disk or still has the reused segment's old contents.
     #[test]
     fn torn_write_is_recovered_fully_or_not_at_all(
         sizes in prop::collection::vec(0..6000usize, 1..5), kept in prop::collection::vec(any::<bool>(), 64), old: u8,

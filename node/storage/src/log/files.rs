@@ -19,68 +19,67 @@ use crate::error::Error;
 use crate::map::Failure;
 use crate::preallocate::is_full;
 
-/// A segment gets one part in so many of what the log holds.
+/// A new segment's size is the log's size divided by this.
 const PARTS: u64 = 8;
-/// The files of a log at its bound are longer than that: by the purged part of the first segment, the rest of
-/// the last one, the one that is kept ready, and what arrives until the purge.
+/// How many segments a log's files exceed its size limit by: the purged part of the first segment, the unused part of the last, the spare, and what is appended before the next purge.
 const BEYOND_SEGMENTS: u64 = 4;
-/// Segments that are not needed yet take at most one part in so many of what the volume has left.
+/// Segments that are not needed yet may use at most the volume's free space divided by this.
 const VOLUME_PARTS: u64 = 16;
-/// So much of the last segment is left for what makes room, where there is no other.
+/// Without a spare segment, this much of the last one is reserved for operations that free space.
 const KEPT_BYTES: u64 = 256 << 10;
-/// A batch that is longer takes no notice of what the file system writes besides.
+/// Zero-filling ahead pays off only for batches up to this size. For larger ones, the file system's metadata writes are negligible.
 const SHORT_BYTES: u64 = 16 << 10;
-/// A segment that is made for a batch of this length holds so many of them.
+/// A segment created for a batch of at least `LONG_BYTES` has space for `LONG_BATCHES` such batches.
 const LONG_BYTES: u64 = 8 << 20;
 const LONG_BATCHES: u64 = 4;
 
-/// How long a segment is, in bytes.
+/// The range of segment sizes, in bytes.
 #[derive(Debug, Clone, Copy)]
 pub struct SegmentSize {
-    /// That of a log that holds little.
+    /// The segment size of a small log.
     pub min_bytes: u64,
-    /// That of one that holds much. A batch that is longer gets a segment of its own.
+    /// The segment size of a large log. An even larger batch gets its own segment.
     pub max_bytes: u64,
 }
 
 impl SegmentSize {
-    /// What fits a log that is kept at about so many bytes.
+    /// Suitable sizes for a log that is kept at about `log_bytes`.
     pub fn of(log_bytes: u64) -> SegmentSize {
         let at_most = |bytes: u64, most: u64| bytes.clamp(64 << 10, most).next_multiple_of(BLOCK);
         SegmentSize {
             min_bytes: at_most(log_bytes / 128, 4 << 20),
-            // A start may have to read the whole of the last one.
+            // Startup may have to read the whole last segment.
             max_bytes: at_most(log_bytes / 8, 32 << 20),
         }
     }
 
-    /// What the files of a log take that is purged whenever it holds so many bytes.
+    /// The steady-state size of the files of a log that is purged whenever it reaches `log_bytes`.
     pub fn steady_bytes(self, log_bytes: u64) -> u64 {
         log_bytes.saturating_add(BEYOND_SEGMENTS * self.max_bytes)
     }
 }
 
-/// See the module.
+/// The writer's live and free segment files.
 pub(crate) struct Files {
     pub dir: PathBuf,
     pub open: OpenFiles,
     pub live: Arc<RwLock<Live>>,
     pub room: Arc<LogSpace>,
-    /// Segments without anything that is needed.
+    /// Segments that hold no live records.
     pub free: Vec<Arc<Segment>>,
-    /// The highest number of a file.
+    /// The highest number in a segment file's name.
     pub named: u64,
     pub size: SegmentSize,
-    /// Where a batch begins that does not count: a crash tore it, or the volume refused a part of it.
+    /// The location of an invalid batch, torn by a crash or a failed write.
     pub torn: Option<(Arc<Segment>, u64)>,
     /// See [`LogOptions::steady_bytes`](super::LogOptions::steady_bytes).
     pub steady_bytes: u64,
-    /// So many segments are still to be made until the files have that size.
+    /// How many more segments to create to reach `steady_bytes`.
     pub lacking: u64,
 }
 
 impl Files {
-    /// Without any segment.
+    /// Starts with no segments.
     pub fn new(
         dir: PathBuf,
         live: Arc<RwLock<Live>>,
@@ -101,14 +100,13 @@ impl Files {
         }
     }
 
-    /// Sees to it that so many bytes fit behind what is written, and the segment's summary behind them. What
-    /// `frees` some may take what is kept for it.
+    /// Ensures that the last segment has space for a batch of `bytes` followed by its `summary`, moving to another segment if necessary. A batch that `frees` space may use the reserve.
     pub fn place(&mut self, bytes: u64, summary: u64, frees: bool) -> Result<(), Failure> {
         self.erase_torn()?;
         {
             let live = self.live.read();
             let len = live.last().map_or(0, |last| last.len);
-            // Without another segment, the end of this one is for what makes room.
+            // Without a spare segment, the end of this one is reserved for operations that free space.
             let kept = if self.free.is_empty() {
                 KEPT_BYTES.min(len / 4)
             } else {
@@ -141,8 +139,7 @@ impl Files {
         Ok(())
     }
 
-    /// Removes a free segment that is too short for a batch, so that a longer one can have its room.
-    /// False if there is none but the one that is kept for what makes room.
+    /// Deletes a free segment that is too small for a batch, to make space for a larger one. Returns false if there is none besides the reserved spare.
     fn remove_shorter(&mut self, bytes: u64) -> Result<bool, Failure> {
         let shorter = self.ready(0).find(|at| self.free[*at].len < bytes);
         let Some(at) = shorter.filter(|_| self.ready(0).count() > 1) else {
@@ -153,8 +150,7 @@ impl Files {
         Ok(true)
     }
 
-    /// The next batch gets the number of the torn one, but may go to another segment. Then the next start
-    /// would find two of that number.
+    /// The next batch reuses the torn batch's number but may go to another segment. Unless the torn one is erased, recovery would find two batches with that number.
     fn erase_torn(&mut self) -> Result<(), Failure> {
         if let Some((segment, at)) = self.torn.as_ref().filter(|_| !planted(Bug::TornBatchStays)) {
             segment.erase(*at).map_err(|e| failure(segment, &e))?;
@@ -163,7 +159,7 @@ impl Files {
         Ok(())
     }
 
-    /// Which free segments have so much room. A reader may still have one that was let go a moment ago.
+    /// The indexes of the free segments that hold at least `bytes`. Skips just-released ones that a reader still uses.
     fn ready(&self, bytes: u64) -> impl Iterator<Item = usize> {
         let fits = move |(_, segment): &(usize, &Arc<Segment>)| {
             segment.len >= bytes && Arc::strong_count(segment) == 1
@@ -171,7 +167,7 @@ impl Files {
         self.free.iter().enumerate().filter(fits).map(|(at, _)| at)
     }
 
-    /// Writes blocks behind what is written, for which there is a [`place`](Files::place).
+    /// Appends blocks to the last segment, after [`place`](Files::place) has found space for them.
     pub fn write(&mut self, blocks: &[u8], cache: Cache) -> Result<(), Failure> {
         let (last, at) = {
             let live = self.live.read();
@@ -180,7 +176,7 @@ impl Files {
         let Some(last) = last else {
             return Err(Failure::Full);
         };
-        // A file system that writes elsewhere each time may be full all the same.
+        // A copy-on-write file system can still run out of space here.
         if let Err(error) = last.write(at, blocks, cache) {
             self.torn = Some((Arc::clone(&last), at));
             return Err(failure(&last, &error));
@@ -190,7 +186,7 @@ impl Files {
         Ok(())
     }
 
-    /// The segments before this number hold nothing that is needed.
+    /// Frees the segments before `number`, which hold no live records.
     pub fn release(&mut self, number: u32) -> Result<(), Error> {
         let released = self.live.write().release(number);
         if released.is_empty() {
@@ -201,8 +197,7 @@ impl Files {
         while self.free.len() > 2 && self.free_bytes() > most {
             self.free.remove(0).remove()?;
         }
-        // How far the log passes its bound differs from purge to purge. Its files take the room for that now,
-        // or they would grow on some later day.
+        // How far the log overshoots its limit varies between purges. Allocate that space now, so that the files do not grow unexpectedly later.
         let wanted = self
             .steady_bytes
             .saturating_sub(self.live.read().bytes())
@@ -222,8 +217,7 @@ impl Files {
         self.free.iter().map(|free| free.len).sum()
     }
 
-    /// As much as the log needs again before it is purged the next time. A purge leaves half of it, and it
-    /// passes its bound by some segments. These are kept, too, unless the volume has a better use for them.
+    /// How much free segment space to keep: what the log will need before the next purge. A purge leaves half of the log, which then overshoots its limit by a few segments. Those are kept too, unless the volume is low on space.
     fn free_bytes_max(&self) -> u64 {
         let held = self.live.read().bytes();
         let spare = self.room.disk_free_bytes() / VOLUME_PARTS;
@@ -231,12 +225,12 @@ impl Files {
         (held + beyond).max(2 * self.size.min_bytes)
     }
 
-    /// What the next batches need, while nobody waits for it.
+    /// Creates a spare segment and zero-fills ahead for the next batches, off the critical path.
     pub fn prepare(&mut self, written: u64, buffer: &mut Buffer) {
         if (self.free.is_empty() || self.lacking > 0)
             && let Err(Failure::Fatal(error)) = self.make(0)
         {
-            // Whoever needs it finds out again.
+            // The write that needs the segment will retry and report the error.
             tracing::warn!(%error, "failed to create the next log segment");
         }
         let live = self.live.read();
@@ -248,7 +242,7 @@ impl Files {
         }
     }
 
-    /// Makes a segment with so much room.
+    /// Creates a free segment of at least `bytes`.
     fn make(&mut self, bytes: u64) -> Result<(), Failure> {
         self.lacking = self.lacking.saturating_sub(1);
         let len = self.next_len()?.max(bytes);
@@ -270,8 +264,7 @@ impl Files {
         Ok(())
     }
 
-    /// The length of a segment that several batches of so many bytes share; 0 unless they are long and there
-    /// is ample room. Making a segment and summing it up take three syncs.
+    /// The size of a segment that holds several batches of `bytes`; 0 unless they are large and disk space is ample. Sharing pays off because creating a segment and writing its summary take three syncs.
     fn shared_len(&self, bytes: u64) -> u64 {
         let taken = self.live.read().bytes() + self.free_bytes();
         let room = self
@@ -286,7 +279,7 @@ impl Files {
         }
     }
 
-    /// How long the next segment is to be, if there is room for it.
+    /// The size of the next segment, if the quota and the volume allow one.
     fn next_len(&self) -> Result<u64, Failure> {
         let held = self.live.read().bytes();
         let size = self.size;
@@ -302,18 +295,17 @@ impl Files {
         Ok(in_quota.min(on_volume))
     }
 
-    /// Has others know.
+    /// Publishes the current segment usage to [`LogSpace`].
     pub fn note(&self) {
         let live = self.live.read();
         let rest = live.last().map_or(0, |last| last.len - live.at());
-        // One is kept for what makes room.
+        // One free segment is reserved for operations that free space.
         let free: u64 = self.free.iter().skip(1).map(|free| free.len).sum();
         self.room.note(live.bytes(), rest + free);
     }
 }
 
-/// Erases the first batch of a segment that is used again. If the next write is torn or lost, the segment
-/// would otherwise pass for the earlier one that it was.
+/// Erases the first batch of a segment before reuse. Otherwise, if the next write were torn or lost, recovery would mistake the segment for its earlier use.
 fn end_former_use(segment: &Segment) -> Result<(), Failure> {
     if segment.read(0, 4).map_err(Failure::Fatal)? == [0; 4] || planted(Bug::FormerUseStays) {
         return Ok(());

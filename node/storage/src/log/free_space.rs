@@ -12,19 +12,19 @@ use crate::map::Failure;
 use crate::space::{FreeSpace, Owed, Quota};
 use crate::space_retry::SpaceRetry;
 
-/// See the module.
+/// The log's space accounting.
 pub(crate) struct LogSpace {
     path: PathBuf,
     runner: Arc<dyn DiskRunner>,
-    /// The volume, as of the last look at it.
+    /// The volume's status at the last check.
     volume: Mutex<Volume>,
-    /// Bytes of the segments that have records.
+    /// The total size of the live segments.
     live: AtomicU64,
-    /// Of those that have none, and what is left of the last one.
+    /// The unused bytes in free segments and at the end of the last live one.
     inside: AtomicU64,
     /// See [`ShardLog::chores`](super::ShardLog::chores).
     pub chores: AtomicU64,
-    /// What all segments may take together.
+    /// The size limit of all segments together.
     pub max_bytes: u64,
     pub retry: SpaceRetry,
 }
@@ -43,30 +43,30 @@ impl LogSpace {
         }
     }
 
-    /// Takes note of what the segments have.
+    /// Records the current segment usage.
     pub fn note(&self, live: u64, inside: u64) {
         self.live.store(live, Ordering::Relaxed);
         self.inside.store(inside, Ordering::Relaxed);
     }
 
-    /// Something else than a batch has reached the disk.
+    /// Counts a completed disk write other than a batch.
     pub fn note_chore(&self) {
         self.chores.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Asks the volume how full it is. It may block, so it is for disk actors.
+    /// Refreshes the volume's status. May block, so only disk actors may call it.
     pub fn look(&self) -> Volume {
         let volume = self.runner.volume(&self.path);
         *self.volume.lock() = volume;
         volume
     }
 
-    /// Bytes that the volume still gave at the last look; 0 if it did not answer.
+    /// The volume's free bytes at the last check; 0 if the check failed.
     pub fn disk_free_bytes(&self) -> u64 {
         self.volume.lock().free_bytes
     }
 
-    /// How full the log is, and will be when so many bytes are in it.
+    /// The log's quota usage, with `owed_bytes` still to be written.
     pub fn quota(&self, owed_bytes: u64) -> Quota {
         Quota {
             used_bytes: self.live.load(Ordering::Relaxed),
@@ -75,10 +75,10 @@ impl LogSpace {
         }
     }
 
-    /// How much room there is when the bytes on their way are stored.
+    /// The free space once the `queued` bytes are written.
     pub fn room(&self, queued: u64, reserve_bytes: u64) -> FreeSpace {
         let volume = *self.volume.lock();
-        // What was written before helps only where it can be written in place.
+        // Preallocated space is usable only if the file system overwrites in place.
         let inside = if volume.writes_in_place {
             self.inside.load(Ordering::Relaxed)
         } else {
@@ -100,10 +100,10 @@ impl LogSpace {
         )
     }
 
-    /// Waits for room after a [`Failure`] that is not the end; the batch is then tried again.
+    /// Waits for space after a non-fatal [`Failure`], so that the caller can retry the batch.
     ///
     /// # Errors
-    /// What is fatal; [`Error::Closed`] instead of a wait once there is no patience.
+    /// The fatal error, or [`Error::Closed`] instead of waiting if the node is stopping.
     pub async fn recover(&self, failure: Failure) -> Result<(), Error> {
         let what = match failure {
             Failure::Fatal(error) => return Err(error),

@@ -21,15 +21,15 @@ const MAGIC: &[u8; 4] = b"QHED";
 pub(crate) const BYTES: usize = 136;
 const SUMMED: usize = 128;
 
-/// What the disk says about a shard's log.
+/// The persisted metadata of a shard's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Head {
-    /// The last record, or what it was purged up to.
+    /// The last record, or the last purged one if the log is empty.
     pub last: Option<LogId>,
     /// The checksum of `last`.
     pub last_sum: u64,
     pub purged: Option<LogId>,
-    /// The checksum of `purged`, which the first record continues.
+    /// The checksum of `purged`, to which the first record is chained.
     pub purged_sum: u64,
     pub committed: Option<LogId>,
     pub vote: Option<Vote>,
@@ -43,7 +43,7 @@ impl Head {
         self.last.map(|id| id.index + 1)
     }
 
-    /// Whether there is a record above what was purged.
+    /// Whether the log has any record after the purged ones.
     pub fn has_records(&self) -> bool {
         self.last.is_some() && self.last.map(|id| id.index) != self.purged.map(|id| id.index)
     }

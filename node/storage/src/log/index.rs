@@ -5,20 +5,20 @@ use std::collections::VecDeque;
 use super::head::Head;
 use super::types::LogId;
 
-/// Where a record lies, and which one it is.
+/// A record's location and checksum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Place {
-    /// Number of the segment.
+    /// The segment's number.
     pub segment: u32,
-    /// Offset in it.
+    /// The offset in the segment.
     pub at: u32,
-    /// Length with its header.
+    /// The length, including the header.
     pub bytes: u32,
-    /// What the record says of itself.
+    /// The checksum in the record's header.
     pub checksum: u64,
 }
 
-/// From this index on, who led.
+/// A run of records from one leader, starting at index `from`.
 #[derive(Debug, Clone, Copy)]
 struct Reign {
     from: u64,
@@ -26,7 +26,7 @@ struct Reign {
     node: u64,
 }
 
-/// The records of a shard that are on disk, without a gap.
+/// The locations of a shard's records on disk, which have consecutive indexes.
 #[derive(Debug, Default)]
 pub(crate) struct Index {
     start: u64,
@@ -46,7 +46,7 @@ impl Index {
             .copied()
     }
 
-    /// Which record has the `index`.
+    /// The log id of the record at `index`.
     pub fn id(&self, index: u64) -> Option<LogId> {
         self.get(index)?;
         let after = self.reigns.partition_point(|reign| reign.from <= index);
@@ -83,13 +83,12 @@ impl Index {
         self.places.partition_point(|place| place.segment < segment)
     }
 
-    /// How many of the first records `goes` holds for, which holds for those before one that it holds for.
+    /// The number of leading records that satisfy the predicate, which must hold only for a prefix.
     pub fn count_while(&self, goes: impl Fn(&Place) -> bool) -> u64 {
         self.places.partition_point(goes) as u64
     }
 
-    /// Notes a record that was written. Those that had its index, or a later one, were cut off before. If it
-    /// does not follow the last one, all before it were purged.
+    /// Adds a written record, replacing any with the same or a later index, which were truncated. If it does not follow the last record, all earlier ones were purged.
     pub fn push(&mut self, id: LogId, place: Place) {
         if id.index > self.end() || id.index < self.start {
             self.clear();
@@ -112,7 +111,7 @@ impl Index {
         self.places.push_back(place);
     }
 
-    /// Forgets what the log has no more.
+    /// Drops the records that `head` shows as truncated or purged.
     pub fn keep(&mut self, head: &Head) {
         if !head.has_records() {
             return self.clear();
@@ -133,7 +132,7 @@ impl Index {
         }
     }
 
-    /// Forgets the records from `index` on.
+    /// Drops the records from `index` on.
     fn cut(&mut self, index: u64) {
         self.places
             .truncate(index.saturating_sub(self.start) as usize);

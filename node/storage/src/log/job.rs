@@ -8,11 +8,11 @@ use super::shared::Shard;
 use super::types::{LogId, Record, Vote};
 use crate::error::Error;
 
-/// Called when an append is on disk, or will not be told to be.
+/// Called when an append is durable or has failed.
 pub(crate) type Done = Box<dyn FnOnce(Result<(), Error>) + Send>;
 type Reply = oneshot::Sender<Result<(), Error>>;
 
-/// See the module.
+/// A request to the log writer.
 pub(crate) enum Job {
     Append {
         shard: Arc<Shard>,
@@ -34,7 +34,7 @@ pub(crate) enum Job {
         shard: Arc<Shard>,
         upto: LogId,
     },
-    /// What is on disk is to be followed by something: see the writer.
+    /// Writes one more batch, so that corruption of the last one is not mistaken for a torn write.
     Seal,
     Close,
 }
@@ -51,7 +51,7 @@ impl Job {
     pub fn finish(self, result: Result<(), Error>) {
         match self {
             Job::Append { done, .. } => done(result),
-            // Whoever asked may have gone meanwhile.
+            // The caller may no longer be waiting.
             Job::Vote { done, .. } | Job::Truncate { done, .. } => drop(done.send(result)),
             Job::Purge { .. } | Job::Seal | Job::Close => {}
         }

@@ -6,18 +6,18 @@ use std::sync::Arc;
 use super::index::Place;
 use super::segment::{BLOCK, Segment};
 
-/// See the module. Their numbers follow each other; each number is used once.
+/// The live segments. Their numbers are consecutive and never reused.
 #[derive(Debug, Default)]
 pub(crate) struct Live {
-    /// Number of the first.
+    /// The first segment's number.
     first: u32,
     segments: VecDeque<(Arc<Segment>, u64)>,
-    /// Where the next batch goes in the last one.
+    /// The offset of the next batch in the last segment.
     at: u64,
 }
 
 impl Live {
-    /// The log goes on in this segment, at its beginning. Returns its number.
+    /// Continues the log at the start of this segment. Returns its number.
     pub fn push(&mut self, segment: Arc<Segment>) -> u32 {
         let before = self
             .segments
@@ -28,7 +28,7 @@ impl Live {
         self.last_number()
     }
 
-    /// Takes out the last one if no batch could be written to it: its number would be missing on disk.
+    /// Removes the last segment if no batch could be written to it, since its number would be missing on disk.
     pub fn pop_empty(&mut self) -> Option<Arc<Segment>> {
         if self.at == 0 {
             self.segments.pop_back().map(|(segment, _)| segment)
@@ -37,7 +37,7 @@ impl Live {
         }
     }
 
-    /// The first one gets this number, where there is none yet.
+    /// An empty set whose first segment will get this number.
     pub fn begin(number: u32) -> Live {
         Live {
             first: number,
@@ -45,34 +45,34 @@ impl Live {
         }
     }
 
-    /// So much of the last one is written.
+    /// Sets the offset of the next batch in the last segment.
     pub fn set_at(&mut self, at: u64) {
         self.at = at;
     }
 
-    /// Where the next batch goes in the last one.
+    /// The offset of the next batch in the last segment.
     pub fn at(&self) -> u64 {
         self.at
     }
 
-    /// Number of the last one.
+    /// The last segment's number.
     pub fn last_number(&self) -> u32 {
         self.first + self.segments.len().saturating_sub(1) as u32
     }
 
-    /// The last one, to which batches are written.
+    /// The last segment, to which batches are written.
     pub fn last(&self) -> Option<&Arc<Segment>> {
         self.segments.back().map(|(segment, _)| segment)
     }
 
-    /// The one with this number; `None` if it was let go.
+    /// The segment with this number; `None` if it was released.
     pub fn get(&self, number: u32) -> Option<&Arc<Segment>> {
         self.segments
             .get(number.checked_sub(self.first)? as usize)
             .map(|(segment, _)| segment)
     }
 
-    /// Takes out those before this number.
+    /// Removes and returns the segments before `number`.
     pub fn release(&mut self, number: u32) -> Vec<Arc<Segment>> {
         let gone = number
             .saturating_sub(self.first)
@@ -84,12 +84,12 @@ impl Live {
             .collect()
     }
 
-    /// Bytes of all of them.
+    /// The total size of the live segments.
     pub fn bytes(&self) -> u64 {
         self.segments.iter().map(|(segment, _)| segment.len).sum()
     }
 
-    /// Bytes from the block of this place to the end of what is written: what they take on disk.
+    /// The disk space used from this record's block to the end of the log.
     pub fn bytes_from(&self, place: &Place) -> u64 {
         let base = |number: u32| {
             let found = number

@@ -19,8 +19,7 @@ pub(crate) struct Memory {
     pub vote: Option<Vote>,
     /// The last record on disk.
     pub flushed: Option<LogId>,
-    /// What the disk holds. Only the writer changes it, so it may have what was cut off or purged a moment
-    /// ago.
+    /// The records on disk. Only the writer updates it, so it may briefly include truncated or purged records.
     pub index: Index,
     /// Recent records without a gap, up to `last`.
     pub tail: VecDeque<Record>,
@@ -42,7 +41,7 @@ impl Memory {
         }
     }
 
-    /// Whether there is a record above what was purged.
+    /// Whether the log has any record after the purged ones.
     pub fn has_records(&self) -> bool {
         self.last.is_some() && self.last.map(|id| id.index) != self.purged.map(|id| id.index)
     }
@@ -63,7 +62,7 @@ impl Memory {
             .get(usize::try_from(index.checked_sub(first)?).ok()?)
     }
 
-    /// Which record has the `index`; it may be the last that was purged.
+    /// The log id at `index`, which may be the last purged one.
     pub fn id(&self, index: u64) -> Option<LogId> {
         if self.purged.is_some_and(|purged| purged.index == index) {
             return self.purged;
@@ -79,7 +78,7 @@ impl Memory {
             .or_else(|| self.index.id(index))
     }
 
-    /// Forgets everything after `last`.
+    /// Drops everything after `last`.
     pub fn cut(&mut self, last: Option<LogId>) {
         let keep = last.map_or(0, |id| id.index + 1);
         while !planted(Bug::CutRecordsKept)
@@ -90,7 +89,7 @@ impl Memory {
         self.last = last;
     }
 
-    /// Forgets everything up to `upto`.
+    /// Drops everything up to `upto`.
     pub fn purge(&mut self, upto: LogId) {
         while let Some(recent) = self
             .tail
@@ -105,8 +104,7 @@ impl Memory {
         }
     }
 
-    /// Takes note of what is on disk, with the records that are new there, and forgets recent records if
-    /// there are too many of them.
+    /// Records a completed write and its `new` records, and evicts durable records from the tail if it is too large.
     pub fn flushed(&mut self, head: &Head, new: Vec<(LogId, Place)>, tail_bytes_max: u64) {
         new.into_iter()
             .for_each(|(id, place)| self.index.push(id, place));

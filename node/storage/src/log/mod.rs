@@ -77,12 +77,10 @@ pub struct Log {
 }
 
 impl Log {
-    /// Opens the log of `dir`, making it if the node is new, and starts its writer. From then on the
-    /// directory counts as used: if its log is ever gone, that is amnesia.
+    /// Opens the log of `dir`, creating it for a new node, and starts its writer. From then on the directory counts as used, and a missing log is reported as [`Error::Amnesia`].
     ///
     /// # Errors
-    /// [`Error::Identity`] if the directory belongs to nobody, [`Error::Amnesia`], [`Error::Foreign`],
-    /// [`Error::Corrupt`], [`Error::NewerFormat`], [`Error::Disk`].
+    /// [`Error::Identity`] if the directory has no owner, [`Error::Amnesia`], [`Error::Foreign`], [`Error::Corrupt`], [`Error::NewerFormat`], [`Error::Disk`].
     pub fn open(
         dir: &DataDir,
         options: LogOptions,
@@ -152,7 +150,7 @@ impl Log {
             Arc::clone(runner),
         );
         if !identity.voted {
-            // From the first batch on, a log without one has lost it.
+            // Write an initial batch, so that a log without batches always means data loss.
             writer.begin()?;
             dir.mark_voted()?;
         }
@@ -182,16 +180,14 @@ impl Log {
         ))
     }
 
-    /// From now on what finds no room fails with [`Error::Closed`] instead of waiting for some: the node is
-    /// about to stop.
+    /// Makes writes that lack disk space fail with [`Error::Closed`] instead of waiting. Call it when the node is about to stop.
     pub fn stop_waiting_for_space(&self) {
         self.core.room.retry.lose();
     }
 
-    /// Writes what was asked for before, then stops. Calls after it fail with [`Error::Closed`]. The files
-    /// can be opened again when the last clone and the last [`ShardLog`] are gone.
+    /// Completes the pending writes, then stops. Later calls fail with [`Error::Closed`]. The files can be reopened once all clones and every [`ShardLog`] are dropped.
     pub async fn close(self) {
-        // A writer that has ended already needs no word.
+        // Fails only if the writer has already stopped.
         let _ = self.jobs.send(Job::Close);
         let writer = self.writer.lock().take();
         if let Some(writer) = writer {
@@ -200,7 +196,7 @@ impl Log {
     }
 }
 
-/// Of the checksums of all batches: nobody else has it, so that no payload passes for a batch.
+/// The seed of the batch checksums. It is unique to the directory, so that no payload can pass for a batch.
 fn seed(identity: &Identity) -> u64 {
     XxHash3_64::oneshot_with_seed(
         identity.node_id,
@@ -208,7 +204,7 @@ fn seed(identity: &Identity) -> u64 {
     )
 }
 
-/// Logs what the file system of the log at `path` lacks.
+/// Logs any shortcomings of the file system that holds the log.
 fn report_volume(core: &Core, path: &std::path::Path) {
     let path = path.display();
     let volume = core.room.look();

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-/// Each has up to two descriptors.
+/// The limit on open segments, each of which uses up to two descriptors.
 pub(super) const OPEN_SEGMENTS_MAX: usize = 16;
 
 /// Device and inode.
@@ -75,7 +75,7 @@ pub(super) fn synced(path: &Path, flags: i32) -> io::Result<File> {
         .open(path)
 }
 
-/// `None` where there is no such thing.
+/// Opens the file for direct I/O; `None` if that is unsupported.
 fn direct(path: &Path) -> Option<File> {
     #[cfg(target_os = "linux")]
     return synced(path, libc::O_DIRECT).ok();

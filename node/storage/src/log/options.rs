@@ -3,29 +3,26 @@
 use super::SegmentSize;
 use crate::OnFatal;
 
-/// How the log behaves. The defaults are for a real node.
+/// The log's settings. The defaults suit a production node.
 #[derive(Clone)]
 pub struct LogOptions {
-    /// Bytes of all segments together; a log that reaches it waits for room.
+    /// The size limit of all segments together. At the limit, writes wait for space.
     pub max_bytes: u64,
-    /// How long its files are.
+    /// The size of its segment files.
     pub segment: SegmentSize,
-    /// Bytes that the files take from the first purge on, less than one segment short of it, if the volume
-    /// has ample room. A backlog makes them longer. 0: they grow only when a segment is needed.
+    /// The size, to within one segment, to which the files are preallocated from the first purge on, if the volume has ample space. A backlog can grow them further. With 0, they grow only when a segment is needed.
     pub steady_bytes: u64,
-    /// A segment gets an interim summary after so many records, at least 1. A start reads the later ones.
+    /// The number of records between interim segment summaries; at least 1. Startup scans the records after the last summary.
     pub summary_records: u64,
-    /// Payload bytes of recent records kept in memory, per shard. Records that are not flushed stay in any
-    /// case.
+    /// The payload bytes of recent records to cache per shard. Records that are not yet durable are always kept.
     pub tail_bytes: u64,
-    /// Encoded bytes that are written at once, at most one record more.
+    /// The size limit of one write, in encoded bytes. The last append may exceed it.
     pub batch_bytes: u64,
-    /// Calls that are served by one write.
+    /// The maximum number of jobs in one write.
     pub batch_jobs: usize,
-    /// Encoded bytes that may be on their way to the disk before [`ShardLog::ready`](super::ShardLog::ready)
-    /// holds callers back: what a disk that hangs costs in memory.
+    /// The write buffer's size in encoded bytes, beyond which [`ShardLog::ready`](super::ShardLog::ready) blocks. It bounds memory use while the disk is stalled.
     pub queue_bytes: u64,
-    /// Bytes of the volume that [`ShardLog::free_space`](super::ShardLog::room) keeps for what makes room.
+    /// The bytes of the volume that [`ShardLog::room`](super::ShardLog::room) reserves for operations that free space.
     pub reserve_bytes: u64,
     /// Called once when the log must stop.
     pub on_fatal: OnFatal,

@@ -7,18 +7,17 @@ use memmap2::MmapMut;
 
 /// A huge page of x86-64, and of AArch64 with pages of 4 KiB.
 const HUGE_BYTES: usize = 2 << 20;
-/// Up to this length a buffer has ordinary pages.
+/// Buffers up to this size use ordinary pages.
 const SMALL_BYTES: usize = 64 << 10;
 
-/// A buffer that begins at a page. A long one has huge pages where the system offers them: the disk then gets
-/// one piece of memory instead of one for each 4 KiB, which doubled the rate of a virtual disk (ADR 13).
+/// A page-aligned buffer. A large one uses huge pages if available, so that the disk gets one contiguous region instead of one per 4 KiB. This doubled a virtual disk's throughput (ADR 13).
 pub(crate) struct Pages {
     map: MmapMut,
     used: Range<usize>,
 }
 
 impl Pages {
-    /// At least so many zeros. Without memory the process ends, as with any other allocation.
+    /// Allocates at least `bytes` zeroed bytes. Aborts if out of memory, like any other allocation.
     pub fn new(bytes: usize) -> Pages {
         let map = |len| {
             MmapMut::map_anon(len).unwrap_or_else(|_| handle_alloc_error(Layout::new::<Pages>()))

@@ -11,11 +11,11 @@ use super::shared::{Core, Shard};
 use super::types::{Record, ShardId};
 use crate::error::Error;
 
-/// How often a read starts again because the log was purged under it. Each time needs another purge.
+/// The maximum number of attempts for a read that races with purges. Each retry takes another purge.
 const ATTEMPTS: usize = 64;
-/// Records that lie closer together than this are read at once.
+/// Records at most this far apart are fetched in one read.
 const GAP_BYTES_MAX: u64 = 2 * BLOCK;
-/// So many bytes at most, or one record.
+/// The size limit of one read, unless a single record is larger.
 const PREALLOCATION_BYTES_MAX: u64 = 1 << 20;
 
 /// The records of `[from, to)`; see [`ShardLog::read`](super::ShardLog::read).
@@ -77,7 +77,7 @@ pub(crate) fn check(
     Ok((from + places.len() as u64, bytes))
 }
 
-/// Where the records are that were asked for.
+/// The requested records: locations on disk, followed by records in memory.
 #[derive(Default)]
 struct Plan {
     stored: Vec<Place>,
@@ -152,7 +152,7 @@ fn stored_records(
             decode(shard, index, &bytes, preallocation)
         };
         let found = read().or_else(|error| {
-            // It may be the page cache that has it wrong.
+            // The corruption may be only in the page cache.
             tracing::warn!(%error, "log read failed; dropping the page cache and retrying");
             segment.forget_cached();
             read()
@@ -163,7 +163,7 @@ fn stored_records(
     Ok(Some(records))
 }
 
-/// How many of the records are read at once.
+/// How many of the leading records can be fetched in one read.
 fn preallocation(places: &[Place]) -> usize {
     let end = |place: &Place| u64::from(place.at) + u64::from(place.bytes);
     let goes_on = |pair: &[Place]| {

@@ -23,25 +23,25 @@ use crate::error::Error;
 pub const VERSION: u16 = 1;
 /// Bytes before the payload.
 pub const HEADER_BYTES: usize = 56;
-/// Bytes that the checksum covers of them.
+/// The number of header bytes that the checksum covers.
 const SUMMED: usize = 48;
 const MAGIC: &[u8; 4] = b"QREC";
 
-/// What a record says of itself.
+/// A record's decoded header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Header {
     pub shard: ShardId,
     pub id: LogId,
     /// Length of the payload.
     pub len: u32,
-    /// The checksum of the record before.
+    /// The previous record's checksum.
     pub prev: u64,
     pub checksum: u64,
     version: u16,
     kind: u8,
 }
 
-/// How many bytes a record takes.
+/// A record's size on disk, including its header.
 pub(crate) fn encoded_bytes(record: &Record) -> u64 {
     (HEADER_BYTES + record.payload.len()) as u64
 }
@@ -67,7 +67,7 @@ pub(crate) fn sum(header: &[u8; HEADER_BYTES], payload: &[u8]) -> u64 {
     XxHash3_64::oneshot_with_seed(XxHash3_64::oneshot(&header[..SUMMED]), payload)
 }
 
-/// The header at the beginning of `bytes`, if one is there. Nothing of it is checked but that.
+/// Parses the header at the start of `bytes`, checking only its length and magic number.
 pub(crate) fn peek(bytes: &[u8]) -> Option<Header> {
     let h = bytes
         .first_chunk::<HEADER_BYTES>()
@@ -93,8 +93,7 @@ pub(crate) fn damaged(shard: ShardId, index: u64, what: impl Into<String>) -> Er
     Error::corrupt(format!("the log of shard {shard} at index {index}"), what)
 }
 
-/// The record at `(shard, index)`, which is all of `value`. Everything about it is checked that it can say
-/// alone.
+/// Decodes `value` as the record at `(shard, index)`, verifying its checksum, version, position, length and kind.
 pub(crate) fn decode(shard: ShardId, index: u64, value: &Bytes) -> Result<(Record, Header), Error> {
     let bad = |what: &str| damaged(shard, index, what);
     let (Some(header), Some((h, payload))) =
@@ -102,7 +101,7 @@ pub(crate) fn decode(shard: ShardId, index: u64, value: &Bytes) -> Result<(Recor
     else {
         return Err(bad("invalid record header"));
     };
-    // The checksum of every version covers the version in the same way, so rot is not mistaken for progress.
+    // Every version checksums the version field in the same way, so corruption is not mistaken for a newer format.
     if sum(h, payload) != header.checksum && !planted(Bug::ChecksumIgnored) {
         return Err(bad("checksum mismatch"));
     }
@@ -122,7 +121,7 @@ pub(crate) fn decode(shard: ShardId, index: u64, value: &Bytes) -> Result<(Recor
     if header.len as usize != payload.len() {
         return Err(bad("length mismatch"));
     }
-    // The checksum fits, so it is what was written: by a program that knows more kinds.
+    // The checksum matches, so an unknown kind comes from a newer build.
     let kind = Kind::from_byte(header.kind).ok_or_else(|| Error::NewerFormat {
         what: format!("the kind of the record of shard {shard} at index {index}"),
         found: u16::from(header.kind),

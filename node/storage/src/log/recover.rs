@@ -22,18 +22,18 @@ use super::survey::{Survey, survey};
 use super::types::ShardId;
 use crate::error::Error;
 
-/// What the disk has of a shard's log.
+/// The recovered head and index of one shard's log.
 #[derive(Default)]
 pub(crate) struct Shelf {
     pub head: Head,
     pub index: Index,
 }
 
-/// See the module.
+/// The result of recovery.
 pub(crate) struct Recovered {
     pub live: Live,
     pub free: Vec<Arc<Segment>>,
-    /// The highest number of a file.
+    /// The highest number in a segment file's name.
     pub named: u64,
     pub chain: Chain,
     pub shards: BTreeMap<ShardId, Shelf>,
@@ -41,7 +41,7 @@ pub(crate) struct Recovered {
     pub torn: Option<(Arc<Segment>, u64)>,
 }
 
-/// Looks through the segments in `dir`.
+/// Recovers the log from the segments in `dir`.
 ///
 /// # Errors
 /// [`Error::Corrupt`], [`Error::NewerFormat`], [`Error::Disk`].
@@ -79,7 +79,7 @@ pub(crate) fn recover(dir: &Path, seed: u64, open: &OpenFiles) -> Result<Recover
         }
     }
     let torn = scan.end()?;
-    // What lies before the run was released.
+    // Segments before the last run of consecutive numbers were released.
     let released: Vec<_> = numbered.into_values().map(|used| used.segment).collect();
     scan.check_end(&free, &released)?;
     for (shard, shelf) in &mut scan.shards {
@@ -115,7 +115,7 @@ pub(crate) fn recover(dir: &Path, seed: u64, open: &OpenFiles) -> Result<Recover
     })
 }
 
-/// Whether the batch that follows a summary is in the same segment, which has this number.
+/// Whether the batch after a summary is in the same segment, whose number is `number`.
 fn is_continued_within(summary: &Summary, number: u32, segment: &Segment) -> Result<bool, Error> {
     let batch = Window::new(segment).batch(summary.end, summary.next.seed)?;
     let follows =
@@ -126,12 +126,12 @@ fn is_continued_within(summary: &Summary, number: u32, segment: &Segment) -> Res
 struct Scan {
     chain: Chain,
     segments: VecDeque<Arc<Segment>>,
-    /// Where the batches of each end.
+    /// The offset at which each segment's batches end.
     ends: Vec<u64>,
     shards: BTreeMap<ShardId, Shelf>,
-    /// The last batch, which does not count before it is known that it is not the last one, or is whole.
+    /// The last batch read and its offset. It is accepted only once another batch follows or its payloads are verified.
     last: Option<(Found, u64)>,
-    /// A segment in which the last batch was the first, and torn.
+    /// A segment dropped because its only batch was torn.
     dropped: Option<Arc<Segment>>,
     first: bool,
 }
@@ -153,7 +153,7 @@ impl Scan {
         }
     }
 
-    /// Counts what a summary lists. Returns where its last batch ends.
+    /// Adds the records that a summary lists. Returns the offset at which its last batch ends.
     fn summary(&mut self, summary: Summary) -> u64 {
         self.first = false;
         if let Some((before, _)) = self.last.take() {
@@ -181,7 +181,7 @@ impl Scan {
         self.ends.push(end);
     }
 
-    /// Reads the batches of a segment, from the one that begins `at` there.
+    /// Reads a segment's batches, starting at offset `at`.
     fn batches(&mut self, number: u32, segment: Arc<Segment>, mut at: u64) -> Result<(), Error> {
         let mut window = Window::new(&segment);
         let past = planted(Bug::PastCounted);
@@ -191,7 +191,7 @@ impl Scan {
         {
             let follows = past || (batch.number, batch.prev) == self.chain.link();
             if !follows && at > 0 {
-                break; // it is what a segment that is used again had there
+                break; // a leftover from the segment's earlier use
             }
             if !follows && !self.first {
                 let what = "the last batches of the previous segment are corrupt";
@@ -229,7 +229,7 @@ impl Scan {
         }
     }
 
-    /// Counts the last batch if it is whole, and forgets it otherwise. Returns where it begins then.
+    /// Accepts the last batch if it is intact. Otherwise discards it and returns its location.
     fn end(&mut self) -> Result<Option<(Arc<Segment>, u64)>, Error> {
         let (Some((last, from)), Some(segment)) = (self.last.take(), self.segments.back()) else {
             return Ok(None);
@@ -259,7 +259,7 @@ impl Scan {
         Ok(Some(torn))
     }
 
-    /// Whether the last segment has its final summary, which is written when the log goes on in another one.
+    /// Whether the last segment has its final summary, which is written when the log moves to another segment.
     fn was_continued(&self) -> Result<bool, Error> {
         let Some(last) = self.segments.back() else {
             return Ok(false);
@@ -268,7 +268,7 @@ impl Scan {
             .is_some_and(|summary| summary.is_final && summary.next.number >= self.chain.number))
     }
 
-    /// Behind the end there must be nothing that was written later.
+    /// Fails if a later batch exists beyond the end of the log, which would mean corruption.
     fn check_end(&self, free: &[Arc<Segment>], released: &[Arc<Segment>]) -> Result<(), Error> {
         if planted(Bug::CutAtDamage) {
             return Ok(());
@@ -280,7 +280,7 @@ impl Scan {
             .map(|(segment, end)| (segment, *end));
         let mut others: Vec<_> = self.dropped.iter().chain(free).collect();
         if self.dropped.is_none() && self.was_continued()? && !planted(Bug::ContinuationIgnored) {
-            // If the disk lost the first writes of the next segment, that one passes for an earlier one.
+            // If the disk lost the next segment's first writes, that segment looks like an older one.
             others.extend(released.iter().chain(self.segments.iter().rev().skip(1)));
         }
         for (segment, end) in last
@@ -298,7 +298,7 @@ impl Scan {
     }
 }
 
-/// Checks that the records are those that the head names.
+/// Checks that the recovered records match the shard's head.
 fn check(
     shard: ShardId,
     shelf: &mut Shelf,

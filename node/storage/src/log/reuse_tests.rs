@@ -14,7 +14,7 @@ use crate::testing::{Quick, id, member, record, runtime};
 const ALL: u64 = u64::MAX;
 const SEGMENT_BYTES: u64 = 128 << 10;
 
-/// Opens the log, and ends as a crash does once `work` is done.
+/// Opens the log, runs `work`, then drops the log without closing it, as in a crash.
 fn life<T>(dir: &Path, work: impl AsyncFnOnce(&ShardLog) -> T) -> Result<T, Error> {
     runtime().block_on(async {
         let segment = SegmentSize {
@@ -69,7 +69,7 @@ fn log_at_its_size_limit_reuses_its_files() {
     assert!(names.iter().all(|names| names.len() <= 14));
 }
 
-/// With the first block of its former use, the last segment looks like one that was released.
+/// A last segment that still has the first block of its earlier use looks like a released one.
 #[test]
 fn lost_write_at_segment_start_is_reported_as_corruption() {
     let tmp = tempfile::tempdir().unwrap();
@@ -173,7 +173,7 @@ fn large_batches_share_a_segment_when_disk_space_is_plentiful() {
     }
 }
 
-/// Spoils a byte of the only payload that consists of this one.
+/// Corrupts the only payload that is filled with the byte `of`.
 fn tear(dir: &Path, of: u8) {
     for (path, mut bytes) in files(dir) {
         if let Some(at) = bytes.chunks(64).position(|chunk| chunk == [of; 64]) {
@@ -187,7 +187,7 @@ fn tear(dir: &Path, of: u8) {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
-    /// Each life appends records, its own or another leader's. It may purge, and may tear its last one.
+    /// Each run appends records as leader or follower. It may also purge, and may tear its last record.
     #[test]
     fn repeated_crashes_lose_only_torn_batches(
         lives in prop::collection::vec((prop::collection::vec(200..150_000usize, 1..4), 1..3u64, any::<(bool, bool)>()), 2..12),

@@ -22,27 +22,26 @@ use super::open_files::{FileId, Handles, OpenFiles, synced};
 use crate::error::Error;
 use crate::preallocate::reserve;
 
-/// A batch begins at a multiple of so many bytes, and nothing is ever written again in a block that another
-/// batch has a part of: a write that is torn spoils nobody else's bytes.
+/// Batches are aligned to this size and never share a block, so a torn write cannot damage another batch.
 pub(crate) const BLOCK: u64 = 4096;
 const VERSION: u16 = 1;
 const MAGIC: &[u8; 4] = b"QSEG";
 const PREFIX: &str = "segment-";
-/// What has no name yet.
+/// The suffix of a segment file that is still being created.
 const NEW: &str = ".new";
-/// So many zeros are written at once: as long as they take, the next batch waits.
+/// How much is zero-filled at once. The next batch has to wait for that write.
 const AHEAD_BYTES: u64 = 256 << 10;
 
 /// Whether the page cache keeps what is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Cache {
-    /// It costs a copy, and saves a reader the disk.
+    /// Costs a copy, but saves readers a disk read.
     Keep,
-    /// Only a file system without direct writes keeps it.
+    /// Uses direct I/O if the file system supports it.
     Bypass,
 }
 
-/// See the module.
+/// One segment file.
 #[derive(Debug)]
 pub(crate) struct Segment {
     path: PathBuf,
@@ -50,17 +49,17 @@ pub(crate) struct Segment {
     open: OpenFiles,
     /// Set when the file is deleted, for readers that still hold the segment.
     removed: Mutex<Option<Arc<Handles>>>,
-    /// Bytes for batches.
+    /// The bytes available for batches.
     pub len: u64,
-    /// Up to here every block was written before.
+    /// Every block before this offset has been written at least once.
     written: AtomicU64,
 }
 
 impl Segment {
-    /// Opens a segment that is there.
+    /// Opens an existing segment.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] if it is not as long as it was made, [`Error::NewerFormat`], [`Error::Disk`].
+    /// [`Error::Corrupt`] if its length differs from the recorded one, [`Error::NewerFormat`], [`Error::Disk`].
     pub fn open(path: &Path, open: &OpenFiles) -> Result<Segment, Error> {
         let failed = |e: io::Error| Error::io("opening", path, &e);
         let handles = open.open(path).map_err(failed)?;
@@ -126,8 +125,7 @@ impl Segment {
         }
     }
 
-    /// Makes the segment with this number in `dir`, with `len` bytes for batches. The volume gives all of its
-    /// blocks, or none.
+    /// Creates segment file `number` in `dir`, with `len` bytes for batches. Either all its blocks are allocated, or the file is removed.
     pub fn create(dir: &Path, number: u64, len: u64, open: &OpenFiles) -> io::Result<Segment> {
         let path = dir.join(format!("{PREFIX}{number}"));
         let new = dir.join(format!("{PREFIX}{number}{NEW}"));
@@ -165,9 +163,7 @@ impl Segment {
         file.write_all_at(&end, len)
     }
 
-    /// The blocks ahead of the next batch that are to get zeros now, since they were never written. The first
-    /// write of a block changes what the file system keeps of the file, too, which takes longer than a short
-    /// batch.
+    /// The never-written range ahead of the next batch to zero-fill now, as offset and length. A block's first write also updates file metadata, which takes longer than writing a small batch.
     pub fn unwritten_ahead(&self, at: u64) -> Option<(u64, usize)> {
         let written = self.written.load(Ordering::Relaxed).max(at);
         if written >= self.len || written > at + AHEAD_BYTES / 4 {
@@ -188,7 +184,7 @@ impl Segment {
         let handles = self.handles()?;
         if let Some(direct) = handles.direct.as_ref().filter(|_| cache == Cache::Bypass) {
             match direct.write_all_at(blocks, at) {
-                // Some file systems take the flag and no such write.
+                // Some file systems accept `O_DIRECT` on open but reject direct writes.
                 Err(e) if e.kind() == io::ErrorKind::InvalidInput => {}
                 done => return done,
             }
@@ -196,7 +192,7 @@ impl Segment {
         handles.file.write_all_at(blocks, at)
     }
 
-    /// No batch begins there any more; on disk when this returns.
+    /// Durably zeroes the block at `at`, invalidating any batch that starts there.
     pub fn erase(&self, at: u64) -> io::Result<()> {
         self.handles()?.file.write_all_at(&[0; BLOCK as usize], at)
     }
@@ -240,7 +236,7 @@ impl Segment {
             .map_err(|e| Error::io("reading", &self.path, &e))
     }
 
-    /// The first block from that at `from` on which may have been written. The blocks between read as zeros.
+    /// The offset of the first block at or after `from` that may hold data. Skipped blocks read as zeros.
     pub fn next_written(&self, from: u64) -> Option<u64> {
         let seek = |open: Arc<Handles>| {
             Ok(rustix::fs::seek(
@@ -252,7 +248,7 @@ impl Segment {
         Some(data.max(from) / BLOCK * BLOCK).filter(|at| *at < self.len)
     }
 
-    /// Forgets what the page cache has of it, so that the disk itself is read again.
+    /// Evicts the file from the page cache, so that the next read hits the disk.
     pub fn forget_cached(&self) {
         #[cfg(target_os = "linux")]
         if let Ok(open) = self.handles()
@@ -263,7 +259,7 @@ impl Segment {
         }
     }
 
-    /// Gives its room back to the volume.
+    /// Deletes the file to free its disk space.
     ///
     /// # Errors
     /// [`Error::Disk`].
@@ -279,13 +275,13 @@ impl Segment {
         self.handles().is_ok_and(|open| open.direct.is_some())
     }
 
-    /// Where it is.
+    /// The file's path.
     pub fn path(&self) -> &Path {
         &self.path
     }
 }
 
-/// The segments in `dir` by their numbers. What did not get its name is removed.
+/// The segment files in `dir`, sorted by number. Removes unfinished ones.
 ///
 /// # Errors
 /// [`Error::Disk`].

@@ -15,7 +15,7 @@ use crate::disk::Volume;
 use crate::error::Error;
 use crate::space::{FreeSpace, Quota};
 
-/// The longest record, with its header.
+/// The maximum record size, including the header.
 const RECORD_BYTES_MAX: u64 = 1 << 30;
 
 /// The log of one shard. Cheap to clone. Calls that change it come from one place at a time (Raft's task).
@@ -35,7 +35,7 @@ impl ShardLog {
         ShardLog { core, jobs, shard }
     }
 
-    /// Which shard.
+    /// The shard's id.
     pub fn id(&self) -> ShardId {
         self.shard.id
     }
@@ -60,7 +60,7 @@ impl ShardLog {
         self.shard.memory.read().last
     }
 
-    /// The last record on disk, or purged there. Never above [`last`](ShardLog::last).
+    /// The last durable record, which may be the last purged one. Never above [`last`](ShardLog::last).
     pub fn durable(&self) -> Option<LogId> {
         let memory = self.shard.memory.read();
         // While a truncation waits for the disk, the disk still holds what is being cut off.
@@ -71,7 +71,7 @@ impl ShardLog {
         }
     }
 
-    /// The last [`save_committed`](ShardLog::save_committed), or what the disk remembered of it.
+    /// The last id passed to [`save_committed`](ShardLog::save_committed), or the persisted one after a restart.
     pub fn committed(&self) -> Option<LogId> {
         self.shard.memory.read().committed
     }
@@ -86,15 +86,14 @@ impl ShardLog {
         self.core.room.quota(self.queued_bytes())
     }
 
-    /// How much room the log has, for all shards of the node together, as of the last
-    /// [`look`](ShardLog::look).
+    /// The log's free space, shared by all its shards, as of the last [`look`](ShardLog::look).
     pub fn room(&self) -> FreeSpace {
         self.core
             .room
             .room(self.queued_bytes(), self.core.options.reserve_bytes)
     }
 
-    /// Asks the volume how full it is. It may block: only a disk actor calls it.
+    /// Refreshes the volume's status. May block, so only disk actors may call it.
     pub fn look(&self) -> Volume {
         self.core.room.look()
     }
@@ -104,13 +103,12 @@ impl ShardLog {
         *self.core.queued.borrow()
     }
 
-    /// Those of the [queued bytes](ShardLog::queued_bytes) that are in the write under way.
+    /// The part of the [queued bytes](ShardLog::queued_bytes) that is being written now.
     pub fn writing_bytes(&self) -> u64 {
         self.core.writing.load(Ordering::Relaxed)
     }
 
-    /// How many segments and summaries have reached the disk. While this grows the disk works, also if
-    /// [`durable`](ShardLog::durable) stands still.
+    /// The number of segments created and summaries written. While it grows, the disk is making progress even if [`durable`](ShardLog::durable) does not advance.
     pub fn chores(&self) -> u64 {
         self.core.room.chores.load(Ordering::Relaxed)
     }
@@ -120,18 +118,17 @@ impl ShardLog {
         self.core.options.queue_bytes
     }
 
-    /// Bytes that the disk still had for this user at the last look; 0 if it did not answer.
+    /// The disk's available bytes at the last check; 0 if the check failed.
     pub fn disk_free_bytes(&self) -> u64 {
         self.core.room.disk_free_bytes()
     }
 
-    /// What is counted of writes, for all shards of the node together.
+    /// The write metrics, shared by all shards of the log.
     pub fn meters(&self) -> &Meters {
         &self.core.meters
     }
 
-    /// Bytes that the records take on disk, and those that are on their way there. Other shards' records
-    /// among them count, too.
+    /// The size of this shard's log on disk plus the queued bytes. Interleaved records of other shards count too.
     pub fn bytes(&self) -> u64 {
         let memory = self.shard.memory.read();
         if !memory.has_records() {
@@ -144,16 +141,14 @@ impl ShardLog {
         stored + self.queued_bytes()
     }
 
-    /// Waits until fewer than [`LogOptions::queue_bytes`](super::LogOptions::queue_bytes) wait for the disk.
-    /// `append` itself never waits, so whoever feeds it asks here first. Returns at once when the log has
-    /// stopped.
+    /// Waits until at most [`LogOptions::queue_bytes`](super::LogOptions::queue_bytes) are queued for the disk. `append` never waits, so call this first for backpressure. Returns at once if the log has stopped.
     pub async fn ready(&self) {
         if planted(Bug::ReadyIgnored) {
             return;
         }
         let mut queued = self.core.queued.subscribe();
         let limit = self.core.options.queue_bytes;
-        // It fails only when the sender is gone, and this handle holds it.
+        // Cannot fail: this handle owns the sender.
         let _ = queued
             .wait_for(|bytes| *bytes <= limit || self.core.stopped.get().is_some())
             .await;
@@ -217,8 +212,7 @@ impl ShardLog {
         wait.await.unwrap_or_else(|_| Err(self.closed()))
     }
 
-    /// Remembers how far the log is committed. It goes to the disk with the next transaction of this shard,
-    /// so after a crash it may be older, never newer than the log.
+    /// Records the commit index. It is persisted with this shard's next batch, so after a crash it may be stale, but is never ahead of the log.
     pub fn save_committed(&self, id: LogId) {
         self.shard.memory.write().committed = Some(id);
     }
@@ -255,8 +249,7 @@ impl ShardLog {
         wait.await.unwrap_or_else(|_| Err(self.closed()))
     }
 
-    /// Removes every record up to `upto`, which may lie above the last one (a snapshot was installed): the
-    /// log is then empty and goes on after it. Returns at once; the disk follows.
+    /// Removes every record up to `upto`. After a snapshot install, `upto` may be beyond the last record; the log is then empty and continues after it. Returns before the change is on disk.
     ///
     /// # Errors
     /// [`Error::Misuse`] if the log has another record at that index, [`Error::Corrupt`], or why the log
@@ -283,8 +276,7 @@ impl ShardLog {
         Ok(())
     }
 
-    /// The records with `from <= index < to`, from memory or disk, as many as have `max_bytes` of payload
-    /// together but at least one if there is any. Every record read from disk is checked.
+    /// The records with `from <= index < to`, limited to `max_bytes` of payload but at least one if any exists. Every record read from disk is verified.
     ///
     /// # Errors
     /// [`Error::Purged`], [`Error::Corrupt`], [`Error::NewerFormat`], [`Error::Disk`].
@@ -292,8 +284,7 @@ impl ShardLog {
         read::records(&self.core, &self.shard, from, to_exclusive, max_bytes)
     }
 
-    /// Reads about `max_bytes` of the records of `[from, to)` from the disk itself, also those that are in
-    /// memory, and checks them. Returns where to go on, and their bytes.
+    /// Verifies about `max_bytes` of the records in `[from, to)` on the disk itself, bypassing all caches. Returns the next index to check and the bytes checked.
     pub(crate) fn check(&self, from: u64, to: u64, max_bytes: u64) -> Result<(u64, u64), Error> {
         read::check(&self.core, &self.shard, from, to, max_bytes)
     }
@@ -303,13 +294,12 @@ impl ShardLog {
         self.core.options.reserve_bytes
     }
 
-    /// The id of what the log has at `index`, which may be the last that was purged; `None` if it is not in
-    /// the log any more or not yet.
+    /// The log id at `index`, which may be the last purged one; `None` if the log has no such record.
     pub fn id_at(&self, index: u64) -> Option<LogId> {
         self.shard.memory.read().id(index)
     }
 
-    /// The payload of the record at `index` if that is among the recent ones, which are in memory.
+    /// The payload of the record at `index`, if it is still cached in memory.
     pub fn recent(&self, index: u64) -> Option<bytes::Bytes> {
         self.shard
             .memory
@@ -335,8 +325,7 @@ impl ShardLog {
         }
     }
 
-    /// Up to where to purge so that about `keep_bytes` remain on disk: at least that many if there are.
-    /// `None` if nothing can go. Only records on disk count.
+    /// The purge point that leaves about `keep_bytes` on disk, and no less if the log has that much. `None` if nothing can be purged. Only durable records are candidates.
     pub fn index_leaving(&self, keep_bytes: u64) -> Option<LogId> {
         let memory = self.shard.memory.read();
         let queued = self.queued_bytes();
@@ -345,7 +334,7 @@ impl ShardLog {
             .flushed
             .map(|id| id.index)
             .min(memory.last.map(|id| id.index))?;
-        // What comes before a record may go if enough follows from there.
+        // Everything before a record can be purged if at least `keep_bytes` remain from that record on.
         let live = self.core.live.read();
         let enough = memory
             .index
@@ -361,10 +350,9 @@ impl ShardLog {
         }
     }
 
-    /// Has something follow on disk what was written last, if nothing does yet: from then on it cannot be
-    /// taken for a write that was torn. The disk follows.
+    /// Writes an extra batch after the last one unless it is already sealed, so that its corruption cannot be mistaken for a torn write. Does not wait for the disk.
     pub fn seal(&self) {
-        // A closed log has no need of it.
+        // A closed log needs no seal.
         let _ = self.send(Job::Seal);
     }
 

@@ -18,27 +18,27 @@ use super::recover::Shelf;
 use super::types::ShardId;
 use crate::error::Error;
 
-/// Of all shards.
+/// The log state common to all shards.
 pub(crate) struct Core {
     pub live: Arc<RwLock<Live>>,
     pub room: Arc<LogSpace>,
     pub options: LogOptions,
-    /// Keeps others from opening the log while anybody has it.
+    /// Prevents reopening the log while any handle to it exists.
     pub _lock: File,
     pub shards: Mutex<BTreeMap<ShardId, Arc<Shard>>>,
-    /// Why nothing is written any more; set before anybody is told.
+    /// Why the log stopped; set before any caller is notified.
     pub stopped: OnceLock<Error>,
-    /// Encoded bytes on their way to the disk.
+    /// Encoded bytes that are queued for the disk.
     pub queued: watch::Sender<u64>,
-    /// Those of them that are in the write under way.
+    /// The part of `queued` that is being written now.
     pub writing: AtomicU64,
     pub meters: Meters,
 }
 
-/// What the writer counts.
+/// The log writer's metrics.
 #[derive(Debug)]
 pub struct Meters {
-    /// From the beginning of a write until it is on disk, in microseconds.
+    /// The time from the start of a write until it is durable, in microseconds.
     pub synced: Meter,
     /// How many appends were written at once.
     pub grouped: Meter,
@@ -60,7 +60,7 @@ impl Core {
             .map_or(Ok(()), |error| Err(error.clone()))
     }
 
-    /// Nothing succeeds from now on; wakes whoever waits.
+    /// Makes all further calls fail with `error`, and wakes all waiters.
     pub fn stop(&self, error: Error) {
         if self.stopped.set(error).is_err() {
             return;
@@ -76,7 +76,7 @@ impl Core {
 pub(crate) struct Shard {
     pub id: ShardId,
     pub memory: RwLock<Memory>,
-    /// What the disk holds. Only the writer changes it.
+    /// The head on disk. Only the writer changes it.
     pub head: Mutex<Head>,
     /// The index of the last record on disk.
     pub durable: watch::Sender<Option<u64>>,

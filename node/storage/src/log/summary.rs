@@ -31,36 +31,36 @@ const INTERIM: &[u8; 4] = b"QINT";
 const VERSION: u16 = 1;
 const FOOTER_BYTES: usize = 56;
 const SUMMED: usize = 48;
-/// Of a shard, besides its records.
+/// The size of one shard's section, excluding its records.
 const SHARD_BYTES: usize = head::BYTES + 16;
 const RECORD_BYTES: usize = 32;
 
-/// See the module.
+/// A decoded segment summary.
 pub(crate) struct Summary {
-    /// The log went on in another segment.
+    /// Whether the log has moved on to another segment.
     pub is_final: bool,
     /// Where the last batch ends.
     pub end: u64,
-    /// What the batch after it must say. Only that batch shows that the summary is not one of the past.
+    /// The chain position of the next batch. Only that batch proves that the summary is not left over from an earlier use of the segment.
     pub next: Chain,
     pub shards: Vec<Part>,
 }
 
-/// What a segment holds of a shard.
+/// One shard's head and records in a segment.
 pub(crate) struct Part {
     pub shard: ShardId,
     pub head: Head,
     pub records: Vec<(LogId, Place)>,
 }
 
-/// So many bytes the summary of a segment takes, with so many records of so many shards.
+/// The size of a summary for these numbers of shards and records, rounded up to whole blocks.
 pub(crate) fn bytes(shards: usize, records: u64) -> u64 {
     let bytes = shards * SHARD_BYTES + FOOTER_BYTES;
     (bytes as u64 + records * RECORD_BYTES as u64).next_multiple_of(BLOCK)
 }
 
 impl Summary {
-    /// Whole blocks.
+    /// Encodes the summary, padded to whole blocks.
     pub fn encode(&self) -> Vec<u8> {
         let mut body = Vec::new();
         for Part {
@@ -107,8 +107,7 @@ fn sum(seed: u64, body: &[u8], footer: &[u8; FOOTER_BYTES]) -> u64 {
     XxHash3_64::oneshot_with_seed(XxHash3_64::oneshot_with_seed(seed, body), &footer[..SUMMED])
 }
 
-/// The summary of a segment, which has this number; `None` if there is none that is whole. It may be one of
-/// the segment's past: see [`Summary::next`].
+/// Reads the summary of segment `number`; `None` if it has no valid one. It may be left over from an earlier use of the segment; see [`Summary::next`].
 ///
 /// # Errors
 /// [`Error::Disk`].

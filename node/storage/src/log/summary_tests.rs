@@ -26,7 +26,7 @@ fn open(dir: &Path) -> Result<Log, Error> {
     )
 }
 
-/// Appends records one by one, with what is older than the last 40 purged now and then.
+/// Appends records one by one, periodically purging all but the last 40.
 async fn write(dir: &Path, indexes: std::ops::Range<u64>) {
     let log = open(dir).unwrap();
     let shard = log.shard(0).unwrap();
@@ -68,7 +68,7 @@ fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
         .collect()
 }
 
-/// Where the summary of so few records is.
+/// The byte range of a one-block summary.
 fn end(bytes: &[u8]) -> std::ops::Range<usize> {
     bytes.len() - 2 * BLOCK as usize..bytes.len() - BLOCK as usize
 }
@@ -81,7 +81,7 @@ fn full_segment_is_scanned_only_if_it_has_no_summary() {
     assert_eq!(all.len(), 50);
     let path = tmp.path().join("log/segment-1");
     let mut bytes = fs::read(&path).unwrap();
-    // No record is in the header of a batch.
+    // Corrupts a batch header, which is not part of any record.
     bytes[5 * BLOCK as usize] ^= 1;
     fs::write(&path, &bytes).unwrap();
     assert_eq!(read(tmp.path()).unwrap(), all);
@@ -136,7 +136,7 @@ fn startup_skips_batch_checksums_in_segments_with_consistent_summaries() {
     assert_eq!(read(tmp.path()).unwrap(), all);
 }
 
-/// The node died before the summary was written, and the one of the file's former use is there.
+/// Simulates a crash before the summary was written, which leaves the one from the file's earlier use.
 #[test]
 fn stale_segment_summary_is_ignored() {
     let tmp = tempfile::tempdir().unwrap();
@@ -173,7 +173,7 @@ fn open_long(dir: &Path) -> Result<Log, Error> {
     Log::open(&member(dir), options, &runner(false))
 }
 
-/// A batch of one block for each record. The log's first block is a batch without records.
+/// Writes a one-block batch per record. The log's first block is a batch without records.
 fn write_long(dir: &Path, indexes: std::ops::Range<u64>) {
     runtime().block_on(async {
         let log = open_long(dir).unwrap();
@@ -222,7 +222,7 @@ fn startup_scans_only_the_log_batches_that_are_not_indexed_yet() {
     assert!(is_damaged(&[batch_of(15), summary]));
     assert!(is_damaged(&[batch_of(16)]) && is_damaged(&[batch_of(17)]));
 
-    // The first write after a start sums up what the node found.
+    // The first write after startup triggers a summary of the recovered records.
     write_long(tmp.path(), 20..22);
     assert_eq!(count_with_flips(tmp.path(), &[batch_of(17)]).unwrap(), 22);
 }

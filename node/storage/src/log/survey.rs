@@ -18,14 +18,14 @@ use crate::error::Error;
 /// A segment that begins with a batch.
 pub(crate) struct Used {
     pub segment: Arc<Segment>,
-    /// Where its first batch stands.
+    /// The chain link of its first batch.
     pub begins: Link,
-    /// It may be one of the segment's past.
+    /// May be left over from an earlier use of the segment.
     pub summary: Option<Summary>,
 }
 
 impl Used {
-    /// Whether its summary ends where a segment `begins`.
+    /// Whether its summary points to a segment that starts with the link `begins`.
     pub fn leads_to(&self, begins: Link) -> bool {
         self.summary
             .as_ref()
@@ -33,13 +33,13 @@ impl Used {
     }
 }
 
-/// See the module.
+/// The segments found on disk.
 #[derive(Default)]
 pub(crate) struct Survey {
-    /// By their numbers in the log.
+    /// Keyed by segment number in the log.
     pub used: BTreeMap<u32, Used>,
     pub free: Vec<Arc<Segment>>,
-    /// The highest number of a file.
+    /// The highest number in a segment file's name.
     pub named: u64,
 }
 

@@ -60,7 +60,7 @@ fn ops() -> impl Strategy<Value = Vec<Op>> {
     prop::collection::vec(op, 1..40)
 }
 
-/// What a log must look like, kept in the plainest way.
+/// A simple reference model of a shard's log.
 #[derive(Default, Clone)]
 struct Model {
     records: Vec<Record>,
@@ -316,7 +316,7 @@ fn size_based_purge_retains_the_requested_bytes_rounded_up_to_whole_entries() {
         while shard.queued_bytes() > 0 {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        // Each has a block of its own.
+        // Each record occupies its own block.
         let each = 4096;
         assert_eq!(shard.bytes(), 100 * each);
         assert_eq!(shard.index_leaving(10 * each), Some(id(1, 89)));
@@ -412,7 +412,7 @@ fn full_log_blocks_until_space_is_freed() {
         let before = done.load(Ordering::SeqCst);
         assert!((50..300).contains(&before), "{before} of 300 fit");
         assert_eq!(shard.durable().unwrap().index + 1, before as u64);
-        // Nothing is lost, and what waits can be read.
+        // Nothing is lost, and pending records are readable.
         assert_eq!(shard.read(0, ALL, ALL).unwrap().len(), 300);
         while done.load(Ordering::SeqCst) < 300 {
             shard.purge(shard.durable().unwrap()).unwrap();
@@ -437,7 +437,7 @@ fn all_operations_fail_after_a_fatal_error() {
         let shard = log.shard(0).unwrap();
         shard.append(vec![record(1, 0, 10)], ok()).unwrap();
         shard.wait_durable(0).await.unwrap();
-        // What no caller can ask for: the writer itself finds that a record would not follow the one before.
+        // Bypass the API's checks, so that the writer itself detects the index gap.
         let inner = Arc::clone(&log.core.shards.lock()[&0]);
         #[expect(clippy::disallowed_methods, reason = "one call, one answer")]
         let (tell, told) = std::sync::mpsc::channel();

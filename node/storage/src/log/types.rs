@@ -5,14 +5,14 @@ use bytes::Bytes;
 /// A shard: one Raft group.
 pub type ShardId = u32;
 
-/// Which record: who led when it was appended, and where it stands. Ordered as Raft orders them.
+/// Identifies a record by its leader and its index. Sorts in Raft's log order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct LogId {
     /// The leader's term.
     pub term: u64,
     /// The leader's node id.
     pub node: u64,
-    /// The place in the shard's log.
+    /// The index in the shard's log.
     pub index: u64,
 }
 
@@ -24,7 +24,7 @@ pub enum Kind {
     Blank = 0,
     /// Commands for the machine.
     Commands = 1,
-    /// A change of the members.
+    /// A membership change.
     Membership = 2,
 }
 
@@ -36,10 +36,10 @@ impl Kind {
     }
 }
 
-/// An entry of the log. The payload is shared with whoever encoded it, never copied in memory.
+/// A log entry. The payload is shared by reference, never copied in memory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
-    /// Which one.
+    /// Its log id.
     pub id: LogId,
     /// What it holds.
     pub kind: Kind,

@@ -10,28 +10,28 @@ use super::shared::Shard;
 use super::types::{LogId, Record, ShardId};
 use crate::error::Error;
 
-/// A shard that is changed.
+/// A shard that this batch changes.
 pub(crate) struct Touched {
     pub shard: Arc<Shard>,
     pub head: Head,
-    /// Records that are written now, with their checksums.
+    /// The records in this batch, with their checksums.
     new: Vec<(LogId, u64)>,
 }
 
-/// See the module.
+/// The heads and records of one batch.
 #[derive(Default)]
 pub(crate) struct Work<'a> {
     pub touched: BTreeMap<ShardId, Touched>,
     pub records: Vec<([u8; HEADER_BYTES], &'a Record)>,
     /// The shard and the checksum of each record.
     pub of: Vec<(ShardId, u64)>,
-    /// Records are purged or cut off, so that segments may be used again.
+    /// Whether records are purged or truncated, which may free segments.
     pub frees: bool,
 }
 
 impl<'a> Work<'a> {
     /// # Errors
-    /// [`Error::Corrupt`] if what is asked does not fit what the disk holds: no caller can ask for that.
+    /// [`Error::Corrupt`] if a job is inconsistent with the log on disk, which the API's checks should prevent.
     pub fn of(jobs: &'a [Job]) -> Result<Work<'a>, Error> {
         let mut work = Work::default();
         for job in jobs {
@@ -52,7 +52,7 @@ impl<'a> Work<'a> {
         Ok(work)
     }
 
-    /// The shard's head is written, too.
+    /// Includes the shard's head in this batch.
     pub fn touch(&mut self, shard: &Arc<Shard>) -> &mut Touched {
         self.touched.entry(shard.id).or_insert_with(|| Touched {
             shard: Arc::clone(shard),
@@ -94,7 +94,7 @@ impl<'a> Work<'a> {
             .sum()
     }
 
-    /// The heads as they are to be on disk.
+    /// The heads to write.
     pub fn heads(&mut self) -> Vec<(ShardId, Head)> {
         let heads = self.touched.iter_mut().map(|(id, touched)| {
             touched.note_committed();
@@ -159,7 +159,7 @@ impl Touched {
         Ok(())
     }
 
-    /// Only as far as the disk goes: after a crash, what is committed must be there to be applied.
+    /// Updates the persisted commit index, but never beyond the log's end: after a crash, every committed entry must be available to apply.
     fn note_committed(&mut self) {
         let committed = self.shard.memory.read().committed;
         let head = &mut self.head;

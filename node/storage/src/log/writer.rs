@@ -28,9 +28,9 @@ use crate::disk::DiskRunner;
 use crate::error::Error;
 use crate::map::Failure;
 
-/// How late writes and callbacks come when a simulation wants them late.
+/// The delay that a simulation injects before writes and callbacks.
 const LATE: Duration = Duration::from_millis(30);
-/// Up to this length a batch bypasses the page cache on the leader, too: the copy would delay its receipt.
+/// Batches up to this size bypass the page cache even on the leader, because the copy would delay the receipt.
 const QUIET_BYTES_MAX: u64 = 64 << 10;
 
 pub(crate) struct Writer {
@@ -40,11 +40,11 @@ pub(crate) struct Writer {
     files: Files,
     chain: Chain,
     buffer: Buffer,
-    /// A summary and its segment, until it is written.
+    /// A summary that is waiting to be written, and its segment.
     summary: Option<(Arc<Segment>, Vec<u8>)>,
-    /// So many records of the last segment are in no summary.
+    /// The number of records in the last segment that no summary covers.
     unsummed: u64,
-    /// Nothing that counts is in the last batch.
+    /// Whether the last batch is a seal, whose loss would be harmless.
     sealed: bool,
     queue: mpsc::UnboundedReceiver<Job>,
     /// Taken from the queue and not yet in a batch.
@@ -52,7 +52,7 @@ pub(crate) struct Writer {
     runner: Arc<dyn DiskRunner>,
 }
 
-/// Runs until the log is closed, nobody holds it any more, or it failed.
+/// Runs until the log is closed, all handles are dropped, or it fails.
 pub(crate) async fn run(mut writer: Writer) {
     let end = writer.serve().await;
     writer.core.stop(end.clone());
@@ -77,7 +77,7 @@ impl Writer {
         runner: Arc<dyn DiskRunner>,
     ) -> Writer {
         let (buffer, waiting, summary) = Default::default();
-        // A node that starts again and again would otherwise never get to an interim summary.
+        // Force an early summary; a node that keeps restarting might otherwise never write one.
         let unsummed = core.options.summary_records * u64::from(files.live.read().at() > 0);
         Writer {
             node,
@@ -97,7 +97,7 @@ impl Writer {
     /// Writes the first batch of a new log.
     ///
     /// # Errors
-    /// [`Error::Disk`], also if there is no room for it.
+    /// [`Error::Disk`], including when the disk is full.
     pub fn begin(&mut self) -> Result<(), Error> {
         self.put(&mut Work::default())
             .map_err(|failure| match failure {
@@ -110,7 +110,7 @@ impl Writer {
             })
     }
 
-    /// Returns why it ended.
+    /// Processes jobs until the log stops, and returns the reason.
     async fn serve(&mut self) -> Error {
         loop {
             if self.waiting.is_empty() {
@@ -201,7 +201,7 @@ impl Writer {
         let votes = batch.iter().any(|job| matches!(job, Job::Vote { .. }));
         let finish = || batch.into_iter().for_each(|job| job.finish(Ok(())));
         quorate_chain::lend_thread(finish, || self.waiting.is_empty() && self.queue.is_empty());
-        // Nobody waits for these. If there is no room for them, the next batch finds out.
+        // The rest is off the critical path. If it lacks disk space, the next batch handles that.
         if votes && let Err(Failure::Fatal(error)) = self.seal() {
             return Err(self.end(error));
         }
@@ -211,7 +211,7 @@ impl Writer {
         Ok(())
     }
 
-    /// One batch; after it, what readers see of the disk is what the disk holds.
+    /// Writes one batch and updates the readers' view of the disk.
     fn transact(&mut self, jobs: &[Job]) -> Result<(), Failure> {
         let mut work = Work::of(jobs).map_err(Failure::Fatal)?;
         let seals = jobs.iter().any(|job| matches!(job, Job::Seal | Job::Close));
@@ -227,7 +227,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes the heads again.
+    /// Writes an extra batch that only repeats the heads.
     fn seal(&mut self) -> Result<(), Failure> {
         let shards = self.shards();
         let mut work = Work::default();
@@ -262,7 +262,7 @@ impl Writer {
         if segment > before.0 {
             self.sum_up(before.0, before.1, &shards, true);
         }
-        // What lies before a segment may go, so that it must begin with the heads of all shards.
+        // Earlier segments may be released, so each segment starts with the heads of all shards.
         if at == 0 {
             shards.iter().for_each(|shard| _ = work.touch(shard));
         }
@@ -322,7 +322,7 @@ impl Writer {
         }
     }
 
-    /// Makes the summary of the segment with this number, whose batches end there.
+    /// Prepares the summary of segment `number`, whose batches end at offset `end`.
     fn sum_up(&mut self, number: u32, end: u64, shards: &[Arc<Shard>], is_final: bool) {
         self.unsummed = 0;
         let Some(segment) = self.core.live.read().get(number).cloned() else {
@@ -345,7 +345,7 @@ impl Writer {
             .filter(|(segment, summary)| end + summary.len() as u64 <= segment.len);
     }
 
-    /// Sums up the last segment so far, if that is due.
+    /// Writes an interim summary of the last segment, if one is due.
     fn write_interim_summary(&mut self) {
         if self.unsummed >= self.core.options.summary_records
             || buggify("storage/writer/early_summary")
@@ -356,21 +356,21 @@ impl Writer {
         }
     }
 
-    /// Writes the summary that was made, while nobody waits for it.
+    /// Writes the prepared summary, off the critical path.
     fn write_summary(&mut self) {
         let Some((segment, summary)) = self.summary.take() else {
             return;
         };
         match segment.write_end(&summary) {
             Ok(()) => self.core.room.note_chore(),
-            // Its batches are read instead.
+            // Harmless: startup scans the segment's batches instead.
             Err(error) => {
                 tracing::warn!(%error, path = %segment.path().display(), "segment summary write failed");
             }
         }
     }
 
-    /// Lets go of the segments before the first that somebody needs.
+    /// Releases the segments before the first one that any shard needs.
     fn release(&mut self, shards: &[Arc<Shard>]) -> Result<(), Failure> {
         let first = |shard: &Arc<Shard>| {
             shard
@@ -386,8 +386,7 @@ impl Writer {
         self.files.release(needed).map_err(Failure::Fatal)
     }
 
-    /// Before a full store is tried again: purges that queue behind the stalled batch go first, or nothing
-    /// would ever make room. A purge within what is on disk does not care about the appends before it.
+    /// Runs the purges queued behind a batch that is blocked on a full log; otherwise nothing would ever free space. Reordering is safe, because purging durable records is independent of pending appends.
     fn relieve(&mut self) -> Result<(), Error> {
         self.take_arrived();
         let (purges, rest): (Vec<Job>, Vec<Job>) =
@@ -411,12 +410,12 @@ impl Writer {
                 }
             }
         }
-        // A segment that waits for its summary is not used again, and may be the only room there is.
+        // A segment with a pending summary cannot be reused, and may be the only free space.
         self.write_summary();
         Ok(())
     }
 
-    /// Why nothing is written any more. A log that is closed while it waits for room has not failed.
+    /// Stops the log and returns the error for pending jobs. Being closed while waiting for space is not a failure.
     fn end(&self, error: Error) -> Error {
         let end = match error {
             Error::Closed => Error::Closed,

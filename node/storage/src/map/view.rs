@@ -13,7 +13,7 @@ use crate::error::Error;
 impl Map {
     /// A consistent view; held briefly, never across an await.
     pub fn view(&self) -> Result<View<'_>, Error> {
-        // Recursive, so that a thread that has a view already does not wait for somebody who waits for it.
+        // Recursive, so that a thread that already has a view does not deadlock behind a waiting writer.
         let gate = self.gate.read_recursive();
         let txn = self
             .env
@@ -22,8 +22,7 @@ impl Map {
         Ok(View { txn, _gate: gate })
     }
 
-    /// A consistent view for somebody who holds what [`recover`](Map::recover) takes before the map grows,
-    /// instead of the gate.
+    /// A consistent view that skips the gate. The caller must instead hold the lock that [`recover`](Map::recover) acquires before growing the map.
     pub fn held_view(&self) -> Result<HeldView, Error> {
         let txn = self.env.clone().static_read_txn();
         Ok(HeldView(
@@ -31,8 +30,7 @@ impl Map {
         ))
     }
 
-    /// Shows `each` the rows of a table that follow the key `after`, until they have `bytes_max`, and moves
-    /// `after` on. An empty key is before the first. Returns their bytes: 0 at the end of the table.
+    /// Calls `each` for about `bytes_max` of a table's rows after the key `after`, and advances `after`. An empty key starts at the first row. Returns the bytes visited, which is 0 at the end of the table.
     pub fn walk(
         &self,
         table: Table,
@@ -70,7 +68,7 @@ impl Map {
         Ok(bytes)
     }
 
-    /// A consistent view that may live long; while it does, the map cannot grow.
+    /// A long-lived consistent view. The map cannot grow while it exists.
     pub fn long_view(self: &Arc<Self>) -> Result<LongView, Error> {
         while self
             .long

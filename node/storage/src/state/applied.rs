@@ -18,7 +18,7 @@ const MAGIC: &[u8; 4] = b"QAPP";
 const VERSION: u16 = 1;
 const FIXED: usize = 36;
 
-/// What was applied last.
+/// The last applied entry and membership.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Applied {
     /// The last entry, if any.
@@ -27,7 +27,7 @@ pub struct Applied {
     pub membership: Bytes,
 }
 
-/// What is on disk; nothing if nothing was ever flushed.
+/// Reads the row; returns the default if the state was never flushed.
 pub(crate) fn load(map: &Map, txn: &RoTxn) -> Result<Applied, Error> {
     match map
         .meta
@@ -39,7 +39,7 @@ pub(crate) fn load(map: &Map, txn: &RoTxn) -> Result<Applied, Error> {
     }
 }
 
-/// Writes it beside the rows that it stands for.
+/// Writes the row in the same transaction as the rows that it describes.
 pub(crate) fn save(map: &Map, txn: &mut RwTxn, applied: &Applied) -> Result<(), heed::Error> {
     map.meta.put(txn, KEY, &encode(applied))
 }

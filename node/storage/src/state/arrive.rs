@@ -18,8 +18,7 @@ use crate::map::{Failure, Map};
 const LATER: Duration = Duration::from_secs(2);
 
 impl Flusher {
-    /// Makes the environment that it goes to. There is one at a time: whoever sends a second one has given up
-    /// the first, unless all of that has arrived.
+    /// Creates the environment for an incoming snapshot. A new snapshot replaces a partial one, whose sender has given up, but not a complete one.
     pub(super) fn begin(&mut self, number: u64, bytes: u64) -> Result<(), Error> {
         if self.is_kept {
             return Err(Error::SnapshotWaits {
@@ -33,7 +32,7 @@ impl Flusher {
         Ok(())
     }
 
-    /// Writes the next chunks of it.
+    /// Writes the snapshot's next chunks.
     pub(super) async fn rows(&mut self, number: u64, group: &[Bytes]) -> Result<(), Error> {
         let mut fresh = self.take(number)?;
         let shard = self.core.shard;
@@ -52,26 +51,26 @@ impl Flusher {
         }
     }
 
-    /// Lets no other snapshot begin until this one is installed or given up.
+    /// Blocks other snapshots until this one is installed or abandoned.
     pub(super) fn keep(&mut self, number: u64) -> Result<(), Error> {
         self.fresh = Some(self.take(number)?);
         self.is_kept = true;
         Ok(())
     }
 
-    /// Nobody goes on with it, unless it was installed.
+    /// Discards the snapshot, unless it was already installed or replaced.
     pub(super) fn give_up(&mut self, number: u64) {
         if let Ok(fresh) = self.take(number) {
             fresh.discard();
         }
     }
 
-    /// Puts it in the place of the state. Until it has its name the state is as it was.
+    /// Replaces the state with the snapshot. The old state stays valid until the rename.
     pub(super) async fn install(&mut self, number: u64, last: Last) -> Result<(), Error> {
         let mut fresh = self.take(number)?;
         let shard = self.core.shard;
         let early = planted(Bug::SwitchBeforeRows);
-        // Raft's own task waits for this, and an error would be its end.
+        // Waits for space if necessary, because an error here would stop the Raft core.
         let written = async {
             if !early {
                 self.write(&mut fresh, true, |fresh| fresh.put(shard, &last.group))
@@ -86,7 +85,7 @@ impl Flusher {
             fresh.discard();
             return Err(error);
         }
-        // From here on nobody knows which of the two the disk has, should something fail.
+        // A failure from here on is fatal, since it is unknown which of the two states is on disk.
         let (map, mut rows) = fresh.settle(&self.core).map_err(|error| self.fail(error))?;
         if early {
             self.runner.pause(LATER).await;
@@ -98,7 +97,7 @@ impl Flusher {
         Ok(())
     }
 
-    /// Removes the environment that another one has replaced.
+    /// Removes the replaced environment.
     pub(super) fn remove_former(&self) {
         let generation = self.core.dir.state_generation(self.core.shard);
         let removed =
@@ -108,8 +107,7 @@ impl Flusher {
         }
     }
 
-    /// The switch in memory. Whoever reads now is done before it; a snapshot that is being sent keeps the
-    /// environment that it reads.
+    /// Switches to the new environment in memory, after current readers finish. An outgoing snapshot keeps the environment that it reads.
     fn switch(&self, map: Map, disk_rows: u64, applied: Applied) {
         let flushed = applied.last;
         let mut levels = self.core.levels.write();
@@ -135,8 +133,7 @@ impl Flusher {
         Ok(fresh)
     }
 
-    /// Writes to it until that is done. If there is no room it waits for some, `at_the_end` of the snapshot,
-    /// or gives it up.
+    /// Retries `write` until it succeeds, growing the map as needed. If space runs out, waits when `at_the_end` of the snapshot, and fails otherwise.
     pub(super) async fn write(
         &self,
         fresh: &mut Fresh,
@@ -149,8 +146,7 @@ impl Flusher {
                     let grown = fresh.map().recover(failure, &*self.runner, || ()).await;
                     grown.map_err(|error| self.fail(error))?;
                 }
-                // By the map in use, which says that it waits, and for whose sake the wait ends when the node
-                // is to end.
+                // Wait through the live map, which reports the wait and cancels it when the node stops.
                 Failure::Full | Failure::DiskFull if at_the_end => {
                     self.core
                         .map()
@@ -163,8 +159,7 @@ impl Flusher {
         Ok(())
     }
 
-    /// A snapshot that finds no room is given up, since it can be sent again. A disk that fails ends the
-    /// state.
+    /// Converts a write failure. A lack of space only aborts the snapshot, which can be resent, but a disk failure stops the state.
     fn no_space(&self, fresh: &Fresh, failure: Failure) -> Error {
         match failure {
             Failure::Fatal(error @ Error::BadChunk { .. }) => error,

@@ -10,17 +10,16 @@ use super::in_log::Place;
 use crate::error::Error;
 use crate::log::ShardLog;
 
-/// Bytes of records that are kept; one may be larger.
+/// The cache's size limit, which a single record may exceed.
 const CACHE_BYTES: usize = 8 << 20;
 
-/// See the module.
+/// Reads message bodies from the log.
 pub(crate) struct Bodies {
     log: ShardLog,
     cache: Mutex<Cache>,
 }
 
-/// Records that were read from disk, the last used at the end. They were applied, so nothing else ever has
-/// their index.
+/// Records read from disk, the most recently used last. They were applied, so their indexes are never overwritten.
 #[derive(Default)]
 struct Cache {
     records: VecDeque<(u64, Bytes)>,
@@ -35,7 +34,7 @@ impl Bodies {
         }
     }
 
-    /// The value.
+    /// The body at `place`.
     ///
     /// # Errors
     /// [`Error::Corrupt`], [`Error::Disk`]; [`Error::Purged`] if the log does not have the record any more.

@@ -88,7 +88,7 @@ pub(crate) fn rows(
 mod tests {
     use super::*;
 
-    /// Pinned: a node of another version installs it.
+    /// Nodes of other versions must be able to install it, so it must not change.
     #[test]
     fn chunk_encoding_is_stable() {
         let mut filling = Filling::new(0);

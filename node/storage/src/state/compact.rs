@@ -15,7 +15,7 @@ use super::{applied, row};
 use crate::error::Error;
 use crate::map::{Map, Table};
 
-/// Bytes that one transaction copies, at most one row more.
+/// The bytes copied per transaction; the last row may exceed it.
 const GROUP_BYTES: u64 = 4 << 20;
 
 /// A table that is copied.
@@ -43,7 +43,7 @@ impl Flusher {
                 "it is receiving a snapshot, which also compacts the state".into(),
             ));
         }
-        // The copy must not take what the log keeps for settles.
+        // The copy must not use the log's reserve for settles.
         let needed = old.quota(0).used_bytes;
         let free = old
             .look()
@@ -75,7 +75,7 @@ impl Flusher {
         Ok(())
     }
 
-    /// All of it is on disk when this returns.
+    /// Copies the state into `fresh` and syncs it.
     async fn copy(&self, old: &Map, fresh: &mut Fresh) -> Result<(), Error> {
         self.copy_part(Part::Rows, old, fresh).await?;
         if !planted(Bug::CompactionForgetsLog) {
@@ -94,7 +94,7 @@ impl Flusher {
     }
 
     async fn copy_part(&self, part: Part, old: &Map, fresh: &mut Fresh) -> Result<(), Error> {
-        // A transaction needs room for all that it adds, so in a small map it is a small one.
+        // A transaction needs space for everything that it adds, so use small ones in a small map.
         let bytes_max = GROUP_BYTES.min(old.quota(0).limit_bytes / 32);
         let mut after = Vec::new();
         while !old.has_timed_out() {

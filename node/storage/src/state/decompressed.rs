@@ -6,9 +6,9 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-/// Counts the blocks in both forms.
+/// The cache's size limit, counting both the compressed and the decompressed form.
 const BYTES_MAX: usize = 4 << 20;
-/// Bounds the search.
+/// Bounds the linear search.
 const BLOCKS_MAX: usize = 64;
 
 /// Compressed blocks with their contents, the last used at the end. A block is compared as a whole, because

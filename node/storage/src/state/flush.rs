@@ -20,22 +20,22 @@ use crate::error::Error;
 use crate::log::{LogId, ShardId};
 use crate::map::{Failure, Fault, Map};
 
-/// How long a flush waits when a simulation wants it late.
+/// The delay that a simulation injects before a flush.
 pub(super) const LATE: Duration = Duration::from_millis(30);
 
-/// Bytes that one transaction takes out of the log, at most one body more.
+/// The bytes of bodies copied out of the log per transaction; the last body may exceed it.
 const BRING_IN_BYTES: u64 = 16 << 20;
 
 pub(super) struct Flusher {
     pub(super) core: Arc<Core>,
     pub(super) runner: Arc<dyn DiskRunner>,
-    /// The snapshot that arrives.
+    /// The incoming snapshot.
     pub(super) fresh: Option<Fresh>,
-    /// All of that snapshot is there, and its installation must not fail.
+    /// Whether that snapshot is complete, so that its installation must not fail.
     pub(super) is_kept: bool,
 }
 
-/// Runs until the state is closed, nobody holds it any more, or it failed.
+/// Runs until the state is closed, all handles are dropped, or it fails.
 pub(crate) async fn run(
     core: Arc<Core>,
     mut queue: mpsc::UnboundedReceiver<Job>,
@@ -52,7 +52,7 @@ pub(crate) async fn run(
             Job::Flush(done) => {
                 let result = flusher.flush().await;
                 if let Some(done) = done {
-                    let _ = done.send(result); // whoever asked may have gone meanwhile
+                    let _ = done.send(result); // the caller may no longer be waiting
                 }
             }
             Job::BringIn { upto, done } => drop(done.send(flusher.bring_in(upto).await)),
@@ -83,8 +83,7 @@ pub(crate) async fn run(
         fresh.discard();
     }
     flusher.core.stop(Error::Closed);
-    // A receiver that is only dropped misses a job that another thread is just sending: its caller would wait
-    // for ever.
+    // Drain the queue: just dropping it could miss a job that another thread is sending, whose caller would then wait forever.
     queue.close();
     while queue.recv().await.is_some() {}
 }
@@ -97,7 +96,7 @@ impl Flusher {
         if let Some(last) = stands_for.last
             && !planted(Bug::FlushAheadOfLog)
         {
-            // The log has said why by itself; the overlay stays frozen, so reads go on.
+            // The log reports its own failure. The overlay stays frozen, so reads still work.
             self.core
                 .log
                 .wait_durable(last.index)
@@ -132,8 +131,7 @@ impl Flusher {
             needed.from = in_log::first(map, txn)?;
             Ok(())
         };
-        // Without the quota: the server stopped admitting long before, and a flush also brings what frees
-        // pages.
+        // Exempt from the quota: the server stopped accepting data long before, and a flush also carries the deletes that free pages.
         self.core.map().write(None, &mut fill, || ())?;
         let mut levels = self.core.levels.write();
         levels.frozen = None;
@@ -144,8 +142,7 @@ impl Flusher {
         Ok(())
     }
 
-    /// Takes some bodies out of the log; whether there are more. Without room it gives up, since it is the
-    /// flush behind it that may free some.
+    /// Copies some bodies from the log into their rows, and returns whether more remain. Gives up if space runs out, because the flush queued behind it may free some.
     async fn bring_in(&self, upto: u64) -> Result<bool, Error> {
         match self.transact_bring_in(upto) {
             Ok(more) => Ok(more),
@@ -164,7 +161,7 @@ impl Flusher {
         let core = &*self.core;
         let mut needed = Needed::default();
         let before = core.levels.read_recursive().needed.bytes;
-        // A transaction needs its pages besides those that it frees, so in a small map it is a small one.
+        // A transaction needs its new pages before it frees the old ones, so use small ones in a small map.
         let bytes_max = BRING_IN_BYTES.min(core.map().quota(0).limit_bytes / 32);
         let mut fill = |map: &Map, txn: &mut heed::RwTxn| {
             needed.bytes = before;
@@ -192,15 +189,14 @@ impl Flusher {
             Ok(())
         };
         core.map().write(None, &mut fill, || ())?;
-        // Readers that still see where the bodies were are gone when this is had, and only then the log may
-        // lose them.
+        // Taking the lock waits for readers that still see the old locations. Only then may the log purge the bodies.
         let mut levels = core.levels.write();
         levels.needed = needed;
         core.note_owed(&levels);
         Ok(needed.from.is_some_and(|from| from <= upto))
     }
 
-    /// [`Bug::AppliedAheadOfRows`] and [`Bug::HalfAFlush`]: something of a flush, ahead of the rest.
+    /// Writes part of a flush early, for [`Bug::AppliedAheadOfRows`] and [`Bug::HalfAFlush`].
     fn transact_in_part(&self, overlay: &Overlay, stands_for: &Applied) {
         let shard = self.core.shard;
         let half = overlay.iter().count() / 2;
@@ -208,7 +204,7 @@ impl Flusher {
             true => put_rows(shard, map, txn, overlay.iter().take(half), 0).map(drop),
             false => Ok(applied::save(map, txn, stands_for)?),
         };
-        let _ = self.core.map().write(None, &mut fill, || ()); // the whole flush meets the same error
+        let _ = self.core.map().write(None, &mut fill, || ()); // the full flush hits the same error
     }
 
     pub(super) async fn recover(&self, failure: Failure) -> Result<(), Error> {
@@ -217,13 +213,13 @@ impl Flusher {
             return Ok(());
         };
         if error == Error::Closed {
-            self.core.stop(Error::Closed); // it was to wait for room, and is closed: nothing has failed
+            self.core.stop(Error::Closed); // closed while waiting for space, which is not a failure
             return Err(error);
         }
         Err(self.fail(error))
     }
 
-    /// Stops the state for good.
+    /// Stops the state permanently.
     pub(super) fn fail(&self, error: Error) -> Error {
         let error = self.core.met(error);
         let poisoned = Error::Poisoned(error.to_string());
@@ -233,7 +229,7 @@ impl Flusher {
     }
 }
 
-/// Writes rows; returns how many bytes the rows have in the log then, if it was `in_log` before.
+/// Writes rows. `in_log` is the total size of the bodies referenced in the log; returns its updated value.
 fn put_rows<'a>(
     shard: ShardId,
     map: &Map,
@@ -285,7 +281,7 @@ fn put_row(map: &Map, txn: &mut heed::RwTxn, key: &[u8], value: &Value) -> Resul
 }
 
 impl Levels {
-    /// Moves what is active under what will be, to be flushed. `None` if the disk has it all.
+    /// Freezes the active overlay for flushing and starts a new one. `None` if everything is already on disk.
     fn freeze(&mut self) -> Option<(Arc<Overlay>, Applied)> {
         self.flush_asked = false;
         self.active_entries = 0;

@@ -23,12 +23,12 @@ use crate::error::Error;
 use crate::log::ShardId;
 use crate::map::{self, Failure, Fault, Map};
 
-/// After so many bytes they are brought to the disk, so that the last sync is a short one.
+/// Sync after this many bytes, so that the final sync is short.
 const SYNC_BYTES: u64 = 64 << 20;
 
-/// See the module.
+/// An environment under construction.
 pub(crate) struct Fresh {
-    /// Of the snapshot.
+    /// The incoming snapshot's number.
     pub number: u64,
     generation: u64,
     map: Map,
@@ -38,7 +38,7 @@ pub(crate) struct Fresh {
 }
 
 impl Fresh {
-    /// Begins a snapshot that takes about so many bytes, if there is room for it beside the state.
+    /// Starts an environment for a snapshot of about `bytes`, if it fits next to the current state.
     pub fn begin(core: &Core, number: u64, bytes: u64) -> Result<Fresh, Error> {
         let generation = core.dir.state_generation(core.shard)? + 1;
         let path = PathBuf::from(format!(
@@ -65,7 +65,7 @@ impl Fresh {
         })
     }
 
-    /// What is said of a snapshot that met the end of the room on its way.
+    /// The error for a snapshot that ran out of space midway.
     pub fn no_space(&self, shard: ShardId) -> Error {
         let quota = self.map.quota(0);
         Error::NoSpaceForSnapshot {
@@ -99,7 +99,7 @@ impl Fresh {
         Ok(())
     }
 
-    /// One transaction that adds about so many bytes.
+    /// Runs one transaction that adds about `bytes`.
     pub fn write(
         &mut self,
         bytes: u64,
@@ -114,8 +114,7 @@ impl Fresh {
         Ok(())
     }
 
-    /// Writes what the rows stand for, and brings all of it to the disk; `early` if rows are to follow, which
-    /// is a bug.
+    /// Checks the row count, writes the last applied entry and syncs. `early` skips the check for [`Bug::SwitchBeforeRows`].
     pub fn complete(&self, shard: ShardId, last: &Last, early: bool) -> Result<(), Failure> {
         if self.rows != last.rows && !early {
             let what = format!("wrote {} records, expected {}", self.rows, last.rows);
@@ -133,7 +132,7 @@ impl Fresh {
         }
     }
 
-    /// The switch on disk. Returns the environment as it is used from then on, and how many rows it has.
+    /// Switches to this environment on disk by renaming it. Returns it reopened, with its row count.
     pub fn settle(self, core: &Core) -> Result<(Map, u64), Error> {
         let from = self.map.path().to_owned();
         let to = core.dir.state_path(core.shard, self.generation);
@@ -145,7 +144,7 @@ impl Fresh {
         ))
     }
 
-    /// [`Bug::SwitchBeforeRows`]: the last rows, written to the state that is in use already.
+    /// For [`Bug::SwitchBeforeRows`]: writes the last rows after the environment has gone live.
     pub fn late(map: &Map, shard: ShardId, group: &[Bytes]) -> u64 {
         let mut rows = 0;
         let mut fill = |map: &Map, txn: &mut RwTxn| {
@@ -158,7 +157,7 @@ impl Fresh {
         rows
     }
 
-    /// Removes it.
+    /// Deletes the environment.
     pub fn discard(self) {
         let path = self.map.path().to_owned();
         drop(self.map);
@@ -183,7 +182,7 @@ fn put_rows(shard: ShardId, map: &Map, txn: &mut RwTxn, chunk: &[u8]) -> Result<
             .put_with_flags(txn, PutFlags::APPEND, key, &stored)
             .map_err(|e| {
                 let error = Error::lmdb("writing", map.path(), &e);
-                lmdb = Some(e); // the map may be full, which only this error says
+                lmdb = Some(e); // only this error shows whether the map is full
                 error
             })
     });

@@ -9,36 +9,36 @@ use std::collections::BTreeMap;
 
 use super::key::Key;
 
-/// Fewer removed rows are stepped over as quickly as they are noted. Tests note every one.
+/// A range with fewer tombstones is as quick to scan as to cache. Tests cache every range.
 const DEAD_MIN: usize = if cfg!(test) { 1 } else { 16 };
-/// Most stretches; one more, and all are forgotten.
+/// The cache is cleared when it would exceed this many ranges.
 const GAPS_MAX: usize = 1024;
 
-/// Stretches of keys without a row, `from <= key < to`, apart from each other.
+/// Disjoint, non-adjacent key ranges `from <= key < to` that contain no rows.
 #[derive(Default)]
 pub(crate) struct Gaps(BTreeMap<Key, Key>);
 
 impl Gaps {
-    /// The first key from there on that may have a row.
+    /// The end of the empty range that contains `from`, if any.
     pub fn after(&self, from: &[u8]) -> Option<Key> {
         let (_, to) = self.0.range(..=Key::new(from)).next_back()?;
         (*from < **to).then(|| to.clone())
     }
 
-    /// Below which key a row may be, of those below `to`.
+    /// The start of the empty range that contains the keys just below `to`, if any.
     pub fn before(&self, to: &[u8]) -> Option<Key> {
         let (from, end) = self.0.range(..Key::new(to)).next_back()?;
         (*to <= **end).then(|| from.clone())
     }
 
-    /// A read stepped over so many removed rows, and there is none else from `from` to below `to`.
+    /// Records that `from..to` has no rows, if the read skipped enough tombstones (`dead`).
     pub fn note(&mut self, dead: usize, from: &[u8], to: &[u8]) {
         if dead < DEAD_MIN || from >= to {
             return;
         }
         let mut from = Key::new(from);
         let mut to = Key::new(to);
-        // Those that it touches become one with it.
+        // Merge overlapping and adjacent ranges.
         while let Some((other, end)) = self.0.range(..=&to).next_back()
             && *end >= from
         {
@@ -54,7 +54,7 @@ impl Gaps {
         self.0.insert(from, to);
     }
 
-    /// A row is put at `key`.
+    /// Splits the range that contains `key`, because a row is inserted there.
     pub fn end_at(&mut self, key: &[u8]) {
         let key = Key::new(key);
         let Some((from, to)) = self
@@ -77,13 +77,13 @@ impl Gaps {
         }
     }
 
-    /// Another state took the place of the one that was read.
+    /// Clears the cache, after the state was replaced.
     pub fn forget(&mut self) {
         self.0.clear();
     }
 }
 
-/// The key that comes next to `key`.
+/// The smallest key greater than `key`.
 pub(crate) fn next_to(key: &[u8]) -> Key {
     Key::new(&[key, &[0]].concat())
 }
@@ -115,8 +115,7 @@ mod tests {
         prop::collection::vec(op, 1..120)
     }
 
-    /// What a stretch says there is none of is not there, whatever was put and removed; and stretches stay
-    /// apart.
+    /// The invariant: no cached range contains a row, and the ranges are non-empty and never touch.
     fn holds(gaps: &Gaps, rows: &BTreeSet<u8>) -> bool {
         let covered = |row: &u8| gaps.after(&[*row]).is_some();
         let apart = gaps

@@ -15,15 +15,15 @@ use crate::error::Error;
 use crate::log::ShardLog;
 use crate::map::{Fault, Map};
 
-/// Shorter bodies are kept in their rows: saying where they are would take as long as they are.
+/// Smaller bodies are stored inline, because a reference would cost about as much.
 const BYTES_MIN: usize = 256;
 
-/// Where in the log a value is.
+/// A value's location in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Place {
-    /// Of the record.
+    /// The record's index.
     pub index: u64,
-    /// In its payload.
+    /// The offset in its payload.
     pub offset: u32,
     pub len: u32,
 }
@@ -66,7 +66,7 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
-    /// Where `value` is in this entry, if it is a part of it and a body: the rows that are written once.
+    /// The location of `value` in this entry, if it is a slice of the entry and a message body. Only body rows are written just once.
     pub fn place(&self, key: &[u8], value: &Bytes) -> Option<Place> {
         let offset = (value.as_ptr() as usize).checked_sub(self.payload.as_ptr() as usize)?;
         let inside = offset + value.len() <= self.payload.len();
@@ -83,21 +83,21 @@ impl Entry {
     }
 }
 
-/// Whether the row may say where its value is.
+/// Whether the row is a message body, and so may point into the log.
 pub(crate) fn is_body(key: &[u8]) -> bool {
     key.first() == Some(&(Table::Body as u8))
 }
 
-/// What the rows on disk need of the log.
+/// The log data that the rows on disk reference.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Needed {
-    /// The first record.
+    /// The first referenced index.
     pub from: Option<u64>,
-    /// Length of all values there.
+    /// The total size of the referenced values.
     pub bytes: u64,
 }
 
-/// Reads, and checks, what the rows on disk need, which must be in the log.
+/// Reads and verifies all references, and checks that the log still has their records.
 pub(crate) fn load(map: &Map, txn: &RoTxn, log: &ShardLog) -> Result<Needed, Error> {
     let mut needed = Needed::default();
     let mut last = None;
@@ -120,15 +120,14 @@ pub(crate) fn load(map: &Map, txn: &RoTxn, log: &ShardLog) -> Result<Needed, Err
     Ok(needed)
 }
 
-/// The first record that is needed.
+/// The first referenced index.
 pub(crate) fn first(map: &Map, txn: &RoTxn) -> Result<Option<u64>, Error> {
     let row = map.in_log.first(txn).map_err(|e| failed(map, &e))?;
     row.map(|(key, value)| parse(map, key, value).map(|(index, ..)| index))
         .transpose()
 }
 
-/// The first rows whose values are in records up to `upto`, as many as have `max_bytes` together but at least
-/// one.
+/// The oldest rows that reference records up to `upto`, until their values total `max_bytes`.
 pub(crate) fn oldest(
     map: &Map,
     txn: &RoTxn,
@@ -149,7 +148,7 @@ pub(crate) fn oldest(
     Ok(rows)
 }
 
-/// Notes that the row at `key` needs the record.
+/// Adds a reference from the row at `key` to the log.
 pub(crate) fn note(
     map: &Map,
     txn: &mut RwTxn,
@@ -160,7 +159,7 @@ pub(crate) fn note(
     map.in_log.put(txn, &key, &value(&key, place.len))
 }
 
-/// Notes that it needs it no more.
+/// Removes the reference from the row at `key` to record `index`.
 pub(crate) fn forget(map: &Map, txn: &mut RwTxn, key: &[u8], index: u64) -> Result<(), Fault> {
     if map.in_log.delete(txn, &row_key(index, key))? {
         return Ok(());

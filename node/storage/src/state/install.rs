@@ -13,13 +13,11 @@ use super::{State, chunk};
 use crate::error::Error;
 use crate::log::LogId;
 
-/// Chunks are written in groups of so many bytes, or of one chunk that is larger: what a transaction takes of
-/// memory.
+/// Chunks are written in groups of about this size, or singly if larger. This bounds a transaction's memory use.
 const GROUP_BYTES: usize = 4 << 20;
 
 impl State {
-    /// Begins to receive a snapshot that takes about so many bytes, in the place of one that is still
-    /// arriving. The state stays as it is until [`Arrived::install`].
+    /// Starts receiving a snapshot of about `bytes`, replacing any partial one. The state is unchanged until [`Arrived::install`].
     ///
     /// # Errors
     /// [`Error::NoSpaceForSnapshot`], [`Error::SnapshotWaits`], [`Error::Disk`], or why the state stopped.
@@ -29,22 +27,22 @@ impl State {
     }
 }
 
-/// A snapshot on its way in. Dropped, it leaves nothing behind.
+/// An incoming snapshot. Dropping it discards what was received.
 pub struct Installer {
     state: State,
-    /// Tells the snapshots apart that begin to arrive one after the other.
+    /// Distinguishes successive incoming snapshots.
     number: u64,
     group: Vec<Bytes>,
     group_bytes: usize,
     rows: u64,
     last_key: Vec<u8>,
-    /// The outcome of the last job, until somebody has seen it.
+    /// The last job's result, until it has been awaited.
     pending: Option<oneshot::Receiver<Result<(), Error>>>,
 }
 
 impl Drop for Installer {
     fn drop(&mut self) {
-        // An actor that has ended leaves what there is to the next start.
+        // If the actor has stopped, the next startup cleans up.
         let _ = self.state.jobs.send(Job::GiveUp {
             number: self.number,
         });
@@ -73,14 +71,10 @@ impl Installer {
         Ok(installer)
     }
 
-    /// Takes the next chunk, and returns when it is in memory or written; nothing is synced yet. At most one
-    /// group of chunks is in memory and one on its way. A future that is dropped after its first poll has
-    /// taken the chunk; then [`end`](Installer::end) has the outcome.
+    /// Accepts the next chunk, and returns once it is buffered or written, but not yet synced. At most one group of chunks is buffered and one is being written. A future dropped after its first poll has still accepted the chunk, and [`end`](Installer::end) then reports the result.
     ///
     /// # Errors
-    /// [`Error::BadChunk`] if it is damaged or its keys do not follow those before,
-    /// [`Error::NoSpaceForSnapshot`], [`Error::SnapshotReplaced`], or why the state stopped. The installer is
-    /// of no use then.
+    /// [`Error::BadChunk`] if it is corrupt or its keys are out of order, [`Error::NoSpaceForSnapshot`], [`Error::SnapshotReplaced`], or why the state stopped. The installer is unusable afterwards.
     pub async fn chunk(&mut self, bytes: Bytes) -> Result<(), Error> {
         let shard = self.state.core.shard;
         let last_key = &mut self.last_key;
@@ -121,10 +115,10 @@ impl Installer {
         outcome.unwrap_or_else(|_| Err(self.state.closed()))
     }
 
-    /// All chunks have arrived. `rows` is how many rows the sender says there are.
+    /// Finishes receiving. `rows` is the sender's row count.
     ///
     /// # Errors
-    /// [`Error::BadChunk`] if rows are missing, or as [`chunk`](Installer::chunk); the state is as it was.
+    /// [`Error::BadChunk`] if rows are missing, or as [`chunk`](Installer::chunk). The state is unchanged.
     pub async fn end(mut self, rows: u64) -> Result<Arrived, Error> {
         // The future of a chunk may have been dropped before it saw its error.
         self.written().await?;
@@ -156,13 +150,11 @@ impl Installer {
     }
 }
 
-/// A snapshot of which everything has arrived. No other one begins until it is installed or dropped: Raft
-/// changes its log for a snapshot before the installation, and ends if that fails.
+/// A completely received snapshot. No other can start until it is installed or dropped, because Raft changes its log before the installation and stops if that fails.
 pub struct Arrived(Installer);
 
 impl Arrived {
-    /// Replaces the whole state by the snapshot. It is on disk when this returns. Nothing may be applied
-    /// meanwhile. Dropping the future does not undo it once it was asked for.
+    /// Durably replaces the whole state with the snapshot. Nothing may be applied meanwhile. Once started, it continues even if the future is dropped.
     ///
     /// # Errors
     /// Why the state stopped.

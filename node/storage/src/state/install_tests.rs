@@ -11,7 +11,7 @@ use crate::log::{Log, LogOptions};
 use crate::map::MapSize;
 use crate::testing::{Quick, gone, id, member, open_log, record, runner, runtime};
 
-/// A node's directory with a state of so many rows of 20 kB.
+/// A node's directory whose state has `rows` rows of 20 kB.
 struct Node {
     _tmp: tempfile::TempDir,
     dir: DataDir,
@@ -50,13 +50,13 @@ impl Node {
         states(self.dir.path())
     }
 
-    /// All jobs before it are done when it returns.
+    /// Waits until all earlier jobs are done.
     async fn settled(&self) {
         self.state.bring_in(0).await.unwrap();
     }
 }
 
-/// An installer that has all of it, and how many rows that are.
+/// Sends all chunks to an installer. Returns it with the row count and the last applied id.
 async fn arrived(from: &State, to: &State) -> (Installer, u64, LogId) {
     let mut snapshot = from.snapshot().await.unwrap();
     let mut installer = to.install(snapshot.bytes()).await.unwrap();
@@ -81,7 +81,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// What a process finds that starts in a copy of a directory, and which environments there are then.
+/// Opens a copied directory as a restarted node would. Returns its rows, last applied id and state directories.
 async fn found_in(dir: &Path) -> (Rows, Option<LogId>, Vec<String>) {
     let dir = DataDir::open(dir).unwrap();
     let log = open_log(&dir, true);
@@ -110,7 +110,7 @@ fn snapshot_install_is_atomic_across_crashes() {
             copy(to.dir.path(), &copied);
             copied
         };
-        // While it arrives: some of its rows are written.
+        // A crash during the transfer, with some rows written.
         let (installer, rows, last) = arrived(&from.state, &to.state).await;
         assert_eq!(to.states(), ["state-0", "state-0.1.new"]);
         let arriving = crash("arriving");
@@ -140,7 +140,7 @@ fn snapshot_install_is_atomic_across_crashes() {
             (vec!["state-0.1".to_owned()], after.clone())
         );
         let done = crash("done");
-        // It has its name, and the one before it is still there, or a part of that.
+        // A crash after the rename, with the old state not yet deleted or only partly deleted.
         let both = crash("both");
         let half = crash("half");
         copy(&old, &both.join("state-0"));
@@ -185,7 +185,7 @@ fn outgoing_snapshot_is_unaffected_by_snapshots_installed_meanwhile() {
         }
         assert_eq!(rows, 3, "it reads the environment that it began in");
         drop(sent);
-        // The state goes on in its new environment, and is found there.
+        // The state continues in its new environment, where a restart finds it.
         to.shard.purge(id(1, 32)).unwrap();
         to.shard
             .append(vec![record(1, 33, 10)], Box::new(|r| r.unwrap()))
@@ -227,7 +227,7 @@ fn abandoned_or_superseded_incoming_snapshot_is_cleaned_up() {
     });
 }
 
-/// Seed 39400048 of 60 s: a follower with a slow disk gave Raft a snapshot that another one had replaced.
+/// Otherwise a follower with a slow disk could pass Raft a snapshot that another one has replaced.
 #[test]
 fn incoming_snapshot_is_rejected_while_another_snapshot_awaits_installation() {
     runtime().block_on(async {
@@ -286,7 +286,7 @@ fn finishing_an_incoming_snapshot_reports_earlier_background_write_errors() {
 #[test]
 fn snapshot_without_disk_space_is_rejected_and_the_state_stays_usable() {
     runtime().block_on(async {
-        // The disk says before it begins that there is none.
+        // Rejected up front, because the disk is too small.
         let quick: Arc<dyn DiskRunner> = Arc::new(Quick);
         let to = Node::new(3, StateOptions::default(), &quick);
         let refused = to.state.install(48 << 30).await.err().unwrap();
@@ -297,7 +297,7 @@ fn snapshot_without_disk_space_is_rejected_and_the_state_stays_usable() {
         );
         drop(to.state.install(4711).await.unwrap());
 
-        // The map meets its maximum while it arrives.
+        // The map reaches its maximum during the transfer.
         let map = MapSize { initial_bytes: 1 << 17, max_bytes: 1 << 22 };
         let options = StateOptions { map, ..StateOptions::default() };
         let from = Node::of(400);

@@ -8,38 +8,38 @@ use super::scrub::Scrub;
 use crate::error::Error;
 use crate::log::LogId;
 
-/// See the module.
+/// A request to the flush actor.
 pub(crate) enum Job {
     Flush(Option<oneshot::Sender<Result<Option<LogId>, Error>>>),
-    /// Answers whether there is more.
+    /// Copies bodies out of the log, and replies whether more remain.
     BringIn {
         upto: u64,
         done: oneshot::Sender<Result<bool, Error>>,
     },
-    /// A snapshot begins to arrive.
+    /// Starts an incoming snapshot.
     Begin {
         number: u64,
         bytes: u64,
         done: oneshot::Sender<Result<(), Error>>,
     },
-    /// The next chunks of it.
+    /// Writes the snapshot's next chunks.
     Rows {
         number: u64,
         group: Vec<Bytes>,
         done: oneshot::Sender<Result<(), Error>>,
     },
-    /// All of it is there: no other one takes its place from now on.
+    /// Marks the snapshot as complete, so that no other can replace it.
     Keep {
         number: u64,
         done: oneshot::Sender<Result<(), Error>>,
     },
-    /// It becomes the state.
+    /// Replaces the state with the snapshot.
     Install {
         number: u64,
         last: Last,
         done: oneshot::Sender<Result<(), Error>>,
     },
-    /// Nobody goes on with it.
+    /// Discards the snapshot.
     GiveUp {
         number: u64,
     },
@@ -51,12 +51,12 @@ pub(crate) enum Job {
     Close,
 }
 
-/// What is left to be done when all of a snapshot has arrived.
+/// The final part of a completely received snapshot.
 pub(crate) struct Last {
     /// Chunks that are not in the environment yet.
     pub group: Vec<Bytes>,
-    /// How many rows there must be.
+    /// The expected total row count.
     pub rows: u64,
-    /// What they stand for.
+    /// The snapshot's last applied entry and membership.
     pub applied: Applied,
 }

@@ -4,20 +4,20 @@
 use std::cmp::Ordering;
 use std::ops::Deref;
 
-/// Only keys with names in them are longer.
+/// Only keys that contain names are longer than this.
 const HEAD_BYTES: usize = 40;
 
-/// Ordered as its bytes are.
+/// A row key, ordered bytewise.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Key {
-    /// Filled up with zeros.
+    /// The leading bytes, padded with zeros.
     head: [u8; HEAD_BYTES],
     whole: Whole,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Whole {
-    /// So many bytes of the head.
+    /// The key fits in `head` and has this length.
     Short(u8),
     Long(Box<[u8]>),
 }
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     proptest! {
-        /// They differ late, around the end of the head, and often only by zeros.
+        /// The keys differ late, around the end of the inline head, and often only by trailing zeros.
         #[test]
         fn keys_sort_bytewise(
             both in vec(0..2_u8, 0..48),

@@ -21,7 +21,7 @@ const LEVELS_MAX: usize = 3;
 /// A row as the machine reads it.
 pub(crate) type Found = Option<(Bytes, Bytes)>;
 
-/// What a search found, and how many removed rows it stepped over.
+/// A search's result, and the number of tombstones that it skipped.
 pub(crate) struct Search {
     pub found: Found,
     pub dead: usize,
@@ -34,19 +34,18 @@ impl Search {
     };
 }
 
-/// The lowest level. Its transaction is opened by the first read that gets there.
+/// The lowest level. Its read transaction is opened on first use.
 pub(crate) struct Disk<'a> {
     core: &'a Core,
     // Dropped in this order: the transaction ends before the environment may be closed.
     view: OnceCell<HeldView>,
     map: Arc<Map>,
-    /// Nothing is on disk, so no read has to go there.
+    /// Whether the disk has no rows, so that reads can skip it.
     empty: bool,
 }
 
 impl<'a> Disk<'a> {
-    /// The caller holds `levels` as long as it has this, so what is on disk under them cannot be told from
-    /// what was when it took them.
+    /// The caller must hold `levels` as long as this value, so that the merged view stays consistent although the transaction opens later.
     pub fn new(core: &'a Core, levels: &Levels) -> Disk<'a> {
         Disk {
             core,
@@ -178,7 +177,7 @@ fn levels<'a, L: Iterator>(
     std::array::from_fn(|level| overlays.get(level).map(|overlay| open(overlay).peekable()))
 }
 
-/// The first row that is not removed, where `before` says which of two keys comes first.
+/// The first row that is not deleted, in the key order that `before` defines.
 fn merge<'a, 'd, L, D>(
     mut levels: [Option<Peekable<L>>; LEVELS_MAX],
     mut rows: D,

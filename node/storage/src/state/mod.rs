@@ -75,12 +75,10 @@ pub struct State {
 }
 
 impl State {
-    /// Opens the state of `log`'s shard, empty if it is new, as it was flushed last, and starts its flush
-    /// actor.
+    /// Opens the state of `log`'s shard as of its last flush, or an empty one, and starts its flush actor.
     ///
     /// # Errors
-    /// [`Error::Corrupt`], also if the log was purged above what the state has, or has not what the state
-    /// needs of it; [`Error::Foreign`], [`Error::NewerFormat`], [`Error::Identity`], [`Error::Disk`].
+    /// [`Error::Corrupt`], including when the log was purged beyond the state or lacks records that the state references; [`Error::Foreign`], [`Error::NewerFormat`], [`Error::Identity`], [`Error::Disk`].
     pub fn open(
         dir: &DataDir,
         log: &ShardLog,
@@ -149,7 +147,7 @@ impl State {
         })
     }
 
-    /// What was applied last, in memory.
+    /// The last applied entry and membership, which may not be flushed yet.
     pub fn applied(&self) -> Applied {
         self.core.levels.read_recursive().applied.clone()
     }
@@ -159,8 +157,7 @@ impl State {
         self.core.levels.read_recursive().flushed
     }
 
-    /// The first record of the log that somebody needs: rows on disk, a snapshot that is being sent, or the
-    /// next start, for what follows [`State::flushed`].
+    /// The first log index that is still needed: by rows on disk, by an outgoing snapshot, or to replay the entries after [`State::flushed`] on restart.
     pub fn needed_from(&self) -> u64 {
         let held = self.core.held.lock();
         let levels = self.core.levels.read_recursive();
@@ -173,7 +170,7 @@ impl State {
         others.fold(unflushed, u64::min)
     }
 
-    /// Rows that are on disk in the log only, as they count towards a flush.
+    /// The size of the unflushed rows, as counted towards the flush threshold.
     pub fn unflushed_bytes(&self) -> u64 {
         let levels = self.core.levels.read_recursive();
         levels.active.cost()
@@ -183,13 +180,12 @@ impl State {
                 .map_or(0, |(frozen, _)| frozen.cost())
     }
 
-    /// Length of the bodies that the rows on disk have in the log, in bytes.
+    /// The total size of the bodies in the log that rows on disk reference, in bytes.
     pub fn bytes_in_log(&self) -> u64 {
         self.core.levels.read_recursive().needed.bytes
     }
 
-    /// Takes bodies out of records up to `upto` into their rows, so that those records may go; as many as
-    /// there is room for. What a snapshot holds stays needed until it is sent.
+    /// Copies bodies from the records up to `upto` into their rows, as far as space allows, so that those records can be purged. Records that a snapshot references stay needed until it is sent.
     ///
     /// # Errors
     /// As [`flush`](State::flush), and [`Error::Corrupt`].
@@ -203,8 +199,7 @@ impl State {
         Ok(())
     }
 
-    /// Waits while the overlays are over their bound; called before each entry. Returns at once when the
-    /// state stopped.
+    /// Waits while the overlays exceed their size limit; call it before each entry. Returns at once if the state has stopped.
     pub async fn ready(&self) {
         loop {
             let mut flushes = self.core.flushes.subscribe();
@@ -212,12 +207,12 @@ impl State {
             if held <= 2 * self.core.options.flush_bytes || self.core.stopped.get().is_some() {
                 return;
             }
-            // It fails only when the sender is gone, and this handle holds it.
+            // Cannot fail: this handle owns the sender.
             let _ = flushes.changed().await;
         }
     }
 
-    /// Puts everything applied before the call on disk, and returns what is there then.
+    /// Flushes everything applied before the call, and returns the last flushed entry.
     ///
     /// # Errors
     /// Why the state or its log stopped.
@@ -239,8 +234,7 @@ impl State {
         wait.await.unwrap_or_else(|_| Err(self.closed()))
     }
 
-    /// Reads about a MiB more of the log and the state, and checks it. Damage ends the state, as with any
-    /// other read.
+    /// Verifies about one more MiB of the log and the state. Corruption stops the state, as with any other read.
     ///
     /// # Errors
     /// [`Error::Corrupt`], [`Error::Disk`], or why the state stopped.
@@ -256,7 +250,7 @@ impl State {
         self.core.map().file_bytes()
     }
 
-    /// Whether a flush waits for room, or for the map to grow. Both may need every snapshot to end.
+    /// Whether a flush is waiting for space or for the map to grow. Either may require all snapshots to end.
     pub fn is_held_up(&self) -> bool {
         self.core.map().is_held_up()
     }
@@ -271,15 +265,14 @@ impl State {
         self.core.shard
     }
 
-    /// How full the shard's environment is. It owes what is in memory and every body that it has in the log,
-    /// since the log may have to forget it.
+    /// The quota usage of the shard's environment. The owed bytes include unflushed rows and all bodies in the log, which may have to be copied out of it.
     pub fn quota(&self) -> Quota {
         self.core
             .map()
             .quota(self.core.owed.load(Ordering::Relaxed))
     }
 
-    /// How much room the shard's state has, as of the last [`look`](State::look).
+    /// The state's free space, as of the last [`look`](State::look).
     pub fn room(&self) -> FreeSpace {
         let core = &self.core;
         let owed = Owed {
@@ -289,13 +282,12 @@ impl State {
         core.map().room(owed, core.options.reserve_bytes)
     }
 
-    /// Asks the volume how full it is. It may block: only a disk actor calls it.
+    /// Refreshes the volume's status. May block, so only disk actors may call it.
     pub fn look(&self) -> Volume {
         self.core.map().look()
     }
 
-    /// From now on what finds no room fails with [`Error::Closed`] instead of waiting for some: the node is
-    /// about to stop.
+    /// Makes writes that lack disk space fail with [`Error::Closed`] instead of waiting. Call it when the node is about to stop.
     pub fn stop_waiting_for_space(&self) {
         self.core.map().stop_waiting_for_space();
     }
@@ -303,16 +295,16 @@ impl State {
     /// Flushes, then stops. The files can be opened again when the last clone is gone.
     ///
     /// # Errors
-    /// As [`flush`](State::flush); the state is closed all the same.
+    /// As [`flush`](State::flush). The state is closed regardless.
     pub async fn close(self) -> Result<(), Error> {
         let flushed = self.flush().await;
         self.abandon().await;
         flushed.map(drop)
     }
 
-    /// Stops without a flush: what was applied since the last one is forgotten.
+    /// Stops without flushing, discarding everything applied since the last flush.
     pub async fn abandon(self) {
-        // An actor that has ended already needs no word.
+        // Fails only if the actor has already stopped.
         let _ = self.jobs.send(Job::Close);
         let actor = self.actor.lock().take();
         if let Some(actor) = actor {

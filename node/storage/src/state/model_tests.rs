@@ -12,7 +12,7 @@ use crate::testing::{gone, id, member, open_log, runtime};
 
 #[derive(Debug, Clone)]
 enum Op {
-    /// An entry's changes; it is dropped without commit if not `commit`.
+    /// An entry's changes, which are discarded unless `commit` is set.
     Entry {
         changes: Vec<(u8, Option<usize>)>,
         commit: bool,
@@ -21,7 +21,7 @@ enum Op {
     BringIn {
         back: u64,
     },
-    /// As far as it may go.
+    /// Purges as much of the log as the state allows.
     Purge,
     Reopen {
         close: bool,
@@ -43,7 +43,7 @@ fn ops() -> impl Strategy<Value = Vec<Op>> {
     prop::collection::vec(op, 1..40)
 }
 
-/// Appends an entry and applies it; the rows after it, unless it is dropped without commit and cut off again.
+/// Appends and applies an entry. Returns the resulting rows, or `None` if it is not committed and is truncated again.
 async fn apply(
     state: &State,
     shard: &ShardLog,
@@ -91,7 +91,7 @@ async fn run_model(threads: bool, flush_bytes: u64, ops: Vec<Op>) {
     let mut log = open_log(&dir, threads);
     let mut shard = log.shard(3).unwrap();
     let mut state = open(&dir, &shard, threads, flush_bytes);
-    // What the state was after each entry.
+    // The expected rows after each entry.
     let mut history: Vec<Rows> = Vec::new();
     let mut now = Rows::new();
     for op in ops {
@@ -138,7 +138,7 @@ async fn run_model(threads: bool, flush_bytes: u64, ops: Vec<Op>) {
                 assert!(back.last <= applied && (!close || back.last == applied));
                 assert_eq!(state.flushed(), back.last);
                 assert!(back.last.map(|l| l.index) <= shard.last().map(|l| l.index));
-                // What was not flushed is applied again, from the log as it would be.
+                // Roll the model and the log back to the last flushed entry.
                 let kept = back.last.map_or(0, |l| l.index as usize + 1);
                 assert_eq!(
                     back.membership,

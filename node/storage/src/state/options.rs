@@ -3,17 +3,16 @@
 use crate::OnFatal;
 use crate::map::MapSize;
 
-/// How a state behaves. The defaults are for a real node.
+/// The state's settings. The defaults suit a production node.
 #[derive(Clone)]
 pub struct StateOptions {
-    /// How big the environment may become.
+    /// The environment's size limits.
     pub map: MapSize,
-    /// Bytes of rows in memory from which on a flush begins. [`State::ready`](super::State::ready) holds back
-    /// at twice that, so that with the overlay being flushed a state takes at most about three times as much.
+    /// The size of unflushed rows that triggers a flush. [`State::ready`](super::State::ready) blocks at twice that, so memory use stays within about three times as much, including the overlay being flushed.
     pub flush_bytes: u64,
-    /// Entries after which a flush begins, however few rows they changed: a start applies them again.
+    /// The number of entries that triggers a flush, however few rows they changed, since startup replays them.
     pub flush_entries: u64,
-    /// Bytes of the volume that [`State::free_space`](super::State::room) keeps for what makes room.
+    /// The bytes of the volume that [`State::room`](super::State::room) reserves for operations that free space.
     pub reserve_bytes: u64,
     /// Called once when the state must stop.
     pub on_fatal: OnFatal,

@@ -7,10 +7,9 @@ use bytes::Bytes;
 use super::key::Key;
 use super::row::Value;
 
-/// Values shorter than this are copied out of the entry that they came in: a row that stays would otherwise
-/// keep the whole entry, which is up to some hundred times as big.
+/// Smaller values are copied out of their entry. A long-lived row would otherwise keep the whole entry in memory, which can be hundreds of times larger.
 const COPY_BELOW: usize = 16 << 10;
-/// About what the tree and the buffer of a value take beside the bytes.
+/// The approximate memory overhead of one row, for the tree and the value's buffer.
 const ROW_COST: u64 = 128;
 
 /// An ordered set of changes.
@@ -27,17 +26,17 @@ impl Overlay {
         self.cost
     }
 
-    /// Length of the bodies that its rows have in the log.
+    /// The total size of the bodies in the log that its rows reference.
     pub fn in_log(&self) -> u64 {
         self.in_log
     }
 
-    /// What it says about `key`: nothing, removed, or a value.
+    /// The change at `key`, if any: a value, or `None` for a tombstone.
     pub fn get(&self, key: &Key) -> Option<&Option<Value>> {
         self.rows.get(key)
     }
 
-    /// Notes a change; the value is made independent of its entry if it is short.
+    /// Records a change. A small value is copied out of its entry.
     pub fn set(&mut self, key: &[u8], value: Option<Value>) {
         let value = value.map(independent);
         self.add(key.len(), value.as_ref());
@@ -46,7 +45,7 @@ impl Overlay {
         }
     }
 
-    /// Puts the changes of `newer` over its own. It says nothing any more about those that are `needless`.
+    /// Applies the changes of `newer`. Keys flagged as `needless` are removed without leaving a tombstone.
     pub fn absorb(&mut self, newer: Overlay, needless: &[bool]) {
         for ((key, value), needless) in newer.rows.into_iter().zip(needless) {
             let key_bytes = key.len();
@@ -96,7 +95,7 @@ impl Overlay {
     }
 }
 
-/// What a row takes in memory, and how much it has in the log, in bytes.
+/// A row's memory cost and the size of its body in the log, in bytes.
 fn figures(key_bytes: usize, value: Option<&Value>) -> (u64, u64) {
     let (inline, in_log) = match value {
         None => (0, 0),

@@ -12,15 +12,15 @@ use super::overlay::Overlay;
 use super::shared::{Core, Levels};
 
 impl State {
-    /// A consistent view of what was committed. It holds flushes back: short use, never across an await.
+    /// A consistent view of the committed state. It blocks flushes, so hold it briefly and never across an await.
     pub fn read(&self) -> StateReader<'_> {
         StateReader::new(&self.core)
     }
 }
 
-/// The rows after one entry. Holds flushes and commits back while it lives.
+/// The rows as of one entry. Blocks flushes and commits while it exists.
 pub struct StateReader<'a> {
-    // Dropped in this order: a read transaction never outlives the hold on the levels.
+    // Drop order matters: the read transaction must not outlive the lock on the levels.
     disk: Disk<'a>,
     levels: RwLockReadGuard<'a, Levels>,
     core: &'a Core,
@@ -30,8 +30,7 @@ pub struct StateReader<'a> {
 impl<'a> StateReader<'a> {
     pub(crate) fn new(core: &'a Core) -> StateReader<'a> {
         let _blocking = blocking();
-        // Recursive, so that a reader beside a writer of the same thread does not wait for the flush behind
-        // both.
+        // Recursive, so that a thread that also has a writer does not deadlock behind a waiting flush.
         let levels = core.levels.read_recursive();
         StateReader {
             disk: Disk::new(core, &levels),
@@ -41,7 +40,7 @@ impl<'a> StateReader<'a> {
         }
     }
 
-    /// What the rows stand for.
+    /// The last applied entry and membership in this view.
     pub fn applied(&self) -> &Applied {
         &self.levels.applied
     }

@@ -15,26 +15,26 @@ pub(crate) const HEADER_BYTES: usize = 9;
 const INLINE: u8 = 0;
 const IN_LOG: u8 = 1;
 
-/// What a row says, in memory.
+/// A row's value in memory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Value {
     Inline(Bytes),
     InLog(Place),
 }
 
-/// What a row on disk says.
+/// A row's value on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stored<'a> {
     Inline(&'a [u8]),
     InLog(Place),
 }
 
-/// What stands before a value that is in its row.
+/// The header of an inline value.
 pub(crate) fn inline_header(key: &[u8], value: &[u8]) -> [u8; HEADER_BYTES] {
     header(key, INLINE, value)
 }
 
-/// What stands before an encoded place.
+/// The header of an encoded log location.
 pub(crate) fn place_header(key: &[u8], place: &[u8]) -> [u8; HEADER_BYTES] {
     header(key, IN_LOG, place)
 }
@@ -49,7 +49,7 @@ fn header(key: &[u8], kind: u8, value: &[u8]) -> [u8; HEADER_BYTES] {
     header
 }
 
-/// What the stored `row` says, checked.
+/// Decodes and verifies a stored row.
 pub(crate) fn read<'a>(shard: u32, key: &[u8], row: &'a [u8]) -> Result<Stored<'a>, Error> {
     let bad = |what: &str| {
         let place = format!(
@@ -78,7 +78,7 @@ pub(crate) fn read<'a>(shard: u32, key: &[u8], row: &'a [u8]) -> Result<Stored<'
 mod tests {
     use super::*;
 
-    /// Pinned: it is on disks.
+    /// This is an on-disk format, so it must not change.
     #[test]
     fn row_encoding_is_stable() {
         assert_eq!(inline_header(b"key", b"value"), INLINE_HEADER);

@@ -5,10 +5,10 @@ use super::row;
 use super::shared::Core;
 use crate::error::Error;
 
-/// Bytes that one step reads, at most one record or row more.
+/// The bytes read per step; the last record or row may exceed it.
 const STEP_BYTES: u64 = 1 << 20;
 
-/// How far a scrub has come. The default is its beginning.
+/// A scrub's progress. The default is the start.
 #[derive(Debug, Default)]
 pub struct Scrub {
     /// Bytes that were checked.
@@ -20,7 +20,7 @@ pub struct Scrub {
 enum At {
     #[default]
     Beginning,
-    /// It ends where the log ended at the beginning: a busy cluster writes faster than a scrub reads.
+    /// `end` is fixed at the start, because a busy cluster writes faster than a scrub reads.
     Log {
         next: u64,
         end: u64,

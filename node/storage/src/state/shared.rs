@@ -20,7 +20,7 @@ use crate::error::Error;
 use crate::log::{LogId, ShardId, ShardLog};
 use crate::map::Map;
 
-/// See the module.
+/// The state that the flush actor and all handles share.
 pub(crate) struct Core {
     pub shard: ShardId,
     pub dir: DataDir,
@@ -28,21 +28,20 @@ pub(crate) struct Core {
     pub runner: Arc<dyn DiskRunner>,
     pub options: StateOptions,
     pub levels: RwLock<Levels>,
-    /// Of the committed rows. The writer has them while there is one.
+    /// Known empty ranges of the committed rows. An active writer takes them until it commits.
     pub gaps: Mutex<Gaps>,
     pub stopped: OnceLock<Error>,
     pub bodies: Bodies,
     pub decompressed: super::decompressed::Decompressed,
-    /// Records that snapshots need, and how many of them do.
+    /// The first log index that each snapshot needs, with a reference count.
     pub held: Mutex<BTreeMap<u64, usize>>,
-    /// Bytes that the environment would take besides, if all was flushed and brought in.
+    /// The extra bytes that the environment would need if everything were flushed and all bodies copied in.
     pub owed: AtomicU64,
-    /// The same without what is only in the log: that has its place on the volume, and is brought in if there
-    /// is room.
+    /// Like `owed`, but without the bodies in the log. They already occupy the volume, and are copied only if there is space.
     pub unflushed: AtomicU64,
-    /// Counts what may end a wait for room in the overlays.
+    /// Counts events that may end a wait for overlay capacity.
     pub flushes: watch::Sender<u64>,
-    /// How many snapshots began to arrive.
+    /// The number of incoming snapshots started so far.
     pub arrivals: AtomicU64,
 }
 
@@ -58,8 +57,7 @@ impl Core {
             .map_or(Ok(()), |error| Err(error.clone()))
     }
 
-    /// An error of a read. Damage ends the store for good, whoever met it: a leader that went on would refuse
-    /// what only its own disk is to blame for, and a restart would lead again with the same bytes.
+    /// Handles a read error. Corruption stops the store permanently, whichever caller finds it. A leader that continued would reject requests because of its own disk, and after a restart it would lead again with the same data.
     pub fn met(&self, error: Error) -> Error {
         if matches!(error, Error::Corrupt { .. }) && self.stopped.get().is_none() {
             self.dir.mark_damaged(&error);
@@ -69,7 +67,7 @@ impl Core {
         error
     }
 
-    /// Keeps what is owed in step with the levels.
+    /// Recomputes `owed` and `unflushed` from the levels.
     pub fn note_owed(&self, levels: &Levels) {
         let frozen = levels.frozen.as_ref().map(|(overlay, _)| overlay.as_ref());
         let unflushed: u64 = frozen
@@ -88,7 +86,7 @@ impl Core {
             .store(overlays + in_map(levels.needed.bytes), Ordering::Relaxed);
     }
 
-    /// A value that is in the log.
+    /// Reads a body from the log.
     pub fn body(&self, place: Place) -> Result<Bytes, Error> {
         self.bodies.get(place).map_err(|error| self.met(error))
     }
@@ -100,28 +98,27 @@ impl Core {
     }
 }
 
-/// The overlays, the environment below them, and what they stand for.
+/// The overlays, the environment below them, and the entries that they reflect.
 pub(crate) struct Levels {
-    /// A snapshot that is installed brings another one. Whoever has a short read transaction in it holds the
-    /// levels.
+    /// Replaced when a snapshot is installed. A short read transaction on it requires the lock on the levels.
     pub map: Arc<Map>,
     pub active: Overlay,
     /// Being flushed, with what was applied when it was frozen.
     pub frozen: Option<(Arc<Overlay>, Applied)>,
     pub applied: Applied,
     pub flushed: Option<LogId>,
-    /// What the rows on disk need of the log.
+    /// The log data that the rows on disk reference.
     pub needed: Needed,
     /// Rows on disk below both overlays.
     pub disk_rows: u64,
-    /// Whether the actor was already told that the active overlay is over its bound.
+    /// Whether a flush of the active overlay was already requested.
     pub flush_asked: bool,
     /// Entries that were applied since the last flush began.
     pub active_entries: u64,
 }
 
 impl Levels {
-    /// Of a state that is empty.
+    /// The levels of an empty state.
     pub fn new(map: Arc<Map>) -> Levels {
         let (active, frozen, applied, flushed) = Default::default();
         Levels {
@@ -138,7 +135,7 @@ impl Levels {
     }
 }
 
-/// What bodies of so many bytes take when they are brought in: pages that are half full, at worst.
+/// The space that bodies need once copied into the map, assuming the worst case of half-full pages.
 pub(crate) fn in_map(body_bytes: u64) -> u64 {
     2 * body_bytes
 }

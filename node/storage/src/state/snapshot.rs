@@ -22,7 +22,7 @@ use crate::map::LongView;
 const CHUNK_BYTES: usize = 256 << 10;
 
 impl State {
-    /// Flushes, and gives the rows that are on disk then, whatever is flushed later.
+    /// Flushes, and returns a snapshot of the rows on disk that later flushes do not affect.
     ///
     /// # Errors
     /// As [`flush`](State::flush), and [`Error::Corrupt`].
@@ -45,18 +45,18 @@ impl State {
 /// A part of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Chunk {
-    /// What [`Installer::chunk`](super::Installer::chunk) takes: about 256 KiB, more only for one long row.
+    /// The input for [`Installer::chunk`](super::Installer::chunk): about 256 KiB, or more with a large row.
     pub bytes: Bytes,
-    /// The rows in it.
+    /// The number of rows in it.
     pub rows: u64,
     /// Where the next one begins.
     pub next: Cursor,
 }
 
-/// A place between two chunks; by default the beginning.
+/// A position between two chunks. The default is the start.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Cursor {
-    /// The last key given out.
+    /// The last key returned.
     after: Option<Vec<u8>>,
     ended: bool,
 }
@@ -67,14 +67,14 @@ pub struct Snapshot {
     view: LongView,
     applied: Applied,
     bytes: u64,
-    /// The first record of the log that its rows need, which stays until it is sent.
+    /// The first log index that its rows reference, which is retained until it is dropped.
     holds: Option<u64>,
     at: Cursor,
 }
 
 impl Snapshot {
     pub(crate) fn new(core: &Arc<Core>) -> Result<Snapshot, Error> {
-        // Under this lock, so that nobody learns in between what may leave the log.
+        // Hold the lock throughout, so that `needed_from` cannot allow a purge in between.
         let mut held = core.held.lock();
         let (map, in_log_bytes) = {
             let levels = core.levels.read_recursive();
@@ -108,7 +108,7 @@ impl Snapshot {
         self.applied.membership.clone()
     }
 
-    /// About how many bytes of an environment its rows take, with the bodies that are in the log.
+    /// The approximate space that its rows need in an environment, including the bodies in the log.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -156,7 +156,7 @@ impl Snapshot {
         }))
     }
 
-    /// Has a disk actor read the chunks, one ahead of whoever takes them: cold pages hold up no other task.
+    /// Reads the chunks in a disk actor, one ahead of the consumer, so that cold pages block no other task.
     pub fn read_ahead(mut self) -> Chunks {
         let runner = Arc::clone(&self.core.runner);
         let (sender, read) = mpsc::channel(1);
@@ -186,7 +186,7 @@ impl Snapshot {
         }
     }
 
-    /// The row that LMDB has found, checked.
+    /// Verifies and decodes a row that LMDB returned.
     fn row(
         &self,
         found: heed::Result<Option<(&[u8], &[u8])>>,
@@ -230,7 +230,7 @@ impl Read for Snapshot {
     }
 }
 
-/// The chunks of a snapshot. Its actor ends, and the snapshot with it, when this is dropped.
+/// The chunks of a snapshot. Dropping this stops its actor and releases the snapshot.
 pub struct Chunks {
     read: mpsc::Receiver<Next>,
     passes: mpsc::Sender<(Cursor, mpsc::Sender<Next>)>,
@@ -240,7 +240,7 @@ pub struct Chunks {
 type Next = Result<Option<Chunk>, Error>;
 
 impl Chunks {
-    /// Goes on after a chunk that was given out before.
+    /// Resumes after a chunk that was returned earlier.
     ///
     /// # Errors
     /// [`Error::Closed`] if the actor has ended.
@@ -253,7 +253,7 @@ impl Chunks {
             .map_err(|_| Error::Closed)
     }
 
-    /// The next rows, or once `None` after the last. Cancel safe.
+    /// The next chunk. Returns `None` once after the last. Cancel safe.
     ///
     /// # Errors
     /// As [`Snapshot::next_chunk`]; [`Error::Closed`] if the actor has ended.

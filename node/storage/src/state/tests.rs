@@ -32,7 +32,7 @@ pub(super) fn open(dir: &DataDir, log: &ShardLog, threads: bool, flush_bytes: u6
     .unwrap()
 }
 
-/// All rows, by the reads that a machine has.
+/// All rows, read through the state machine's `Read` interface.
 pub(super) fn all(reader: &impl Read) -> Rows {
     let mut rows = Rows::new();
     let mut from = vec![0];
@@ -100,7 +100,7 @@ pub(super) async fn transfer(from: &State, to: &State) {
         .unwrap();
 }
 
-/// The other one has rows of its own, which go.
+/// Transfers the state to a new node, whose own rows must disappear.
 pub(super) async fn transfer_to_a_new_one(state: &State, now: &Rows, threads: bool) {
     if state.applied().last.is_none() {
         return; // there is nothing to send yet
@@ -123,7 +123,7 @@ pub(super) async fn transfer_to_a_new_one(state: &State, now: &Rows, threads: bo
     );
 }
 
-/// The names of the environments of states.
+/// The names of the state directories.
 pub(super) fn states(dir: &std::path::Path) -> Vec<String> {
     let names = std::fs::read_dir(dir)
         .unwrap()
@@ -161,7 +161,7 @@ fn the_state_on_disk_is_never_ahead_of_the_log_on_disk() {
                 .is_err()
         );
         assert_eq!(state.flushed(), None);
-        // Meanwhile what is frozen can be read, and the next overlay fills.
+        // Meanwhile the frozen overlay is readable, and the next one fills.
         put(&state, 1, b"l", 10);
         assert!(
             state.read().get(b"k").unwrap().is_some() && state.read().get(b"l").unwrap().is_some()
@@ -174,8 +174,7 @@ fn the_state_on_disk_is_never_ahead_of_the_log_on_disk() {
     });
 }
 
-/// Rows that come and go between two flushes leave nothing behind that scans would have to step over; a row
-/// that is on the disk, or on its way there, leaves a tombstone until the next flush.
+/// A row inserted and deleted between two flushes leaves no tombstone for scans to skip. A row that is on disk, or being flushed, leaves one until the next flush.
 #[test]
 fn delete_writes_a_tombstone_only_if_it_shadows_a_row() {
     runtime().block_on(async {
@@ -403,7 +402,7 @@ fn memory_map_grows_when_full_without_disturbing_an_open_snapshot() {
                 snapshot = Some(state.snapshot().await.unwrap());
             }
             if index == 60 {
-                // It stayed as it was, and while it lived the map could not grow.
+                // The snapshot is unchanged, and the map could not grow while it existed.
                 let mut rows = 0;
                 while let Some(chunk) = snapshot.as_mut().unwrap().next_chunk().unwrap() {
                     rows += chunk.rows;
@@ -568,7 +567,7 @@ fn message_bodies_stay_in_the_log_while_the_state_database_is_full() {
         (0..150).for_each(|index| writer.delete(&body(index)).unwrap());
         writer.commit(id(1, 160), None).unwrap();
         state.flush().await.unwrap();
-        // LMDB gives freed pages away in the second transaction after.
+        // LMDB reuses freed pages only two transactions later.
         ends(161).0.commit(id(1, 161), None).unwrap();
         state.flush().await.unwrap();
         state.bring_in(159).await.unwrap();

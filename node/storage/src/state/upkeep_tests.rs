@@ -102,7 +102,7 @@ async fn scrub(state: &State) -> Result<u64, Error> {
     Ok(so_far.bytes)
 }
 
-/// Changes a byte where the files of a directory have these.
+/// Corrupts the first occurrence of `bytes` in each file of the directory.
 fn damage(dir: &Path, bytes: &[u8]) {
     for path in std::fs::read_dir(dir)
         .unwrap()

@@ -23,13 +23,12 @@ use crate::error::Error;
 use crate::log::LogId;
 
 impl State {
-    /// Begins an entry. One at a time: a second writer waits for the first to be committed or dropped.
-    /// Readers of the same thread must be gone before it is committed.
+    /// Starts applying an entry. A second writer waits until the first is committed or dropped. Readers on the same thread must be dropped before the commit.
     pub fn write(&self) -> StateWriter<'_> {
         StateWriter::new(self, None)
     }
 
-    /// Begins the entry that the log has at `index`. Bodies that are parts of its payload stay there.
+    /// Starts applying the log entry at `index`. Bodies that are slices of its payload stay in the log.
     pub fn write_entry(&self, index: u64, payload: &Bytes) -> StateWriter<'_> {
         StateWriter::new(
             self,
@@ -41,17 +40,16 @@ impl State {
     }
 }
 
-/// The changes of the entry that is being applied. Dropped without [`commit`](StateWriter::commit), it leaves
-/// nothing.
+/// The changes of the entry being applied. Dropping it without [`commit`](StateWriter::commit) discards them.
 pub struct StateWriter<'a> {
     state: &'a State,
     entry: Option<Entry>,
     mine: Overlay,
-    /// Of what is committed and the entry's changes; if it leaves nothing, they are forgotten with it.
+    /// Known empty ranges, including this entry's changes. Discarded if the entry is not committed.
     gaps: RefCell<Gaps>,
     /// The last row that was read, until the next write. A transaction reads a key to check it, then again.
     last_read: RefCell<Option<(Key, Option<Bytes>)>>,
-    // Dropped in this order: a read transaction never outlives the hold on the levels.
+    // Drop order matters: the read transaction must not outlive the lock on the levels.
     disk: Disk<'a>,
     levels: RwLockUpgradableReadGuard<'a, Levels>,
     _blocking: Blocking,
@@ -116,7 +114,7 @@ impl<'a> StateWriter<'a> {
             levels.frozen.as_ref().map(|(frozen, _)| frozen.as_ref()),
             &disk,
         )?;
-        // The transaction ends first: whoever waits for it may hold what the upgrade waits for.
+        // End the read transaction first: a thread waiting for it may hold a lock that the upgrade needs.
         drop(disk);
         let mut levels = RwLockUpgradableReadGuard::upgrade(levels);
         let now: &mut Levels = &mut levels;
@@ -150,8 +148,7 @@ impl<'a> StateWriter<'a> {
     }
 }
 
-/// For each change, whether it removes a key that no level below the active one has. A tombstone for it would
-/// hide nothing, and a queue's rows come and go so fast that scans would wade through them.
+/// For each change, whether it deletes a key that no level below the active one has. Such a tombstone would hide nothing, and queue rows turn over so fast that the tombstones would slow down scans.
 fn needless(mine: &Overlay, frozen: Option<&Overlay>, disk: &Disk) -> Result<Vec<bool>, Error> {
     // Most removed rows never reached the disk. One search rules out all of them up to the next stored key.
     let mut stored = Some(&[][..]);
@@ -244,8 +241,7 @@ mod tests {
     use super::*;
     use crate::testing::{id, member, open_log, runtime};
 
-    /// A queue's rows, of which the first goes each time: each look begins where the one before found
-    /// something.
+    /// Deletes rows from the ends, as a queue does. Each lookup should start where the previous one found a row.
     #[test]
     fn range_lookup_skips_keys_already_known_to_be_deleted() {
         runtime().block_on(async {
@@ -282,7 +278,7 @@ mod tests {
             assert_eq!(writer.gaps.borrow().after(&key(50)), None);
             assert_eq!(writer.last(&[7], &[8]).unwrap().unwrap().0, key(50)[..]);
             writer.commit(id(1, 0), None).unwrap();
-            // The next entry knows of it, and one that leaves nothing leaves none.
+            // The next entry inherits the cache, and an uncommitted entry discards it.
             assert_eq!(
                 state.write().gaps.borrow().after(&[7]).as_deref(),
                 Some(&key(50)[..])
