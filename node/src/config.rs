@@ -202,7 +202,7 @@ impl Config {
                 return invalid(key, &format!("{addr:?} is not host:port"));
             }
         }
-        apart(&addresses)?;
+        check_no_conflicts(&addresses)?;
         if self.client_connections_max == 0 {
             return invalid("client-connections-max", "must be at least 1");
         }
@@ -263,13 +263,13 @@ impl Config {
 
     /// Rejects non-loopback addresses without TLS and authentication, unless `insecure` is set.
     fn check_exposure(&self, addresses: &[(&'static str, &String)]) -> Result<(), Invalid> {
-        let is_closed = self
+        let is_secured = self
             .tls
             .as_ref()
             .is_some_and(|tls| tls.client_ca.is_some() || self.first_token.is_some());
-        let is_outside = |addr: &str| split_addr(addr).is_some_and(|(host, _)| !is_loopback(host));
-        match addresses.iter().find(|(_, addr)| is_outside(addr)) {
-            Some((key, addr)) if !is_closed && !self.insecure => {
+        let is_exposed = |addr: &str| split_addr(addr).is_some_and(|(host, _)| !is_loopback(host));
+        match addresses.iter().find(|(_, addr)| is_exposed(addr)) {
+            Some((key, addr)) if !is_secured && !self.insecure => {
                 let problem = format!(
                     "refusing to listen on non-loopback address {addr} without TLS and authentication; set \
                      --tls-cert, --tls-key, --tls-peer-ca and either --first-token-file or --tls-client-ca, \
@@ -478,7 +478,7 @@ fn is_wildcard(host: &str) -> bool {
 }
 
 /// Whether listening on the same port of both hosts would conflict.
-fn overlap(one: &str, other: &str) -> bool {
+fn hosts_overlap(one: &str, other: &str) -> bool {
     let [one, other] = [one, other].map(|host| {
         if host == "localhost" {
             "127.0.0.1"
@@ -490,13 +490,13 @@ fn overlap(one: &str, other: &str) -> bool {
 }
 
 /// Checks that no two listen addresses conflict.
-fn apart(addresses: &[(&'static str, &String)]) -> Result<(), Invalid> {
+fn check_no_conflicts(addresses: &[(&'static str, &String)]) -> Result<(), Invalid> {
     for (nth, (key, addr)) in addresses.iter().enumerate() {
         let Some((host, port)) = split_addr(addr).filter(|(_, port)| *port != 0) else {
             continue;
         };
         let is_same = |other: &&(_, &String)| {
-            split_addr(other.1).is_some_and(|(other, of)| of == port && overlap(host, other))
+            split_addr(other.1).is_some_and(|(other, of)| of == port && hosts_overlap(host, other))
         };
         if let Some((other, _)) = addresses[..nth].iter().find(is_same) {
             return Err(Invalid {

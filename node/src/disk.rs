@@ -16,15 +16,15 @@ use crate::config::Config;
 use crate::shards::{FIRST, ShardId};
 
 /// How often to check the data directory and its volume.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Limits a transaction to this fraction (1/n) of its map, because it needs new pages before it frees the old ones.
-const MAP_PARTS: u64 = 16;
+const MAP_DIVISOR: u64 = 16;
 
 /// The state gets this fraction (1/n) of the disk reserve, because settles and deletes mostly need log space.
-const STATE_RESERVE_PARTS: u64 = 4;
+const STATE_RESERVE_DIVISOR: u64 = 4;
 
 /// The divisor for a shard's buffer sizes. A node has many data shards, so each gets smaller buffers.
-fn buffer_parts(shard: ShardId) -> u64 {
+fn buffer_divisor(shard: ShardId) -> u64 {
     if shard == FIRST { 1 } else { 4 }
 }
 
@@ -42,7 +42,7 @@ pub(crate) fn raft_settings(config: &Config, shard: ShardId) -> quorate_raft::Se
 
 pub(crate) fn log_options(config: &Config, parts: &Components, shard: ShardId) -> LogOptions {
     let defaults = LogOptions::default();
-    let share = buffer_parts(shard);
+    let divisor = buffer_divisor(shard);
     let log_bytes = raft_settings(config, shard)
         .log_bytes_max
         .min(config.map_bytes_max / 4);
@@ -51,9 +51,9 @@ pub(crate) fn log_options(config: &Config, parts: &Components, shard: ShardId) -
         max_bytes: config.map_bytes_max,
         segment,
         steady_bytes: segment.steady_bytes(log_bytes),
-        tail_bytes: defaults.tail_bytes / share,
-        batch_bytes: (defaults.batch_bytes / share).min(config.map_bytes_max / MAP_PARTS),
-        queue_bytes: config.log_queue_bytes / share,
+        tail_bytes: defaults.tail_bytes / divisor,
+        batch_bytes: (defaults.batch_bytes / divisor).min(config.map_bytes_max / MAP_DIVISOR),
+        queue_bytes: config.log_queue_bytes / divisor,
         reserve_bytes: config.disk_reserve_bytes,
         on_fatal: parts.on_fatal.clone(),
         ..defaults
@@ -64,10 +64,10 @@ pub(crate) fn state_options(config: &Config, parts: &Components, shard: ShardId)
     let defaults = StateOptions::default();
     StateOptions {
         map: map_size(config),
-        flush_bytes: (defaults.flush_bytes / buffer_parts(shard))
-            .min(config.map_bytes_max / MAP_PARTS),
+        flush_bytes: (defaults.flush_bytes / buffer_divisor(shard))
+            .min(config.map_bytes_max / MAP_DIVISOR),
         // The state cannot use the space in the log's free segments.
-        reserve_bytes: config.disk_reserve_bytes / STATE_RESERVE_PARTS,
+        reserve_bytes: config.disk_reserve_bytes / STATE_RESERVE_DIVISOR,
         on_fatal: parts.on_fatal.clone(),
         ..defaults
     }
@@ -117,7 +117,7 @@ pub(crate) async fn open(
 }
 
 /// Runs [`open`] on a disk thread, so that the node keeps serving its other replicas.
-pub(crate) async fn open_aside(
+pub(crate) async fn open_in_background(
     config: &Config,
     parts: &Components,
     dir: &DataDir,
@@ -166,15 +166,15 @@ pub(crate) fn watch(
         tokio::select! {
             biased;
             () = stop.cancelled() => {}
-            error = lost(&watch) => on_fatal(&error),
+            error = watch_until_error(&watch) => on_fatal(&error),
         }
         watch.close().await;
     }))
 }
 
 /// Checks periodically, and returns the first error.
-async fn lost(watch: &Watch) -> Error {
-    let mut interval = tokio::time::interval(LOOK_INTERVAL);
+async fn watch_until_error(watch: &Watch) -> Error {
+    let mut interval = tokio::time::interval(CHECK_INTERVAL);
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         interval.tick().await;

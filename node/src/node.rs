@@ -92,10 +92,10 @@ impl Node {
         config: Config,
         parts: Components,
     ) -> BoxFuture<'static, Result<Self, StartError>> {
-        Box::pin(Self::begin(config, parts))
+        Box::pin(Self::start_unboxed(config, parts))
     }
 
-    async fn begin(config: Config, parts: Components) -> Result<Self, StartError> {
+    async fn start_unboxed(config: Config, parts: Components) -> Result<Self, StartError> {
         config.check()?;
         let ports = Ports::new(&config, parts.transport, parts.clock.now_ms())?;
         let parts = Components {
@@ -149,7 +149,7 @@ impl Node {
         let mut tasks = Vec::new();
         let end = End::default();
         let first = if directory.is_data_node() {
-            tasks.push(until(
+            tasks.push(spawn_until(
                 &base.stop,
                 cluster::redirect_joins(directory.clone(), inbox),
             ));
@@ -167,12 +167,12 @@ impl Node {
         tasks.push(tokio::spawn(keeper.clone().run(keeper.open_all().await?)));
         base.service.open();
         let shard = first.as_ref().map(|first| first.shard.clone());
-        tasks.push(until(
+        tasks.push(spawn_until(
             &base.stop,
-            say_when_up_to_date(base.clone(), dir.clone(), shard.clone(), keeper),
+            mark_ready_when_caught_up(base.clone(), dir.clone(), shard.clone(), keeper),
         ));
         if let Some((backups, shard)) = base.parts.backups.clone().zip(shard) {
-            tasks.push(until(
+            tasks.push(spawn_until(
                 &started.draining,
                 backups.run(base.service.clone(), shard),
             ));
@@ -180,7 +180,7 @@ impl Node {
         let removal = end.clone();
         let root = dir.path().to_owned();
         let reporting = async move { removal.because(directory.keep_reporting(&me, &root).await) };
-        tasks.push(until(&base.stop, reporting));
+        tasks.push(spawn_until(&base.stop, reporting));
         let servers = std::mem::take(&mut *started.servers.lock());
         let gateways = std::mem::take(&mut *started.gateways.lock()).into();
         Ok(Self {
@@ -234,11 +234,11 @@ impl Node {
 
     /// Waits for a fatal condition, and returns it.
     pub async fn ended(&self) -> Fatal {
-        let of_first =
+        let first_ended =
             OptionFuture::from(self.first.as_ref().map(|first| first.shard.replica.ended()));
         let why = tokio::select! {
             biased;
-            Some(why) = of_first => why,
+            Some(why) = first_ended => why,
             why = self.end.reached() => why,
         };
         if matches!(why, Fatal::Removed { .. } | Fatal::Recovers { .. }) {
@@ -257,10 +257,10 @@ impl Node {
 
     /// Stops the node in data-flow order: servers, background tasks, replica, state, log.
     pub fn shutdown(self) -> BoxFuture<'static, ()> {
-        Box::pin(self.end())
+        Box::pin(self.shutdown_unboxed())
     }
 
-    async fn end(mut self) {
+    async fn shutdown_unboxed(mut self) {
         self.draining.cancel();
         self.base.stop.cancel();
         OptionFuture::from(self.first.as_mut().map(Running::halt)).await;
@@ -271,7 +271,7 @@ impl Node {
     }
 }
 
-fn until(
+fn spawn_until(
     stop: &CancellationToken,
     task: impl Future<Output = ()> + Send + 'static,
 ) -> JoinHandle<()> {
@@ -303,9 +303,9 @@ fn open_dir(config: &Config, parts: &Components) -> Result<DataDir, StartError> 
 }
 
 /// Marks the node as ready once its replicas have applied everything that was committed when it started.
-async fn say_when_up_to_date(base: Base, dir: DataDir, first: Option<Shard>, keeper: Keeper) {
+async fn mark_ready_when_caught_up(base: Base, dir: DataDir, first: Option<Shard>, keeper: Keeper) {
     let directory = base.service.directory();
-    let note_pod = || pod::note(&dir, base.config.pod_uid.as_deref());
+    let note_pod = || pod::record_uid(&dir, base.config.pod_uid.as_deref());
     match &first {
         // The node learned of its removal before this start. As the only voter of its own history, it would not poll again.
         Some(first) if left_out::is_marked(dir.path()) => return first.replica.end_as_removed(),
@@ -391,7 +391,7 @@ async fn listen_and_serve(
     let service = Service::new(
         (
             parts.transport.clone(),
-            directory_of(config, parts, peer_api.clone()),
+            build_directory(config, parts, peer_api.clone()),
         ),
         admission,
         proofs,
@@ -650,7 +650,7 @@ async fn start_first(
     Ok(first)
 }
 
-fn directory_of(config: &Config, parts: &Components, peer_api: PeerApi) -> Directory {
+fn build_directory(config: &Config, parts: &Components, peer_api: PeerApi) -> Directory {
     let disk = parts.disk.clone();
     let clock = parts.clock.clone();
     let path = config.data_dir.clone();

@@ -35,7 +35,7 @@ pub fn begin_anew(config: &Config) -> Result<bool, Error> {
 }
 
 /// Records the UID of the pod in which the node is a member.
-pub(crate) fn note(dir: &DataDir, uid: Option<&str>) {
+pub(crate) fn record_uid(dir: &DataDir, uid: Option<&str>) {
     if let Some(Err(e)) = uid.map(|uid| dir.note_pod(uid)) {
         tracing::warn!("failed to record the pod UID: {e}"); // the node would rejoin after a removal
     }

@@ -38,18 +38,18 @@ pub(crate) async fn start(
     peer_api: &PeerApi,
     stop: &CancellationToken,
 ) -> Result<(Vec<JoinHandle<()>>, Local, Budget), StartError> {
-    let of_clients = Slots::new("clients", config.client_connections_max);
-    let of_peers = Slots::new("peers", PEER_CONNECTIONS_MAX);
-    let of_http = Slots::new("http", HTTP_CONNECTIONS_MAX);
+    let client_slots = Slots::new("clients", config.client_connections_max);
+    let peer_slots = Slots::new("peers", PEER_CONNECTIONS_MAX);
+    let http_slots = Slots::new("http", HTTP_CONNECTIONS_MAX);
     let clients_max = config.client_connections_max;
     let spare = config.spare_descriptors;
     let budget = Budget {
-        clients: of_clients.clone(),
-        peers: of_peers.clone(),
+        clients: client_slots.clone(),
+        peers: peer_slots.clone(),
         clients_max,
         spare,
     };
-    let forwarder = Forwarder::new(service.clone(), ports.peers.clone(), of_clients.clone());
+    let forwarder = Forwarder::new(service.clone(), ports.peers.clone(), client_slots.clone());
     let api = Api::new(service.clone());
     let half_read = api.half_read(config.half_read_bytes_max);
     let grpc = api.router(half_read.clone(), forwarder.clone()).await;
@@ -63,7 +63,7 @@ pub(crate) async fn start(
         acceptors: ports.acceptors.clone(),
         only_by_token: needs_certificate,
     };
-    let connections = vec![of_clients.clone(), of_peers.clone(), of_http.clone()];
+    let connections = vec![client_slots.clone(), peer_slots.clone(), http_slots.clone()];
     let mut routes = health::routes(
         service.clone(),
         connections,
@@ -77,32 +77,33 @@ pub(crate) async fn start(
             is_encrypted: config.tls.is_some(),
             needs_certificate,
             forwarder: forwarder.for_http(),
-            clients: of_clients.clone(),
+            clients: client_slots.clone(),
             half_read,
         }));
     }
 
-    let peers = listen::incoming(listeners.peers, of_peers);
-    let (peers, [to_grpc, to_http]) = handshake::split(peers, service.clone(), of_clients.clone());
-    let of_http = http::incoming(listeners.http, of_http, of_clients.clone());
-    let (local, of_gateways) = Local::new(of_clients.clone());
-    let to_grpc = select(to_grpc, of_gateways);
-    let of_nodes = PeerPort::new(
+    let peers = listen::incoming(listeners.peers, peer_slots);
+    let (peers, [to_grpc, to_http]) =
+        handshake::split(peers, service.clone(), client_slots.clone());
+    let http_connections = http::incoming(listeners.http, http_slots, client_slots.clone());
+    let (local, gateway_connections) = Local::new(client_slots.clone());
+    let to_grpc = select(to_grpc, gateway_connections);
+    let peer_server = PeerPort::new(
         peer_api.clone(),
         Routes::new(directory::server(service.clone())),
     );
-    let of_nodes = of_nodes.serve(
+    let peer_server = peer_server.serve(
         peers.map(|io| Box::new(io) as BoxedIo).boxed(),
         stop.clone(),
     );
     let servers = vec![
-        http::serve(routes, select(of_http, to_http), stop.clone()),
+        http::serve(routes, select(http_connections, to_http), stop.clone()),
         listen::serve(
             grpc,
-            select(listen::incoming(listeners.clients, of_clients), to_grpc),
+            select(listen::incoming(listeners.clients, client_slots), to_grpc),
             stop.clone(),
         ),
-        tokio::spawn(listen::until_cut(stop.clone(), of_nodes.map(Ok))),
+        tokio::spawn(listen::until_cut(stop.clone(), peer_server.map(Ok))),
     ];
     Ok((servers, local, budget))
 }

@@ -20,7 +20,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The limit on concurrent handshakes per port. At the limit, a new one aborts the oldest.
 const HANDSHAKES_MAX: usize = 256;
 /// The minimum interval between warnings about failed handshakes.
-const TELL_INTERVAL: Duration = Duration::from_secs(10);
+const WARN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The transports of a node.
 pub(crate) struct Ports {
@@ -54,7 +54,7 @@ impl Ports {
                 tls.identity.cert.display()
             );
         }
-        let wrong = |key| {
+        let invalid = |key| {
             move |e: quorate_tls::Error| Invalid {
                 key,
                 problem: e.to_string(),
@@ -66,8 +66,9 @@ impl Ports {
         // Each step adds one file to those before it, so that an error names the right setting.
         let for_clients =
             |ca, protocol| Acceptor::for_clients(identity.clone(), ca, cluster.clone(), protocol);
-        for_clients(None, HTTP_1).map_err(wrong("tls-key"))?;
-        let clients = for_clients(tls.client_ca.clone(), HTTP_2).map_err(wrong("tls-client-ca"))?;
+        for_clients(None, HTTP_1).map_err(invalid("tls-key"))?;
+        let clients =
+            for_clients(tls.client_ca.clone(), HTTP_2).map_err(invalid("tls-client-ca"))?;
         // Probes have no certificate, so only the API requires one.
         let http = Acceptor::for_anyone(
             identity.clone(),
@@ -75,20 +76,20 @@ impl Ports {
             cluster.clone(),
             HTTP_1,
         );
-        let http = http.map_err(wrong("tls-client-ca"))?;
+        let http = http.map_err(invalid("tls-client-ca"))?;
         let peers = Acceptor::for_members(identity.clone(), ca.clone(), cluster.clone());
-        let peers = peers.map_err(wrong("tls-peer-ca"))?;
+        let peers = peers.map_err(invalid("tls-peer-ca"))?;
         let connector = Connector::to_members(identity.clone(), ca.clone(), cluster.clone());
-        let connector = Arc::new(connector.map_err(wrong("tls-peer-ca"))?);
+        let connector = Arc::new(connector.map_err(invalid("tls-peer-ca"))?);
         let acceptors = [clients, http, peers].map(Arc::new);
-        let [clients, http, served] = acceptors.clone().map(|acceptor| Served {
+        let [clients, http, server] = acceptors.clone().map(|acceptor| ServerTls {
             acceptor,
-            over: transport.clone(),
+            inner: transport.clone(),
         });
         Ok(Self {
             clients: Arc::new(clients),
             http: Arc::new(http),
-            peers: Arc::new(Mutual { connector, served }),
+            peers: Arc::new(MutualTls { connector, server }),
             acceptors: acceptors.to_vec(),
         })
     }
@@ -96,18 +97,18 @@ impl Ports {
 
 /// The cluster name in the node's certificate.
 fn cluster_of(config: &Config, tls: &Tls) -> Result<String, Invalid> {
-    let wrong = |problem| Invalid {
+    let invalid = |problem| Invalid {
         key: "tls-cert",
         problem,
     };
-    let uris = names::in_file(&tls.identity.cert).map_err(|e| wrong(e.to_string()))?;
+    let uris = names::in_file(&tls.identity.cert).map_err(|e| invalid(e.to_string()))?;
     let mut named = uris.iter().filter_map(|uri| names::node(uri));
     match named.find(|(_, node)| *node == config.name) {
         Some((cluster, _)) => Ok(cluster.to_owned()),
         None => {
             let needed = names::of_node("CLUSTER", &config.name);
             let path = tls.identity.cert.display();
-            Err(wrong(format!(
+            Err(invalid(format!(
                 "{path} does not identify this node: expected URI SAN {needed}, found {uris:?}"
             )))
         }
@@ -115,18 +116,18 @@ fn cluster_of(config: &Config, tls: &Tls) -> Result<String, Invalid> {
 }
 
 /// A transport that adds TLS to incoming connections only.
-struct Served {
+struct ServerTls {
     acceptor: Arc<Acceptor>,
-    over: Arc<dyn Transport>,
+    inner: Arc<dyn Transport>,
 }
 
-impl Transport for Served {
+impl Transport for ServerTls {
     fn connect(&self, addr: String) -> BoxFuture<'static, io::Result<BoxedIo>> {
-        self.over.connect(addr)
+        self.inner.connect(addr)
     }
 
     fn listen(&self, addr: String) -> BoxFuture<'static, io::Result<Box<dyn Listener>>> {
-        let listening = self.over.listen(addr);
+        let listening = self.inner.listen(addr);
         let acceptor = Arc::clone(&self.acceptor);
         Box::pin(async move {
             Ok(Box::new(Handshakes::new(listening.await?, acceptor)) as Box<dyn Listener>)
@@ -135,18 +136,18 @@ impl Transport for Served {
 }
 
 /// A transport with mutual TLS, for connections between members.
-struct Mutual {
+struct MutualTls {
     connector: Arc<Connector>,
-    served: Served,
+    server: ServerTls,
 }
 
-impl Transport for Mutual {
+impl Transport for MutualTls {
     fn connect(&self, addr: String) -> BoxFuture<'static, io::Result<BoxedIo>> {
         let host = split_addr(&addr)
             .map_or("", |(host, _)| host)
             .trim_matches(['[', ']'])
             .to_owned();
-        let connecting = self.served.over.connect(addr);
+        let connecting = self.server.inner.connect(addr);
         let connector = Arc::clone(&self.connector);
         Box::pin(async move {
             Ok(Box::new(connector.connect(&host, connecting.await?).await?) as BoxedIo)
@@ -154,36 +155,36 @@ impl Transport for Mutual {
     }
 
     fn listen(&self, addr: String) -> BoxFuture<'static, io::Result<Box<dyn Listener>>> {
-        self.served.listen(addr)
+        self.server.listen(addr)
     }
 }
 
-type Shaken = (u64, io::Result<BoxedIo>);
+type HandshakeResult = (u64, io::Result<BoxedIo>);
 
 /// A listener that yields connections after their TLS handshake. Handshakes run concurrently, so a slow one blocks no other.
 struct Handshakes {
     listener: Box<dyn Listener>,
     acceptor: Arc<Acceptor>,
-    under_way: FuturesUnordered<BoxFuture<'static, Shaken>>,
+    pending: FuturesUnordered<BoxFuture<'static, HandshakeResult>>,
     /// Keyed by sequence number, so the first is the oldest.
     aborts: BTreeMap<u64, AbortHandle>,
     last: u64,
     failed: u64,
-    told: Option<Instant>,
+    warned_at: Option<Instant>,
 }
 
 impl Handshakes {
     fn new(listener: Box<dyn Listener>, acceptor: Arc<Acceptor>) -> Self {
-        let under_way = FuturesUnordered::new();
+        let pending = FuturesUnordered::new();
         let aborts = BTreeMap::new();
         Self {
             listener,
             acceptor,
-            under_way,
+            pending,
             aborts,
             last: 0,
             failed: 0,
-            told: None,
+            warned_at: None,
         }
     }
 
@@ -196,21 +197,24 @@ impl Handshakes {
         self.last += 1;
         let number = self.last;
         let acceptor = Arc::clone(&self.acceptor);
-        let (shaking, abort) = abortable(async move {
-            let shaken = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(io)).await;
-            Ok(Box::new(shaken.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??) as BoxedIo)
+        let (handshake, abort) = abortable(async move {
+            let result = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(io)).await;
+            Ok(Box::new(result.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??) as BoxedIo)
         });
         self.aborts.insert(number, abort);
-        let given_up = |_| Err(io::Error::from(io::ErrorKind::ConnectionAborted));
-        self.under_way.push(Box::pin(async move {
-            (number, shaking.await.unwrap_or_else(given_up))
+        let aborted = |_| Err(io::Error::from(io::ErrorKind::ConnectionAborted));
+        self.pending.push(Box::pin(async move {
+            (number, handshake.await.unwrap_or_else(aborted))
         }));
     }
 
-    fn tell(&mut self, why: &io::Error) {
+    fn report_failure(&mut self, why: &io::Error) {
         self.failed += 1;
-        if self.told.is_none_or(|told| told.elapsed() >= TELL_INTERVAL) {
-            self.told = Some(Instant::now());
+        if self
+            .warned_at
+            .is_none_or(|warned_at| warned_at.elapsed() >= WARN_INTERVAL)
+        {
+            self.warned_at = Some(Instant::now());
             let failed = std::mem::take(&mut self.failed);
             tracing::warn!(failed, "TLS handshake failed: {why}");
         }
@@ -224,11 +228,11 @@ impl Listener for Handshakes {
                 // Cancel-safe: pending handshakes and unaccepted connections survive a dropped call.
                 tokio::select! {
                     biased;
-                    Some((number, shaken)) = self.under_way.next() => {
+                    Some((number, result)) = self.pending.next() => {
                         self.aborts.remove(&number);
-                        match shaken {
+                        match result {
                             Ok(io) => return Ok(io),
-                            Err(why) => self.tell(&why),
+                            Err(why) => self.report_failure(&why),
                         }
                     }
                     io = self.listener.accept() => self.begin(io?),

@@ -23,37 +23,41 @@ use super::parts::Parts;
 use crate::shards::FIRST;
 
 /// The interval for polling one member.
-const ASK_INTERVAL: Duration = Duration::from_secs(2);
+const POLL_ONE_INTERVAL: Duration = Duration::from_secs(2);
 /// The interval for polling all members, which also announces this node's addresses.
-const TELL_INTERVAL: Duration = Duration::from_millis(500);
+const POLL_ALL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The state of the polling.
 #[derive(Default)]
-pub(super) struct Ask {
+pub(super) struct MemberPoller {
     last: Option<Instant>,
     turn: usize,
     /// Peer addresses learned from other members.
-    heard: BTreeSet<String>,
+    learned_addrs: BTreeSet<String>,
     /// The members that have confirmed this node's membership since it started.
-    counted_by: BTreeSet<u64>,
+    confirmed_by: BTreeSet<u64>,
     /// Whether this node has led a majority, or followed a leader, since it started.
     was_in_touch: bool,
 }
 
-impl Ask {
+impl MemberPoller {
     pub(super) fn note_contact(&mut self, parts: &Parts) {
         self.was_in_touch = self.was_in_touch || parts.replica.is_in_touch();
     }
 
     /// Polls the next member, or all of them, if a poll is due. Stops the replica if a response says that it was removed.
-    pub(super) async fn next(&mut self, parts: &Parts) {
+    pub(super) async fn poll_if_due(&mut self, parts: &Parts) {
         let me = &parts.me;
         let replica = &parts.replica;
         let membership = replica.membership();
         // After an absence, the addresses that this node knows may be stale, including its own.
-        let is_lost =
+        let needs_discovery =
             membership.moved.contains(&me.node_id) || !replica.is_in_touch() || parts.leads();
-        let interval = if is_lost { TELL_INTERVAL } else { ASK_INTERVAL };
+        let interval = if needs_discovery {
+            POLL_ALL_INTERVAL
+        } else {
+            POLL_ONE_INTERVAL
+        };
         if self.last.is_some_and(|last| last.elapsed() < interval) {
             return;
         }
@@ -63,24 +67,26 @@ impl Ask {
             .into_iter()
             .filter(|member| member.id != me.node_id);
         let mut others: BTreeSet<String> = members.map(|member| member.peer.peer_addr).collect();
-        if others.is_empty() || is_lost {
+        if others.is_empty() || needs_discovery {
             // This node may have been removed before it learned of any member.
             others.extend(parts.directory.seeds(me.shard));
-            others.append(&mut self.heard);
+            others.append(&mut self.learned_addrs);
             others.remove(&me.place.peer_addr);
         }
         self.turn += 1;
         let all = others.len();
         let one = self.turn % others.len().max(1);
-        let to_ask = others.into_iter().skip(if is_lost { 0 } else { one });
-        let to_ask = to_ask.take(if is_lost { all } else { 1 });
+        let to_ask = others
+            .into_iter()
+            .skip(if needs_discovery { 0 } else { one });
+        let to_ask = to_ask.take(if needs_discovery { all } else { 1 });
         let asked = to_ask.map(|addr| async move {
-            let account = peers::ask(&parts.transport, me, &addr).await;
-            Some((addr, account.ok()?))
+            let response = peers::ask(&parts.transport, me, &addr).await;
+            Some((addr, response.ok()?))
         });
-        for (addr, account) in join_all(asked).await.into_iter().flatten() {
-            if account.removed {
-                if let Err(why) = self.mark_if_left_out(parts, &addr, &account).await {
+        for (addr, response) in join_all(asked).await.into_iter().flatten() {
+            if response.removed {
+                if let Err(why) = self.mark_if_left_out(parts, &addr, &response).await {
                     tracing::warn!("{addr} reports this member's removal, will ask again: {why}");
                     continue;
                 }
@@ -93,10 +99,10 @@ impl Ask {
                 }
                 return replica.end_as_removed();
             }
-            self.counted_by.insert(account.node_id);
-            replica.claim(account.node_id, &account.incarnation, account.place);
-            if is_lost {
-                self.heard.extend(account.members);
+            self.confirmed_by.insert(response.node_id);
+            replica.claim(response.node_id, &response.incarnation, response.place);
+            if needs_discovery {
+                self.learned_addrs.extend(response.members);
             }
         }
     }
@@ -106,14 +112,14 @@ impl Ask {
         &self,
         parts: &Parts,
         addr: &str,
-        account: &NodeStatus,
+        response: &NodeStatus,
     ) -> Result<(), String> {
         let me = &parts.me;
         let own = parts.replica.status().map_err(|e| e.to_string())?;
         let all = fetch_status(
             &parts.transport,
             me,
-            (account.node_id, addr),
+            (response.node_id, addr),
             peers::HELLO_TIMEOUT,
         )
         .await?;
@@ -141,7 +147,7 @@ impl Ask {
             let members = parts.replica.membership().members;
             let is_fellow = members
                 .iter()
-                .any(|member| member.peer.incarnation[..] == account.incarnation[..]);
+                .any(|member| member.peer.incarnation[..] == response.incarnation[..]);
             // After a restart, the state may not have applied the recovery yet.
             let is_alone = members.iter().map(|member| member.id).eq([me.node_id]);
             if own.data_loss_epoch == 0 && !is_alone
@@ -154,7 +160,7 @@ impl Ask {
         // A learner that has not caught up also lacks earlier recoveries, so this may be an ordinary removal by an operator.
         let has_caught_up = own.applied >= me.joined_at;
         let has_survived =
-            has_caught_up && (self.was_in_touch || self.counted_by.contains(&account.node_id));
+            has_caught_up && (self.was_in_touch || self.confirmed_by.contains(&response.node_id));
         let has_data_shards = || {
             shard_dirs::list(&parts.path)
                 .map(|ids| !ids.is_empty())
@@ -164,7 +170,7 @@ impl Ask {
         if me.shard == FIRST && (has_survived || has_data_shards()?) {
             seeds.push(addr.to_owned());
             seeds.extend(
-                account
+                response
                     .members
                     .iter()
                     .filter(|it| !it.is_empty() && *it != addr)

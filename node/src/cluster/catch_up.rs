@@ -9,15 +9,15 @@ use quorate_raft::transport::Transport;
 use quorate_raft::{Replica, fetch_status};
 
 /// How often to check the local replica's progress.
-const LOOK_INTERVAL: Duration = Duration::from_millis(5);
+const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 /// How long to wait before querying the leader again, unless the leader changes first.
-const ASK_INTERVAL: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The timeout for one query to the leader.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns once this replica leads, or is a voter and has applied everything that was committed when the wait began. Until it is a voter, it does not make up for the lost member that it replaces.
 pub async fn caught_up(me: &Me, replica: &Replica, transport: &Arc<dyn Transport>) {
-    let Some((term, committed)) = committed(me, replica, transport).await else {
+    let Some((term, committed)) = fetch_leader_commit(me, replica, transport).await else {
         return;
     };
     // A new leader's commit index may be stale, but its first entry follows everything committed earlier.
@@ -30,12 +30,12 @@ pub async fn caught_up(me: &Me, replica: &Replica, transport: &Arc<dyn Transport
             .is_none_or(|last| last.index < committed || last.term < term)
     };
     while is_behind() || !replica.membership().is_voter(me.node_id) {
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
     }
 }
 
 /// Fetches the leader's term and commit index. Returns `None` if this node leads.
-async fn committed(
+async fn fetch_leader_commit(
     me: &Me,
     replica: &Replica,
     transport: &Arc<dyn Transport>,
@@ -53,17 +53,17 @@ async fn committed(
         let members = replica.members();
         if let Some(leader) = members.iter().find(|member| Some(member.id) == led.leader) {
             let to = (leader.id, leader.peer_addr.as_str());
-            let account = fetch_status(transport, me, to, ANSWER_TIMEOUT)
+            let statuses = fetch_status(transport, me, to, QUERY_TIMEOUT)
                 .await
                 .unwrap_or_default();
             // A former leader's commit index may be stale.
-            if let Some(replica) = account
+            if let Some(replica) = statuses
                 .into_iter()
                 .find(|it| it.shard == me.shard && it.role == "leader")
             {
                 return Some((replica.term, replica.committed));
             }
         }
-        let _ = tokio::time::timeout(ASK_INTERVAL, leadership.changed()).await;
+        let _ = tokio::time::timeout(RETRY_INTERVAL, leadership.changed()).await;
     }
 }

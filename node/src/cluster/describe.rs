@@ -8,12 +8,12 @@ use futures::future::join_all;
 use quorate_raft::types::Peer;
 use quorate_raft::{Member, Membership};
 
-use super::join::is_reached_at;
+use super::join::is_valid_addr;
 use super::parts::Parts;
 
 impl Parts {
     /// Verifies the new addresses that members have announced, and uses them for later connections.
-    pub(super) async fn find_moved(&self) {
+    pub(super) async fn verify_moved_members(&self) {
         let claims = self.replica.take_claims();
         if claims.is_empty() {
             return;
@@ -23,7 +23,7 @@ impl Parts {
             let known = &members.iter().find(|member| member.id == id)?.peer;
             if ![&place.peer_addr, &place.client_addr]
                 .into_iter()
-                .all(|addr| is_reached_at(addr))
+                .all(|addr| is_valid_addr(addr))
             {
                 return None;
             }
@@ -31,7 +31,7 @@ impl Parts {
                 peer_addr: place.peer_addr.clone(),
                 ..known.clone()
             };
-            Some(async move { (id, place, self.is_there(&peer).await.then_some(peer.name)) })
+            Some(async move { (id, place, self.is_alive(&peer).await.then_some(peer.name)) })
         });
         for (id, place, found) in join_all(asked).await {
             if let Some(name) = found {
@@ -46,18 +46,18 @@ impl Parts {
     }
 
     /// Records changed addresses and versions in the membership. Returns whether there were any.
-    pub(super) async fn describe(&self, membership: &Membership) -> bool {
+    pub(super) async fn record_member_changes(&self, membership: &Membership) -> bool {
         if !membership.committed || membership.is_joint() {
             return false;
         }
-        let said = |id| match id == self.me.node_id {
+        let declared = |id| match id == self.me.node_id {
             true => Some(self.me.versions),
             false => self.replica.declared_versions(id),
         };
         let others = membership.members.iter().filter_map(|Member { id, peer }| {
-            let versions = said(*id).unwrap_or(peer.versions);
-            let is_news = versions != peer.versions || membership.moved.contains(id);
-            is_news.then(|| Member {
+            let versions = declared(*id).unwrap_or(peer.versions);
+            let has_changed = versions != peer.versions || membership.moved.contains(id);
+            has_changed.then(|| Member {
                 id: *id,
                 peer: Peer {
                     versions,

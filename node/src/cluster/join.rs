@@ -30,24 +30,24 @@ impl Parts {
     /// Handles a new node's join request.
     pub(super) async fn join(&self, new: Peer) -> Result<Joined, NotJoined> {
         if !self.leads() {
-            return Ok(self.elsewhere(self.leader()));
+            return Ok(self.redirect_to(self.leader()));
         }
-        check(&new)?;
-        match self.take_in(new).await {
-            Ok(taken_in) => taken_in,
-            Err(NotChanged::NotLeader { leader }) => Ok(self.elsewhere(leader)),
+        validate_peer(&new)?;
+        match self.admit(new).await {
+            Ok(result) => result,
+            Err(NotChanged::NotLeader { leader }) => Ok(self.redirect_to(leader)),
             Err(e) => Err(NotJoined::Later(e.to_string())),
         }
     }
 
-    fn elsewhere(&self, leader: Option<u64>) -> Joined {
+    fn redirect_to(&self, leader: Option<u64>) -> Joined {
         let members = self.replica.membership().members;
         let leader = members.into_iter().find(|member| Some(member.id) == leader);
         Joined::Elsewhere(leader.map(|member| member.peer.peer_addr))
     }
 
-    async fn take_in(&self, new: Peer) -> Result<Result<Joined, NotJoined>, NotChanged> {
-        let membership = self.settled().await?;
+    async fn admit(&self, new: Peer) -> Result<Result<Joined, NotJoined>, NotChanged> {
+        let membership = self.stable_membership().await?;
         let known = membership
             .members
             .iter()
@@ -78,7 +78,7 @@ impl Parts {
         }
         let same_data_node = data_nodes.iter().find(|node| node.peer.name == new.name);
         for Member { id, peer } in membership.named(&new.name).chain(same_data_node) {
-            if self.is_there(peer).await {
+            if self.is_alive(peer).await {
                 return Ok(Err(NotJoined::Refused(format!(
                     "node name {} is already in use by a running member (id {id}) at {}; choose a different \
                      name",
@@ -86,19 +86,20 @@ impl Parts {
                 ))));
             }
         }
-        if let Some(unfit) = self.unfit(&new) {
-            return Ok(Err(unfit));
+        if let Some(version_rejection) = self.version_rejection(&new) {
+            return Ok(Err(version_rejection));
         }
         // Earlier members with this name are replaced: a learner immediately, since nothing depends on it, and a voter when the new member is promoted.
         let former = membership.named(&new.name).map(|member| member.id);
-        let gone: BTreeSet<u64> = former.filter(|id| !membership.is_voter(*id)).collect();
-        if let Err(problem) = self.look_at(&new).await {
+        let replaced_learners: BTreeSet<u64> =
+            former.filter(|id| !membership.is_voter(*id)).collect();
+        if let Err(problem) = self.verify_reachable(&new).await {
             return Ok(Err(NotJoined::Later(problem)));
         }
         let id = self.next_id(&membership).await?;
         // Check again: any version raise that preceded the id allocation is now applied here, even one by a former leader.
-        if let Some(unfit) = self.unfit(&new) {
-            return Ok(Err(unfit));
+        if let Some(version_rejection) = self.version_rejection(&new) {
+            return Ok(Err(version_rejection));
         }
         if same_data_node.is_some() || self.is_full(&membership, &new.name) {
             return Ok(self.add_data_node(id, &new).await);
@@ -110,7 +111,7 @@ impl Parts {
         );
         let joined_at = self
             .replica
-            .add_learner(Member { id, peer: new }, gone, &membership)
+            .add_learner(Member { id, peer: new }, replaced_learners, &membership)
             .await?;
         Ok(Ok(Joined::Member { id, joined_at }))
     }
@@ -142,8 +143,8 @@ impl Parts {
             .iter()
             .map(|it| it.peer.name.as_str())
             .collect();
-        let most = self.directory.settings().voters_max;
-        self.me.shard == FIRST && most > 0 && names.len() >= most && !names.contains(name)
+        let limit = self.directory.settings().voters_max;
+        self.me.shard == FIRST && limit > 0 && names.len() >= limit && !names.contains(name)
     }
 
     async fn add_data_node(&self, id: u64, new: &Peer) -> Result<Joined, NotJoined> {
@@ -176,7 +177,7 @@ impl Parts {
     }
 
     /// The rejection for a node that cannot read the cluster's active format version.
-    fn unfit(&self, new: &Peer) -> Option<NotJoined> {
+    fn version_rejection(&self, new: &Peer) -> Option<NotJoined> {
         let active = self.replica.active_version();
         if new.versions.read(active) {
             return None;
@@ -196,25 +197,25 @@ impl Parts {
     }
 
     /// Whether the peer responds, and still has the same data directory (incarnation).
-    pub(super) async fn is_there(&self, peer: &Peer) -> bool {
+    pub(super) async fn is_alive(&self, peer: &Peer) -> bool {
         let answer = peers::ask(&self.transport, &self.me, &peer.peer_addr).await;
-        answer.is_ok_and(|account| account.incarnation == peer.incarnation[..])
+        answer.is_ok_and(|status| status.incarnation == peer.incarnation[..])
     }
 
     /// Checks that the new node responds at the address that it advertises to all members.
-    async fn look_at(&self, new: &Peer) -> Result<(), String> {
+    async fn verify_reachable(&self, new: &Peer) -> Result<(), String> {
         let name = &new.name;
         let addr = &new.peer_addr;
         let answer = peers::ask(&self.transport, &self.me, addr).await;
-        let account = answer.map_err(|problem| {
+        let status = answer.map_err(|problem| {
             format!("{name} is unreachable at {addr}: {problem}; check --peer-addr")
         })?;
-        if account.incarnation == new.incarnation[..] && account.name == *name {
+        if status.incarnation == new.incarnation[..] && status.name == *name {
             return Ok(());
         }
         Err(format!(
             "the node at {addr} is {:?}, not the joining node {name:?}; check --peer-addr",
-            account.name
+            status.name
         ))
     }
 
@@ -222,11 +223,15 @@ impl Parts {
         if planted(Bug::NodeIdUsedAgain) {
             return Ok(membership.highest_id() + 1);
         }
-        self.give_ids(membership.highest_id(), 1).await
+        self.allocate_node_ids(membership.highest_id(), 1).await
     }
 
     /// Allocates `count` node ids greater than `above`, and returns the highest id allocated so far.
-    pub(super) async fn give_ids(&self, above: u64, count: u64) -> Result<u64, NotChanged> {
+    pub(super) async fn allocate_node_ids(
+        &self,
+        above: u64,
+        count: u64,
+    ) -> Result<u64, NotChanged> {
         match self
             .proposer
             .propose(Op::GiveNodeIds(GiveNodeIds { above, count }))
@@ -250,7 +255,7 @@ pub async fn redirect_joins(directory: Directory, mut inbox: Inbox) {
     }
 }
 
-fn check(new: &Peer) -> Result<(), NotJoined> {
+fn validate_peer(new: &Peer) -> Result<(), NotJoined> {
     if new.name.is_empty() || new.name.len() > NODE_NAME_BYTES_MAX {
         return Err(NotJoined::Refused(format!(
             "a node name must be 1 to {NODE_NAME_BYTES_MAX} bytes long"
@@ -258,7 +263,7 @@ fn check(new: &Peer) -> Result<(), NotJoined> {
     }
     match [&new.peer_addr, &new.client_addr]
         .into_iter()
-        .find(|addr| !is_reached_at(addr))
+        .find(|addr| !is_valid_addr(addr))
     {
         Some(addr) => Err(NotJoined::Refused(format!(
             "invalid address {addr:?}: expected host:port"
@@ -268,6 +273,6 @@ fn check(new: &Peer) -> Result<(), NotJoined> {
 }
 
 /// Whether `addr` is a `host:port` with a nonzero port, within the length limit.
-pub(super) fn is_reached_at(addr: &str) -> bool {
+pub(super) fn is_valid_addr(addr: &str) -> bool {
     addr.len() <= ADDR_BYTES_MAX && split_addr(addr).is_some_and(|(_, port)| port != 0)
 }

@@ -33,11 +33,11 @@ use tokio::task::JoinHandle;
 use tracing::Instrument as _;
 
 use crate::shards::FIRST;
-use ask::Ask;
+use ask::MemberPoller;
 use promote::Rounds;
 
 /// How often the task checks for pending work.
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Starts the membership task.
 pub fn start(parts: Parts, inbox: Inbox) -> JoinHandle<()> {
@@ -51,7 +51,7 @@ pub fn start(parts: Parts, inbox: Inbox) -> JoinHandle<()> {
     let task = Task {
         parts,
         rounds: Rounds::default(),
-        ask: Ask::default(),
+        poller: MemberPoller::default(),
     };
     let running = task.run(inbox).instrument(span);
     tokio::spawn(async move {
@@ -66,16 +66,16 @@ pub fn start(parts: Parts, inbox: Inbox) -> JoinHandle<()> {
 struct Task {
     parts: Parts,
     rounds: Rounds,
-    ask: Ask,
+    poller: MemberPoller,
 }
 
 impl Task {
     async fn run(mut self, mut inbox: Inbox) {
         if self.parts.replica.membership().target().len() == 1 {
             // The only voter leads at once. If it was recovered, the cluster may have gone on without it.
-            self.ask.next(&self.parts).await;
+            self.poller.poll_if_due(&self.parts).await;
         }
-        let mut interval = tokio::time::interval(LOOK_INTERVAL);
+        let mut interval = tokio::time::interval(CHECK_INTERVAL);
         interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tokio::select! {
@@ -90,25 +90,29 @@ impl Task {
                 Some(raise) = inbox.raises.recv() => {
                     let _ = raise.answer.send(self.parts.raise(raise.to).await);
                 }
-                _ = interval.tick() => self.look().await,
+                _ = interval.tick() => self.do_pending_work().await,
             }
         }
     }
 
-    async fn look(&mut self) {
-        self.parts.find_moved().await;
-        self.ask.note_contact(&self.parts);
+    async fn do_pending_work(&mut self) {
+        self.parts.verify_moved_members().await;
+        self.poller.note_contact(&self.parts);
         if self.parts.leads() && !self.parts.directory.lacks_recovery(&self.parts.replica) {
             // A leader keeps its role without a majority, also when a recovery has left it out.
             if !self.parts.replica.is_in_touch() {
-                self.ask.next(&self.parts).await;
+                self.poller.poll_if_due(&self.parts).await;
             }
-            if !self.parts.describe(&self.parts.replica.membership()).await {
+            if !self
+                .parts
+                .record_member_changes(&self.parts.replica.membership())
+                .await
+            {
                 self.rounds.promote(&self.parts).await;
             }
         } else {
             self.rounds.clear();
-            self.ask.next(&self.parts).await;
+            self.poller.poll_if_due(&self.parts).await;
         }
     }
 }

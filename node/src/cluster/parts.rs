@@ -42,7 +42,7 @@ impl Parts {
     }
 
     /// Returns the membership once the previous change is complete. Finishes a joint configuration that a former leader left behind.
-    pub(super) async fn settled(&self) -> Result<Membership, NotChanged> {
+    pub(super) async fn stable_membership(&self) -> Result<Membership, NotChanged> {
         let membership = self.replica.membership();
         if !membership.committed {
             return Err(NotChanged::Busy(

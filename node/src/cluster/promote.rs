@@ -64,7 +64,7 @@ impl Rounds {
             if planted(Bug::ChangeLeftHalfDone) {
                 return;
             }
-            if parts.settled().await.is_ok() {
+            if parts.stable_membership().await.is_ok() {
                 tracing::info!("completed an interrupted membership change");
             }
             return;
@@ -104,14 +104,14 @@ impl Rounds {
         if membership.committed
             && let Some(id) = self.caught_up(now, &new, last, |id| replica.matched(id))
         {
-            parts.give_vote(id, &membership, wanted).await;
+            parts.promote_to_voter(id, &membership, wanted).await;
         }
     }
 }
 
 impl Parts {
     /// Promotes a learner. The same change removes the voter that it replaces: one with the same name, or one whose replica is moving.
-    async fn give_vote(&self, id: u64, membership: &Membership, wanted: Option<Wanted>) {
+    async fn promote_to_voter(&self, id: u64, membership: &Membership, wanted: Option<Wanted>) {
         let Some(new) = membership.members.iter().find(|member| member.id == id) else {
             return;
         };

@@ -15,19 +15,19 @@ impl Parts {
             }
             .into());
         }
-        let membership = self.settled().await?;
-        let gone: BTreeSet<u64> = membership.named(name).map(|member| member.id).collect();
-        if gone.is_empty() {
+        let membership = self.stable_membership().await?;
+        let removed: BTreeSet<u64> = membership.named(name).map(|member| member.id).collect();
+        if removed.is_empty() {
             return Err(RemoveError::UnknownMember(name.into()));
         }
         let (voters, learners): (BTreeSet<u64>, _) =
-            gone.iter().partition(|id| membership.is_voter(**id));
+            removed.iter().partition(|id| membership.is_voter(**id));
         if voters.is_empty() {
             return Ok(self.replica.drop_learners(learners, &membership).await?);
         }
         let rest: BTreeSet<u64> = membership.target().difference(&voters).copied().collect();
         self.check_quorum(name, &rest, &membership).await?;
-        if gone.contains(&self.me.node_id) {
+        if removed.contains(&self.me.node_id) {
             self.replica
                 .hand_over(quorate_raft::HAND_OVER_TIMEOUT)
                 .await;
@@ -37,7 +37,7 @@ impl Parts {
             .into());
         }
         // Bootstrap members' ids were never allocated. Reserve them, so that a removed id is not reused.
-        self.give_ids(membership.highest_id(), 0).await?;
+        self.allocate_node_ids(membership.highest_id(), 0).await?;
         // The same change drops any learner that joined to replace this voter.
         self.replica
             .change_voters(rest, learners, &membership)
@@ -61,12 +61,12 @@ impl Parts {
             .iter()
             .filter(|member| rest.contains(&member.id));
         let asked = others.map(|member| async move {
-            member.id == self.me.node_id || self.is_there(&member.peer).await
+            member.id == self.me.node_id || self.is_alive(&member.peer).await
         });
         let answering = futures::future::join_all(asked)
             .await
             .into_iter()
-            .filter(|there| *there)
+            .filter(|is_alive| *is_alive)
             .count();
         if answering <= rest.len() / 2 {
             return Err(RemoveError::QuorumAtRisk {

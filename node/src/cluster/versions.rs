@@ -27,11 +27,11 @@ impl Parts {
             }
             .into());
         }
-        let membership = self.settled().await?;
-        let blind = planted(Bug::RaisedTooEarly) || planted(Bug::UnreadableSkipped);
-        let to = match blind {
+        let membership = self.stable_membership().await?;
+        let skips_check = planted(Bug::RaisedTooEarly) || planted(Bug::UnreadableSkipped);
+        let to = match skips_check {
             true => to.max(self.me.versions.highest()),
-            false => self.check(to, &membership).await?,
+            false => self.check_versions(to, &membership).await?,
         };
         let active = self.replica.active_version();
         if to <= active {
@@ -59,7 +59,7 @@ impl Parts {
     }
 
     /// Asks every member and data node which versions it reads. Returns the version to raise to.
-    async fn check(&self, to: u32, membership: &Membership) -> Result<u32, RaiseError> {
+    async fn check_versions(&self, to: u32, membership: &Membership) -> Result<u32, RaiseError> {
         let mut nodes = membership.members.clone();
         if !planted(Bug::FinalizeSkipsDataNode) {
             nodes.extend(self.data_nodes().await?);
@@ -99,12 +99,12 @@ impl Parts {
             problem,
         };
         let answer = peers::ask(&self.transport, &self.me, &peer.peer_addr).await;
-        let account = answer.map_err(silent)?;
-        match account.incarnation == peer.incarnation[..] {
-            true => Ok(account.versions),
+        let status = answer.map_err(silent)?;
+        match status.incarnation == peer.incarnation[..] {
+            true => Ok(status.versions),
             false => Err(silent(format!(
                 "the node at {} is {}, without this member's data",
-                peer.peer_addr, account.name
+                peer.peer_addr, status.name
             ))),
         }
     }

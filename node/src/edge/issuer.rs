@@ -9,9 +9,9 @@ use futures::future::BoxFuture;
 use crate::service::access::jwt::Fetched;
 
 /// Keys are fetched this often when no token needs a new one.
-const EVERY: Duration = Duration::from_secs(300);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
 /// The minimum time between two fetches, whatever tokens clients send.
-const PAUSE: Duration = Duration::from_secs(2);
+const FETCH_INTERVAL_MIN: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Fetches the key set at a URL. An error is a message for the log.
@@ -29,9 +29,9 @@ pub async fn keep(url: String, fetch: FetchKeys, to: Arc<Fetched>) {
             tracing::warn!("failed to fetch the JWKS from --jwt-keys, will retry: {problem}");
         }
         logged = problem;
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(FETCH_INTERVAL_MIN).await;
         if logged.is_none() {
-            drop(tokio::time::timeout(EVERY, to.unknown_key()).await);
+            drop(tokio::time::timeout(REFRESH_INTERVAL, to.unknown_key()).await);
         }
     }
 }

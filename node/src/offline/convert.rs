@@ -35,7 +35,7 @@ pub async fn convert(
     let old = newest(from, allow_minority)?;
     let dir = DataDir::open_to_restore(&config.data_dir)?;
     let node = restore::begin(&dir, crate::shards::FIRST, parts.random.id(), config, parts).await?;
-    let done = fill(&node, parts, &old).await;
+    let done = populate(&node, parts, &old).await;
     node.close().await;
     let restored = done?;
     dir.restored()?;
@@ -57,7 +57,7 @@ fn newest(from: &[PathBuf], allow_minority: bool) -> Result<LegacyNode, StartErr
         .iter()
         .any(|node| node.identity.cluster_id != nodes[0].identity.cluster_id)
     {
-        return Err(failed("the directories are from different clusters"));
+        return Err(restore_error("the directories are from different clusters"));
     }
     let given: Vec<u64> = nodes.iter().map(|node| node.identity.node_id).collect();
     let newest = nodes.into_iter().max_by_key(|node| {
@@ -67,7 +67,7 @@ fn newest(from: &[PathBuf], allow_minority: bool) -> Result<LegacyNode, StartErr
             node.applied.last.map(|id| id.index),
         )
     });
-    let newest = newest.ok_or_else(|| failed("no directory was given"))?;
+    let newest = newest.ok_or_else(|| restore_error("no directory was given"))?;
     let mut membership = newest.applied.membership.clone();
     for record in newest.unapplied() {
         let Record { kind, payload, .. } = record?;
@@ -77,11 +77,11 @@ fn newest(from: &[PathBuf], allow_minority: bool) -> Result<LegacyNode, StartErr
             membership
         };
     }
-    for voters in voters_from_bytes(membership).map_err(failed)? {
+    for voters in voters_from_bytes(membership).map_err(restore_error)? {
         let have = voters.iter().filter(|id| given.contains(id)).count();
         let all = voters.len();
         if 2 * have <= all && !allow_minority {
-            return Err(failed(format!(
+            return Err(restore_error(format!(
                 "only {have} of the {all} voters' directories were given, so confirmed writes may be \
                  missing: give those of a majority, or accept that with --allow-minority"
             )));
@@ -90,7 +90,7 @@ fn newest(from: &[PathBuf], allow_minority: bool) -> Result<LegacyNode, StartErr
     Ok(newest)
 }
 
-async fn fill(
+async fn populate(
     node: &Stopped,
     parts: &Components,
     old: &LegacyNode,
@@ -117,11 +117,11 @@ async fn fill(
     )?;
     let time_ms = {
         let mut writer = node.state.write();
-        legacy::upgrade(&mut writer).map_err(failed)?;
+        legacy::upgrade(&mut writer).map_err(restore_error)?;
         for record in old.unapplied() {
             replay(&mut writer, parts, &record?)?;
         }
-        let time_ms = read::now_ms(&writer).map_err(failed)?;
+        let time_ms = read::now_ms(&writer).map_err(restore_error)?;
         writer.commit(id, None)?;
         time_ms
     };
@@ -139,33 +139,33 @@ fn replay(
     if record.kind != Kind::Commands {
         return Ok(());
     }
-    let unsure = |why: &dyn std::fmt::Display| {
-        failed(format!(
+    let ambiguous = |why: &dyn std::fmt::Display| {
+        restore_error(format!(
             "the cluster was not stopped cleanly, and its log entry {} may have had another result ({why}): \
              start the old release once, stop it with SIGTERM, and convert again",
             record.id.index
         ))
     };
-    let batch = Batch::decode(record.payload.clone()).map_err(|error| unsure(&error))?;
+    let batch = Batch::decode(record.payload.clone()).map_err(|error| ambiguous(&error))?;
     // Encoded again, since nested messages have gained required fields.
     let applied = writer
         .apply(parts.versions, &batch.encode())
-        .map_err(|error| unsure(&error))?;
+        .map_err(|error| ambiguous(&error))?;
     let ops = batch
         .commands
         .iter()
         .filter_map(|command| command.op.as_ref());
     match ops
         .zip(&applied.replies)
-        .find_map(|(op, outcome)| lost(op, outcome))
+        .find_map(|(op, outcome)| rejection_reason(op, outcome))
     {
-        Some(why) => Err(unsure(&why)),
+        Some(why) => Err(ambiguous(&why)),
         None => Ok(()),
     }
 }
 
 /// Why a command that changes data had no effect.
-fn lost(op: &Op, outcome: &Outcome) -> Option<String> {
+fn rejection_reason(op: &Op, outcome: &Outcome) -> Option<String> {
     match (op, outcome) {
         (Op::Attach(_) | Op::Credit(_) | Op::Detach(_) | Op::CloseProducer(_), _) => None,
         (_, Ok(Reply::Settled(settled))) => {
@@ -176,6 +176,6 @@ fn lost(op: &Op, outcome: &Outcome) -> Option<String> {
     }
 }
 
-fn failed(why: impl std::fmt::Display) -> StartError {
+fn restore_error(why: impl std::fmt::Display) -> StartError {
     StartError::Restore(why.to_string())
 }

@@ -41,7 +41,7 @@ pub(crate) async fn recover_above(
 ) -> Result<(), StartError> {
     let dir = DataDir::open(&shard_dirs::path(&config.data_dir, shard))?;
     let node = Stopped::open_shard(&dir, shard, config, parts).await?;
-    let done = go_on(
+    let done = make_sole_member(
         &node,
         parts,
         parts.clock.now_ms().max(floor / NUMBERS_PER_MS + 1),
@@ -51,7 +51,11 @@ pub(crate) async fn recover_above(
     done
 }
 
-async fn go_on(node: &Stopped, parts: &Components, wall_ms: u64) -> Result<(), StartError> {
+async fn make_sole_member(
+    node: &Stopped,
+    parts: &Components,
+    wall_ms: u64,
+) -> Result<(), StartError> {
     node.catch_up()?;
     let id = node.identity.node_id;
     // A new member may have its membership only in its log.

@@ -97,7 +97,7 @@ pub(crate) fn restore_into<'a>(
             }
         }
         let node = begin(dir, FIRST, incarnation, config, parts).await?;
-        let done = fill(&node, config, parts, backup, later).await;
+        let done = populate(&node, config, parts, backup, later).await;
         node.close().await;
         let restored = done?;
         dir.restored()?;
@@ -141,7 +141,7 @@ pub(super) fn peer_of(node: &Stopped, parts: &Components) -> Peer {
     }
 }
 
-async fn fill(
+async fn populate(
     node: &Stopped,
     config: &Config,
     parts: &Components,

@@ -32,8 +32,8 @@ use crate::{cluster, disk, offline};
 /// The pause after a replica could not be created or deleted.
 const RETRY: Duration = Duration::from_secs(2);
 /// A join restarts after this long, with the catalogue's latest addresses.
-const JOIN_ROUND: Duration = Duration::from_secs(5);
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The member id of a shard's founder.
 const FOUNDER: u64 = 1;
 
@@ -51,7 +51,7 @@ struct Inner {
 }
 
 /// What to do with a replica's files after it has stopped.
-enum Then {
+enum Disposal {
     Keep,
     Delete,
     SetAside,
@@ -74,7 +74,7 @@ impl Keeper {
         let mut all = BTreeMap::new();
         shard_dirs::sweep(&config.data_dir)?;
         let ids = shard_dirs::list(&config.data_dir)?;
-        self.0.descriptors.fit(ids.len(), 0);
+        self.0.descriptors.resize_for(ids.len(), 0);
         for id in ids {
             match self.open(id, false).await {
                 Ok(running) => drop(all.insert(id, running)),
@@ -102,8 +102,8 @@ impl Keeper {
         let stop = self.0.base.stop.clone();
         let mut known = self.directory().subscribe();
         let mut ids: BTreeSet<ShardId> = opened.keys().copied().collect();
-        let spawn = |id, running| tokio::spawn(self.clone().keep(id, running));
-        let mut lives: FuturesUnordered<_> = opened
+        let spawn = |id, running| tokio::spawn(self.clone().manage_replica(id, running));
+        let mut tasks: FuturesUnordered<_> = opened
             .into_iter()
             .map(|(id, running)| spawn(id, running))
             .collect();
@@ -114,25 +114,25 @@ impl Keeper {
                 .shards
                 .iter()
                 .filter(|entry| entry.wants(&self.0.base.config.name));
-            lives.extend(
+            tasks.extend(
                 wanted
                     .filter(|entry| ids.insert(entry.id))
                     .map(|entry| spawn(entry.id, None)),
             );
             self.0
                 .descriptors
-                .fit(ids.len(), catalogue.layout.nodes.len());
+                .resize_for(ids.len(), catalogue.layout.nodes.len());
             tokio::select! {
                 biased;
                 () = stop.cancelled() => break,
-                Some(ended) = lives.next() => match ended {
+                Some(ended) = tasks.next() => match ended {
                     Ok(id) => drop(ids.remove(&id)),
                     Err(e) => self.0.end.because(Fatal::Failed(format!("a replica's task failed: {e}"))),
                 },
                 _ = known.changed() => {}
             }
         }
-        while lives.next().await.is_some() {}
+        while tasks.next().await.is_some() {}
     }
 
     /// Returns when every replica that the cluster counts on here has caught up.
@@ -153,7 +153,7 @@ impl Keeper {
                 .iter()
                 .any(is_behind)
         {
-            sleep(LOOK_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -162,7 +162,11 @@ impl Keeper {
     }
 
     /// Manages one shard's replica on this node. Returns once its files are removed or set aside, or the node stops.
-    fn keep(self, id: ShardId, mut opened: Option<Running>) -> BoxFuture<'static, ShardId> {
+    fn manage_replica(
+        self,
+        id: ShardId,
+        mut opened: Option<Running>,
+    ) -> BoxFuture<'static, ShardId> {
         Box::pin(async move {
             let stop = self.0.base.stop.clone();
             loop {
@@ -173,10 +177,10 @@ impl Keeper {
                         self.open(id, true).await
                     }
                 };
-                let then = match opening.await {
+                let disposal = match opening.await {
                     Ok(Some(running)) => self.serve(running).await,
                     // The directory has no identity, and so no data.
-                    Ok(None) => Then::Delete,
+                    Ok(None) => Disposal::Delete,
                     Err(e) => {
                         tracing::warn!(shard = id, "failed to start a replica, will retry: {e}");
                         stop.run_until_cancelled(sleep(RETRY)).await;
@@ -187,10 +191,10 @@ impl Keeper {
                         }
                     }
                 };
-                let is_gone = !matches!(then, Then::Recover);
-                if matches!(then, Then::Keep)
+                let is_gone = !matches!(disposal, Disposal::Recover);
+                if matches!(disposal, Disposal::Keep)
                     || stop
-                        .run_until_cancelled(self.dispose(id, then))
+                        .run_until_cancelled(self.dispose(id, disposal))
                         .await
                         .is_none()
                 {
@@ -227,7 +231,9 @@ impl Keeper {
                     cluster_id,
                     node_id,
                     joined_at,
-                })) = stop.run_until_cancelled(self.enter(id, incarnation)).await
+                })) = stop
+                    .run_until_cancelled(self.found_or_join(id, incarnation))
+                    .await
             {
                 let name = config.name.clone();
                 let dir = dir.clone();
@@ -253,7 +259,7 @@ impl Keeper {
             }
             let me = self.0.base.member(id, identity);
             peer_api.set_identity(me.clone());
-            let files = disk::open_aside(config, parts, &dir, id).await?;
+            let files = disk::open_in_background(config, parts, &dir, id).await?;
             let mut running = self.0.base.start(me, files, members).await?;
             if let Err(e) = async {
                 found_if_new(&running.shard).await?;
@@ -274,7 +280,7 @@ impl Keeper {
     }
 
     /// Obtains a member identity by founding or joining the shard. `None` if the catalogue no longer wants this node there.
-    async fn enter(&self, id: ShardId, incarnation: [u8; 16]) -> Option<TakenIn> {
+    async fn found_or_join(&self, id: ShardId, incarnation: [u8; 16]) -> Option<TakenIn> {
         let Base {
             config,
             parts,
@@ -311,7 +317,7 @@ impl Keeper {
             let changed = async { drop(known.wait_for(has_changed).await) };
             tokio::select! {
                 biased;
-                joined = timeout(JOIN_ROUND, joiner.join(&seeds)), if !entry.cluster_id.is_empty() => match joined {
+                joined = timeout(JOIN_TIMEOUT, joiner.join(&seeds)), if !entry.cluster_id.is_empty() => match joined {
                     Ok(Ok(taken_in)) => return Some(taken_in),
                     Ok(Err(refused)) => {
                         tracing::warn!(shard = id, "{refused}");
@@ -325,7 +331,7 @@ impl Keeper {
     }
 
     /// Runs the replica until it stops, and returns what to do with its files.
-    async fn serve(&self, mut running: Running) -> Then {
+    async fn serve(&self, mut running: Running) -> Disposal {
         let shard = running.shard.clone();
         let base = &self.0.base;
         running.spawn(self.directory().clone().keep_copy(shard.clone()));
@@ -336,29 +342,29 @@ impl Keeper {
             keeper.0.caught_up.lock().insert(replica.me().shard);
         });
         let path = shard_dirs::path(&base.config.data_dir, shard.id());
-        let then = tokio::select! {
+        let disposal = tokio::select! {
             biased;
-            () = base.stop.cancelled() => Then::Keep,
+            () = base.stop.cancelled() => Disposal::Keep,
             why = shard.replica.ended() => match why {
-                Fatal::Removed { .. } if left_out::is_marked(&path) => Then::SetAside,
-                Fatal::Removed { .. } => Then::Delete,
-                Fatal::Recovers { .. } => Then::Recover,
+                Fatal::Removed { .. } if left_out::is_marked(&path) => Disposal::SetAside,
+                Fatal::Removed { .. } => Disposal::Delete,
+                Fatal::Recovers { .. } => Disposal::Recover,
                 why => {
                     self.0.end.because(why);
-                    Then::Keep
+                    Disposal::Keep
                 }
             },
-            then = self.superseded(&shard) => then,
-            Some(()) = self.overtaken(&shard) => Then::SetAside,
+            disposal = self.await_superseded(&shard) => disposal,
+            Some(()) = self.await_overtaken(&shard) => Disposal::SetAside,
         };
         self.0.caught_up.lock().remove(&shard.id());
         drop(shard);
         running.close(base).await;
-        then
+        disposal
     }
 
     /// Returns `Some` if the former majority leads again before this replica's recovery is recorded.
-    async fn overtaken(&self, shard: &Shard) -> Option<()> {
+    async fn await_overtaken(&self, shard: &Shard) -> Option<()> {
         let directory = self.directory();
         while shard.replica.membership().members.len() <= 1 {
             let is_unrecorded = || {
@@ -379,7 +385,7 @@ impl Keeper {
     }
 
     /// Returns once the cluster no longer uses this replica's Raft group.
-    async fn superseded(&self, shard: &Shard) -> Then {
+    async fn await_superseded(&self, shard: &Shard) -> Disposal {
         let directory = self.directory();
         let id = shard.id();
         let mut known = self.directory().subscribe();
@@ -390,7 +396,7 @@ impl Keeper {
                     && !directory.is_wanted(id)
                     && planted(Bug::DeletedOnCatalogueAlone)
                 {
-                    return Then::Delete;
+                    return Disposal::Delete;
                 }
                 let _ = known.changed().await;
                 continue;
@@ -404,22 +410,22 @@ impl Keeper {
                 }
             };
             if is_superseded || directory.is_foreign(shard) {
-                return Then::SetAside;
+                return Disposal::SetAside;
             }
             let _ = timeout(RETRY, known.changed()).await;
         }
     }
 
     /// Deletes, sets aside or recovers the files, and retries until that succeeds. An in-flight response may keep them open slightly longer than the replica.
-    async fn dispose(&self, id: ShardId, then: Then) {
+    async fn dispose(&self, id: ShardId, disposal: Disposal) {
         let Base { config, parts, .. } = &self.0.base;
         let began = Instant::now();
         loop {
             let root = config.data_dir.clone();
             let recorded = self.directory().last_recovery(id);
-            let done = match then {
-                Then::Keep => return,
-                Then::Delete => disk::blocking(parts, move || shard_dirs::remove(&root, id))
+            let done = match disposal {
+                Disposal::Keep => return,
+                Disposal::Delete => disk::blocking(parts, move || shard_dirs::remove(&root, id))
                     .await
                     .map_err(Into::into)
                     .map(|()| {
@@ -428,17 +434,19 @@ impl Keeper {
                             "deleted the replica: it has moved to another node"
                         );
                     }),
-                Then::SetAside => disk::blocking(parts, move || shard_dirs::set_aside(&root, id))
-                    .await
-                    .map_err(Into::into)
-                    .map(|aside| {
-                        tracing::warn!(
-                            shard = id,
-                            "moved a replica that the cluster does not use to {}",
-                            aside.display()
-                        );
-                    }),
-                Then::Recover => offline::recover_above(config, parts, id, recorded)
+                Disposal::SetAside => {
+                    disk::blocking(parts, move || shard_dirs::set_aside(&root, id))
+                        .await
+                        .map_err(Into::into)
+                        .map(|aside| {
+                            tracing::warn!(
+                                shard = id,
+                                "moved a replica that the cluster does not use to {}",
+                                aside.display()
+                            );
+                        })
+                }
+                Disposal::Recover => offline::recover_above(config, parts, id, recorded)
                     .await
                     .map(|()| {
                         tracing::warn!(
@@ -451,7 +459,7 @@ impl Keeper {
             match done {
                 Ok(()) => return,
                 Err(StartError::Storage(Error::InUse { .. })) if began.elapsed() < RETRY => {
-                    sleep(LOOK_INTERVAL).await
+                    sleep(POLL_INTERVAL).await
                 }
                 Err(e) => {
                     tracing::warn!(

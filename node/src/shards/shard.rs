@@ -23,11 +23,11 @@ const ELECTION_WAIT: Duration = Duration::from_millis(250);
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Smaller transactions skip the precheck, because applying them costs less than checking them twice.
-const FORESEEN_BYTES_MIN: usize = 4096;
+const PRECHECK_BYTES_MIN: usize = 4096;
 
 /// Whether a command is worth checking against the state before it is proposed.
-fn is_foreseen(op: &Op, bytes: usize) -> bool {
-    !matches!(op, Op::Transact(_)) || bytes >= FORESEEN_BYTES_MIN
+fn is_worth_precheck(op: &Op, bytes: usize) -> bool {
+    !matches!(op, Op::Transact(_)) || bytes >= PRECHECK_BYTES_MIN
 }
 
 /// A shard with a replica on this node.
@@ -148,7 +148,10 @@ impl Shard {
 
     /// Returns the refusal that a command would get after all writes acknowledged before the call, if that can be determined without a log entry. Runs a read barrier only if the local state would refuse the command.
     pub async fn precheck(&self, command: &Measured) -> Result<Option<Refusal>, ShardError> {
-        let Some(op) = command.op().filter(|op| is_foreseen(op, command.bytes())) else {
+        let Some(op) = command
+            .op()
+            .filter(|op| is_worth_precheck(op, command.bytes()))
+        else {
             return Ok(None);
         };
         let at_once = op.precheck(&self.state().read())?;
@@ -162,12 +165,12 @@ impl Shard {
     /// Reads the state linearizably: every write acknowledged before the call is visible. Also returns the applied index of that state.
     pub async fn read<T>(
         &self,
-        look: impl FnOnce(&StateReader<'_>) -> T,
+        query: impl FnOnce(&StateReader<'_>) -> T,
     ) -> Result<(T, u64), ShardError> {
         self.barrier().await?;
         let state = self.state().read(); // blocks the next entry until both are read
         let applied_index = self.state().applied().last.map_or(0, |id| id.index);
-        Ok((look(&state), applied_index))
+        Ok((query(&state), applied_index))
     }
 
     /// Boxed, so that it is compiled once for all reads.

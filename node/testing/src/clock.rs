@@ -7,11 +7,11 @@ use quorate_node::clock::{Clock, SystemClock};
 
 /// The system clock, plus the time that a test has skipped.
 #[derive(Debug, Default)]
-pub(crate) struct Movable {
+pub(crate) struct SkippableClock {
     skipped_ms: AtomicU64,
 }
 
-impl Movable {
+impl SkippableClock {
     pub(crate) fn skip(&self, by: Duration) {
         self.skipped_ms.fetch_add(
             u64::try_from(by.as_millis()).unwrap_or(u64::MAX),
@@ -20,7 +20,7 @@ impl Movable {
     }
 }
 
-impl Clock for Movable {
+impl Clock for SkippableClock {
     fn now_ms(&self) -> u64 {
         SystemClock
             .now_ms()

@@ -47,7 +47,7 @@ use tokio::runtime::Runtime;
 pub use nodes::Nodes;
 
 /// How long the nodes get to shut down cleanly. Their data is deleted anyway.
-const END: Duration = Duration::from_millis(100);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// A temporary cluster. Dropping it stops its nodes and deletes their data.
 ///
@@ -160,12 +160,12 @@ impl TestCluster {
     /// # Panics
     /// If there is no node with one of these names.
     pub fn partition(&self, nodes: &[&str]) {
-        let apart = nodes.iter().map(|name| {
+        let isolated = nodes.iter().map(|name| {
             self.nodes
                 .find(name)
                 .unwrap_or_else(|error| panic!("{error}"))
         });
-        self.nodes.partition(apart.collect());
+        self.nodes.partition(isolated.collect());
     }
 
     /// Ends a partition.
@@ -209,7 +209,7 @@ impl Drop for TestCluster {
             drop(nodes);
             let _ = ended.send(()); // the receiver may have timed out
         });
-        let _ = end.recv_timeout(END); // remaining tasks end with the runtime
+        let _ = end.recv_timeout(SHUTDOWN_TIMEOUT); // remaining tasks end with the runtime
         runtime.shutdown_background();
         self.nodes.delete_data();
     }

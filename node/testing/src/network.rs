@@ -38,7 +38,7 @@ struct Inner {
     lines: Vec<Weak<Line>>,
     down: BTreeSet<usize>,
     /// One side of the partition.
-    apart: BTreeSet<usize>,
+    isolated: BTreeSet<usize>,
 }
 
 struct Port {
@@ -80,7 +80,7 @@ impl Network {
         let _accepting = AbortOnDropHandle::new(tokio::spawn(async move {
             loop {
                 match (listener.accept().await, network.upgrade()) {
-                    (Ok(io), Some(network)) => network.0.lock().hand_over(node, service, io),
+                    (Ok(io), Some(network)) => network.0.lock().dispatch(node, service, io),
                     _ => tokio::time::sleep(ACCEPT_RETRY).await,
                 }
             }
@@ -124,12 +124,12 @@ impl Network {
     }
 
     /// Separates these nodes from the others, instead of any earlier partition. Clients reach all nodes.
-    pub(crate) fn partition(&self, apart: BTreeSet<usize>) {
+    pub(crate) fn partition(&self, isolated: BTreeSet<usize>) {
         let mut inner = self.0.lock();
         inner.set(LineState::Reset, |line| {
             *line.state.lock() == LineState::Silent
         });
-        inner.apart = apart;
+        inner.isolated = isolated;
         let crosses = |line: &Line| {
             line.peer
                 .is_some_and(|peer| inner.separates(line.node, peer))
@@ -148,7 +148,7 @@ impl Network {
 
 impl Inner {
     fn separates(&self, one: usize, other: usize) -> bool {
-        self.apart.contains(&one) != self.apart.contains(&other)
+        self.isolated.contains(&one) != self.isolated.contains(&other)
     }
 
     fn set(&self, state: LineState, which: impl Fn(&Line) -> bool) {
@@ -187,11 +187,11 @@ impl Inner {
         });
         self.lines.retain(|line| line.strong_count() > 0);
         self.lines.push(Arc::downgrade(&line));
-        Box::new(Watched { io, line })
+        Box::new(FaultyIo { io, line })
     }
 
     /// Passes an accepted connection to its node. HTTP clients know only one URL, so another node serves it while its own is down, as behind a load balancer.
-    fn hand_over(&mut self, node: usize, service: Service, io: BoxedIo) {
+    fn dispatch(&mut self, node: usize, service: Service, io: BoxedIo) {
         let serving = self
             .ports
             .values()
@@ -243,19 +243,19 @@ impl Transport for Host {
             .map(|port| port.listener = Some(sender));
         let listener = port
             .and_then(|()| addr.parse().ok())
-            .map(|addr| Box::new(Handed { addr, accepted }) as _);
+            .map(|addr| Box::new(ChannelListener { addr, accepted }) as _);
         Box::pin(std::future::ready(
             listener.ok_or_else(|| io::ErrorKind::AddrNotAvailable.into()),
         ))
     }
 }
 
-struct Handed {
+struct ChannelListener {
     addr: SocketAddr,
     accepted: mpsc::Receiver<BoxedIo>,
 }
 
-impl Listener for Handed {
+impl Listener for ChannelListener {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<BoxedIo>> {
         Box::pin(async {
             self.accepted
@@ -270,12 +270,12 @@ impl Listener for Handed {
     }
 }
 
-struct Watched {
+struct FaultyIo {
     io: BoxedIo,
     line: Arc<Line>,
 }
 
-impl Watched {
+impl FaultyIo {
     fn poll<T>(
         &mut self,
         cx: &mut Context<'_>,
@@ -292,7 +292,7 @@ impl Watched {
     }
 }
 
-impl AsyncRead for Watched {
+impl AsyncRead for FaultyIo {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -303,7 +303,7 @@ impl AsyncRead for Watched {
     }
 }
 
-impl AsyncWrite for Watched {
+impl AsyncWrite for FaultyIo {
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,

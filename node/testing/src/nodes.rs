@@ -18,7 +18,7 @@ use quorate_node::shards::{FIRST, Shard};
 use quorate_node::{Components, Config, Node, config};
 use tempfile::TempDir;
 
-use crate::clock::Movable;
+use crate::clock::SkippableClock;
 use crate::network::{Network, Service};
 use crate::producers::Producers;
 
@@ -35,7 +35,7 @@ const POLL: Duration = Duration::from_millis(10);
 pub struct Nodes {
     configs: Vec<Config>,
     parts: Components,
-    clock: Arc<Movable>,
+    clock: Arc<SkippableClock>,
     network: Arc<Network>,
     producers: Producers,
     running: Mutex<Vec<Option<Node>>>,
@@ -50,7 +50,7 @@ impl Nodes {
             .prefix("quorate-test-")
             .tempdir_in(parent)?;
         let network = Arc::<Network>::default();
-        let clock = Arc::<Movable>::default();
+        let clock = Arc::<SkippableClock>::default();
         let mut configs = Vec::new();
         for node in 0..count {
             let mut config = Config::new(Self::name(node), data.path().join(Self::name(node)));
@@ -92,7 +92,7 @@ impl Nodes {
             data,
         };
         futures::future::try_join_all((0..count).map(|node| nodes.launch(node))).await?;
-        until_led(|| std::future::ready(nodes.has_formed().then_some(()))).await?;
+        retry_until_leader(|| std::future::ready(nodes.has_formed().then_some(()))).await?;
         Ok(nodes)
     }
 
@@ -162,13 +162,13 @@ impl Nodes {
     pub fn leaders(&self) -> Vec<(usize, Shard)> {
         let running = self.running.lock();
         let count = self.configs.len();
-        let is_heard =
+        let has_quorum =
             |node| !self.network.is_down(node) && 2 * self.network.reachable(node, count) > count;
-        let heard = running
+        let with_quorum = running
             .iter()
             .enumerate()
-            .filter(|(node, _)| is_heard(*node));
-        let replicas = heard.flat_map(|(node, running)| {
+            .filter(|(node, _)| has_quorum(*node));
+        let replicas = with_quorum.flat_map(|(node, running)| {
             running
                 .iter()
                 .flat_map(|it| it.service().directory().replicas())
@@ -187,7 +187,7 @@ impl Nodes {
 
     /// Waits until a node leads shard 0.
     pub async fn await_leader(&self) -> io::Result<usize> {
-        until_led(|| std::future::ready(self.leader())).await
+        retry_until_leader(|| std::future::ready(self.leader())).await
     }
 
     /// The first half of a crash: from now on, nothing reaches the node or leaves it.
@@ -217,8 +217,8 @@ impl Nodes {
     }
 
     /// Separates these nodes from the others. An empty set heals the network.
-    pub fn partition(&self, apart: BTreeSet<usize>) {
-        self.network.partition(apart);
+    pub fn partition(&self, isolated: BTreeSet<usize>) {
+        self.network.partition(isolated);
     }
 
     /// Resets the connections to the gRPC ports, and with `http` also those to the HTTP ports.
@@ -271,7 +271,7 @@ impl Nodes {
     }
 
     async fn skip(&self, by: Duration) -> io::Result<()> {
-        let producers = self.producers.endangered(by);
+        let producers = self.producers.at_risk_of_expiry(by);
         let mut left = by;
         // Until the last step, the sessions get the maximum TTL, and each step is shorter than that.
         let step_max = if producers.is_empty() {
@@ -383,7 +383,7 @@ impl Nodes {
                     .find(|(_, it)| it.id() == id)
                     .map(|(_, shard)| work(shard))
             };
-            until_led(|| OptionFuture::from(leader()).map(Option::flatten)).await?;
+            retry_until_leader(|| OptionFuture::from(leader()).map(Option::flatten)).await?;
         }
         Ok(())
     }
@@ -427,7 +427,9 @@ async fn propose(shard: &Shard, op: Op) -> Option<()> {
     shard.proposer.propose(op).await.ok().map(drop)
 }
 
-async fn until_led<T, F: Future<Output = Option<T>>>(attempt: impl Fn() -> F) -> io::Result<T> {
+async fn retry_until_leader<T, F: Future<Output = Option<T>>>(
+    attempt: impl Fn() -> F,
+) -> io::Result<T> {
     let trying = async {
         loop {
             match attempt().await {

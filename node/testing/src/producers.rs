@@ -20,7 +20,7 @@ pub(crate) struct Producers(Arc<Mutex<Sessions>>);
 
 impl Producers {
     /// The sessions that could expire before their clients renew them, if this much more time is skipped.
-    pub(crate) fn endangered(&self, by: Duration) -> Vec<OpenProducer> {
+    pub(crate) fn at_risk_of_expiry(&self, by: Duration) -> Vec<OpenProducer> {
         let mut found = Vec::new();
         for (resume, skipped) in self.0.lock().values_mut() {
             *skipped += by;

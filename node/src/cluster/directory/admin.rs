@@ -194,8 +194,8 @@ impl Directory {
         let waits = |it: &ReplicaReport| {
             it.shard == id && group.as_ref() == Some(&it.cluster_id) && it.leads_in == 0
         };
-        let mut heard = self.heard();
-        let recovered = heard.wait_for(|all| {
+        let mut reports = self.reports();
+        let recovered = reports.wait_for(|all| {
             all.get(name)
                 .is_none_or(|one| !one.report.replicas.iter().any(waits))
         });
@@ -204,13 +204,13 @@ impl Directory {
 
     /// The Raft groups that a node reports for a shard; empty if the node is down.
     fn groups_of(&self, name: &str, id: ShardId) -> Vec<bytes::Bytes> {
-        let heard = self
-            .heard()
+        let reports = self
+            .reports()
             .borrow()
             .get(name)
             .filter(|one| one.is_up())
             .cloned();
-        let replicas = heard.into_iter().flat_map(|one| one.report.replicas);
+        let replicas = reports.into_iter().flat_map(|one| one.report.replicas);
         replicas
             .filter(|replica| replica.shard == id)
             .map(|replica| replica.cluster_id)

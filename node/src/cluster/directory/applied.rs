@@ -7,7 +7,7 @@ use quorate_machine::catalogue::Catalogue;
 use quorate_simpoint::{Bug, planted};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::{CatalogueError, Directory, Heard};
+use super::{CatalogueError, Directory, LastReport};
 use crate::shards::{Shard, ShardId};
 
 /// How long to wait for the nodes that are up. Clients retry a call after a second.
@@ -20,23 +20,23 @@ impl Directory {
     /// Returns when the nodes that are up have what `first` has applied, or after a short time.
     pub async fn await_spread(&self, first: &Shard) {
         let revision = self.catalogue_with(first).revision;
-        let mut heard = self.heard();
-        let has_spread = |all: &BTreeMap<String, Heard>| {
+        let mut reports = self.reports();
+        let has_spread = |all: &BTreeMap<String, LastReport>| {
             all.values()
                 .all(|one| one.report.revision >= revision || !one.is_up())
         };
-        drop(timeout(SPREAD_TIMEOUT, heard.wait_for(has_spread)).await);
+        drop(timeout(SPREAD_TIMEOUT, reports.wait_for(has_spread)).await);
     }
 
     /// Records the active version in the layout, and waits briefly for the data shards to raise theirs. A shard that is down follows later.
     pub async fn spread_version(&self, first: &Shard) {
-        let mut heard = self.heard();
+        let mut reports = self.reports();
         if self.edit(|_| Ok(())).await.is_ok() {
             let catalogue = self.catalogue_with(first);
             drop(
                 timeout(
                     VERSION_TIMEOUT,
-                    heard.wait_for(|all| lagging(&catalogue, all).is_empty()),
+                    reports.wait_for(|all| lagging(&catalogue, all).is_empty()),
                 )
                 .await,
             );
@@ -55,18 +55,18 @@ impl Directory {
             .lock()
             .get_or_insert_with(Instant::now);
         let deadline = (since + REVOKE_TIMEOUT).max(Instant::now() + SPREAD_TIMEOUT);
-        let mut heard = self.heard();
+        let mut reports = self.reports();
         let applied = async {
             drop(
                 timeout_at(
                     deadline,
-                    heard.wait_for(|all| lagging(&catalogue, all).is_empty()),
+                    reports.wait_for(|all| lagging(&catalogue, all).is_empty()),
                 )
                 .await,
             )
         };
         futures::join!(applied, self.await_spread(first));
-        let all = heard.borrow().clone();
+        let all = reports.borrow().clone();
         let lagging = lagging(&catalogue, &all);
         if !lagging.is_empty() {
             return Err(CatalogueError::Lagging(lagging));
@@ -82,7 +82,7 @@ impl Directory {
 
     /// On the leader of shard 0: the data shards that have not confirmed the current catalogue.
     pub fn lagging_shards(&self) -> Vec<ShardId> {
-        let all = self.heard().borrow().clone();
+        let all = self.reports().borrow().clone();
         let lagging = lagging(&self.catalogue(), &all);
         if lagging.is_empty() {
             *self.0.revoking_since.lock() = None;
@@ -92,8 +92,8 @@ impl Directory {
 }
 
 /// The active shards in which no replica has applied the current catalogue. One replica is enough: what it has applied is committed, so every later command of its shard sees it.
-fn lagging(catalogue: &Catalogue, heard: &BTreeMap<String, Heard>) -> Vec<ShardId> {
-    let current = heard
+fn lagging(catalogue: &Catalogue, reports: &BTreeMap<String, LastReport>) -> Vec<ShardId> {
+    let current = reports
         .values()
         .flat_map(|one| &one.report.replicas)
         .filter(|it| it.revision >= catalogue.revision);

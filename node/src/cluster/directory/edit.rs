@@ -39,7 +39,7 @@ impl Directory {
             return Err(CatalogueError::NeedsUpgrade);
         }
         let before = before?;
-        let mut layout = self.described(&first, before.clone());
+        let mut layout = self.with_current_nodes(&first, before.clone());
         let result = change(&mut layout)?;
         if layout != before {
             propose(&first, Op::PutLayout(PutLayout { layout })).await?;
@@ -66,8 +66,8 @@ impl Directory {
         first: &Shard,
     ) -> Result<(), CatalogueError> {
         let _editing = self.0.editing.lock().await;
-        let heard = self.heard().borrow().clone();
-        let newest = heard
+        let reports = self.reports().borrow().clone();
+        let newest = reports
             .into_values()
             .filter(|one| one.is_up())
             .max_by_key(|one| one.report.revision);
@@ -109,7 +109,7 @@ impl Directory {
             }
         }
         let stored = read::layout(&first.state().read())?;
-        let mut layout = self.described(first, stored);
+        let mut layout = self.with_current_nodes(first, stored);
         layout.last_shard = layout.last_shard.saturating_add(SHARD_IDS_LOST_MAX);
         propose(first, Op::PutLayout(PutLayout { layout }))
             .await
@@ -117,7 +117,11 @@ impl Directory {
     }
 
     /// Updates `layout` with the current members of shard 0 and the nodes' latest reports.
-    pub(in crate::cluster) fn described(&self, first: &Shard, mut layout: Layout) -> Layout {
+    pub(in crate::cluster) fn with_current_nodes(
+        &self,
+        first: &Shard,
+        mut layout: Layout,
+    ) -> Layout {
         layout.cluster_id = self.cluster_id();
         layout.version = first.replica.active_version();
         if layout.version >= JOINS {
@@ -143,9 +147,9 @@ impl Directory {
                 });
             }
         }
-        let heard = self.heard().borrow().clone();
+        let reports = self.reports().borrow().clone();
         for node in &mut layout.nodes {
-            let Some(report) = heard.get(&node.name).map(|heard| &heard.report) else {
+            let Some(report) = reports.get(&node.name).map(|last| &last.report) else {
                 continue;
             };
             let Some(member) = report.node.as_ref().filter(|member| member.id == node.id) else {

@@ -16,13 +16,13 @@ use crate::shards::error::Unavailable;
 use crate::shards::{FIRST, Shard, ShardId};
 
 /// How long a leader lookup is cached. A lookup that found no leader is cached for a quarter of this.
-const GOOD_FOR: Duration = Duration::from_millis(400);
+const CACHE_TTL: Duration = Duration::from_millis(400);
 
 /// The last lookup of each shard. Concurrent callers share one lookup through the inner lock.
 #[derive(Default)]
-pub(super) struct Cache(Mutex<BTreeMap<ShardId, Arc<tokio::sync::Mutex<Found>>>>);
+pub(super) struct Cache(Mutex<BTreeMap<ShardId, Arc<tokio::sync::Mutex<Lookup>>>>);
 
-type Found = Option<(Instant, Option<Host>)>;
+type Lookup = Option<(Instant, Option<Host>)>;
 
 /// Another node, which has a replica of a shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,7 +46,7 @@ impl Directory {
             return self.ask_hosts(id).await;
         };
         shard.await_leader().await.err()?;
-        match self.followed(&shard) {
+        match self.followed_leader(&shard) {
             // A replica that was moved away no longer hears from the leader.
             None if id != FIRST && !self.is_wanted(id) => self.ask_hosts(id).await,
             None if is_joining(&shard) => self.ask_hosts(id).await.filter(|host| host.leads),
@@ -60,7 +60,7 @@ impl Directory {
             let mut leadership = shard.leadership.clone();
             leadership.mark_unchanged();
             while self
-                .followed(&shard)
+                .followed_leader(&shard)
                 .is_some_and(|leader| leader.id == host.id)
             {
                 if leadership.changed().await.is_err() {
@@ -76,7 +76,7 @@ impl Directory {
             .await
             .is_some_and(|found| found.id == host.id)
         {
-            tokio::time::sleep(GOOD_FOR).await;
+            tokio::time::sleep(CACHE_TTL).await;
         }
     }
 
@@ -123,12 +123,12 @@ impl Directory {
                 .filter(|host| host.leads || found.is_none())
                 .or(found);
         }
-        let good_for = if found.as_ref().is_some_and(|host| host.leads) {
-            GOOD_FOR
+        let ttl = if found.as_ref().is_some_and(|host| host.leads) {
+            CACHE_TTL
         } else {
-            GOOD_FOR / 4
+            CACHE_TTL / 4
         };
-        *last = Some((Instant::now() + good_for, found.clone()));
+        *last = Some((Instant::now() + ttl, found.clone()));
         found
     }
 
@@ -246,7 +246,7 @@ impl Directory {
     }
 
     /// The leader that a local replica follows.
-    fn followed(&self, shard: &Shard) -> Option<Host> {
+    fn followed_leader(&self, shard: &Shard) -> Option<Host> {
         let quorate_raft::Member { id, peer } = shard.other_leader()?;
         let id = if shard.id() == FIRST {
             id

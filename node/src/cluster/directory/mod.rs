@@ -45,7 +45,7 @@ pub(super) use edit::entry_of;
 pub use edit::peer_of;
 pub use error::CatalogueError;
 pub use leaders::{Host, hosts};
-pub(super) use report::Heard;
+pub(super) use report::LastReport;
 
 /// The dependencies of a [`Directory`].
 pub struct Setup {
@@ -84,9 +84,9 @@ struct Inner {
     confirmed: watch::Sender<Option<Instant>>,
     is_caught_up: AtomicBool,
     /// Signals that this node's report has changed.
-    news: watch::Sender<()>,
+    report_changed: watch::Sender<()>,
     /// On the leader of shard 0: the last report of each node.
-    heard: watch::Sender<BTreeMap<String, Heard>>,
+    reports: watch::Sender<BTreeMap<String, LastReport>>,
     /// On the other nodes: the sizes in the leader's last response.
     sizes: Mutex<Sizes>,
     leaders: leaders::Cache,
@@ -113,8 +113,8 @@ impl Directory {
             started: Instant::now(),
             confirmed: watch::Sender::default(),
             is_caught_up: AtomicBool::new(false),
-            news: watch::Sender::default(),
-            heard: watch::Sender::default(),
+            report_changed: watch::Sender::default(),
+            reports: watch::Sender::default(),
             sizes: Mutex::default(),
             leaders: leaders::Cache::default(),
             editing: tokio::sync::Mutex::default(),
@@ -152,13 +152,13 @@ impl Directory {
     pub fn add(&self, shard: Shard) {
         self.adopt_from(&shard);
         self.0.replicas.write().insert(shard.id(), shard);
-        self.0.news.send_replace(());
+        self.0.report_changed.send_replace(());
     }
 
     /// Unregisters a replica that is stopping.
     pub fn remove(&self, shard: ShardId) {
         self.0.replicas.write().remove(&shard);
-        self.0.news.send_replace(());
+        self.0.report_changed.send_replace(());
     }
 
     /// All running replicas, by shard.
@@ -189,7 +189,7 @@ impl Directory {
     pub fn layout(&self) -> Layout {
         let catalogue = self.catalogue();
         match self.replica(FIRST).filter(|_| catalogue.revision == 0) {
-            Some(first) => self.described(&first, Layout::default()),
+            Some(first) => self.with_current_nodes(&first, Layout::default()),
             None => catalogue.layout.clone(),
         }
     }
@@ -236,7 +236,7 @@ impl Directory {
     /// See [`Self::is_caught_up`].
     pub fn mark_caught_up(&self) {
         self.0.is_caught_up.store(true, Ordering::Relaxed);
-        self.0.news.send_replace(());
+        self.0.report_changed.send_replace(());
     }
 
     /// The replicated time of some local replica, or else the wall clock.
@@ -328,7 +328,7 @@ impl Directory {
             is_new
         });
         if is_new {
-            self.0.news.send_replace(());
+            self.0.report_changed.send_replace(());
         }
     }
 }

@@ -29,11 +29,11 @@ impl Directory {
         let chosen = async {
             let placing = self.0.placing.lock().await;
             let nodes = self.edit(|layout| Ok(layout.nodes.clone())).await?;
-            let mut heard = self.heard();
+            let mut reports = self.reports();
             drop(
                 timeout(
                     REPORTS_TIMEOUT,
-                    heard.wait_for(|all| nodes.iter().all(|it| all.contains_key(&it.name))),
+                    reports.wait_for(|all| nodes.iter().all(|it| all.contains_key(&it.name))),
                 )
                 .await,
             );

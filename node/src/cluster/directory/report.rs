@@ -24,20 +24,20 @@ use crate::shards::{FIRST, Shard};
 /// The pause after a report that reached no leader, and between checks while no report is needed.
 const PAUSE: Duration = Duration::from_millis(200);
 /// A node counts as up for this long after a report.
-const UP_FOR: Duration = Duration::from_secs(3);
+const UP_TIMEOUT: Duration = Duration::from_secs(3);
 /// A revision jump at least this large indicates a recovery: an ordinary change adds one, while a recovery sets the revision to the time in microseconds.
 const RECOVERY_JUMP_MIN: u64 = 1_000_000;
 
 /// A node's last report.
 #[derive(Clone)]
-pub(in crate::cluster) struct Heard {
+pub(in crate::cluster) struct LastReport {
     pub(in crate::cluster) report: NodeReport,
     pub(in crate::cluster) at: Instant,
 }
 
-impl Heard {
+impl LastReport {
     pub(in crate::cluster) fn is_up(&self) -> bool {
-        self.at.elapsed() <= UP_FOR
+        self.at.elapsed() <= UP_TIMEOUT
     }
 }
 
@@ -45,20 +45,20 @@ impl Directory {
     /// Reports until this data node learns that it was removed. Members of shard 0 learn that from its
     /// membership. `root` is the node's data directory.
     pub async fn keep_reporting(&self, me: &Me, root: &Path) -> Fatal {
-        let mut news = self.0.news.subscribe();
+        let mut report_changed = self.0.report_changed.subscribe();
         let mut hint = None;
         let mut turn = 0;
         loop {
             let revision = self.refresh().revision;
-            news.mark_unchanged();
+            report_changed.mark_unchanged();
             if revision == 0 && !self.is_data_node() {
-                let _ = timeout(PAUSE, news.changed()).await;
+                let _ = timeout(PAUSE, report_changed.changed()).await;
                 continue;
             }
             if self.leading().is_some() {
-                self.record(self.own_report(me));
+                self.store_report(self.own_report(me));
                 self.0.confirmed.send_replace(Some(Instant::now()));
-                let _ = timeout(REPORT_INTERVAL, news.changed()).await;
+                let _ = timeout(REPORT_INTERVAL, report_changed.changed()).await;
                 continue;
             }
             turn += 1;
@@ -67,7 +67,7 @@ impl Directory {
             let Some(addr) = self
                 .local_leader_addr()
                 .or(hinted)
-                .or_else(|| self.candidate(turn))
+                .or_else(|| self.next_seed(turn))
             else {
                 sleep(PAUSE).await;
                 continue;
@@ -75,7 +75,7 @@ impl Directory {
             let answer = tokio::select! {
                 biased;
                 answer = self.0.links.report(&addr, self.own_report(me)) => answer.unwrap_or_default(),
-                _ = news.changed() => {
+                _ = report_changed.changed() => {
                     hint = Some(addr);
                     continue;
                 }
@@ -138,12 +138,12 @@ impl Directory {
 
     /// Records another node's report. Responds when the catalogue changes, or after [`REPORT_INTERVAL`].
     pub async fn hear(&self, report: NodeReport) -> ReportResponse {
-        let elsewhere = || ReportResponse {
+        let redirect = || ReportResponse {
             leader_addr: self.local_leader_addr().unwrap_or_default(),
             ..Default::default()
         };
         let Some(first) = self.leading() else {
-            return elsewhere();
+            return redirect();
         };
         let node = report.node.clone().unwrap_or_default();
         let revision = report.revision;
@@ -154,12 +154,15 @@ impl Directory {
             .is_none_or(|known| known.id != node.id)
         {
             // Only a linearizable read can prove that a node was removed.
-            let is_gone = |state: &quorate_storage::state::StateReader<'_>| {
+            let is_removed = |state: &quorate_storage::state::StateReader<'_>| {
                 read::catalogue_progress(state).is_ok_and(|it| it.begun > 0 && !it.is_recovering)
                     && read::layout(state)
                         .is_ok_and(|it| it.nodes.iter().all(|known| known.id != node.id))
             };
-            let removed = first.read(is_gone).await.is_ok_and(|(is_gone, _)| is_gone);
+            let removed = first
+                .read(is_removed)
+                .await
+                .is_ok_and(|(is_removed, _)| is_removed);
             if removed {
                 let revision = self.catalogue_with(&first).revision;
                 return ReportResponse {
@@ -169,7 +172,7 @@ impl Directory {
                 };
             }
         }
-        if self.record(report) {
+        if self.store_report(report) {
             let mut known = self.subscribe();
             drop(
                 timeout(
@@ -198,7 +201,7 @@ impl Directory {
                     ..Default::default()
                 }
             }
-            None => elsewhere(),
+            None => redirect(),
         }
     }
 
@@ -206,7 +209,7 @@ impl Directory {
     pub async fn await_current(&self) {
         let limit = REPORT_INTERVAL * 3 / 2;
         // In a long outage, waiting would only delay every rejection.
-        if !self.is_confirmed_within(limit) && self.age() < 2 * UP_FOR {
+        if !self.is_confirmed_within(limit) && self.age() < 2 * UP_TIMEOUT {
             let _ = timeout(limit, self.0.confirmed.subscribe().changed()).await;
         }
     }
@@ -218,10 +221,10 @@ impl Directory {
     }
 
     /// The last report of each node, on the leader of shard 0.
-    pub(in crate::cluster) fn heard(
+    pub(in crate::cluster) fn reports(
         &self,
-    ) -> tokio::sync::watch::Receiver<std::collections::BTreeMap<String, Heard>> {
-        self.0.heard.subscribe()
+    ) -> tokio::sync::watch::Receiver<std::collections::BTreeMap<String, LastReport>> {
+        self.0.reports.subscribe()
     }
 
     /// Fetches the catalogue from `addr`, unless this node already has `revision`. Returns whether it has that revision now.
@@ -238,7 +241,7 @@ impl Directory {
     }
 
     /// Stores a report, and returns whether its node already counted as up.
-    fn record(&self, report: NodeReport) -> bool {
+    fn store_report(&self, report: NodeReport) -> bool {
         let name = report
             .node
             .as_ref()
@@ -246,12 +249,12 @@ impl Directory {
             .unwrap_or_default();
         let catalogue = self.catalogue();
         let mut was_up = false;
-        self.0.heard.send_modify(|all| {
-            all.retain(|name, heard| heard.is_up() || catalogue.layout.node(name).is_some());
+        self.0.reports.send_modify(|all| {
+            all.retain(|name, last| last.is_up() || catalogue.layout.node(name).is_some());
             was_up = all
                 .insert(
                     name,
-                    Heard {
+                    LastReport {
                         report,
                         at: Instant::now(),
                     },
@@ -294,7 +297,7 @@ impl Directory {
     }
 
     /// The member of shard 0 that a data node tries next, in rotation.
-    fn candidate(&self, turn: usize) -> Option<String> {
+    fn next_seed(&self, turn: usize) -> Option<String> {
         let all = self.seeds(FIRST);
         all.get(turn % all.len().max(1))
             .cloned()

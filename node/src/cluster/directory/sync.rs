@@ -18,7 +18,7 @@ use crate::shards::error::Unavailable;
 use crate::shards::{Shard, ShardId};
 
 /// How often a leader checks for membership changes, or retries the copy.
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a request waits for the copy.
 const COPY_TIMEOUT: Duration = Duration::from_secs(2);
 const COPY_POLL: Duration = Duration::from_millis(2);
@@ -63,13 +63,13 @@ impl Directory {
             };
             is_busy |= leads && report.settled_at == 0;
             if std::mem::replace(&mut reported, report) != reported {
-                self.0.news.send_replace(());
+                self.0.report_changed.send_replace(());
             }
             tokio::select! {
                 biased;
                 _ = known.changed() => {}
                 changed = leadership.changed() => if changed.is_err() { return },
-                () = sleep(LOOK_INTERVAL), if is_busy => {}
+                () = sleep(CHECK_INTERVAL), if is_busy => {}
             }
         }
     }
@@ -127,7 +127,7 @@ impl Directory {
         let is_older = seen.begun > catalogue.revision && !planted(Bug::OlderCatalogueApplied);
         if seen.complete != catalogue.revision && !is_older {
             if buggify("node/sync/late") {
-                sleep(LOOK_INTERVAL).await;
+                sleep(CHECK_INTERVAL).await;
             }
             if seen.begun == 0
                 && catalogue

@@ -54,7 +54,7 @@ impl Cause {
 }
 
 impl Blocked {
-    fn after(self, subject: &str) -> Self {
+    fn with_context(self, subject: &str) -> Self {
         Self {
             reason: format!("{subject}: {}", self.reason),
             ..self
@@ -102,8 +102,8 @@ impl View {
                 .filter(|name| !name.is_empty())
                 .filter(is_stuck)?;
             return Some(
-                self.unfit(layout, target, entry.id)?
-                    .after("its move cannot finish"),
+                self.target_obstacle(layout, target, entry.id)?
+                    .with_context("its move cannot finish"),
             );
         }
         let from = leaving.or_else(|| entry.nodes.iter().find(|name| !self.node(name).is_up))?;
@@ -111,8 +111,8 @@ impl View {
             .nodes
             .iter()
             .filter(|node| !node.is_leaving && !entry.wants(&node.name));
-        let unfit = |node: &NodeEntry| self.unfit(layout, &node.name, entry.id);
-        let mut problems: Vec<Blocked> = others.map(unfit).collect::<Option<_>>()?;
+        let target_obstacle = |node: &NodeEntry| self.target_obstacle(layout, &node.name, entry.id);
+        let mut problems: Vec<Blocked> = others.map(target_obstacle).collect::<Option<_>>()?;
         problems.sort_by_key(|problem| problem.cause);
         // Nodes that are merely down have alerts of their own.
         let cause = Some(problems.first()?.cause)
@@ -142,13 +142,13 @@ impl View {
         };
         let to = Some(&step.to).filter(|name| !name.is_empty())?;
         let problem = self
-            .unfit(layout, to, step.shard)
-            .or_else(|| self.unfit(layout, down()?, step.shard))?;
-        Some(problem.after(&format!("{to} should get a replica")))
+            .target_obstacle(layout, to, step.shard)
+            .or_else(|| self.target_obstacle(layout, down()?, step.shard))?;
+        Some(problem.with_context(&format!("{to} should get a replica")))
     }
 
     /// Why a node cannot take a replica of a shard.
-    fn unfit(&self, layout: &Layout, name: &str, id: ShardId) -> Option<Blocked> {
+    fn target_obstacle(&self, layout: &Layout, name: &str, id: ShardId) -> Option<Blocked> {
         let (cause, problem) = if !self.node(name).is_up {
             (Cause::Unreachable, "is unreachable".to_owned())
         } else if !self.has_space(name, id) {

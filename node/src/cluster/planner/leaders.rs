@@ -21,7 +21,7 @@ impl View {
             busiest.sort_by_key(|name| std::cmp::Reverse(loads[name]));
             let Some(mut chain) = busiest
                 .into_iter()
-                .find_map(|from| self.chain(layout, &loads, from, &all))
+                .find_map(|from| self.find_chain(layout, &loads, from, &all))
             else {
                 break;
             };
@@ -58,7 +58,7 @@ impl View {
     }
 
     /// The shortest chain of hand-overs from a node to one that has at least two leaderships fewer.
-    fn chain(
+    fn find_chain(
         &self,
         layout: &Layout,
         loads: &BTreeMap<&str, usize>,

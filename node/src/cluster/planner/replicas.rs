@@ -58,12 +58,12 @@ impl View {
             .iter_mut()
             .filter(|it| it.is_active && self.leader(it.id).is_some())
             .collect();
-        led.iter_mut().for_each(|entry| round.take_back(entry));
+        led.iter_mut().for_each(|entry| round.cancel_shrink(entry));
         led.iter_mut().for_each(|entry| round.repair(entry, &nodes));
         led.iter_mut().for_each(|entry| round.grow(entry));
         if !is_paused {
             led.iter_mut().for_each(|entry| round.spread_zones(entry));
-            while round.even_out(&mut led) {}
+            while round.balance_replicas(&mut led) {}
         }
         round.started
     }
@@ -131,7 +131,7 @@ impl<'a> Round<'a> {
     }
 
     /// Stops shrinking a shard once the removal of its node is cancelled. If the remaining voters have no quorum, that move would never finish.
-    fn take_back(&mut self, entry: &mut ShardEntry) {
+    fn cancel_shrink(&mut self, entry: &mut ShardEntry) {
         let is_back = self.staying.contains_key(&entry.from) && self.view.node(&entry.from).is_up;
         if is_back
             && entry.to.is_empty()
@@ -186,32 +186,32 @@ impl<'a> Round<'a> {
     }
 
     fn spread_zones(&mut self, entry: &mut ShardEntry) {
-        let excess = self.excess(entry, "", "");
-        if excess == 0 || !self.is_steady(entry) {
+        let zone_excess = self.zone_excess(entry, "", "");
+        if zone_excess == 0 || !self.can_rebalance(entry) {
             return;
         }
         let sources = entry.nodes.iter().filter(|name| !self.busy.contains(*name));
         let moves = sources.filter_map(|from| Some((from.clone(), self.best_target(entry, from)?)));
-        let better = moves.filter(|(from, to)| self.excess(entry, from, to) < excess);
+        let better = moves.filter(|(from, to)| self.zone_excess(entry, from, to) < zone_excess);
         if let Some((from, to)) = better.max_by_key(|(from, _)| self.load(from)) {
             self.start(entry, &from, &to);
         }
     }
 
     /// Starts the move that narrows the widest gap between two nodes. Returns whether there was one.
-    fn even_out(&mut self, shards: &mut [&mut ShardEntry]) -> bool {
+    fn balance_replicas(&mut self, shards: &mut [&mut ShardEntry]) -> bool {
         let loads = || {
             self.staying
                 .keys()
                 .filter(|name| self.view.node(name).is_up)
                 .map(|name| self.load(name))
         };
-        let least = loads().min().unwrap_or(0);
-        let most = loads().max().unwrap_or(0);
+        let min_load = loads().min().unwrap_or(0);
+        let max_load = loads().max().unwrap_or(0);
         let steady = shards
             .iter()
             .enumerate()
-            .filter(|(_, entry)| most > least + WEIGHT && self.is_steady(entry));
+            .filter(|(_, entry)| max_load > min_load + WEIGHT && self.can_rebalance(entry));
         let sources = steady.flat_map(|(at, entry)| entry.nodes.iter().map(move |from| (at, from)));
         // Moving a follower interrupts no client.
         let rank = |(at, from): (usize, &String)| {
@@ -225,14 +225,14 @@ impl<'a> Round<'a> {
         };
         let mut sources: Vec<_> = sources
             .map(rank)
-            .filter(|(load, ..)| *load > least + WEIGHT)
+            .filter(|(load, ..)| *load > min_load + WEIGHT)
             .collect();
         sources.sort_unstable();
         let mut best: Option<(usize, bool, bool, usize, String, String)> = None;
         for (load, is_idle, is_follower, at, from) in sources.into_iter().rev() {
             if best
                 .as_ref()
-                .is_some_and(|(gap, was_idle, ..)| (*gap, *was_idle) >= (load - least, is_idle))
+                .is_some_and(|(gap, was_idle, ..)| (*gap, *was_idle) >= (load - min_load, is_idle))
             {
                 break;
             }
@@ -241,7 +241,9 @@ impl<'a> Round<'a> {
                 continue;
             };
             let gap = load.saturating_sub(self.load(&to));
-            if gap > WEIGHT && self.excess(entry, &from, &to) <= self.excess(entry, "", "") {
+            if gap > WEIGHT
+                && self.zone_excess(entry, &from, &to) <= self.zone_excess(entry, "", "")
+            {
                 best = best.max(Some((
                     gap,
                     is_idle && !self.busy.contains(&to),
@@ -279,7 +281,7 @@ impl<'a> Round<'a> {
         let mut found: Vec<String> = self.staying.keys().filter(fits).cloned().collect();
         found.sort_by_cached_key(|to| {
             (
-                self.excess(entry, from, to),
+                self.zone_excess(entry, from, to),
                 self.load(to),
                 self.busy.contains(to),
             )
@@ -288,7 +290,7 @@ impl<'a> Round<'a> {
     }
 
     /// How many replicas would exceed the per-zone limit (a minority) if `to` replaced `from`.
-    fn excess(&self, entry: &ShardEntry, from: &str, to: &str) -> usize {
+    fn zone_excess(&self, entry: &ShardEntry, from: &str, to: &str) -> usize {
         if self.zones.is_empty() {
             return 0;
         }
@@ -310,10 +312,11 @@ impl<'a> Round<'a> {
     }
 
     /// Whether a shard may be moved for balance: it must be complete, healthy and not moving. So a node restart moves nothing, and a shard gets its missing replicas first.
-    fn is_steady(&self, entry: &ShardEntry) -> bool {
-        let is_well = |name: &String| self.view.node(name).is_up && self.staying.contains_key(name);
-        let is_whole = entry.nodes.len() >= self.view.replicas.min(self.staying.len());
-        is_whole && !entry.is_moving() && entry.nodes.iter().all(is_well)
+    fn can_rebalance(&self, entry: &ShardEntry) -> bool {
+        let is_healthy =
+            |name: &String| self.view.node(name).is_up && self.staying.contains_key(name);
+        let is_complete = entry.nodes.len() >= self.view.replicas.min(self.staying.len());
+        is_complete && !entry.is_moving() && entry.nodes.iter().all(is_healthy)
     }
 
     fn load(&self, name: &str) -> usize {

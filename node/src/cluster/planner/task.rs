@@ -13,7 +13,7 @@ use quorate_simpoint::{Bug, planted};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Move, NodeView, ShardView, View};
-use crate::cluster::directory::{CatalogueError, Directory, Heard};
+use crate::cluster::directory::{CatalogueError, Directory, LastReport};
 use crate::shards::{FIRST, Shard, ShardId};
 
 /// The minimum pause between rounds, which reports trigger.
@@ -22,9 +22,9 @@ const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 /// A new leader collects reports for this long before it moves anything.
 const WARM_UP: Duration = Duration::from_secs(3);
 /// A shard is abandoned if it has not formed within this time, or if one of its nodes is down first.
-const FORM_WITHIN: Duration = Duration::from_secs(30);
+const FORM_TIMEOUT: Duration = Duration::from_secs(30);
 /// Leaders are balanced this long after the last change, when the reports show its result.
-const SETTLE: Duration = Duration::from_secs(2);
+const SETTLE_DELAY: Duration = Duration::from_secs(2);
 
 struct Planner {
     directory: Directory,
@@ -64,13 +64,13 @@ pub async fn keep_planning(directory: Directory, first: Shard) {
 
 impl Planner {
     async fn run(mut self) {
-        let mut heard = self.directory.heard();
+        let mut reports = self.directory.reports();
         loop {
             if let Err(e) = self.round().await {
                 tracing::debug!("failed to update the layout, will retry: {e:?}");
             }
             sleep(PAUSE).await;
-            let _ = timeout(ROUND_INTERVAL, heard.changed()).await;
+            let _ = timeout(ROUND_INTERVAL, reports.changed()).await;
         }
     }
 
@@ -87,7 +87,7 @@ impl Planner {
         }
         // Most rounds change nothing, and need no barrier.
         let catalogue = directory.catalogue_with(&first);
-        let mut layout = directory.described(&first, catalogue.layout.clone());
+        let mut layout = directory.with_current_nodes(&first, catalogue.layout.clone());
         self.advance(&mut layout);
         if layout != catalogue.layout {
             for Move {
@@ -106,7 +106,7 @@ impl Planner {
                 }
             }
             self.changed_at = Instant::now();
-        } else if self.is_warm() && self.changed_at.elapsed() >= SETTLE {
+        } else if self.is_warm() && self.changed_at.elapsed() >= SETTLE_DELAY {
             let steps =
                 View::reported(&directory, &layout, Some(self.leads_since)).hand_overs(&layout);
             join_all(
@@ -134,18 +134,18 @@ impl Planner {
 
     /// Records progress, and returns the moves that it starts.
     fn advance(&mut self, layout: &mut Layout) -> Vec<Move> {
-        let heard = self.directory.heard().borrow().clone();
+        let reports = self.directory.reports().borrow().clone();
         let revision = layout.revision;
         for entry in &mut layout.shards {
             if entry.cluster_id.is_empty() || planted(Bug::ShardFoundedTwice) {
                 let founded = founded_replica(
                     entry,
-                    &heard,
+                    &reports,
                     self.directory.catalogue_with(&self.first).revision,
                 );
                 founded.inspect(|replica| entry.cluster_id.clone_from(&replica.cluster_id));
             }
-            let Some((_, report)) = leader_of(entry, &heard) else {
+            let Some((_, report)) = leader_of(entry, &reports) else {
                 continue;
             };
             if layout.version >= JOINS {
@@ -160,14 +160,14 @@ impl Planner {
         self.forming
             .retain(|id, _| layout.shard(*id).is_some_and(|entry| !entry.has_served()));
         let is_warm = self.is_warm();
-        let is_down = |name: &String| is_warm && !heard.get(name).is_some_and(Heard::is_up);
+        let is_down = |name: &String| is_warm && !reports.get(name).is_some_and(LastReport::is_up);
         layout.shards.retain(|entry| {
             let mut is_in_time = || {
                 self.forming
                     .entry(entry.id)
                     .or_insert_with(Instant::now)
                     .elapsed()
-                    < FORM_WITHIN
+                    < FORM_TIMEOUT
             };
             entry.has_served() || is_in_time() && !entry.nodes.iter().any(is_down)
         });
@@ -192,10 +192,10 @@ impl View {
         layout: &Layout,
         since: Option<Instant>,
     ) -> Self {
-        let heard = directory.heard().borrow().clone();
+        let reports = directory.reports().borrow().clone();
         let settings = directory.settings();
         let node = |name: &String| {
-            let last = heard.get(name);
+            let last = reports.get(name);
             let up = last.filter(|one| one.is_up()).map(|one| &one.report);
             let silent_since = since.map(|since| last.map_or(since, |one| one.at.max(since)));
             NodeView {
@@ -207,7 +207,7 @@ impl View {
             }
         };
         let shard = |entry: &ShardEntry| {
-            let (leader, report) = leader_of(entry, &heard)?;
+            let (leader, report) = leader_of(entry, &reports)?;
             Some((
                 entry.id,
                 ShardView {
@@ -246,9 +246,9 @@ impl View {
 /// has not served yet, so it counts only while the former majority has no leader.
 fn leader_of<'a>(
     entry: &ShardEntry,
-    heard: &'a BTreeMap<String, Heard>,
+    reports: &'a BTreeMap<String, LastReport>,
 ) -> Option<(&'a String, &'a ReplicaReport)> {
-    let up = heard.iter().filter(|(_, one)| one.is_up());
+    let up = reports.iter().filter(|(_, one)| one.is_up());
     let replicas = up.flat_map(|(name, one)| {
         one.report
             .replicas
@@ -272,10 +272,10 @@ fn leader_of<'a>(
 /// The replica that a shard's founder reports. `revision` is the catalogue's.
 fn founded_replica<'a>(
     entry: &ShardEntry,
-    heard: &'a BTreeMap<String, Heard>,
+    reports: &'a BTreeMap<String, LastReport>,
     revision: u64,
 ) -> Option<&'a ReplicaReport> {
-    let report = &heard
+    let report = &reports
         .get(entry.nodes.first()?)
         .filter(|one| one.is_up())?
         .report;
@@ -309,14 +309,14 @@ mod tests {
             replicas,
             ..NodeReport::default()
         };
-        let heard = BTreeMap::from([(
+        let reports = BTreeMap::from([(
             "n1".to_owned(),
-            Heard {
+            LastReport {
                 report,
                 at: Instant::now(),
             },
         )]);
-        assert!(founded_replica(&entry, &heard, 8).is_none());
-        assert!(founded_replica(&entry, &heard, 7).is_some());
+        assert!(founded_replica(&entry, &reports, 8).is_none());
+        assert!(founded_replica(&entry, &reports, 7).is_some());
     }
 }

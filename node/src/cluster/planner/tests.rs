@@ -7,7 +7,7 @@ use quorate_machine::command::{Layout, NodeEntry, ShardEntry};
 
 use super::{Cause, Move, NodeView, ShardView, View};
 
-const WELL: NodeView = NodeView {
+const HEALTHY: NodeView = NodeView {
     is_up: true,
     is_lost: false,
     can_lead: true,
@@ -58,7 +58,7 @@ impl Cluster {
             } else {
                 format!("z{}", nth % zones)
             };
-            self.view.nodes.insert(name.clone(), WELL);
+            self.view.nodes.insert(name.clone(), HEALTHY);
             self.layout.put_node(NodeEntry {
                 name,
                 zone,
@@ -254,14 +254,14 @@ fn full_node_gets_no_replicas_and_drained_node_leads_no_shards() {
         "n03",
         NodeView {
             free_bytes: 1 << 20,
-            ..WELL
+            ..HEALTHY
         },
     );
     cluster.set(
         "n04",
         NodeView {
             can_lead: false,
-            ..WELL
+            ..HEALTHY
         },
     );
     cluster.settle();
@@ -342,14 +342,14 @@ fn a_replica_that_cannot_move_has_a_cause() {
         "n03",
         NodeView {
             free_bytes: 1,
-            ..WELL
+            ..HEALTHY
         },
     );
     assert_eq!(causes(&cluster), [Cause::NoSpace]);
     cluster.set("n03", NodeView::default());
     assert_eq!(causes(&cluster), [Cause::Unreachable]);
 
-    cluster.set("n03", WELL);
+    cluster.set("n03", HEALTHY);
     cluster.view.start_moves(&mut cluster.layout);
     assert_eq!(causes(&cluster), []);
     cluster.set("n03", NodeView::default());

@@ -66,7 +66,7 @@ pub fn split(
     let (to_grpc, grpc) = mpsc::channel(1);
     let (to_http, http) = mpsc::channel(1);
     let to_clients = [to_grpc, to_http];
-    let sort = move |mut io: Guarded| {
+    let classify = move |mut io: Guarded| {
         let me = service.member_id();
         let clients = clients.clone();
         let to_clients = to_clients.clone();
@@ -85,11 +85,11 @@ pub fn split(
         }
     };
     // The slots already limit concurrent handshakes. A lower limit here could keep a new connection from evicting a silent one.
-    let of_raft = incoming
-        .map(sort)
+    let raft_connections = incoming
+        .map(classify)
         .buffer_unordered(usize::MAX)
         .filter_map(std::future::ready);
-    (of_raft, [grpc, http].map(ReceiverStream::new))
+    (raft_connections, [grpc, http].map(ReceiverStream::new))
 }
 
 async fn accept(

@@ -81,7 +81,11 @@ impl Upstream {
 }
 
 impl Link {
-    pub(super) async fn over(io: BoxedIo, slot: Arc<Slot>, leader: MemberId) -> io::Result<Self> {
+    pub(super) async fn establish(
+        io: BoxedIo,
+        slot: Arc<Slot>,
+        leader: MemberId,
+    ) -> io::Result<Self> {
         let (sender, connection) = Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
             .initial_stream_window_size(STREAM_WINDOW_BYTES)

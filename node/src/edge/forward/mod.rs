@@ -35,7 +35,7 @@ const GUESSED_HEADER: &str = "x-quorate-leader-guessed";
 
 /// Forwards requests. Clones share its limits.
 #[derive(Clone)]
-pub struct Forwarder(Arc<Shared>, Protocol);
+pub struct Forwarder(Arc<ForwardingResources>, Protocol);
 
 /// Which of the leader's servers a connection is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,7 +46,7 @@ pub enum Protocol {
     Http,
 }
 
-struct Shared {
+struct ForwardingResources {
     service: Service,
     peers: Arc<dyn Transport>,
     slots: Slots,
@@ -68,7 +68,7 @@ impl Forwarder {
     pub fn new(service: Service, peers: Arc<dyn Transport>, slots: Slots) -> Self {
         let handshakes = Semaphore::new(HANDSHAKES_MAX);
         Self(
-            Arc::new(Shared {
+            Arc::new(ForwardingResources {
                 service,
                 peers,
                 slots,
@@ -188,6 +188,6 @@ impl Forwarder {
         let _call = slot.call();
         let mut io = self.0.peers.connect(leader.peer_addr.clone()).await?;
         handshake::request(&mut io, self.1, id, connection.user.as_deref()).await?;
-        Link::over(io, slot, id).await
+        Link::establish(io, slot, id).await
     }
 }

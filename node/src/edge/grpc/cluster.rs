@@ -29,15 +29,15 @@ impl Cluster for Api {
         &self,
         request: Request<v1::MembersRequest>,
     ) -> Result<Response<v1::MembersResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let context = self
             .0
-            .admit_poll(&who.credentials, Target::Node)
+            .admit_poll(&caller.credentials, Target::Node)
             .await
             .map_err(Failure::from)?;
         let found = self
             .0
-            .members(&context, who.shard.unwrap_or(FIRST))
+            .members(&context, caller.shard.unwrap_or(FIRST))
             .await
             .map_err(Failure::from)?;
         let members = found.membership.members.iter().map(|member| v1::Member {
@@ -47,7 +47,7 @@ impl Cluster for Api {
             peer_addr: member.peer.peer_addr.clone(),
             voter: found.membership.is_voter(member.id),
         });
-        self.long(
+        self.budgeted_response(
             &context,
             v1::MembersResponse {
                 cluster_id: quorate_raft::hex(&found.cluster_id),
@@ -61,8 +61,8 @@ impl Cluster for Api {
         &self,
         request: Request<v1::StatusRequest>,
     ) -> Result<Response<v1::StatusResponse>, Status> {
-        let who = credentials(&request);
-        let context = self.admit_to_node(&who).await?;
+        let caller = credentials(&request);
+        let context = self.admit_to_node(&caller).await?;
         let accounts = self.0.accounts(&context).await.map_err(Failure::from)?;
         let layout = self.0.directory().layout();
         let mut replicas: Vec<_> = accounts
@@ -70,7 +70,7 @@ impl Cluster for Api {
             .flat_map(|node| replicas_out(node, &accounts, &layout))
             .collect();
         // A client without shard support would mistake data shard replicas for members.
-        replicas.retain(|replica| replica.shard == FIRST || who.shard.is_some());
+        replicas.retain(|replica| replica.shard == FIRST || caller.shard.is_some());
         // A replica that has moved away is deleted a moment later.
         replicas.retain(|it| {
             layout
@@ -78,15 +78,15 @@ impl Cluster for Api {
                 .is_none_or(|entry| entry.uses(&it.name) || entry.is_moving())
         });
         replicas.sort_by_key(|replica| replica.shard);
-        self.long(&context, v1::StatusResponse { replicas })
+        self.budgeted_response(&context, v1::StatusResponse { replicas })
     }
 
     async fn transfer_leader(
         &self,
         request: Request<v1::TransferLeaderRequest>,
     ) -> Result<Response<v1::TransferLeaderResponse>, Status> {
-        let who = credentials(&request);
-        let context = self.admit_to_shard(&who).await?;
+        let caller = credentials(&request);
+        let context = self.admit_to_shard(&caller).await?;
         let v1::TransferLeaderRequest {
             name: to,
             instead_of,
@@ -103,8 +103,8 @@ impl Cluster for Api {
         &self,
         request: Request<v1::DrainRequest>,
     ) -> Result<Response<v1::DrainResponse>, Status> {
-        let who = credentials(&request);
-        let context = self.admit_to_node(&who).await?;
+        let caller = credentials(&request);
+        let context = self.admit_to_node(&caller).await?;
         let v1::DrainRequest { name, drained } = request.into_inner();
         self.0
             .drain(&context, &name, drained)
@@ -117,8 +117,8 @@ impl Cluster for Api {
         &self,
         request: Request<v1::RemoveMemberRequest>,
     ) -> Result<Response<v1::RemoveMemberResponse>, Status> {
-        let who = credentials(&request);
-        let context = self.admit(&who, String::new()).await?;
+        let caller = credentials(&request);
+        let context = self.admit(&caller, String::new()).await?;
         let v1::RemoveMemberRequest { name } = request.into_inner();
         self.0
             .remove_member(&context, name)
@@ -131,8 +131,8 @@ impl Cluster for Api {
         &self,
         request: Request<v1::RecoverRequest>,
     ) -> Result<Response<v1::RecoverResponse>, Status> {
-        let who = credentials(&request);
-        let context = self.admit_to_shard(&who).await?;
+        let caller = credentials(&request);
+        let context = self.admit_to_shard(&caller).await?;
         let survivors = self.0.survivors(&context).await.map_err(Failure::from)?;
         let member_id = self.0.replica_id(&context).map_err(Failure::from)?;
         let v1::RecoverRequest { name } = request.into_inner();
@@ -143,16 +143,16 @@ impl Cluster for Api {
                 .map_err(Failure::from)?;
         }
         let members = survivors.into_iter().map(survivor_out).collect();
-        self.long(&context, v1::RecoverResponse { members, member_id })
+        self.budgeted_response(&context, v1::RecoverResponse { members, member_id })
     }
 
     async fn backup(
         &self,
         request: Request<v1::BackupRequest>,
     ) -> Result<Response<Self::BackupStream>, Status> {
-        let who = credentials(&request);
-        let context = self.admit(&who, String::new()).await?;
-        if who.shard.is_none() && self.0.has_data_shards() {
+        let caller = credentials(&request);
+        let context = self.admit(&caller, String::new()).await?;
+        if caller.shard.is_none() && self.0.has_data_shards() {
             return Err(Failure::from(Unavailable::ClientTooOld(FIRST)).into());
         }
         let v1::BackupRequest { bytes_per_second } = request.into_inner();
@@ -179,14 +179,14 @@ impl Cluster for Api {
             id,
             work: Work::Compact,
         };
-        let so_far = self
+        let progress = self
             .0
             .upkeep(&context, &name, upkeep)
             .await
             .map_err(Failure::from)?;
         Ok(Response::new(v1::CompactResponse {
-            done: so_far.done,
-            freed_bytes: so_far.bytes,
+            done: progress.done,
+            freed_bytes: progress.bytes,
         }))
     }
 
@@ -204,14 +204,14 @@ impl Cluster for Api {
             id,
             work: Work::Scrub { bytes_per_second },
         };
-        let so_far = self
+        let progress = self
             .0
             .upkeep(&context, &name, upkeep)
             .await
             .map_err(Failure::from)?;
         Ok(Response::new(v1::ScrubResponse {
-            done: so_far.done,
-            checked_bytes: so_far.bytes,
+            done: progress.done,
+            checked_bytes: progress.bytes,
         }))
     }
 
@@ -219,8 +219,8 @@ impl Cluster for Api {
         &self,
         request: Request<v1::DiagnoseRequest>,
     ) -> Result<Response<v1::DiagnoseResponse>, Status> {
-        let who = credentials(&request);
-        let context = self.admit_to_node(&who).await?;
+        let caller = credentials(&request);
+        let context = self.admit_to_node(&caller).await?;
         let Diagnosis {
             name,
             program,
@@ -229,12 +229,12 @@ impl Cluster for Api {
             samples,
         } = self
             .0
-            .diagnose(&context, &who.credentials)
+            .diagnose(&context, &caller.credentials)
             .await
             .map_err(Failure::from)?;
         // The diagnosis is still useful without metrics.
         let metrics = openmetrics::page(samples).unwrap_or_default();
-        self.long(
+        self.budgeted_response(
             &context,
             v1::DiagnoseResponse {
                 name,
@@ -250,8 +250,8 @@ impl Cluster for Api {
         &self,
         request: Request<v1::AuditRequest>,
     ) -> Result<Response<v1::AuditResponse>, Status> {
-        let who = credentials(&request);
-        let context = self.admit_to_shard(&who).await?;
+        let caller = credentials(&request);
+        let context = self.admit_to_shard(&caller).await?;
         let v1::AuditRequest {
             since_ms,
             user,
@@ -264,7 +264,7 @@ impl Cluster for Api {
             .await
             .map_err(Failure::from)?;
         let acts = found.acts.into_iter().map(act_out).collect();
-        self.long(
+        self.budgeted_response(
             &context,
             v1::AuditResponse {
                 acts,
@@ -277,8 +277,8 @@ impl Cluster for Api {
         &self,
         request: Request<v1::VersionRequest>,
     ) -> Result<Response<v1::VersionResponse>, Status> {
-        let who = credentials(&request);
-        let context = self.admit_to_node(&who).await?;
+        let caller = credentials(&request);
+        let context = self.admit_to_node(&caller).await?;
         let active = self.0.active_version(&context).map_err(Failure::from)?;
         let found = self
             .0
@@ -299,7 +299,7 @@ impl Cluster for Api {
                 writes,
             }
         });
-        self.long(
+        self.budgeted_response(
             &context,
             v1::VersionResponse {
                 active,
@@ -312,8 +312,8 @@ impl Cluster for Api {
         &self,
         request: Request<v1::RaiseVersionRequest>,
     ) -> Result<Response<v1::RaiseVersionResponse>, Status> {
-        let who = credentials(&request);
-        let context = self.admit(&who, String::new()).await?;
+        let caller = credentials(&request);
+        let context = self.admit(&caller, String::new()).await?;
         let v1::RaiseVersionRequest { to } = request.into_inner();
         let active = self
             .0
@@ -343,7 +343,7 @@ impl Cluster for Api {
         request: Request<v1::ShardsRequest>,
     ) -> Result<Response<v1::ShardsResponse>, Status> {
         let context = self.admit_to_node(&credentials(&request)).await?;
-        self.long(
+        self.budgeted_response(
             &context,
             overview_out(self.0.overview(&context).await.map_err(Failure::from)?),
         )
@@ -402,14 +402,10 @@ impl Cluster for Api {
 }
 
 /// Converts the replicas that a node reports. Those that it should have but does not report are listed as unreachable.
-fn replicas_out(
-    account: &NodeStatus,
-    all: &[NodeStatus],
-    layout: &Layout,
-) -> Vec<v1::ReplicaStatus> {
-    let name = &account.name;
-    let is_down = account.replicas.is_none();
-    let mut replicas = account.replicas.clone().unwrap_or_default();
+fn replicas_out(node: &NodeStatus, all: &[NodeStatus], layout: &Layout) -> Vec<v1::ReplicaStatus> {
+    let name = &node.name;
+    let is_down = node.replicas.is_none();
+    let mut replicas = node.replicas.clone().unwrap_or_default();
     for replica in &mut replicas {
         // A replica that lacks the last recovery serves nothing.
         replica.voter &= layout
@@ -420,7 +416,7 @@ fn replicas_out(
         entry.is_active && entry.to != *name && (entry.wants(name) || is_down && entry.uses(name))
     };
     let data_shards = layout.shards.iter().filter(votes).map(|entry| entry.id);
-    for shard in (is_down && !account.is_data_node)
+    for shard in (is_down && !node.is_data_node)
         .then_some(FIRST)
         .into_iter()
         .chain(data_shards)
@@ -436,7 +432,7 @@ fn replicas_out(
     }
     replicas
         .into_iter()
-        .map(|replica| replica_out(account, replica))
+        .map(|replica| replica_out(node, replica))
         .collect()
 }
 
@@ -451,7 +447,7 @@ fn has_all_recovered_voters(all: &[NodeStatus], shard: u32) -> bool {
     replicas().any(|it| it.role == "leader" && it.voters as usize == voters)
 }
 
-fn replica_out(account: &NodeStatus, replica: ReplicaStatus) -> v1::ReplicaStatus {
+fn replica_out(node: &NodeStatus, replica: ReplicaStatus) -> v1::ReplicaStatus {
     let role = match replica.role.as_str() {
         "leader" => v1::Role::Leader,
         "follower" => v1::Role::Follower,
@@ -468,8 +464,8 @@ fn replica_out(account: &NodeStatus, replica: ReplicaStatus) -> v1::ReplicaStatu
         _ => v1::DiskState::Unspecified,
     };
     v1::ReplicaStatus {
-        name: account.name.clone(),
-        id: account.id,
+        name: node.name.clone(),
+        id: node.id,
         shard: replica.shard,
         role: role.into(),
         term: replica.term,
@@ -480,19 +476,19 @@ fn replica_out(account: &NodeStatus, replica: ReplicaStatus) -> v1::ReplicaStatu
         purged: replica.purged,
         digest_index: replica.digest_index,
         digest: quorate_raft::hex(&replica.digest),
-        client_addr: account.client_addr.clone(),
+        client_addr: node.client_addr.clone(),
         disk_free: replica.disk_free,
         room: replica.room,
         reserve: replica.reserve,
         disk: disk.into(),
         log_stalled_ms: replica.log_stalled_ms,
         voter: if replica.shard == FIRST {
-            account.voter
+            node.voter
         } else {
             replica.voter
         },
         drained: replica.drained,
-        clock_ahead_ms: account.clock_ahead_ms,
+        clock_ahead_ms: node.clock_ahead_ms,
         data_loss_epoch: replica.data_loss_epoch,
         state_bytes: replica.state_bytes,
         state_free_bytes: replica.state_free_bytes,

@@ -12,19 +12,19 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 
 use super::Api;
-use super::credentials::Who;
+use super::credentials::Caller;
 use super::request_stream::Requests;
 use super::status::Failure;
 use crate::service::Context;
 use crate::service::reason::Reason;
 
 /// A stream without a request for this long is ended.
-const IDLE: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Answers the requests in order, until they end, the credentials are rejected, or the node stops.
 pub(super) fn responses(
     api: Api,
-    who: Who,
+    caller: Caller,
     requests: Requests<v1::CommitRequest>,
 ) -> impl Stream<Item = Result<v1::CommitResponse, Status>> + Send {
     let ended = api.0.until_stopping();
@@ -32,7 +32,7 @@ pub(super) fn responses(
         (requests, ended.clone()),
         |(mut requests, ended)| async move {
             let next = ended
-                .run_until_cancelled(tokio::time::timeout(IDLE, requests.next()))
+                .run_until_cancelled(tokio::time::timeout(IDLE_TIMEOUT, requests.next()))
                 .await?
                 .ok()?;
             let next =
@@ -42,10 +42,10 @@ pub(super) fn responses(
     );
     let answer = move |request: Result<v1::CommitRequest, Status>| {
         let api = api.clone();
-        let who = who.clone();
+        let caller = caller.clone();
         let ended = ended.clone();
         // Spawned, so that a client that stops reading does not block the admission queue.
-        let task = tokio::spawn(async move { api.commit_all(&who, request?, &ended).await });
+        let task = tokio::spawn(async move { api.commit_all(&caller, request?, &ended).await });
         let task = AbortOnDropHandle::new(task);
         async move { task.await.map_err(Failure::internal)? }
     };
@@ -55,7 +55,7 @@ pub(super) fn responses(
 impl Api {
     async fn commit_all(
         &self,
-        who: &Who,
+        caller: &Caller,
         request: v1::CommitRequest,
         ended: &CancellationToken,
     ) -> Result<v1::CommitResponse, Status> {
@@ -69,7 +69,7 @@ impl Api {
                 format!("transactions: must be 1 to {COMMIT_TRANSACTIONS_MAX}, not {count}");
             return Err(Failure::invalid(problem).into());
         };
-        let admitted = self.admit(who, first.namespace.clone()).await;
+        let admitted = self.admit(caller, first.namespace.clone()).await;
         if admitted
             .as_ref()
             .is_err_and(|failure| failure.told.reason == Reason::Unauthenticated)

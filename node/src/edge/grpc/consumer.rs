@@ -25,7 +25,7 @@ impl Consumer for Api {
         &self,
         request: Request<Streaming<v1::ReceiveRequest>>,
     ) -> Result<Response<Self::ReceiveStream>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let connection = connection(&request);
         let mut stream = request_stream::messages(request);
         let Some(Req::Attach(attach)) = stream.next().await.transpose()?.and_then(|r| r.request)
@@ -34,9 +34,9 @@ impl Consumer for Api {
                 Failure::invalid("the first request of a receive stream must be `attach`").into(),
             );
         };
-        let context = self.admit(&who, attach.namespace.clone()).await?;
+        let context = self.admit(&caller, attach.namespace.clone()).await?;
         let attach = attach_in(attach);
-        let share = self.share(&context, connection)?;
+        let share = self.count_connection(&context, connection)?;
         let events = self
             .0
             .consume(&context, attach, requests(stream, request_in))

@@ -11,7 +11,7 @@ use crate::service::connections::ConnectionId;
 
 /// The caller's credentials and the target shard, from a call's metadata.
 #[derive(Clone)]
-pub(super) struct Who {
+pub(super) struct Caller {
     pub(super) credentials: Credentials,
     pub(super) shard: Option<u32>,
 }
@@ -25,7 +25,7 @@ pub(super) fn shard_in(header: &[u8]) -> u32 {
 }
 
 /// A call's credentials. Falls back to the connection's client certificate.
-pub(super) fn credentials<T>(request: &Request<T>) -> Who {
+pub(super) fn credentials<T>(request: &Request<T>) -> Caller {
     let shard = request
         .metadata()
         .get(SHARD_HEADER)
@@ -44,7 +44,7 @@ pub(super) fn credentials<T>(request: &Request<T>) -> Who {
             .and_then(read)
             .unwrap_or(Credentials::Unreadable),
     };
-    Who { credentials, shard }
+    Caller { credentials, shard }
 }
 
 /// The connection that a call arrived on.

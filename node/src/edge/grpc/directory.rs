@@ -18,7 +18,7 @@ use crate::service::layout::Directory;
 const PART_BYTES: usize = 1 << 20;
 
 /// The timeout for a stream's first request.
-const FIRST_WITHIN: std::time::Duration = std::time::Duration::from_secs(5);
+const FIRST_REQUEST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 
 pub(crate) struct Api(Service);
 
@@ -164,7 +164,7 @@ impl Rpc for Api {
         request: Request<Streaming<wire::ShardRequest>>,
     ) -> Result<Response<Self::BackupStream>, Status> {
         let mut requests = request.into_inner();
-        let first = tokio::time::timeout(FIRST_WITHIN, requests.message())
+        let first = tokio::time::timeout(FIRST_REQUEST_TIMEOUT, requests.message())
             .await
             .unwrap_or(Ok(None));
         let wire::ShardRequest {

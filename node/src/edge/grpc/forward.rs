@@ -18,11 +18,11 @@ use crate::edge::forward::{Forwarded, Forwarder, Relayed};
 use crate::service::FIRST;
 
 /// The methods of `Cluster` that every node serves itself.
-const OF_NODE: [&str; 7] = [
+const NODE_METHODS: [&str; 7] = [
     "Members", "Status", "Version", "Diagnose", "Drain", "Locate", "Shards",
 ];
 /// The methods that every node with a replica of the shard serves itself.
-const OF_REPLICA: [&str; 3] = ["Compact", "Scrub", "Recover"];
+const REPLICA_METHODS: [&str; 3] = ["Compact", "Scrub", "Recover"];
 
 fn is_one_of(methods: &[&str], path: &str) -> bool {
     path.strip_prefix("/quorate.v1.Cluster/")
@@ -66,11 +66,11 @@ where
             .get(SHARD_HEADER)
             .map_or(FIRST, |value| shard_in(value.as_bytes()));
         let path = request.uri().path();
-        let needs_replica = is_one_of(&OF_REPLICA, path);
+        let needs_replica = is_one_of(&REPLICA_METHODS, path);
         // Health checks and reflection are local, too.
         if !self.forwarder.is_needed(shard)
             || !path.starts_with("/quorate.v1.")
-            || is_one_of(&OF_NODE, path)
+            || is_one_of(&NODE_METHODS, path)
             || path == "/quorate.v1.Users/WhoAmI" && self.forwarder.has_data_shards()
             || needs_replica && self.forwarder.has_replica(shard)
         {

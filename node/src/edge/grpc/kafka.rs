@@ -15,9 +15,9 @@ impl Kafka for Api {
         &self,
         request: Request<v1::ListKafkaOffsetsRequest>,
     ) -> Result<Response<v1::ListKafkaOffsetsResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::ListKafkaOffsetsRequest { namespace, group } = request.into_inner();
-        let context = self.admit(&who, namespace).await?;
+        let context = self.admit(&caller, namespace).await?;
         let (found, more) = self
             .0
             .group_offsets(&context, &group)
@@ -38,7 +38,7 @@ impl Kafka for Api {
             end,
             lag,
         };
-        self.long(
+        self.budgeted_response(
             &context,
             v1::ListKafkaOffsetsResponse {
                 offsets: found.into_iter().map(out).collect(),
@@ -73,7 +73,7 @@ impl Kafka for Api {
             topics,
         };
         let transactions = found.into_iter().map(out).collect();
-        self.long(
+        self.budgeted_response(
             &context,
             v1::ListKafkaTransactionsResponse { transactions, more },
         )
@@ -83,9 +83,9 @@ impl Kafka for Api {
         &self,
         request: Request<v1::AbortKafkaTransactionRequest>,
     ) -> Result<Response<v1::AbortKafkaTransactionResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::AbortKafkaTransactionRequest { namespace, id } = request.into_inner();
-        let context = self.admit(&who, namespace).await?;
+        let context = self.admit(&caller, namespace).await?;
         let aborted = self
             .0
             .abort_kafka_transaction(&context, id)

@@ -15,12 +15,12 @@ impl Kv for Api {
         &self,
         request: Request<v1::GetKvRequest>,
     ) -> Result<Response<v1::GetKvResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::GetKvRequest { namespace, keys } = request.into_inner();
-        let context = self.admit(&who, namespace).await?;
+        let context = self.admit(&caller, namespace).await?;
         let (entries, applied_index) = self.0.keys(&context, &keys).await.map_err(Failure::from)?;
         let entries = entries.into_iter().map(entry_out).collect();
-        self.long(
+        self.budgeted_response(
             &context,
             v1::GetKvResponse {
                 entries,
@@ -33,14 +33,14 @@ impl Kv for Api {
         &self,
         request: Request<v1::ListKvRequest>,
     ) -> Result<Response<v1::ListKvResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::ListKvRequest {
             namespace,
             prefix,
             after,
             limit,
         } = request.into_inner();
-        let context = self.admit(&who, namespace).await?;
+        let context = self.admit(&caller, namespace).await?;
         let found = self
             .0
             .list_keys(&context, &prefix, &after, limit)
@@ -48,7 +48,7 @@ impl Kv for Api {
             .map_err(Failure::from)?;
         let ((entries, more), applied_index) = found;
         let entries = entries.into_iter().map(entry_out).collect();
-        self.long(
+        self.budgeted_response(
             &context,
             v1::ListKvResponse {
                 entries,
@@ -62,7 +62,7 @@ impl Kv for Api {
         &self,
         request: Request<v1::AwaitKvRequest>,
     ) -> Result<Response<v1::AwaitKvResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let connection = connection(&request);
         let v1::AwaitKvRequest {
             namespace,
@@ -70,15 +70,15 @@ impl Kv for Api {
             version,
             wait_ms,
         } = request.into_inner();
-        let context = self.admit(&who, namespace).await?;
-        let _share = self.share(&context, connection.filter(|_| wait_ms > 0))?;
+        let context = self.admit(&caller, namespace).await?;
+        let _share = self.count_connection(&context, connection.filter(|_| wait_ms > 0))?;
         let found = self
             .0
             .await_key(&context, key, version, wait_ms)
             .await
             .map_err(Failure::from)?;
         let (entry, applied_index) = found;
-        self.long(
+        self.budgeted_response(
             &context,
             v1::AwaitKvResponse {
                 entry: entry.map(entry_out),

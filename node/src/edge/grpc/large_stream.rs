@@ -16,7 +16,7 @@ use tonic::body::Body;
 use tonic::{Response, Status};
 
 /// Ready messages are batched into one frame until it reaches this size.
-const GATHERED_BYTES: usize = 32 * 1024;
+const FRAME_TARGET_BYTES: usize = 32 * 1024;
 /// gRPC's compression flag and length.
 const PREFIX_BYTES: usize = 5;
 
@@ -66,7 +66,7 @@ impl<T: Message> http_body::Body for Encoded<T> {
         while let Some(messages) = self
             .messages
             .as_mut()
-            .filter(|_| data.len() < GATHERED_BYTES)
+            .filter(|_| data.len() < FRAME_TARGET_BYTES)
         {
             match messages.poll_next_unpin(cx) {
                 Poll::Ready(Some(Ok(message))) => {

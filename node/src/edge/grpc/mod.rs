@@ -53,7 +53,7 @@ use super::listen::answer::Whole;
 use super::listen::request::HalfRead;
 use crate::service::connections::{ConnectionId, Share};
 use crate::service::{Context, FIRST, Service, Target};
-use credentials::Who;
+use credentials::Caller;
 use request_stream::Requests;
 use status::Failure;
 
@@ -82,7 +82,7 @@ type Layers = Stack<
 #[derive(Clone)]
 pub struct Api(Service);
 
-fn finish(answer: Answer) -> Answer {
+fn finish_response(answer: Answer) -> Answer {
     status::with_reason(large_stream::replace_body(answer))
 }
 
@@ -103,40 +103,50 @@ impl Api {
         Self(service)
     }
 
-    async fn admit(&self, who: &Who, namespace: String) -> Result<Context, Failure> {
+    async fn admit(&self, caller: &Caller, namespace: String) -> Result<Context, Failure> {
         Ok(self
             .0
-            .admit_for(&who.credentials, Target::NamespaceIn(namespace, who.shard))
+            .admit_for(
+                &caller.credentials,
+                Target::NamespaceIn(namespace, caller.shard),
+            )
             .await?)
     }
 
     /// Admits a call that concerns the shard in its header.
-    async fn admit_to_shard(&self, who: &Who) -> Result<Context, Failure> {
+    async fn admit_to_shard(&self, caller: &Caller) -> Result<Context, Failure> {
         Ok(self
             .0
-            .admit_for(&who.credentials, Target::Shard(who.shard.unwrap_or(FIRST)))
+            .admit_for(
+                &caller.credentials,
+                Target::Shard(caller.shard.unwrap_or(FIRST)),
+            )
             .await?)
     }
 
     /// Admits a call that every node serves.
-    async fn admit_to_node(&self, who: &Who) -> Result<Context, Failure> {
-        Ok(self.0.admit_for(&who.credentials, Target::Node).await?)
+    async fn admit_to_node(&self, caller: &Caller) -> Result<Context, Failure> {
+        Ok(self.0.admit_for(&caller.credentials, Target::Node).await?)
     }
 
     /// Builds a potentially large response, which counts against the send budget until the client has read it.
-    fn long<T: prost::Message>(&self, context: &Context, answer: T) -> Result<Response<T>, Status> {
-        let room = self
+    fn budgeted_response<T: prost::Message>(
+        &self,
+        context: &Context,
+        answer: T,
+    ) -> Result<Response<T>, Status> {
+        let permit = self
             .0
             .send_budget()
             .try_acquire(context.owner(), answer.encoded_len())
             .map_err(Failure::from)?;
         let mut response = Response::new(answer);
-        response.extensions_mut().insert(Whole::new(room));
+        response.extensions_mut().insert(Whole::new(permit));
         Ok(response)
     }
 
     /// Counts a stream's connection against its limits, as long as the result is held.
-    fn share(
+    fn count_connection(
         &self,
         context: &Context,
         connection: Option<ConnectionId>,
@@ -185,7 +195,9 @@ impl Api {
             .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
             .layer(half_read)
             .layer(forwarder)
-            .layer(MapResponseLayer::new(finish as fn(Answer) -> Answer))
+            .layer(MapResponseLayer::new(
+                finish_response as fn(Answer) -> Answer,
+            ))
             .layer(MapRequestLayer::new(
                 request_stream::divert_body as fn(Call) -> Call,
             ))

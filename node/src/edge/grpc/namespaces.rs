@@ -19,13 +19,13 @@ impl Namespaces for Api {
         &self,
         request: Request<v1::CreateNamespaceRequest>,
     ) -> Result<Response<v1::CreateNamespaceResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::CreateNamespaceRequest {
             name,
             quotas,
             partitions,
         } = request.into_inner();
-        let context = self.admit(&who, String::new()).await?;
+        let context = self.admit(&caller, String::new()).await?;
         let created = self
             .0
             .create_namespace(&context, name, quotas_in(quotas), partitions)
@@ -39,13 +39,13 @@ impl Namespaces for Api {
         &self,
         request: Request<v1::UpdateNamespaceRequest>,
     ) -> Result<Response<v1::UpdateNamespaceResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::UpdateNamespaceRequest {
             name,
             quotas,
             revision,
         } = request.into_inner();
-        let context = self.admit(&who, String::new()).await?;
+        let context = self.admit(&caller, String::new()).await?;
         let updated = self
             .0
             .update_namespace(&context, &name, quotas_in(quotas), revision)
@@ -59,13 +59,13 @@ impl Namespaces for Api {
         &self,
         request: Request<v1::AddPartitionsRequest>,
     ) -> Result<Response<v1::AddPartitionsResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::AddPartitionsRequest {
             name,
             partitions,
             shards,
         } = request.into_inner();
-        let context = self.admit(&who, String::new()).await?;
+        let context = self.admit(&caller, String::new()).await?;
         let added = self
             .0
             .add_partitions(&context, &name, partitions, shards)
@@ -79,9 +79,9 @@ impl Namespaces for Api {
         &self,
         request: Request<v1::DeleteNamespaceRequest>,
     ) -> Result<Response<v1::DeleteNamespaceResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::DeleteNamespaceRequest { name } = request.into_inner();
-        let context = self.admit(&who, String::new()).await?;
+        let context = self.admit(&caller, String::new()).await?;
         self.0
             .delete_namespace(&context, &name)
             .await
@@ -93,25 +93,25 @@ impl Namespaces for Api {
         &self,
         request: Request<v1::ListNamespacesRequest>,
     ) -> Result<Response<v1::ListNamespacesResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::ListNamespacesRequest { after, limit } = request.into_inner();
-        let context = self.admit(&who, String::new()).await?;
+        let context = self.admit(&caller, String::new()).await?;
         let (found, more) = self
             .0
             .namespaces(&context, &after, limit)
             .await
             .map_err(Failure::from)?;
         let namespaces = found.into_iter().map(namespace_out).collect();
-        self.long(&context, v1::ListNamespacesResponse { namespaces, more })
+        self.budgeted_response(&context, v1::ListNamespacesResponse { namespaces, more })
     }
 
     async fn show(
         &self,
         request: Request<v1::ShowNamespaceRequest>,
     ) -> Result<Response<v1::ShowNamespaceResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::ShowNamespaceRequest { name } = request.into_inner();
-        let context = self.admit(&who, name).await?;
+        let context = self.admit(&caller, name).await?;
         let namespace = Some(namespace_out(
             self.0
                 .listed_namespace(&context)
@@ -127,15 +127,15 @@ impl Namespaces for Api {
         &self,
         request: Request<v1::OccupyRequest>,
     ) -> Result<Response<Self::OccupyStream>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let connection = connection(&request);
-        let context = self.admit(&who, request.into_inner().namespace).await?;
+        let context = self.admit(&caller, request.into_inner().namespace).await?;
         let ended = self
             .0
             .occupy(context.clone())
             .await
             .map_err(Failure::from)?;
-        let share = self.share(&context, connection)?;
+        let share = self.count_connection(&context, connection)?;
         let last = stream::once(async move {
             let _held = share;
             Err(Failure::from(QueryError::from(ended.await)).into())

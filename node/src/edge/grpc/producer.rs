@@ -25,7 +25,7 @@ impl Producer for Api {
         &self,
         request: Request<Streaming<v1::PublishRequest>>,
     ) -> Result<Response<Self::PublishStream>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let connection = connection(&request);
         let mut stream = request_stream::messages(request);
         let Some(Req::Open(open)) = stream.next().await.transpose()?.and_then(|r| r.request) else {
@@ -33,9 +33,9 @@ impl Producer for Api {
                 Failure::invalid("the first request of a publish stream must be `open`").into(),
             );
         };
-        let context = self.admit(&who, open.namespace.clone()).await?;
+        let context = self.admit(&caller, open.namespace.clone()).await?;
         let queue = open.queue.clone();
-        let share = self.share(&context, connection)?;
+        let share = self.count_connection(&context, connection)?;
         let batches = requests(stream, |request: v1::PublishRequest| {
             match request.request {
                 Some(Req::Batch(batch)) => Ok(batch_in(batch)),
@@ -71,13 +71,13 @@ impl Producer for Api {
         &self,
         request: Request<v1::ListProducersRequest>,
     ) -> Result<Response<v1::ListProducersResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::ListProducersRequest {
             namespace,
             after,
             limit,
         } = request.into_inner();
-        let context = self.admit(&who, namespace).await?;
+        let context = self.admit(&caller, namespace).await?;
         let found = self
             .0
             .producers(&context, &after, limit)
@@ -85,7 +85,7 @@ impl Producer for Api {
             .map_err(Failure::from)?;
         let ((sessions, more), applied_index) = found;
         let sessions = sessions.into_iter().map(session_out).collect();
-        self.long(
+        self.budgeted_response(
             &context,
             v1::ListProducersResponse {
                 sessions,

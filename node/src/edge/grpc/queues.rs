@@ -25,7 +25,7 @@ impl Queues for Api {
         &self,
         request: Request<v1::ReadRequest>,
     ) -> Result<Response<Self::ReadStream>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let connection = connection(&request);
         let v1::ReadRequest {
             namespace,
@@ -34,8 +34,8 @@ impl Queues for Api {
             count,
             follow,
         } = request.into_inner();
-        let context = self.admit(&who, namespace).await?;
-        let share = self.share(&context, connection.filter(|_| follow))?;
+        let context = self.admit(&caller, namespace).await?;
+        let share = self.count_connection(&context, connection.filter(|_| follow))?;
         let wanted = Wanted {
             queue,
             start: settings::start_in(start),
@@ -45,7 +45,7 @@ impl Queues for Api {
         let pages = self.0.read(&context, wanted).await.map_err(Failure::from)?;
         let parts = pages.map(move |page| {
             let _held = &share;
-            page.map(part_out).map_err(|e| Failure::from(e).into())
+            page.map(page_out).map_err(|e| Failure::from(e).into())
         });
         Ok(super::large_stream::response(parts))
     }
@@ -54,9 +54,9 @@ impl Queues for Api {
         &self,
         request: Request<v1::CreateQueueRequest>,
     ) -> Result<Response<v1::CreateQueueResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let request = request.into_inner();
-        let context = self.admit(&who, request.namespace.clone()).await?;
+        let context = self.admit(&caller, request.namespace.clone()).await?;
         let partitions = request.partitions;
         let command = create_in(request)?;
         let created = self
@@ -74,13 +74,13 @@ impl Queues for Api {
         &self,
         request: Request<v1::ListQueuesRequest>,
     ) -> Result<Response<v1::ListQueuesResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::ListQueuesRequest {
             namespace,
             after,
             limit,
         } = request.into_inner();
-        let context = self.admit(&who, namespace).await?;
+        let context = self.admit(&caller, namespace).await?;
         let found = self
             .0
             .queues(&context, &after, limit)
@@ -88,7 +88,7 @@ impl Queues for Api {
             .map_err(Failure::from)?;
         let ((queues, more), applied_index) = found;
         let queues = queues.into_iter().map(queue_out).collect();
-        self.long(
+        self.budgeted_response(
             &context,
             v1::ListQueuesResponse {
                 queues,
@@ -102,7 +102,7 @@ impl Queues for Api {
         &self,
         request: Request<v1::ShowQueueRequest>,
     ) -> Result<Response<v1::ShowQueueResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::ShowQueueRequest {
             namespace,
             name,
@@ -110,10 +110,10 @@ impl Queues for Api {
             partitions_only,
         } = request.into_inner();
         if partitions_only {
-            let target = Target::NamespaceIn(namespace, who.shard);
+            let target = Target::NamespaceIn(namespace, caller.shard);
             let context = self
                 .0
-                .admit_poll(&who.credentials, target)
+                .admit_poll(&caller.credentials, target)
                 .await
                 .map_err(Failure::from)?;
             let (found, applied_index) =
@@ -130,7 +130,7 @@ impl Queues for Api {
             };
             return Ok(Response::new(shown));
         }
-        let context = self.admit(&who, namespace).await?;
+        let context = self.admit(&caller, namespace).await?;
         let found = self.0.queue(&context, &name).await.map_err(Failure::from)?;
         let (queue, applied_index) = found;
         let (warnings, forwarded_from) = match check {
@@ -141,7 +141,7 @@ impl Queues for Api {
                 .map_err(Failure::from)?,
             false => Default::default(),
         };
-        self.long(
+        self.budgeted_response(
             &context,
             v1::ShowQueueResponse {
                 queue: Some(queue_out(queue)),
@@ -156,9 +156,9 @@ impl Queues for Api {
         &self,
         request: Request<v1::DeleteQueueRequest>,
     ) -> Result<Response<v1::DeleteQueueResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::DeleteQueueRequest { namespace, name } = request.into_inner();
-        let context = self.admit(&who, namespace).await?;
+        let context = self.admit(&caller, namespace).await?;
         self.0
             .delete_queue(&context, name)
             .await
@@ -170,14 +170,14 @@ impl Queues for Api {
         &self,
         request: Request<v1::UpdateQueueRequest>,
     ) -> Result<Response<v1::UpdateQueueResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::UpdateQueueRequest {
             namespace,
             name,
             settings,
             revision,
         } = request.into_inner();
-        let context = self.admit(&who, namespace).await?;
+        let context = self.admit(&caller, namespace).await?;
         let (queue, routes) = settings::queue_in(settings)?;
         let command = UpdateQueue {
             name,
@@ -198,7 +198,7 @@ impl Queues for Api {
         &self,
         request: Request<v1::RepartitionRequest>,
     ) -> Result<Response<v1::RepartitionResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::RepartitionRequest {
             namespace,
             name,
@@ -206,7 +206,7 @@ impl Queues for Api {
             remap_keys,
             is_raise,
         } = request.into_inner();
-        let context = self.admit(&who, namespace).await?;
+        let context = self.admit(&caller, namespace).await?;
         let done = match remap_keys && is_raise {
             true => self.0.raise_partitions(&context, name, partitions).await,
             false => {
@@ -223,9 +223,9 @@ impl Queues for Api {
         &self,
         request: Request<v1::PurgeQueueRequest>,
     ) -> Result<Response<v1::PurgeQueueResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::PurgeQueueRequest { namespace, name } = request.into_inner();
-        let context = self.admit(&who, namespace).await?;
+        let context = self.admit(&caller, namespace).await?;
         self.0
             .purge_queue(&context, name)
             .await
@@ -237,7 +237,7 @@ impl Queues for Api {
         &self,
         request: Request<v1::RescheduleRequest>,
     ) -> Result<Response<v1::RescheduleResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::RescheduleRequest {
             namespace,
             queue,
@@ -245,7 +245,7 @@ impl Queues for Api {
             deliver_at_ms,
             id,
         } = request.into_inner();
-        let context = self.admit(&who, namespace).await?;
+        let context = self.admit(&caller, namespace).await?;
         let command = Reschedule {
             queue,
             position,
@@ -264,7 +264,7 @@ impl Queues for Api {
         &self,
         request: Request<v1::PeekRequest>,
     ) -> Result<Response<v1::PeekResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::PeekRequest {
             namespace,
             queue,
@@ -273,7 +273,7 @@ impl Queues for Api {
             count,
             state,
         } = request.into_inner();
-        let context = self.admit(&who, namespace).await?;
+        let context = self.admit(&caller, namespace).await?;
         let peek = Peek {
             queue,
             subscription,
@@ -287,7 +287,7 @@ impl Queues for Api {
             .into_iter()
             .map(peeked_out)
             .collect::<Result<_, _>>()?;
-        self.long(
+        self.budgeted_response(
             &context,
             v1::PeekResponse {
                 messages,
@@ -301,13 +301,13 @@ impl Queues for Api {
         &self,
         request: Request<v1::StatRequest>,
     ) -> Result<Response<v1::StatResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::StatRequest {
             namespace,
             queue,
             subscription,
         } = request.into_inner();
-        let context = self.admit(&who, namespace).await?;
+        let context = self.admit(&caller, namespace).await?;
         let found = self
             .0
             .stat(&context, &queue, subscription)
@@ -329,7 +329,7 @@ impl Queues for Api {
         &self,
         request: Request<v1::MessageStatusRequest>,
     ) -> Result<Response<v1::MessageStatusResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::MessageStatusRequest {
             namespace,
             queue,
@@ -337,7 +337,7 @@ impl Queues for Api {
             id,
             wait_ms,
         } = request.into_inner();
-        let context = self.admit(&who, namespace).await?;
+        let context = self.admit(&caller, namespace).await?;
         let found = self
             .0
             .message_status(&context, (&queue, &subscription), &id, wait_ms)
@@ -356,21 +356,21 @@ impl Queues for Api {
                 response.result = finished.result;
             }
         }
-        self.long(&context, response)
+        self.budgeted_response(&context, response)
     }
 
     async fn trace(
         &self,
         request: Request<v1::TraceRequest>,
     ) -> Result<Response<v1::TraceResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::TraceRequest {
             namespace,
             queue,
             position,
             from,
         } = request.into_inner();
-        let context = self.admit(&who, namespace).await?;
+        let context = self.admit(&caller, namespace).await?;
         let found = self
             .0
             .trace(&context, &queue, position, from)
@@ -378,7 +378,7 @@ impl Queues for Api {
             .map_err(Failure::from)?;
         let (Trace { events, next }, applied_index) = found;
         let events = events.into_iter().map(event_out).collect();
-        self.long(
+        self.budgeted_response(
             &context,
             v1::TraceResponse {
                 events,
@@ -389,7 +389,7 @@ impl Queues for Api {
     }
 }
 
-fn part_out(page: Page) -> v1::ReadResponse {
+fn page_out(page: Page) -> v1::ReadResponse {
     let message = |Stored {
                        position,
                        published_at_ms,

@@ -15,12 +15,12 @@ impl Schedules for Api {
         &self,
         request: Request<v1::PutScheduleRequest>,
     ) -> Result<Response<v1::PutScheduleResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::PutScheduleRequest {
             namespace,
             schedule,
         } = request.into_inner();
-        let context = self.admit(&who, namespace).await?;
+        let context = self.admit(&caller, namespace).await?;
         let schedule = schedule_in(schedule.unwrap_or_default());
         let put = self
             .0
@@ -36,9 +36,9 @@ impl Schedules for Api {
         &self,
         request: Request<v1::DeleteScheduleRequest>,
     ) -> Result<Response<v1::DeleteScheduleResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::DeleteScheduleRequest { namespace, name } = request.into_inner();
-        let context = self.admit(&who, namespace).await?;
+        let context = self.admit(&caller, namespace).await?;
         self.0
             .delete_schedule(&context, &name)
             .await
@@ -50,16 +50,16 @@ impl Schedules for Api {
         &self,
         request: Request<v1::ListSchedulesRequest>,
     ) -> Result<Response<v1::ListSchedulesResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::ListSchedulesRequest { namespace, after } = request.into_inner();
-        let context = self.admit(&who, namespace).await?;
+        let context = self.admit(&caller, namespace).await?;
         let (found, more) = self
             .0
             .schedules(&context, &after)
             .await
             .map_err(Failure::from)?;
         let schedules = found.into_iter().map(schedule_out).collect();
-        self.long(&context, v1::ListSchedulesResponse { schedules, more })
+        self.budgeted_response(&context, v1::ListSchedulesResponse { schedules, more })
     }
 }
 

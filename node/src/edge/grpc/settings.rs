@@ -46,7 +46,7 @@ pub fn settings_in(
         per_key_inflight: settings.per_key_inflight,
         auto_ack: settings.auto_ack,
         max_lag: settings.max_lag,
-        on_lag: full_in("on_lag", settings.on_lag)?.into(),
+        on_lag: on_full_in("on_lag", settings.on_lag)?.into(),
         max_deaths: settings.max_deaths,
     };
     let v1::Forward {
@@ -95,7 +95,7 @@ pub fn settings_out(
         per_key_inflight: settings.per_key_inflight,
         auto_ack: settings.auto_ack,
         max_lag: settings.max_lag,
-        on_lag: full_out(settings.on_lag()).into(),
+        on_lag: on_full_out(settings.on_lag()).into(),
         max_deaths: settings.max_deaths,
         filter: filter.map(filter_out),
         forward: some.then_some(v1::Forward {
@@ -144,7 +144,7 @@ pub fn queue_in(
     settings: Option<v1::QueueSettings>,
 ) -> Result<(QueueSettings, Vec<String>), Failure> {
     let settings = settings.unwrap_or_default();
-    let on_full = full_in("on_full", settings.on_full)?;
+    let on_full = on_full_in("on_full", settings.on_full)?;
     let retain = retain_in(settings.retain.unwrap_or_default());
     let v1::QueueSettings {
         ttl_ms,
@@ -181,7 +181,7 @@ pub fn queue_in(
 
 /// Converts a queue's settings to their wire form.
 pub fn queue_out(settings: &QueueSettings, routes: Vec<String>) -> v1::QueueSettings {
-    let on_full = full_out(settings.on_full()).into();
+    let on_full = on_full_out(settings.on_full()).into();
     let retain = Some(retain_out(settings.retain));
     let QueueSettings {
         ttl_ms,
@@ -244,7 +244,7 @@ fn retain_out(retain: Retain) -> v1::Retain {
     }
 }
 
-fn full_in(field: &'static str, given: i32) -> Result<OnFull, Failure> {
+fn on_full_in(field: &'static str, given: i32) -> Result<OnFull, Failure> {
     match v1::OnFull::try_from(given) {
         Ok(v1::OnFull::Unspecified) => Ok(OnFull::Unspecified),
         Ok(v1::OnFull::Reject) => Ok(OnFull::Reject),
@@ -253,7 +253,7 @@ fn full_in(field: &'static str, given: i32) -> Result<OnFull, Failure> {
     }
 }
 
-fn full_out(on_full: OnFull) -> v1::OnFull {
+fn on_full_out(on_full: OnFull) -> v1::OnFull {
     match on_full {
         OnFull::Unspecified => v1::OnFull::Unspecified,
         OnFull::Reject => v1::OnFull::Reject,

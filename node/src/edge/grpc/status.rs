@@ -92,14 +92,14 @@ impl Failure {
                 told: told.action("back off, then retry with smaller messages"),
             });
         }
-        let says = format!("failed to decode the request: {}", status.message());
+        let message = format!("failed to decode the request: {}", status.message());
         let codes = [
             Code::OutOfRange,
             Code::InvalidArgument,
             Code::Internal,
             Code::Unimplemented,
         ];
-        codes.contains(&code).then(|| Self::invalid(says))
+        codes.contains(&code).then(|| Self::invalid(message))
     }
 
     /// An internal error, such as unreadable stored data.

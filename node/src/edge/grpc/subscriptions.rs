@@ -20,7 +20,7 @@ impl Subscriptions for Api {
         &self,
         request: Request<v1::CreateSubscriptionRequest>,
     ) -> Result<Response<v1::CreateSubscriptionResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::CreateSubscriptionRequest {
             namespace,
             queue,
@@ -28,7 +28,7 @@ impl Subscriptions for Api {
             settings,
             start,
         } = request.into_inner();
-        let context = self.admit(&who, namespace).await?;
+        let context = self.admit(&caller, namespace).await?;
         let (settings, filter, forward) = settings::settings_in(settings)?;
         let start = settings::start_in(start);
         let shown = (filter.clone(), forward.clone());
@@ -57,12 +57,12 @@ impl Subscriptions for Api {
         &self,
         request: Request<v1::ListSubscriptionsRequest>,
     ) -> Result<Response<v1::ListSubscriptionsResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::ListSubscriptionsRequest { namespace, queue } = request.into_inner();
-        let context = self.admit(&who, namespace).await?;
+        let context = self.admit(&caller, namespace).await?;
         let (subs, applied_index) = self.0.subs(&context, &queue).await.map_err(Failure::from)?;
         let subscriptions = subs.into_iter().map(sub_out).collect();
-        self.long(
+        self.budgeted_response(
             &context,
             v1::ListSubscriptionsResponse {
                 subscriptions,
@@ -75,7 +75,7 @@ impl Subscriptions for Api {
         &self,
         request: Request<v1::UpdateSubscriptionRequest>,
     ) -> Result<Response<v1::UpdateSubscriptionResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::UpdateSubscriptionRequest {
             namespace,
             queue,
@@ -83,7 +83,7 @@ impl Subscriptions for Api {
             settings,
             revision,
         } = request.into_inner();
-        let context = self.admit(&who, namespace).await?;
+        let context = self.admit(&caller, namespace).await?;
         let (settings, filter, forward) = settings::settings_in(settings)?;
         let command = UpdateSub {
             queue,
@@ -106,14 +106,14 @@ impl Subscriptions for Api {
         &self,
         request: Request<v1::SetOptionsRequest>,
     ) -> Result<Response<v1::SetOptionsResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::SetOptionsRequest {
             namespace,
             queue,
             name,
             options,
         } = request.into_inner();
-        let context = self.admit(&who, namespace).await?;
+        let context = self.admit(&caller, namespace).await?;
         let v1::SubscriptionOptions {
             keep_status_ms,
             rate,
@@ -147,13 +147,13 @@ impl Subscriptions for Api {
         &self,
         request: Request<v1::DeleteSubscriptionRequest>,
     ) -> Result<Response<v1::DeleteSubscriptionResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::DeleteSubscriptionRequest {
             namespace,
             queue,
             name,
         } = request.into_inner();
-        let context = self.admit(&who, namespace).await?;
+        let context = self.admit(&caller, namespace).await?;
         self.0
             .delete_sub(&context, queue, name)
             .await
@@ -165,14 +165,14 @@ impl Subscriptions for Api {
         &self,
         request: Request<v1::PauseSubscriptionRequest>,
     ) -> Result<Response<v1::PauseSubscriptionResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::PauseSubscriptionRequest {
             namespace,
             queue,
             name,
             paused,
         } = request.into_inner();
-        let context = self.admit(&who, namespace).await?;
+        let context = self.admit(&caller, namespace).await?;
         let command = Pause {
             queue,
             name,
@@ -190,14 +190,14 @@ impl Subscriptions for Api {
         &self,
         request: Request<v1::SeekRequest>,
     ) -> Result<Response<v1::SeekResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::SeekRequest {
             namespace,
             queue,
             name,
             to,
         } = request.into_inner();
-        let context = self.admit(&who, namespace).await?;
+        let context = self.admit(&caller, namespace).await?;
         let command = Seek {
             queue,
             name,
@@ -216,13 +216,13 @@ impl Subscriptions for Api {
         &self,
         request: Request<v1::ExplainRequest>,
     ) -> Result<Response<v1::ExplainResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::ExplainRequest {
             namespace,
             queue,
             subscription,
         } = request.into_inner();
-        let context = self.admit(&who, namespace).await?;
+        let context = self.admit(&caller, namespace).await?;
         let found = self
             .0
             .explain(&context, &queue, &subscription)
@@ -230,7 +230,7 @@ impl Subscriptions for Api {
             .map_err(Failure::from)?;
         let (obstacles, applied_index) = found;
         let obstacles = obstacles.into_iter().map(obstacle_out).collect();
-        self.long(
+        self.budgeted_response(
             &context,
             v1::ExplainResponse {
                 obstacles,
@@ -243,13 +243,13 @@ impl Subscriptions for Api {
         &self,
         request: Request<v1::ConsumersRequest>,
     ) -> Result<Response<v1::ConsumersResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::ConsumersRequest {
             namespace,
             queue,
             subscription,
         } = request.into_inner();
-        let context = self.admit(&who, namespace).await?;
+        let context = self.admit(&caller, namespace).await?;
         let found = self
             .0
             .consumers(&context, &queue, &subscription)
@@ -257,7 +257,7 @@ impl Subscriptions for Api {
             .map_err(Failure::from)?;
         let (consumers, applied_index) = found;
         let consumers = consumers.into_iter().map(consumer_out).collect();
-        self.long(
+        self.budgeted_response(
             &context,
             v1::ConsumersResponse {
                 consumers,
@@ -270,9 +270,9 @@ impl Subscriptions for Api {
         &self,
         request: Request<v1::UnparkRequest>,
     ) -> Result<Response<v1::UnparkResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let request = request.into_inner();
-        let context = self.admit(&who, request.namespace).await?;
+        let context = self.admit(&caller, request.namespace).await?;
         let action = match v1::UnparkAction::try_from(request.action) {
             Ok(v1::UnparkAction::Redrive) => Action::Redrive,
             Ok(v1::UnparkAction::Discard) => Action::Discard,

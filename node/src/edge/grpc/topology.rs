@@ -23,7 +23,7 @@ impl Topology for Api {
         &self,
         request: Request<v1::DeclareQueueRequest>,
     ) -> Answer<v1::TopologyChanged> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::DeclareQueueRequest {
             queue,
             options,
@@ -31,7 +31,7 @@ impl Topology for Api {
         } = request.into_inner();
         let context = self
             .admit(
-                &who,
+                &caller,
                 queue
                     .as_ref()
                     .map(|queue| queue.namespace.clone())
@@ -56,9 +56,9 @@ impl Topology for Api {
         &self,
         request: Request<v1::GetDeclaredQueueRequest>,
     ) -> Answer<v1::DeclaredQueue> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::GetDeclaredQueueRequest { namespace, name } = request.into_inner();
-        let context = self.admit(&who, namespace).await?;
+        let context = self.admit(&caller, namespace).await?;
         let (found, applied_index) = self
             .0
             .declared_queue(&context, &name)
@@ -78,9 +78,9 @@ impl Topology for Api {
         &self,
         request: Request<v1::RenewQueueRequest>,
     ) -> Answer<v1::TopologyChanged> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::RenewQueueRequest { namespace, name } = request.into_inner();
-        let context = self.admit(&who, namespace).await?;
+        let context = self.admit(&caller, namespace).await?;
         changed(self.0.renew_queue(&context, name).await)
     }
 
@@ -88,14 +88,14 @@ impl Topology for Api {
         &self,
         request: Request<v1::RemoveQueueRequest>,
     ) -> Answer<v1::TopologyChanged> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::RemoveQueueRequest {
             namespace,
             name,
             if_unused,
             if_empty,
         } = request.into_inner();
-        let context = self.admit(&who, namespace).await?;
+        let context = self.admit(&caller, namespace).await?;
         let command = RemoveQueue {
             name,
             if_unused,
@@ -109,13 +109,13 @@ impl Topology for Api {
         &self,
         request: Request<v1::DeclareExchangeRequest>,
     ) -> Answer<v1::TopologyChanged> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::DeclareExchangeRequest {
             namespace,
             exchange,
             replace,
         } = request.into_inner();
-        let context = self.admit(&who, namespace).await?;
+        let context = self.admit(&caller, namespace).await?;
         let v1::Exchange {
             name,
             kind,
@@ -144,13 +144,13 @@ impl Topology for Api {
         &self,
         request: Request<v1::ListExchangesRequest>,
     ) -> Answer<v1::ListExchangesResponse> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::ListExchangesRequest {
             namespace,
             after,
             name,
         } = request.into_inner();
-        let context = self.admit(&who, namespace).await?;
+        let context = self.admit(&caller, namespace).await?;
         let found = match name {
             Some(name) => self
                 .0
@@ -160,7 +160,7 @@ impl Topology for Api {
             None => self.0.exchanges(&context, after).await,
         };
         let (found, more) = found.map_err(Failure::from)?;
-        self.long(
+        self.budgeted_response(
             &context,
             v1::ListExchangesResponse {
                 exchanges: found.into_iter().map(exchange_out).collect(),
@@ -173,24 +173,24 @@ impl Topology for Api {
         &self,
         request: Request<v1::RemoveExchangeRequest>,
     ) -> Answer<v1::TopologyChanged> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::RemoveExchangeRequest {
             namespace,
             name,
             if_unused,
         } = request.into_inner();
-        let context = self.admit(&who, namespace).await?;
+        let context = self.admit(&caller, namespace).await?;
         changed(self.0.remove_exchange(&context, name, if_unused).await)
     }
 
     async fn bind(&self, request: Request<v1::BindRequest>) -> Answer<v1::TopologyChanged> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::BindRequest {
             namespace,
             binding,
             remove,
         } = request.into_inner();
-        let context = self.admit(&who, namespace).await?;
+        let context = self.admit(&caller, namespace).await?;
         changed(
             self.0
                 .bind(&context, binding_in(binding.unwrap_or_default()), remove)
@@ -202,7 +202,7 @@ impl Topology for Api {
         &self,
         request: Request<v1::ListBindingsRequest>,
     ) -> Answer<v1::ListBindingsResponse> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::ListBindingsRequest {
             namespace,
             name,
@@ -210,7 +210,7 @@ impl Topology for Api {
             cursor,
             only_stopped,
         } = request.into_inner();
-        let context = self.admit(&who, namespace).await?;
+        let context = self.admit(&caller, namespace).await?;
         let which = if to_queue {
             Bindings::ToQueue(&name)
         } else {
@@ -222,7 +222,7 @@ impl Topology for Api {
         };
         let (found, cursor) = page.map_err(Failure::from)?;
         let bindings = found.into_iter().map(binding_out).collect();
-        self.long(
+        self.budgeted_response(
             &context,
             v1::ListBindingsResponse {
                 bindings,

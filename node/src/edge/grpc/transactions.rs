@@ -27,9 +27,9 @@ impl Transactions for Api {
         &self,
         request: Request<v1::OpenProducer>,
     ) -> Result<Response<v1::ProducerOpened>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let open = request.into_inner();
-        let context = self.admit(&who, open.namespace.clone()).await?;
+        let context = self.admit(&caller, open.namespace.clone()).await?;
         let queue = open.queue.clone();
         let opened = self
             .0
@@ -46,9 +46,9 @@ impl Transactions for Api {
         &self,
         request: Request<v1::TransactRequest>,
     ) -> Result<Response<v1::TransactResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let request = request.into_inner();
-        let context = self.admit(&who, request.namespace.clone()).await?;
+        let context = self.admit(&caller, request.namespace.clone()).await?;
         Ok(Response::new(self.transact_as(&context, request).await?))
     }
 
@@ -58,10 +58,10 @@ impl Transactions for Api {
         &self,
         request: Request<Streaming<v1::CommitRequest>>,
     ) -> Result<Response<Self::CommitStream>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         Ok(Response::new(Box::pin(commit::responses(
             self.clone(),
-            who,
+            caller,
             request_stream::messages(request),
         ))))
     }

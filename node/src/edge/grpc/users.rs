@@ -19,14 +19,14 @@ impl Users for Api {
         &self,
         request: Request<v1::CreateUserRequest>,
     ) -> Result<Response<v1::CreateUserResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::CreateUserRequest {
             name,
             password,
             grants,
             token,
         } = request.into_inner();
-        let context = self.admit(&who, String::new()).await?;
+        let context = self.admit(&caller, String::new()).await?;
         let password = Some(Secret::new(password));
         let change = Change {
             password,
@@ -45,14 +45,14 @@ impl Users for Api {
         &self,
         request: Request<v1::UpdateUserRequest>,
     ) -> Result<Response<v1::UpdateUserResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::UpdateUserRequest {
             name,
             password,
             grant,
             revoke,
         } = request.into_inner();
-        let context = self.admit(&who, String::new()).await?;
+        let context = self.admit(&caller, String::new()).await?;
         let grants = |grants: Vec<v1::Grant>| grants.into_iter().map(grant_in).collect();
         let change = Change {
             password: password.map(Secret::new),
@@ -70,9 +70,9 @@ impl Users for Api {
         &self,
         request: Request<v1::DeleteUserRequest>,
     ) -> Result<Response<v1::DeleteUserResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::DeleteUserRequest { name } = request.into_inner();
-        let context = self.admit(&who, String::new()).await?;
+        let context = self.admit(&caller, String::new()).await?;
         self.0
             .delete_user(&context, &name)
             .await
@@ -84,15 +84,15 @@ impl Users for Api {
         &self,
         request: Request<v1::ListUsersRequest>,
     ) -> Result<Response<v1::ListUsersResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::ListUsersRequest { after, limit } = request.into_inner();
-        let context = self.admit(&who, String::new()).await?;
+        let context = self.admit(&caller, String::new()).await?;
         let (users, more) = self
             .0
             .users(&context, &after, limit)
             .await
             .map_err(Failure::from)?;
-        self.long(
+        self.budgeted_response(
             &context,
             v1::ListUsersResponse {
                 users: users.into_iter().map(user_out).collect(),
@@ -105,14 +105,14 @@ impl Users for Api {
         &self,
         request: Request<v1::CreateTokenRequest>,
     ) -> Result<Response<v1::CreateTokenResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::CreateTokenRequest {
             user,
             token,
             ttl_ms,
         } = request.into_inner();
         let v1::NewToken { name, hash } = token.unwrap_or_default();
-        let context = self.admit(&who, String::new()).await?;
+        let context = self.admit(&caller, String::new()).await?;
         self.0
             .create_token(&context, &user, (name, hash), ttl_ms)
             .await
@@ -124,9 +124,9 @@ impl Users for Api {
         &self,
         request: Request<v1::RevokeTokenRequest>,
     ) -> Result<Response<v1::RevokeTokenResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::RevokeTokenRequest { user, name } = request.into_inner();
-        let context = self.admit(&who, String::new()).await?;
+        let context = self.admit(&caller, String::new()).await?;
         self.0
             .revoke_token(&context, &user, &name)
             .await
@@ -138,8 +138,8 @@ impl Users for Api {
         &self,
         request: Request<v1::WhoAmIRequest>,
     ) -> Result<Response<v1::WhoAmIResponse>, Status> {
-        let who = credentials(&request);
-        let context = self.admit_to_node(&who).await?;
+        let caller = credentials(&request);
+        let context = self.admit_to_node(&caller).await?;
         let found = self.0.who_am_i(&context).await.map_err(Failure::from)?;
         let mut response = v1::WhoAmIResponse::default();
         if let Some((user, by)) = found {
@@ -158,7 +158,7 @@ impl Users for Api {
         &self,
         request: Request<v1::CanRequest>,
     ) -> Result<Response<v1::CanResponse>, Status> {
-        let who = credentials(&request);
+        let caller = credentials(&request);
         let v1::CanRequest {
             user,
             namespace,
@@ -166,7 +166,7 @@ impl Users for Api {
             resource,
             name,
         } = request.into_inner();
-        let context = self.admit(&who, namespace).await?;
+        let context = self.admit(&caller, namespace).await?;
         let permission = Permission::try_from(permission).map_err(|_| {
             Failure::not_known(
                 "permission",

@@ -18,7 +18,7 @@ use hyper::body::Incoming;
 
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(super) struct Complete {
+pub(super) struct CheckedBody {
     /// `None` after its end.
     body: Option<Incoming>,
     is_http2: bool,
@@ -26,8 +26,8 @@ pub(super) struct Complete {
     awaits_continue: bool,
 }
 
-impl Complete {
-    pub(super) fn require(request: Request<Incoming>) -> Request<Self> {
+impl CheckedBody {
+    pub(super) fn wrap(request: Request<Incoming>) -> Request<Self> {
         let is_http2 = request.version() == Version::HTTP_2;
         let awaits_continue = request.headers().contains_key(http::header::EXPECT);
         request.map(|body| Self {
@@ -38,7 +38,7 @@ impl Complete {
     }
 }
 
-impl Body for Complete {
+impl Body for CheckedBody {
     type Data = Bytes;
     type Error = BoxError;
 
@@ -70,7 +70,7 @@ impl Body for Complete {
     }
 }
 
-impl Drop for Complete {
+impl Drop for CheckedBody {
     fn drop(&mut self) {
         if !self.is_http2
             && !self.awaits_continue

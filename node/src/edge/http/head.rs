@@ -16,20 +16,20 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Counts the starts and ends of a connection's requests, so it is odd while one is being handled.
 #[derive(Clone, Default)]
-pub(super) struct Heads(Arc<AtomicU64>);
+pub(super) struct HeadTracker(Arc<AtomicU64>);
 
 /// A request is being handled until this is dropped.
-pub(super) struct Handling(Heads);
+pub(super) struct RequestGuard(HeadTracker);
 
-impl Heads {
+impl HeadTracker {
     /// Records that a request's head has arrived.
-    pub(super) fn complete(&self, version: http::Version) -> Option<Handling> {
+    pub(super) fn complete(&self, version: http::Version) -> Option<RequestGuard> {
         if version == http::Version::HTTP_2 {
             self.stop();
             return None;
         }
         self.0.fetch_add(1, Ordering::Relaxed);
-        Some(Handling(self.clone()))
+        Some(RequestGuard(self.clone()))
     }
 
     /// Disables the timeout permanently. HTTP/2 sends frames between requests, and has its own keep-alive.
@@ -37,8 +37,8 @@ impl Heads {
         self.0.store(1, Ordering::Relaxed);
     }
 
-    pub(super) fn watch<T>(self, io: T) -> Watched<T> {
-        Watched {
+    pub(super) fn watch<T>(self, io: T) -> HeadTimeoutIo<T> {
+        HeadTimeoutIo {
             io,
             heads: self,
             begun: None,
@@ -47,22 +47,22 @@ impl Heads {
     }
 }
 
-impl Drop for Handling {
+impl Drop for RequestGuard {
     fn drop(&mut self) {
         self.0.0.fetch_add(1, Ordering::Relaxed);
     }
 }
 
-pub(super) struct Watched<T> {
+pub(super) struct HeadTimeoutIo<T> {
     io: T,
-    heads: Heads,
+    heads: HeadTracker,
     /// The counter's value and the time when the current head began.
     begun: Option<(u64, Instant)>,
     /// Created only for a head that does not arrive in one piece.
     timer: Option<Pin<Box<Sleep>>>,
 }
 
-impl<T: AsyncRead + Unpin> AsyncRead for Watched<T> {
+impl<T: AsyncRead + Unpin> AsyncRead for HeadTimeoutIo<T> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -91,7 +91,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for Watched<T> {
     }
 }
 
-impl<T: AsyncWrite + Unpin> AsyncWrite for Watched<T> {
+impl<T: AsyncWrite + Unpin> AsyncWrite for HeadTimeoutIo<T> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -118,7 +118,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn header_timeout_starts_with_the_first_byte() {
         let (mut client, server) = tokio::io::duplex(64);
-        let heads = Heads::default();
+        let heads = HeadTracker::default();
         let mut server = heads.clone().watch(server);
         let mut read = async || {
             tokio::time::timeout(2 * HEAD_TIMEOUT, server.read_u8())

@@ -32,7 +32,7 @@ type Answer = (StatusCode, Json<Value>);
 
 /// The state of the health and metrics handlers.
 #[derive(Clone)]
-struct Shown {
+struct HealthState {
     service: Service,
     /// The connection slots of all ports.
     connections: Vec<Slots>,
@@ -56,11 +56,11 @@ pub fn routes(service: Service, connections: Vec<Slots>, secured: Option<Secured
         .is_some_and(|secured| secured.only_by_token);
     let acceptors = secured.map_or_else(Vec::new, |secured| secured.acceptors);
     Router::new()
-        .route("/livez", get(async || answer(&[])))
+        .route("/livez", get(async || probe_response(&[])))
         .route("/startupz", get(startupz))
         .route("/readyz", get(readyz))
         .route("/metrics", get(metrics))
-        .with_state(Shown {
+        .with_state(HealthState {
             service,
             connections,
             only_by_token,
@@ -68,33 +68,33 @@ pub fn routes(service: Service, connections: Vec<Slots>, secured: Option<Secured
         })
 }
 
-async fn startupz(State(Shown { service, .. }): State<Shown>) -> Answer {
-    answer(&[("member", service.is_member())])
+async fn startupz(State(HealthState { service, .. }): State<HealthState>) -> Answer {
+    probe_response(&[("member", service.is_member())])
 }
 
-async fn readyz(State(Shown { service, .. }): State<Shown>) -> Answer {
-    answer(&service.readiness())
+async fn readyz(State(HealthState { service, .. }): State<HealthState>) -> Answer {
+    probe_response(&service.readiness())
 }
 
 /// Serves node metrics to anyone. With credentials, adds those of the queues that the user may see.
-async fn metrics(State(shown): State<Shown>, headers: HeaderMap) -> Response {
+async fn metrics(State(state): State<HealthState>, headers: HeaderMap) -> Response {
     let given = headers
         .get(AUTHORIZATION)
         .map(|value| value.to_str().ok().and_then(credentials::read));
     let given = match given {
         Some(read) => Some(read.unwrap_or(Credentials::Unreadable)),
-        None => (!shown.only_by_token).then_some(Credentials::None),
+        None => (!state.only_by_token).then_some(Credentials::None),
     };
-    let Ok(mut samples) = shown.service.metrics(given.as_ref()).await else {
+    let Ok(mut samples) = state.service.metrics(given.as_ref()).await else {
         return StatusCode::UNAUTHORIZED.into_response();
     };
-    for (port, open) in shown.connections.iter().map(Slots::open_now) {
+    for (port, open) in state.connections.iter().map(Slots::open_now) {
         samples.add(&CONNECTIONS, &[port], open as u64);
     }
     samples.add(
         &CERTIFICATE,
         &[],
-        shown
+        state
             .acceptors
             .iter()
             .map(|port| port.expires())
@@ -108,7 +108,7 @@ async fn metrics(State(shown): State<Shown>, headers: HeaderMap) -> Response {
 }
 
 /// 200 if every check passes, otherwise 503 with the names of the failing checks.
-fn answer(checks: &[(&str, bool)]) -> Answer {
+fn probe_response(checks: &[(&str, bool)]) -> Answer {
     let failing: Vec<&str> = checks
         .iter()
         .filter(|(_, holds)| !holds)

@@ -24,8 +24,8 @@ use tower::ServiceExt as _;
 
 use super::listen::slots::Slots;
 use super::listen::{self, Guarded};
-use complete::Complete;
-use head::Heads;
+use complete::CheckedBody;
+use head::HeadTracker;
 
 /// The limit on a request's line and headers, which can carry a message's key and headers.
 const HEAD_BYTES_MAX: u32 = 128 * 1024;
@@ -89,13 +89,13 @@ async fn serve_connection(
     stop: CancellationToken,
 ) -> Result<(), String> {
     let connection = io.connect_info();
-    let heads = Heads::default();
+    let heads = HeadTracker::default();
     let is_forwarded = connection.is_forwarded;
     let timed = heads.clone();
     let service = service_fn(move |mut request: http::Request<Incoming>| {
         request.extensions_mut().insert(connection.clone());
         let handling = heads.complete(request.version());
-        let response = router.clone().oneshot(Complete::require(request));
+        let response = router.clone().oneshot(CheckedBody::wrap(request));
         async move {
             let _handling = handling;
             Ok::<_, Infallible>(response.await.unwrap_or_else(|never| match never {}))

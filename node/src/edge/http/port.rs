@@ -10,7 +10,7 @@ pub use crate::edge::credentials::read as read_credentials;
 use crate::edge::forward::Forwarder;
 pub use crate::edge::forward::{Forwarded, Lost};
 pub use crate::edge::listen::Connection;
-use crate::edge::listen::answer::Taken;
+use crate::edge::listen::answer::TrackedBody;
 use crate::edge::listen::request::HalfRead;
 pub use crate::edge::listen::request::{BYTES_PER_SECOND_MIN, MESSAGE_TIMEOUT, SHORT_BYTES_MAX};
 pub use crate::edge::listen::slots::Call;
@@ -72,7 +72,7 @@ impl Port {
     /// Keeps the call open until the response is sent. A client that stops reading may be disconnected.
     pub fn end_call(&self, response: Response<Body>, call: Call) -> Response<Body> {
         let response = response.map(tonic::body::Body::new);
-        Taken::around(response, Some(call), self.service.send_budget()).map(Body::new)
+        TrackedBody::wrap(response, Some(call), self.service.send_budget()).map(Body::new)
     }
 
     /// Whether another node leads the shard, so that its requests have to be forwarded.

@@ -33,12 +33,12 @@ impl Whole {
 }
 
 /// A response body that tracks how much of it the client has read.
-pub(in crate::edge) struct Taken {
+pub(in crate::edge) struct TrackedBody {
     body: Body,
     _call: Option<Call>,
     taker: Option<Taker>,
     /// Whether the last poll yielded a frame.
-    handed: bool,
+    yielded_frame: bool,
     /// Held until the client has read the response.
     permit: Option<Whole>,
     /// The part of a large frame that the transport has not been given yet.
@@ -48,20 +48,20 @@ pub(in crate::edge) struct Taken {
 }
 
 /// A large frame, which signals when it is dropped.
-struct Tracked {
+struct TrackedFrame {
     data: Bytes,
     _dropped: oneshot::Sender<()>,
 }
 
-impl AsRef<[u8]> for Tracked {
+impl AsRef<[u8]> for TrackedFrame {
     fn as_ref(&self) -> &[u8] {
         &self.data
     }
 }
 
-impl Taken {
+impl TrackedBody {
     /// Wraps the body of the response to `call`.
-    pub(in crate::edge) fn around(
+    pub(in crate::edge) fn wrap(
         mut answer: Response<Body>,
         call: Option<Call>,
         send_budget: &SendBudget,
@@ -77,7 +77,7 @@ impl Taken {
                 body,
                 _call: call,
                 taker,
-                handed: false,
+                yielded_frame: false,
                 permit,
                 rest,
                 written,
@@ -92,7 +92,7 @@ impl Taken {
                 let _ = ready!(written.poll_unpin(cx));
                 self.written = None;
             }
-            if self.handed {
+            if self.yielded_frame {
                 self.permit = None;
             }
             match ready!(Pin::new(&mut self.body).poll_frame(cx))
@@ -100,7 +100,7 @@ impl Taken {
             {
                 Some(Ok(Ok(data))) if data.len() > LEAST_BYTES => {
                     let (_dropped, written) = oneshot::channel();
-                    self.rest = Bytes::from_owner(Tracked { data, _dropped });
+                    self.rest = Bytes::from_owner(TrackedFrame { data, _dropped });
                     self.written = Some(written);
                 }
                 other => {
@@ -118,7 +118,7 @@ impl Taken {
     }
 }
 
-impl http_body::Body for Taken {
+impl http_body::Body for TrackedBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -130,9 +130,9 @@ impl http_body::Body for Taken {
         if frame.is_pending() && self.written.is_some() {
             return frame;
         }
-        self.handed = matches!(frame, Poll::Ready(Some(_)));
+        self.yielded_frame = matches!(frame, Poll::Ready(Some(_)));
         match &self.taker {
-            Some(taker) if self.handed => taker.handed(),
+            Some(taker) if self.yielded_frame => taker.handed(),
             Some(taker) => taker.took(),
             None => {}
         }

@@ -11,7 +11,7 @@ pub const PEER_CONNECTIONS_MAX: usize = 192;
 /// The limit on HTTP connections for health checks. One that uses the HTTP API counts as a client connection instead.
 pub const HTTP_CONNECTIONS_MAX: usize = 64;
 /// Below this open file limit, the node logs a warning.
-const FEW: u64 = 4096;
+const LOW_OPEN_FILES: u64 = 4096;
 
 // A common limit is 1024, and clients need some of that.
 const _: () = assert!(RESERVED < 512);
@@ -32,7 +32,7 @@ pub(crate) struct Budget {
 
 impl Budget {
     /// Resizes the connection limits for this many data shard replicas and other nodes.
-    pub(crate) fn fit(&self, replicas: usize, nodes: usize) {
+    pub(crate) fn resize_for(&self, replicas: usize, nodes: usize) {
         self.peers
             .resize(PEER_CONNECTIONS_MAX + replicas * PER_REPLICA.0 + nodes * PER_NODE.0);
         let lacking = (replicas * PER_REPLICA.1 + nodes * PER_NODE.1).saturating_sub(self.spare);
@@ -57,7 +57,7 @@ pub fn raise() -> u64 {
         tracing::warn!("failed to raise the open file limit: {e}");
     }
     let now = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    if now < FEW {
+    if now < LOW_OPEN_FILES {
         tracing::warn!(
             open_files_max = now,
             "the open file limit is low and restricts connections; raise the hard limit (ulimit -Hn, \

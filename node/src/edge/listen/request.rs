@@ -26,9 +26,9 @@ use tokio::time::{Instant, Sleep};
 use tonic::Status;
 use tonic::body::Body;
 
-use super::answer::Taken;
+use super::answer::TrackedBody;
 use super::guard::Connection;
-use super::slots::{Slot, Wait};
+use super::slots::{Slot, WaitGuard};
 use crate::edge::grpc::status::Failure;
 use crate::service::send_budget::SendBudget;
 
@@ -45,7 +45,7 @@ pub const SHORT_BYTES_MAX: usize = 64 * 1024;
 /// The budget for partially received small messages, in bytes.
 const SHORT_BUDGET_BYTES: usize = 32 * 1024 * 1024;
 /// A shorter message counts as this long.
-const LEAST_BYTES: usize = 1024;
+const CHARGED_BYTES_MIN: usize = 1024;
 /// The length of a gRPC message's prefix: its compression flag and length.
 const HEADER_BYTES: usize = 5;
 
@@ -54,48 +54,48 @@ const HEADER_BYTES: usize = 5;
 pub struct HalfRead(Arc<Budgets>);
 
 /// A callback that observes each response's headers.
-type Told = dyn Fn(&Response<Body>) + Send + Sync;
+type ResponseObserver = dyn Fn(&Response<Body>) + Send + Sync;
 
 struct Budgets {
     short: Budget,
     long: Budget,
     message_bytes_max: usize,
     send_budget: SendBudget,
-    told: Arc<Told>,
+    on_response: Arc<ResponseObserver>,
 }
 
 impl HalfRead {
-    /// Partially received messages hold at most `bytes_max`. A message larger than `message_bytes_max` reserves nothing, since its service rejects it. `send_budget` tracks how clients read responses, and `told` observes each response's headers.
+    /// Partially received messages hold at most `bytes_max`. A message larger than `message_bytes_max` reserves nothing, since its service rejects it. `send_budget` tracks how clients read responses, and `on_response` observes each response's headers.
     pub fn new(
         bytes_max: usize,
         message_bytes_max: usize,
         send_budget: SendBudget,
-        told: impl Fn(&Response<Body>) + Send + Sync + 'static,
+        on_response: impl Fn(&Response<Body>) + Send + Sync + 'static,
     ) -> Self {
         // One message must always fit, or it would wait forever.
         let long = Budget::new(bytes_max.max(message_bytes_max));
         let short = Budget::new(SHORT_BUDGET_BYTES);
-        let told = Arc::new(told);
+        let on_response = Arc::new(on_response);
         Self(Arc::new(Budgets {
             short,
             long,
             message_bytes_max,
             send_budget,
-            told,
+            on_response,
         }))
     }
 
     /// Reserves memory for a request that is read whole. `None` if none became free in time.
     pub async fn reserve(&self, owner: &str, bytes: usize) -> Option<Permit> {
         let bytes = bytes.min(self.0.message_bytes_max);
-        let share = self.of(bytes)?.share(owner);
-        tokio::time::timeout(BUDGET_TIMEOUT, share.acquire(bytes.max(LEAST_BYTES)))
+        let share = self.budget_for(bytes)?.share(owner);
+        tokio::time::timeout(BUDGET_TIMEOUT, share.acquire(bytes.max(CHARGED_BYTES_MIN)))
             .await
             .ok()
     }
 
     /// The budget that a message of this length is charged to.
-    fn of(&self, bytes: usize) -> Option<&Budget> {
+    fn budget_for(&self, bytes: usize) -> Option<&Budget> {
         match bytes {
             0..=SHORT_BYTES_MAX if !planted(Bug::RequestBudgetShared) => Some(&self.0.short),
             bytes if bytes <= self.0.message_bytes_max => Some(&self.0.long),
@@ -144,47 +144,47 @@ where
         let call = slot.as_ref().map(Slot::call);
         let budgets = self.budgets.clone();
         let credentials = request.headers().get(http::header::AUTHORIZATION).cloned();
-        let gathered = |body| {
-            Body::new(Gathered {
+        let budgeted_body = |body| {
+            Body::new(BudgetedBody {
                 credentials,
-                ..Gathered::new(body, budgets.clone(), slot)
+                ..BudgetedBody::new(body, budgets.clone(), slot)
             })
         };
-        let answer = self.inner.call(request.map(gathered));
+        let answer = self.inner.call(request.map(budgeted_body));
         Box::pin(async move {
             let answer = answer.await?;
-            (budgets.0.told)(&answer);
-            Ok(Taken::around(answer, call, &budgets.0.send_budget))
+            (budgets.0.on_response)(&answer);
+            Ok(TrackedBody::wrap(answer, call, &budgets.0.send_budget))
         })
     }
 }
 
 /// A request body whose incomplete messages are subject to the budget and deadlines.
-struct Gathered {
+struct BudgetedBody {
     body: Body,
     budgets: HalfRead,
     slot: Option<Arc<Slot>>,
     credentials: Option<http::HeaderValue>,
-    message: Message,
+    message: MessageCursor,
     /// The permit of the message that is being received.
-    held: Option<Permit>,
+    reservation: Option<Permit>,
     /// Data that is withheld until its message gets a permit.
     waiting: Option<Waiting>,
     deadline: Instant,
     timer: Option<Pin<Box<Sleep>>>,
 }
 
-/// See [`Gathered::waiting`].
+/// See [`BudgetedBody::waiting`].
 struct Waiting {
     data: Bytes,
     permit: BoxFuture<'static, Permit>,
     /// The connection's permission to wait. Without a slot, any number of messages may wait.
-    _wait: Option<Wait>,
+    _wait: Option<WaitGuard>,
 }
 
 /// The position within the current gRPC message at which the data seen so far ends.
 #[derive(Default)]
-struct Message {
+struct MessageCursor {
     /// Counts the messages that have begun, this one included.
     number: u64,
     header: [u8; HEADER_BYTES],
@@ -194,9 +194,9 @@ struct Message {
     missing: usize,
 }
 
-impl Message {
+impl MessageCursor {
     /// Advances over `data`. If `data` ends inside a message whose header it completed, returns the offset at which that message begins, or 0 if it began earlier.
-    fn go_over(&mut self, data: &[u8]) -> Option<usize> {
+    fn scan(&mut self, data: &[u8]) -> Option<usize> {
         let whole = data.len();
         let mut data = data;
         let mut begins = 0;
@@ -237,15 +237,15 @@ impl Message {
     }
 }
 
-impl Gathered {
+impl BudgetedBody {
     fn new(body: Body, budgets: HalfRead, slot: Option<Arc<Slot>>) -> Self {
         Self {
             body,
             budgets,
             slot,
             credentials: None,
-            message: Message::default(),
-            held: None,
+            message: MessageCursor::default(),
+            reservation: None,
             waiting: None,
             deadline: Instant::now() + FIRST_MESSAGE_TIMEOUT,
             timer: None,
@@ -253,12 +253,12 @@ impl Gathered {
     }
 
     /// Processes received data. Returns it, except for any part that must wait for a permit.
-    fn take_in(&mut self, mut data: Bytes) -> Option<Bytes> {
+    fn receive(&mut self, mut data: Bytes) -> Option<Bytes> {
         let before = self.message.number;
-        let begins = self.message.go_over(&data);
+        let begins = self.message.scan(&data);
         let is_another = self.message.number != before;
         if is_another || self.message.is_complete() {
-            self.held = None;
+            self.reservation = None;
         }
         if is_another && !self.message.is_complete() {
             self.deadline = Instant::now() + MESSAGE_TIMEOUT;
@@ -269,11 +269,11 @@ impl Gathered {
         };
         let length = self.message.length;
         self.deadline += Duration::from_secs((length / BYTES_PER_SECOND_MIN) as u64);
-        let Some(budget) = self.budgets.of(length) else {
+        let Some(budget) = self.budgets.budget_for(length) else {
             return Some(data);
         };
         let mut sender = DefaultHasher::new();
-        let counted = length.max(LEAST_BYTES);
+        let counted = length.max(CHARGED_BYTES_MIN);
         self.credentials.hash(&mut sender);
         let owner = format!("{} {:x}", counted.ilog(8), sender.finish());
         let share = budget.share(if planted(Bug::RequestBudgetShared) {
@@ -282,8 +282,8 @@ impl Gathered {
             owner
         });
         match share.try_acquire(counted) {
-            Some(held) => {
-                self.held = Some(held);
+            Some(reservation) => {
+                self.reservation = Some(reservation);
                 Some(data)
             }
             None => {
@@ -310,17 +310,17 @@ impl Gathered {
         let Some(Waiting { permit, .. }) = &mut self.waiting else {
             return Poll::Ready(None);
         };
-        let Poll::Ready(held) = permit.as_mut().poll(cx) else {
+        let Poll::Ready(reservation) = permit.as_mut().poll(cx) else {
             return Poll::Pending;
         };
-        self.held = Some(held);
+        self.reservation = Some(reservation);
         let seconds = (self.message.length / BYTES_PER_SECOND_MIN) as u64;
         self.deadline = Instant::now() + MESSAGE_TIMEOUT + Duration::from_secs(seconds);
         Poll::Ready(self.waiting.take().map(|waiting| waiting.data))
     }
 
     /// Polls the deadline while no data is available. Yields the failure once it has passed.
-    fn poll_late(&mut self, cx: &mut Context<'_>) -> Poll<Failure> {
+    fn poll_deadline(&mut self, cx: &mut Context<'_>) -> Poll<Failure> {
         if self.message.number > 0 && self.message.is_complete() && self.waiting.is_none() {
             return Poll::Pending; // there is no deadline between messages
         }
@@ -343,7 +343,7 @@ impl Gathered {
     }
 }
 
-impl http_body::Body for Gathered {
+impl http_body::Body for BudgetedBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -357,13 +357,15 @@ impl http_body::Body for Gathered {
                 Poll::Ready(Some(data)) => return Poll::Ready(Some(Ok(Frame::data(data)))),
                 Poll::Ready(None) => {}
                 Poll::Pending => {
-                    return this.poll_late(cx).map(|failure| Some(Err(failure.into())));
+                    return this
+                        .poll_deadline(cx)
+                        .map(|failure| Some(Err(failure.into())));
                 }
             }
             match Pin::new(&mut this.body).poll_frame(cx) {
                 Poll::Ready(Some(Ok(frame))) => match frame.into_data() {
                     Ok(data) => {
-                        if let Some(data) = this.take_in(data) {
+                        if let Some(data) = this.receive(data) {
                             return Poll::Ready(Some(Ok(Frame::data(data))));
                         }
                     }
@@ -371,7 +373,9 @@ impl http_body::Body for Gathered {
                 },
                 Poll::Ready(end) => return Poll::Ready(end),
                 Poll::Pending => {
-                    return this.poll_late(cx).map(|failure| Some(Err(failure.into())));
+                    return this
+                        .poll_deadline(cx)
+                        .map(|failure| Some(Err(failure.into())));
                 }
             }
         }

@@ -19,14 +19,18 @@ fn message(length: usize) -> Vec<u8> {
     [header(length), vec![7; length]].concat()
 }
 
-fn gathered(pieces: Vec<Vec<u8>>, budgets: &HalfRead) -> Gathered {
+fn budgeted_body(pieces: Vec<Vec<u8>>, budgets: &HalfRead) -> BudgetedBody {
     on_connection(pieces, budgets, None)
 }
 
 /// A body that yields these pieces and then stays pending forever.
-fn on_connection(pieces: Vec<Vec<u8>>, budgets: &HalfRead, slot: Option<Arc<Slot>>) -> Gathered {
+fn on_connection(
+    pieces: Vec<Vec<u8>>,
+    budgets: &HalfRead,
+    slot: Option<Arc<Slot>>,
+) -> BudgetedBody {
     let pieces = iter(pieces).map(|piece| Ok::<_, Status>(Frame::data(Bytes::from(piece))));
-    Gathered::new(
+    BudgetedBody::new(
         Body::new(StreamBody::new(pieces.chain(pending()))),
         budgets.clone(),
         slot,
@@ -37,7 +41,7 @@ fn budgets() -> HalfRead {
     HalfRead::new(3 * LONG, LONG + 1024, SendBudget::default(), |_| {})
 }
 
-async fn next(body: &mut Gathered) -> Result<usize, Status> {
+async fn next(body: &mut BudgetedBody) -> Result<usize, Status> {
     let frame = std::future::poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx))
         .await
         .expect("it goes on");
@@ -45,7 +49,7 @@ async fn next(body: &mut Gathered) -> Result<usize, Status> {
 }
 
 /// The sizes of the frames that are available immediately.
-async fn now(body: &mut Gathered) -> Vec<usize> {
+async fn now(body: &mut BudgetedBody) -> Vec<usize> {
     let mut found = Vec::new();
     while let Ok(Ok(bytes)) = tokio::time::timeout(Duration::ZERO, next(body)).await {
         found.push(bytes);
@@ -54,7 +58,7 @@ async fn now(body: &mut Gathered) -> Vec<usize> {
 }
 
 /// Waits for the error. Returns how long that took, and its message.
-async fn refused(body: &mut Gathered) -> (Duration, String) {
+async fn refused(body: &mut BudgetedBody) -> (Duration, String) {
     let begun = Instant::now();
     loop {
         let in_a_day = tokio::time::timeout(Duration::from_secs(86_400), next(body));
@@ -80,14 +84,14 @@ async fn partly_received_message_reserves_memory_for_its_full_length_until_compl
         first[900..].to_vec(),
         second,
     ];
-    let mut body = gathered(pieces, &budgets);
+    let mut body = budgeted_body(pieces, &budgets);
     assert_eq!(next(&mut body).await.expect("a piece"), 3);
     assert_eq!(free_bytes(&budgets), all, "its length is not known yet");
     assert_eq!(next(&mut body).await.expect("a piece"), 897);
     assert_eq!(free_bytes(&budgets), all - LONG);
     assert_eq!(now(&mut body).await, [LONG + 5 - 900, 105]);
     assert_eq!(free_bytes(&budgets), all);
-    let mut body = gathered(vec![message(LONG)[..99].to_vec()], &budgets);
+    let mut body = budgeted_body(vec![message(LONG)[..99].to_vec()], &budgets);
     assert_eq!(now(&mut body).await, [99]);
     assert_eq!(free_bytes(&budgets), all - LONG);
     drop(body);
@@ -95,7 +99,7 @@ async fn partly_received_message_reserves_memory_for_its_full_length_until_compl
     // The next message begins in the piece that ends this one, and its length is not known yet.
     let whole = message(LONG);
     let pieces = vec![whole[..99].to_vec(), [&whole[99..], &[0, 0]].concat()];
-    let mut body = gathered(pieces, &budgets);
+    let mut body = budgeted_body(pieces, &budgets);
     assert_eq!(now(&mut body).await, [99, LONG + 5 - 99 + 2]);
     assert_eq!(free_bytes(&budgets), all);
 }
@@ -104,18 +108,21 @@ async fn partly_received_message_reserves_memory_for_its_full_length_until_compl
 async fn exhausted_memory_budget_blocks_only_large_partly_received_requests() {
     let budgets = budgets();
     let half = || vec![message(LONG)[..99].to_vec()];
-    let mut others = [gathered(half(), &budgets), gathered(half(), &budgets)];
+    let mut others = [
+        budgeted_body(half(), &budgets),
+        budgeted_body(half(), &budgets),
+    ];
     for other in &mut others {
         assert_eq!(now(other).await, [99]);
     }
-    let mut third = gathered(vec![[message(10), half().concat()].concat()], &budgets);
+    let mut third = budgeted_body(vec![[message(10), half().concat()].concat()], &budgets);
     assert_eq!(now(&mut third).await, [15], "the complete one goes on");
-    let mut short = gathered(vec![message(SHORT_BYTES_MAX)[..99].to_vec()], &budgets);
+    let mut short = budgeted_body(vec![message(SHORT_BYTES_MAX)[..99].to_vec()], &budgets);
     assert_eq!(now(&mut short).await, [99]);
-    let mut smaller = gathered(vec![message(LONG / 16)[..99].to_vec()], &budgets);
-    let mut stranger = Gathered {
+    let mut smaller = budgeted_body(vec![message(LONG / 16)[..99].to_vec()], &budgets);
+    let mut stranger = BudgetedBody {
         credentials: "Bearer other".parse().ok(),
-        ..gathered(half(), &budgets)
+        ..budgeted_body(half(), &budgets)
     };
     assert_eq!(now(&mut smaller).await, [99]);
     drop(smaller);
@@ -128,9 +135,9 @@ async fn exhausted_memory_budget_blocks_only_large_partly_received_requests() {
 async fn waiting_for_memory_budget_times_out() {
     let budgets = HalfRead::new(LONG, LONG, SendBudget::default(), |_| {});
     let half = || vec![message(LONG)[..99].to_vec()];
-    let mut first = gathered(half(), &budgets);
+    let mut first = budgeted_body(half(), &budgets);
     assert_eq!(now(&mut first).await, [99]);
-    let (took, says) = refused(&mut gathered(half(), &budgets)).await;
+    let (took, says) = refused(&mut budgeted_body(half(), &budgets)).await;
     assert!(
         took >= BUDGET_TIMEOUT && took < 2 * BUDGET_TIMEOUT,
         "{took:?}"
@@ -142,7 +149,7 @@ async fn waiting_for_memory_budget_times_out() {
 async fn only_one_message_per_connection_may_wait_for_the_memory_budget() {
     let budgets = HalfRead::new(LONG, LONG, SendBudget::default(), |_| {});
     let half = || vec![message(LONG)[..99].to_vec()];
-    let mut first = gathered(half(), &budgets);
+    let mut first = budgeted_body(half(), &budgets);
     assert_eq!(now(&mut first).await, [99]);
     let slots = super::super::slots::Slots::new("tests", 2);
     let one = slots.take();
@@ -166,28 +173,36 @@ async fn only_one_message_per_connection_may_wait_for_the_memory_budget() {
 #[tokio::test(start_paused = true)]
 async fn read_deadline_applies_within_a_message_but_not_between_messages() {
     let budgets = budgets();
-    let (took, says) = refused(&mut gathered(vec![message(500)[..9].to_vec()], &budgets)).await;
+    let (took, says) = refused(&mut budgeted_body(
+        vec![message(500)[..9].to_vec()],
+        &budgets,
+    ))
+    .await;
     assert!(
         took >= MESSAGE_TIMEOUT && took < 2 * MESSAGE_TIMEOUT,
         "{took:?}"
     );
     assert!(says.contains("4 of 500 bytes"), "{says}");
-    let (took, _) = refused(&mut gathered(vec![message(LONG)[..9].to_vec()], &budgets)).await;
+    let (took, _) = refused(&mut budgeted_body(
+        vec![message(LONG)[..9].to_vec()],
+        &budgets,
+    ))
+    .await;
     assert!(
         took > Duration::from_secs(60),
         "a long one has longer: {took:?}"
     );
-    let (took, says) = refused(&mut gathered(Vec::new(), &budgets)).await;
+    let (took, says) = refused(&mut budgeted_body(Vec::new(), &budgets)).await;
     assert!(
         took >= FIRST_MESSAGE_TIMEOUT && says.contains("no request"),
         "{took:?}, {says}"
     );
-    let (took, says) = refused(&mut gathered(vec![Vec::new()], &budgets)).await;
+    let (took, says) = refused(&mut budgeted_body(vec![Vec::new()], &budgets)).await;
     assert!(
         took >= FIRST_MESSAGE_TIMEOUT && says.contains("no request"),
         "an empty piece: {says}"
     );
-    let mut between = gathered(vec![message(500)], &budgets);
+    let mut between = budgeted_body(vec![message(500)], &budgets);
     assert_eq!(now(&mut between).await, [505]);
     assert!(
         tokio::time::timeout(Duration::from_secs(86_400), next(&mut between))
@@ -200,7 +215,7 @@ async fn read_deadline_applies_within_a_message_but_not_between_messages() {
 async fn oversized_length_prefix_reserves_no_memory() {
     let budgets = budgets();
     let all = free_bytes(&budgets);
-    let mut body = gathered(vec![header(u32::MAX as usize)], &budgets);
+    let mut body = budgeted_body(vec![header(u32::MAX as usize)], &budgets);
     assert_eq!(now(&mut body).await, [5]);
     assert_eq!(free_bytes(&budgets), all);
 }

@@ -20,15 +20,15 @@ use crate::service::connections::ConnectionId;
 /// A connection without a call is closed after this long. HTTP/2 pings do not count as activity.
 pub const IDLE_MAX: Duration = Duration::from_secs(300);
 /// The minimum interval between warnings about refused connections.
-const TELL_INTERVAL: Duration = Duration::from_secs(10);
+const WARN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The slots of a port. Clones share them.
 #[derive(Clone)]
-pub struct Slots(Arc<Shared>);
+pub struct Slots(Arc<SlotPool>);
 
-struct Shared {
+struct SlotPool {
     /// The port's name, for logs and metrics.
-    whose: &'static str,
+    port_name: &'static str,
     max: AtomicUsize,
     idle_max: Duration,
     table: Mutex<Table>,
@@ -37,15 +37,15 @@ struct Shared {
 #[derive(Default)]
 struct Table {
     last_id: u64,
-    open: BTreeMap<u64, Open>,
+    open: BTreeMap<u64, OpenConnection>,
     /// The connections without a call, ordered by when they became idle.
     idle: BTreeSet<(Instant, u64)>,
     refused: u64,
-    told: Option<Instant>,
+    warned_at: Option<Instant>,
 }
 
-struct Open {
-    ending: Arc<Ending>,
+struct OpenConnection {
+    close_signal: Arc<CloseSignal>,
     calls: usize,
     /// When the connection last became idle.
     idle_since: Instant,
@@ -53,16 +53,16 @@ struct Open {
 
 /// Signals a connection to close.
 #[derive(Default)]
-struct Ending {
-    is_over: AtomicBool,
+struct CloseSignal {
+    is_closing: AtomicBool,
     waker: AtomicWaker,
 }
 
 /// One connection's slot, released on drop.
 pub struct Slot {
-    shared: Arc<Shared>,
+    pool: Arc<SlotPool>,
     id: u64,
-    ending: Arc<Ending>,
+    close_signal: Arc<CloseSignal>,
     /// Whether one of the connection's messages is waiting for the memory budget.
     waits: AtomicBool,
     /// The slot that replaced this one.
@@ -70,20 +70,20 @@ pub struct Slot {
 }
 
 /// Marks a connection as having a waiting message, until dropped.
-pub(super) struct Wait(Arc<Slot>);
+pub(super) struct WaitGuard(Arc<Slot>);
 
 /// Marks a connection as busy with a call, until dropped.
 pub struct Call(Arc<Slot>);
 
 impl Slots {
-    /// Creates `max` slots for the port named `whose`.
-    pub fn new(whose: &'static str, max: usize) -> Self {
-        Self::with_idle_max(whose, max, IDLE_MAX)
+    /// Creates `max` slots for the port named `port_name`.
+    pub fn new(port_name: &'static str, max: usize) -> Self {
+        Self::with_idle_max(port_name, max, IDLE_MAX)
     }
 
-    fn with_idle_max(whose: &'static str, max: usize, idle_max: Duration) -> Self {
-        Self(Arc::new(Shared {
-            whose,
+    fn with_idle_max(port_name: &'static str, max: usize, idle_max: Duration) -> Self {
+        Self(Arc::new(SlotPool {
+            port_name,
             max: max.max(1).into(),
             idle_max,
             table: Mutex::default(),
@@ -106,11 +106,13 @@ impl Slots {
 
     /// Moves a connection here from another port's slots, and returns its new slot. Fails like [`Self::take`].
     pub fn adopt(&self, slot: &Arc<Slot>) -> Option<Arc<Slot>> {
-        if Arc::ptr_eq(&slot.shared, &self.0) {
+        if Arc::ptr_eq(&slot.pool, &self.0) {
             return Some(Arc::clone(slot));
         }
         if slot.moved.get().is_none() {
-            let _ = slot.moved.set(self.take_for(Arc::clone(&slot.ending))?);
+            let _ = slot
+                .moved
+                .set(self.take_for(Arc::clone(&slot.close_signal))?);
             slot.release();
         }
         slot.moved.get().cloned()
@@ -121,19 +123,19 @@ impl Slots {
         self.0.table.lock().open.len() < self.max() / divisor
     }
 
-    fn take_for(&self, ending: Arc<Ending>) -> Option<Arc<Slot>> {
+    fn take_for(&self, close_signal: Arc<CloseSignal>) -> Option<Arc<Slot>> {
         let now = Instant::now();
         let mut table = self.0.table.lock();
-        if table.open.len() >= self.max() && !table.end_idle(now) {
-            table.refuse(self.0.whose, self.max(), now);
+        if table.open.len() >= self.max() && !table.evict_idle(now) {
+            table.refuse(self.0.port_name, self.max(), now);
             return None;
         }
         table.last_id += 1;
         let id = table.last_id;
         table.open.insert(
             id,
-            Open {
-                ending: Arc::clone(&ending),
+            OpenConnection {
+                close_signal: Arc::clone(&close_signal),
                 calls: 0,
                 idle_since: now,
             },
@@ -142,9 +144,9 @@ impl Slots {
         let waits = AtomicBool::new(false);
         let moved = OnceLock::new();
         Some(Arc::new(Slot {
-            shared: Arc::clone(&self.0),
+            pool: Arc::clone(&self.0),
             id,
-            ending,
+            close_signal,
             waits,
             moved,
         }))
@@ -152,7 +154,7 @@ impl Slots {
 
     /// The port's name and its number of open connections.
     pub fn open_now(&self) -> (&'static str, usize) {
-        (self.0.whose, self.0.table.lock().open.len())
+        (self.0.port_name, self.0.table.lock().open.len())
     }
 
     /// Closes the connections that have been idle for too long.
@@ -164,44 +166,44 @@ impl Slots {
             .first()
             .is_some_and(|(since, _)| now.duration_since(*since) >= self.0.idle_max)
         {
-            table.end_idle(now);
+            table.evict_idle(now);
         }
     }
 }
 
 impl Table {
     /// Closes the longest-idle connection. Returns false if none is idle.
-    fn end_idle(&mut self, now: Instant) -> bool {
+    fn evict_idle(&mut self, now: Instant) -> bool {
         let Some((since, id)) = self.idle.pop_first() else {
             return false;
         };
         if let Some(open) = self.open.remove(&id) {
             tracing::debug!(idle = ?now.duration_since(since), "closing idle connection");
-            open.ending.end();
+            open.close_signal.end();
         }
         true
     }
 
-    fn refuse(&mut self, whose: &str, max: usize, now: Instant) {
+    fn refuse(&mut self, port_name: &str, max: usize, now: Instant) {
         self.refused += 1;
         if self
-            .told
-            .is_none_or(|told| now.duration_since(told) >= TELL_INTERVAL)
+            .warned_at
+            .is_none_or(|warned_at| now.duration_since(warned_at) >= WARN_INTERVAL)
         {
-            self.told = Some(now);
+            self.warned_at = Some(now);
             let refused = std::mem::take(&mut self.refused);
             tracing::warn!(
                 max,
                 refused,
-                "connection limit reached for {whose}: closing new connections"
+                "connection limit reached for {port_name}: closing new connections"
             );
         }
     }
 }
 
-impl Ending {
+impl CloseSignal {
     fn end(&self) {
-        self.is_over.store(true, Ordering::Release);
+        self.is_closing.store(true, Ordering::Release);
         self.waker.wake();
     }
 }
@@ -209,33 +211,33 @@ impl Ending {
 impl Slot {
     /// The connection's id.
     pub fn id(&self) -> ConnectionId {
-        (self.shared.whose, self.id)
+        (self.pool.port_name, self.id)
     }
 
     /// Signals the connection to close.
     pub(super) fn end(&self) {
-        self.ending.end();
+        self.close_signal.end();
     }
 
     /// Whether the connection must close.
-    pub(super) fn is_over(&self) -> bool {
-        self.ending.is_over.load(Ordering::Acquire)
+    pub(super) fn is_closing(&self) -> bool {
+        self.close_signal.is_closing.load(Ordering::Acquire)
     }
 
     /// Whether the connection must close. If not, wakes the task when it must.
-    pub(super) fn poll_over(&self, cx: &mut Context<'_>) -> bool {
-        self.ending.waker.register(cx.waker());
-        self.is_over()
+    pub(super) fn poll_closing(&self, cx: &mut Context<'_>) -> bool {
+        self.close_signal.waker.register(cx.waker());
+        self.is_closing()
     }
 
     /// Grants one message per connection permission to wait for the budget. A waiting message's unread data fills half of the connection's flow-control window, so two would starve its other calls.
-    pub(super) fn wait(self: &Arc<Self>) -> Option<Wait> {
-        (!self.waits.swap(true, Ordering::AcqRel)).then(|| Wait(Arc::clone(self)))
+    pub(super) fn wait(self: &Arc<Self>) -> Option<WaitGuard> {
+        (!self.waits.swap(true, Ordering::AcqRel)).then(|| WaitGuard(Arc::clone(self)))
     }
 
     /// Begins a call.
     pub(in crate::edge) fn call(self: &Arc<Self>) -> Call {
-        let mut table = self.shared.table.lock();
+        let mut table = self.pool.table.lock();
         if let Some(open) = table.open.get_mut(&self.id) {
             open.calls += 1;
             let was = (open.idle_since, self.id);
@@ -253,7 +255,7 @@ impl Call {
     }
 }
 
-impl Drop for Wait {
+impl Drop for WaitGuard {
     fn drop(&mut self) {
         self.0.waits.store(false, Ordering::Release);
     }
@@ -261,7 +263,7 @@ impl Drop for Wait {
 
 impl Drop for Call {
     fn drop(&mut self) {
-        let mut table = self.0.shared.table.lock();
+        let mut table = self.0.pool.table.lock();
         let id = self.0.id;
         let Some(open) = table.open.get_mut(&id) else {
             return;
@@ -283,7 +285,7 @@ impl Drop for Slot {
 
 impl Slot {
     fn release(&self) {
-        let mut table = self.shared.table.lock();
+        let mut table = self.pool.table.lock();
         if let Some(open) = table.open.remove(&self.id) {
             table.idle.remove(&(open.idle_since, self.id));
         }
@@ -294,8 +296,8 @@ impl Slot {
 mod tests {
     use super::*;
 
-    fn is_over(slot: &Slot) -> bool {
-        slot.poll_over(&mut Context::from_waker(futures::task::noop_waker_ref()))
+    fn is_closing(slot: &Slot) -> bool {
+        slot.poll_closing(&mut Context::from_waker(futures::task::noop_waker_ref()))
     }
 
     #[tokio::test(start_paused = true)]
@@ -308,14 +310,19 @@ mod tests {
         tokio::time::advance(Duration::from_secs(1)).await;
         let younger = slots.take().expect("a slot");
         let fourth = slots.take().expect("the idle one's");
-        assert!(is_over(&idle) && !is_over(&used) && !is_over(&younger) && !is_over(&fourth));
+        assert!(
+            is_closing(&idle)
+                && !is_closing(&used)
+                && !is_closing(&younger)
+                && !is_closing(&fourth)
+        );
         assert_eq!(slots.open_now().1, 3);
         // The call ends now, so this connection has been idle for the shortest time.
         drop(call);
         tokio::time::advance(Duration::from_secs(1)).await;
         let _calls = (younger.call(), fourth.call());
         let fifth = slots.take().expect("that one's");
-        assert!(is_over(&used) && !is_over(&fifth));
+        assert!(is_closing(&used) && !is_closing(&fifth));
     }
 
     #[tokio::test(start_paused = true)]
@@ -341,14 +348,14 @@ mod tests {
         let call = used.call();
         tokio::time::advance(Duration::from_secs(9)).await;
         slots.sweep();
-        assert!(!is_over(&idle));
+        assert!(!is_closing(&idle));
         tokio::time::advance(Duration::from_secs(1)).await;
         slots.sweep();
-        assert!(is_over(&idle) && !is_over(&used));
+        assert!(is_closing(&idle) && !is_closing(&used));
         drop((call, idle));
         tokio::time::advance(Duration::from_secs(10)).await;
         slots.sweep();
-        assert!(is_over(&used));
+        assert!(is_closing(&used));
         assert_eq!(slots.open_now().1, 0);
     }
 }

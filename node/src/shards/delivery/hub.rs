@@ -29,17 +29,17 @@ pub enum Notification {
 /// The leader's in-memory record of a shard's consumers and watches.
 #[derive(Default)]
 pub struct Hub {
-    consumers: Mutex<BTreeMap<u64, Known>>,
+    consumers: Mutex<BTreeMap<u64, Session>>,
     watches: Arc<Watches>,
     pub(super) queue_watches: Arc<Watches>,
     transit: tokio::sync::watch::Sender<()>,
 }
 
-struct Known {
+struct Session {
     generation: u64,
     session_timeout: Duration,
     /// Sends to the open stream, if any. The receiver is dropped when the stream ends.
-    news: Option<mpsc::Sender<Notification>>,
+    sender: Option<mpsc::Sender<Notification>>,
     /// When the session lost its stream, or was registered without one.
     lost_at: Option<Instant>,
     /// Whether deliveries are paused until the session is attached again.
@@ -56,18 +56,18 @@ pub(super) struct Absent {
     pub(super) was_here: bool,
 }
 
-impl Known {
+impl Session {
     fn new(
         generation: u64,
         session_timeout: Duration,
-        news: Option<mpsc::Sender<Notification>>,
+        sender: Option<mpsc::Sender<Notification>>,
     ) -> Self {
-        let lost_at = news.is_none().then(Instant::now);
-        let was_here = news.is_some();
+        let lost_at = sender.is_none().then(Instant::now);
+        let was_here = sender.is_some();
         Self {
             generation,
             session_timeout,
-            news,
+            sender,
             lost_at,
             is_muted: false,
             was_here,
@@ -75,7 +75,7 @@ impl Known {
     }
 }
 
-impl Known {
+impl Session {
     fn absent(&self, consumer: u64) -> Absent {
         Absent {
             consumer,
@@ -110,40 +110,41 @@ impl Hub {
         generation: u64,
         session_timeout: Duration,
     ) -> mpsc::Receiver<Notification> {
-        let (news, receiver) = mpsc::channel(NOTIFICATIONS_MAX);
+        let (sender, receiver) = mpsc::channel(NOTIFICATIONS_MAX);
         let mut consumers = self.consumers.lock();
-        let is_open = |known: &Known| (known.generation, known.is_muted) <= (generation, false);
+        let is_open =
+            |session: &Session| (session.generation, session.is_muted) <= (generation, false);
         if consumers.get(&consumer).is_none_or(is_open) {
             consumers.insert(
                 consumer,
-                Known::new(generation, session_timeout, Some(news)),
+                Session::new(generation, session_timeout, Some(sender)),
             );
         }
         receiver
     }
 
     /// Registers a session without a stream; it expires unless one opens in time. Does nothing if this or a later generation is already known.
-    pub(super) fn expect(&self, consumer: u64, generation: u64, session_timeout_ms: u64) {
+    pub(super) fn register_absent(&self, consumer: u64, generation: u64, session_timeout_ms: u64) {
         let mut consumers = self.consumers.lock();
         if consumers
             .get(&consumer)
-            .is_none_or(|known| known.generation < generation)
+            .is_none_or(|session| session.generation < generation)
         {
             let session_timeout = Duration::from_millis(session_timeout_ms);
-            consumers.insert(consumer, Known::new(generation, session_timeout, None));
+            consumers.insert(consumer, Session::new(generation, session_timeout, None));
         }
     }
 
     /// Records that the consumer's stream ended while its session remains.
     pub fn lost(&self, consumer: u64, generation: u64) {
-        if let Some(known) = self
+        if let Some(session) = self
             .consumers
             .lock()
             .get_mut(&consumer)
             .filter(|k| k.generation == generation)
         {
-            known.news = None;
-            known.lost_at = Some(Instant::now());
+            session.sender = None;
+            session.lost_at = Some(Instant::now());
         }
     }
 
@@ -160,7 +161,7 @@ impl Hub {
         self.consumers
             .lock()
             .get(&consumer)
-            .is_some_and(|known| known.was_here)
+            .is_some_and(|session| session.was_here)
     }
 
     /// Subscribes to changes of the outboxes to other partitions.
@@ -169,15 +170,15 @@ impl Hub {
     }
 
     /// Routes an effect to its stream or watches. Only a leader tracks sessions that have no stream yet; another node loads them from the state when it becomes leader.
-    pub(super) fn tell(&self, effect: Effect, leading: bool) {
-        let (consumer, news) = match effect {
+    pub(super) fn route_effect(&self, effect: Effect, leading: bool) {
+        let (consumer, notification) = match effect {
             Effect::Attached {
                 consumer,
                 generation,
                 session_timeout_ms,
             } => {
                 if leading {
-                    self.expect(consumer, generation, session_timeout_ms);
+                    self.register_absent(consumer, generation, session_timeout_ms);
                 }
                 return;
             }
@@ -190,45 +191,45 @@ impl Hub {
             Effect::InTransit => return self.transit.send_replace(()),
         };
         let mut consumers = self.consumers.lock();
-        let Some(known) = consumers.get_mut(&consumer) else {
+        let Some(session) = consumers.get_mut(&consumer) else {
             return;
         };
         let full = buggify("node/hub/channel_full");
-        let told = known
-            .news
+        let is_sent = session
+            .sender
             .as_ref()
-            .is_none_or(|stream| !full && stream.try_send(news).is_ok());
-        if news == Notification::Ended {
+            .is_none_or(|stream| !full && stream.try_send(notification).is_ok());
+        if notification == Notification::Ended {
             consumers.remove(&consumer);
-        } else if !told {
-            known.news = None; // it stopped reading, but may resume
-            known.lost_at = Some(Instant::now());
+        } else if !is_sent {
+            session.sender = None; // it stopped reading, but may resume
+            session.lost_at = Some(Instant::now());
         }
     }
 
     /// The sessions that have been without a stream for their session timeout.
     pub(super) fn overdue(&self, now: Instant) -> Vec<Absent> {
         let consumers = self.consumers.lock();
-        let is_over = |known: &Known| {
-            known
+        let is_overdue = |session: &Session| {
+            session
                 .lost_at
-                .is_some_and(|at| now.saturating_duration_since(at) >= known.session_timeout)
+                .is_some_and(|at| now.saturating_duration_since(at) >= session.session_timeout)
         };
-        let overdue = consumers.iter().filter(|(_, known)| is_over(known));
+        let overdue = consumers.iter().filter(|(_, session)| is_overdue(session));
         overdue
-            .map(|(consumer, known)| known.absent(*consumer))
+            .map(|(consumer, session)| session.absent(*consumer))
             .collect()
     }
 
     /// Mutes and returns the sessions that have been without a stream for `after`, so that their deliveries can be paused. Each is returned only once.
     pub(super) fn mute(&self, now: Instant, after: Duration) -> Vec<Absent> {
         let mut muted = Vec::new();
-        for (consumer, known) in self.consumers.lock().iter_mut() {
-            let is_lost = known
+        for (consumer, session) in self.consumers.lock().iter_mut() {
+            let is_lost = session
                 .lost_at
                 .is_some_and(|at| now.saturating_duration_since(at) >= after);
-            if is_lost && !std::mem::replace(&mut known.is_muted, is_lost) {
-                muted.push(known.absent(*consumer));
+            if is_lost && !std::mem::replace(&mut session.is_muted, is_lost) {
+                muted.push(session.absent(*consumer));
             }
         }
         muted
@@ -238,7 +239,7 @@ impl Hub {
         let mut consumers = self.consumers.lock();
         if consumers
             .get(&consumer)
-            .is_some_and(|k| k.generation == generation && k.news.is_none())
+            .is_some_and(|k| k.generation == generation && k.sender.is_none())
         {
             consumers.remove(&consumer);
         }

@@ -25,7 +25,7 @@ pub use hub::{Hub, Notification};
 pub use watches::Watch;
 
 /// How long a simulation may delay the dispatch of effects.
-const LATE: std::time::Duration = std::time::Duration::from_millis(20);
+const SIMULATED_DELAY: std::time::Duration = std::time::Duration::from_millis(20);
 
 /// The dependencies of a shard's delivery tasks.
 pub struct Parts {
@@ -104,7 +104,7 @@ async fn dispatch(
             due.unwrap_or(u64::MAX) < former.unwrap_or(u64::MAX)
         });
         if buggify("node/delivery/late") {
-            tokio::time::sleep(LATE).await;
+            tokio::time::sleep(SIMULATED_DELAY).await;
         }
         let leading = leadership.borrow().mine;
         if let Some(interceptor) = interceptor.as_ref().filter(|_| leading) {
@@ -115,7 +115,7 @@ async fn dispatch(
             .into_iter()
             .for_each(|queue| hub.queue_watches.tell(queue));
         for effect in entry.effects {
-            hub.tell(effect, leading);
+            hub.route_effect(effect, leading);
         }
     }
 }

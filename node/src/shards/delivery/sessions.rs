@@ -20,9 +20,9 @@ use super::one_shot::{is_one_shot, is_working};
 use crate::shards::proposal::Proposer;
 
 /// How often to check the timers.
-const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a session may be without a stream before its deliveries pause. Most reconnect sooner.
-const MUTE_AFTER: Duration = LOOK_INTERVAL;
+const MUTE_AFTER: Duration = CHECK_INTERVAL;
 /// The timeout for the read barrier after an election.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -35,11 +35,11 @@ pub async fn run(replica: Replica, proposer: Proposer, hub: Arc<Hub>) {
         };
         // The state includes all sessions from earlier terms only after the barrier.
         if replica.read_barrier(BARRIER_TIMEOUT).await.is_err() {
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
             continue;
         }
         if !planted(Bug::SessionsNotAdopted) {
-            adopt(&hub, &replica);
+            adopt_sessions(&hub, &replica);
         }
         // Compare terms: if leadership was lost and regained between two checks, sessions may have attached elsewhere.
         while leads_in(&leadership, term) {
@@ -92,14 +92,14 @@ pub async fn run(replica: Replica, proposer: Proposer, hub: Arc<Hub>) {
                 if let Ok(Err(_)) = proposer.propose(end()).await {
                     // The session has ended, or was resumed under another generation, whose timer must then start.
                     hub.forget(consumer, generation);
-                    adopt(&hub, &replica);
+                    adopt_sessions(&hub, &replica);
                 }
             }
             let soon = buggify("node/sessions/look_early");
             tokio::time::sleep(if soon {
                 Duration::from_millis(1)
             } else {
-                LOOK_INTERVAL
+                CHECK_INTERVAL
             })
             .await;
         }
@@ -122,13 +122,13 @@ fn leads_in(leadership: &watch::Receiver<Leadership>, term: u64) -> bool {
 }
 
 /// Starts the timers of sessions that have no stream here.
-fn adopt(hub: &Hub, replica: &Replica) {
+fn adopt_sessions(hub: &Hub, replica: &Replica) {
     let stored = match read::consumers(&replica.state().read()) {
         Ok(stored) => stored,
         Err(e) => return tracing::error!("failed to read consumer sessions: {e}"),
     };
     for session in stored {
-        hub.expect(
+        hub.register_absent(
             session.consumer,
             session.generation,
             session.session_timeout_ms,

@@ -32,7 +32,7 @@ fn lease() -> Lease {
     }
 }
 
-fn known(absent: Vec<Absent>) -> Vec<(u64, u64)> {
+fn ids(absent: Vec<Absent>) -> Vec<(u64, u64)> {
     absent
         .into_iter()
         .map(|one| (one.consumer, one.generation))
@@ -40,14 +40,14 @@ fn known(absent: Vec<Absent>) -> Vec<(u64, u64)> {
 }
 
 fn overdue_after(hub: &Hub, waited: Duration) -> Vec<(u64, u64)> {
-    known(hub.overdue(Instant::now() + waited))
+    ids(hub.overdue(Instant::now() + waited))
 }
 
 /// The client disconnected before its stream opened, or the response to its attach was lost.
 #[test]
 fn session_times_out_if_its_stream_never_opens() {
     let hub = Hub::default();
-    hub.tell(attached(1, 1), true);
+    hub.route_effect(attached(1, 1), true);
     assert_eq!(overdue_after(&hub, Duration::from_secs(4)), []);
     assert_eq!(overdue_after(&hub, TIMEOUT), [(1, 1)]);
     let _stream = hub.open(1, 1, TIMEOUT);
@@ -58,8 +58,8 @@ fn session_times_out_if_its_stream_never_opens() {
 fn consumer_stream_opened_before_its_session_is_registered_stays_open() {
     let hub = Hub::default();
     let mut stream = hub.open(1, 1, TIMEOUT);
-    hub.tell(attached(1, 1), true);
-    hub.tell(
+    hub.route_effect(attached(1, 1), true);
+    hub.route_effect(
         Effect::Assigned {
             consumer: 1,
             lease: lease(),
@@ -74,7 +74,7 @@ fn consumer_stream_opened_before_its_session_is_registered_stays_open() {
 fn only_the_stream_of_a_consumers_newest_generation_stays_open() {
     let hub = Hub::default();
     let mut first = hub.open(1, 1, TIMEOUT);
-    hub.tell(attached(1, 2), true);
+    hub.route_effect(attached(1, 2), true);
     assert_eq!(first.try_recv(), Err(TryRecvError::Disconnected));
     assert!(!hub.is_current(1, 1) && hub.is_current(1, 2));
     let mut late = hub.open(1, 1, TIMEOUT);
@@ -82,7 +82,7 @@ fn only_the_stream_of_a_consumers_newest_generation_stays_open() {
     assert_eq!(overdue_after(&hub, TIMEOUT), [(1, 2)]);
     let mut second = hub.open(1, 2, TIMEOUT);
     assert_eq!(second.try_recv(), Err(TryRecvError::Empty));
-    hub.tell(Effect::Ended { consumer: 1 }, true);
+    hub.route_effect(Effect::Ended { consumer: 1 }, true);
     assert_eq!(second.try_recv(), Ok(Notification::Ended));
     assert_eq!(overdue_after(&hub, TIMEOUT), []);
 }
@@ -90,7 +90,7 @@ fn only_the_stream_of_a_consumers_newest_generation_stays_open() {
 #[test]
 fn non_leader_tracks_no_sessions() {
     let hub = Hub::default();
-    hub.tell(attached(1, 1), false);
+    hub.route_effect(attached(1, 1), false);
     assert_eq!(overdue_after(&hub, TIMEOUT), []);
 }
 
@@ -101,20 +101,16 @@ fn deliveries_to_a_disconnected_consumer_pause_until_it_reconnects() {
     let soon = Duration::from_millis(100);
     let later = Instant::now() + Duration::from_secs(1);
     let stream = hub.open(1, 1, TIMEOUT);
-    assert_eq!(known(hub.mute(later, soon)), []);
+    assert_eq!(ids(hub.mute(later, soon)), []);
     drop(stream);
     hub.lost(1, 1);
-    assert_eq!(
-        known(hub.mute(Instant::now(), soon)),
-        [],
-        "it may come back"
-    );
-    assert_eq!(known(hub.mute(later, soon)), [(1, 1)]);
-    assert_eq!(known(hub.mute(later, soon)), [], "once");
+    assert_eq!(ids(hub.mute(Instant::now(), soon)), [], "it may come back");
+    assert_eq!(ids(hub.mute(later, soon)), [(1, 1)]);
+    assert_eq!(ids(hub.mute(later, soon)), [], "once");
     assert_eq!(
         hub.open(1, 1, TIMEOUT).try_recv(),
         Err(TryRecvError::Disconnected)
     );
     assert_eq!(hub.open(1, 2, TIMEOUT).try_recv(), Err(TryRecvError::Empty));
-    assert_eq!(known(hub.mute(later, soon)), []);
+    assert_eq!(ids(hub.mute(later, soon)), []);
 }

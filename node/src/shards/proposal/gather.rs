@@ -21,7 +21,7 @@ pub type Permit = Option<Hold>;
 /// See [`Permit`].
 pub struct Hold {
     _permit: quorate_budget::Permit,
-    _besides: Option<OwnedSemaphorePermit>,
+    _extra: Option<OwnedSemaphorePermit>,
     _held: Holding,
 }
 
@@ -30,16 +30,16 @@ impl Hold {
     pub fn new(permit: quorate_budget::Permit, bytes: usize) -> Self {
         Self {
             _permit: permit,
-            _besides: None,
+            _extra: None,
             _held: Holding::new(Component::Admitted, bytes),
         }
     }
 
     /// Also holds a permit of a second limit.
     #[must_use]
-    pub fn with(self, besides: Option<OwnedSemaphorePermit>) -> Self {
+    pub fn with(self, extra: Option<OwnedSemaphorePermit>) -> Self {
         Self {
-            _besides: besides,
+            _extra: extra,
             ..self
         }
     }
@@ -55,32 +55,32 @@ pub enum Urgency {
 }
 
 /// See [`Urgency::WithNext`].
-const COMPANY_WAIT: Duration = Duration::from_millis(1);
+const BATCH_LINGER: Duration = Duration::from_millis(1);
 
 /// A command that is queued for the next entry.
-pub(super) struct Waiting {
+pub(super) struct QueuedCommand {
     pub(super) command: Measured,
     pub(super) urgency: Urgency,
-    pub(super) asker: Asker,
+    pub(super) caller: Caller,
     pub(super) _held: Holding,
 }
 
 /// The caller's reply channel, and the permit that is held until it is answered.
-pub(super) struct Asker {
+pub(super) struct Caller {
     pub(super) answer: oneshot::Sender<Answer>,
     pub(super) _permit: Permit,
 }
 
 /// Collects queued commands into batches, one per entry.
-pub(super) struct Gathering {
+pub(super) struct Batcher {
     limits: Limits,
-    waiting: mpsc::Receiver<Waiting>,
+    waiting: mpsc::Receiver<QueuedCommand>,
     /// A command that did not fit into the previous entry.
-    held: Option<Waiting>,
+    held: Option<QueuedCommand>,
 }
 
-impl Gathering {
-    pub(super) fn new(limits: Limits, waiting: mpsc::Receiver<Waiting>) -> Self {
+impl Batcher {
+    pub(super) fn new(limits: Limits, waiting: mpsc::Receiver<QueuedCommand>) -> Self {
         Self {
             limits,
             waiting,
@@ -89,8 +89,8 @@ impl Gathering {
     }
 
     /// Waits for a command, then adds the other queued ones, up to a full entry.
-    pub(super) async fn next_batch(&mut self) -> Option<(Vec<Measured>, VecDeque<Asker>)> {
-        let first = match self.held.take().filter(Waiting::is_awaited) {
+    pub(super) async fn next_batch(&mut self) -> Option<(Vec<Measured>, VecDeque<Caller>)> {
+        let first = match self.held.take().filter(QueuedCommand::is_awaited) {
             Some(held) => held,
             None => {
                 let first = loop {
@@ -106,39 +106,42 @@ impl Gathering {
                 first
             }
         };
-        let mut alone_until = (first.urgency == Urgency::WithNext)
-            .then(|| tokio::time::Instant::now() + COMPANY_WAIT);
-        let mut bytes = ENTRY_HEAD_BYTES_MAX + size_of(&first.command);
+        let mut linger_until = (first.urgency == Urgency::WithNext)
+            .then(|| tokio::time::Instant::now() + BATCH_LINGER);
+        let mut bytes = ENTRY_HEAD_BYTES_MAX + command_bytes(&first.command);
         let mut rows = first.command.weight();
         let mut commands = vec![first.command];
-        let mut askers = VecDeque::from([first.asker]);
-        let most = self.limits.entry_bytes.min(ENTRY_BYTES_MAX);
-        while bytes < most && commands.len() < self.limits.entry_commands_max {
+        let mut callers = VecDeque::from([first.caller]);
+        let limit = self.limits.entry_bytes.min(ENTRY_BYTES_MAX);
+        while bytes < limit && commands.len() < self.limits.entry_commands_max {
             if buggify("node/gather/close_entry") {
                 break;
             }
-            let Some(next) = self.another(&mut alone_until).await else {
+            let Some(next) = self.next_command(&mut linger_until).await else {
                 break;
             };
             if !next.is_awaited() {
                 continue;
             }
-            let is_full = bytes + size_of(&next.command) > most;
+            let is_full = bytes + command_bytes(&next.command) > limit;
             if is_full || rows + next.command.weight() > ENTRY_WEIGHT {
                 self.held = Some(next);
                 break;
             }
-            bytes += size_of(&next.command);
+            bytes += command_bytes(&next.command);
             rows += next.command.weight();
             commands.push(next.command);
-            askers.push_back(next.asker);
+            callers.push_back(next.caller);
         }
-        Some((commands, askers))
+        Some((commands, callers))
     }
 
-    /// The next queued command. While the batch has only deferrable commands, waits for one until `alone_until`.
-    async fn another(&mut self, alone_until: &mut Option<tokio::time::Instant>) -> Option<Waiting> {
-        let next = match (self.waiting.try_recv(), *alone_until) {
+    /// The next queued command. While the batch has only deferrable commands, waits for one until `linger_until`.
+    async fn next_command(
+        &mut self,
+        linger_until: &mut Option<tokio::time::Instant>,
+    ) -> Option<QueuedCommand> {
+        let next = match (self.waiting.try_recv(), *linger_until) {
             (Ok(next), _) => next,
             (Err(_), None) => return None,
             (Err(_), Some(until)) => {
@@ -150,14 +153,14 @@ impl Gathering {
             }
         };
         if next.urgency == Urgency::AtOnce {
-            *alone_until = None;
+            *linger_until = None;
         }
         Some(next)
     }
 }
 
 /// A command's size in an entry, in bytes.
-fn size_of(command: &Measured) -> usize {
+fn command_bytes(command: &Measured) -> usize {
     if planted(Bug::EntryCapIgnored) {
         128
     } else {
@@ -165,10 +168,10 @@ fn size_of(command: &Measured) -> usize {
     }
 }
 
-impl Waiting {
+impl QueuedCommand {
     /// Whether the caller is still waiting. A caller that gave up got an unknown outcome and may have moved on, so its command is better dropped than proposed late.
     fn is_awaited(&self) -> bool {
-        !self.asker.answer.is_closed()
+        !self.caller.answer.is_closed()
     }
 }
 
@@ -181,7 +184,7 @@ mod tests {
 
     const ENTRY_BYTES: usize = 10_000;
 
-    fn waiting(bytes: usize) -> (Waiting, oneshot::Receiver<Answer>) {
+    fn waiting(bytes: usize) -> (QueuedCommand, oneshot::Receiver<Answer>) {
         let op = match bytes {
             0 => Op::Tick(Tick {}),
             _ => Op::Publish(Publish {
@@ -189,29 +192,29 @@ mod tests {
                 ..Publish::default()
             }),
         };
-        let (answer, asking) = oneshot::channel();
+        let (answer, receiver) = oneshot::channel();
         let command = Measured::of(op).expect("it is short");
         let held = Holding::new(Component::Waiting, bytes);
         let urgency = Urgency::AtOnce;
         (
-            Waiting {
+            QueuedCommand {
                 command,
                 urgency,
-                asker: Asker {
+                caller: Caller {
                     answer,
                     _permit: None,
                 },
                 _held: held,
             },
-            asking,
+            receiver,
         )
     }
 
-    fn gathering() -> (mpsc::Sender<Waiting>, Gathering) {
+    fn batcher() -> (mpsc::Sender<QueuedCommand>, Batcher) {
         let (queue, waiting) = mpsc::channel(64);
         (
             queue,
-            Gathering::new(
+            Batcher::new(
                 Limits {
                     entry_bytes: ENTRY_BYTES,
                     ..Limits::default()
@@ -223,16 +226,16 @@ mod tests {
 
     #[tokio::test]
     async fn entry_never_exceeds_its_size_limit() {
-        let (queue, mut gathering) = gathering();
-        let mut asking = Vec::new();
+        let (queue, mut batcher) = batcher();
+        let mut receivers = Vec::new();
         for bytes in [4000, 4000, 4000, 0, 50_000, 0, 9_900, 3000] {
             let (waiting, answer) = waiting(bytes);
             assert!(queue.try_send(waiting).is_ok());
-            asking.push(answer);
+            receivers.push(answer);
         }
         let mut counts = Vec::new();
         for _ in 0..5 {
-            let (commands, askers) = gathering.next_batch().await.expect("more");
+            let (commands, callers) = batcher.next_batch().await.expect("more");
             let entry = Batch::pack(FORMAT_VERSION, u64::MAX, commands.clone());
             assert!(
                 entry.len() <= ENTRY_BYTES || commands.len() == 1,
@@ -240,7 +243,7 @@ mod tests {
                 entry.len(),
                 commands.len()
             );
-            assert_eq!(commands.len(), askers.len());
+            assert_eq!(commands.len(), callers.len());
             counts.push(commands.len());
         }
         assert_eq!(counts, [2, 2, 1, 2, 1]);
@@ -248,53 +251,53 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn deferrable_command_joins_the_next_entry_or_is_proposed_after_1_ms() {
-        let (queue, mut gathering) = gathering();
-        let mut asking = Vec::new();
-        let mut hand_in = |urgency| {
+        let (queue, mut batcher) = batcher();
+        let mut receivers = Vec::new();
+        let mut enqueue = |urgency| {
             let (mut waiting, answer) = waiting(10);
             waiting.urgency = urgency;
             assert!(queue.try_send(waiting).is_ok());
-            asking.push(answer);
+            receivers.push(answer);
         };
         let began = tokio::time::Instant::now();
-        hand_in(Urgency::WithNext);
-        hand_in(Urgency::WithNext);
-        assert_eq!(gathering.next_batch().await.expect("both").0.len(), 2);
-        assert_eq!(began.elapsed(), COMPANY_WAIT);
+        enqueue(Urgency::WithNext);
+        enqueue(Urgency::WithNext);
+        assert_eq!(batcher.next_batch().await.expect("both").0.len(), 2);
+        assert_eq!(began.elapsed(), BATCH_LINGER);
 
-        hand_in(Urgency::WithNext);
+        enqueue(Urgency::WithNext);
         let began = tokio::time::Instant::now();
-        let (batch, ()) = tokio::join!(gathering.next_batch(), async {
-            hand_in(Urgency::AtOnce);
-            hand_in(Urgency::WithNext);
+        let (batch, ()) = tokio::join!(batcher.next_batch(), async {
+            enqueue(Urgency::AtOnce);
+            enqueue(Urgency::WithNext);
         });
         assert_eq!(batch.expect("all").0.len(), 3);
         assert!(
-            began.elapsed() < COMPANY_WAIT,
+            began.elapsed() < BATCH_LINGER,
             "it does not keep what cannot wait"
         );
     }
 
     #[tokio::test]
     async fn commands_of_cancelled_callers_are_dropped() {
-        let (queue, mut gathering) = gathering();
-        let mut asking = Vec::new();
+        let (queue, mut batcher) = batcher();
+        let mut receivers = Vec::new();
         for bytes in [1, 2, 3, 9_990, 4, 5] {
             let (waiting, answer) = waiting(bytes);
             assert!(queue.try_send(waiting).is_ok());
-            asking.push(Some(answer));
+            receivers.push(Some(answer));
         }
         for gone in [0, 2] {
-            asking[gone] = None;
+            receivers[gone] = None;
         }
-        let (commands, _) = gathering.next_batch().await.expect("the second");
+        let (commands, _) = batcher.next_batch().await.expect("the second");
         assert_eq!(
             commands.len(),
             1,
             "the first and the third are left out, and the fourth does not fit"
         );
-        asking[3] = None;
-        let (commands, _) = gathering.next_batch().await.expect("the last two");
+        receivers[3] = None;
+        let (commands, _) = batcher.next_batch().await.expect("the last two");
         assert_eq!(commands.len(), 2, "also of what was held back");
     }
 }

@@ -28,7 +28,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use super::intercept::Rewrite;
-use gather::{Asker, Gathering, Waiting};
+use gather::{Batcher, Caller, QueuedCommand};
 use limited_reads::LimitedReads;
 
 pub use gather::{Answer, Hold, Permit, Urgency};
@@ -36,7 +36,7 @@ pub use limits::Limits;
 pub use time::{LeaderTime, STAMP_AGE_MS_MAX, UNSTAMPED_MS_MAX};
 
 /// How long a simulation may delay a proposal.
-const WAIT: Duration = Duration::from_millis(20);
+const SIMULATED_DELAY: Duration = Duration::from_millis(20);
 
 /// Entries below this size cost more to replicate than their commands cost to apply.
 const SMALL_BYTES: usize = 128 * 1024;
@@ -46,7 +46,7 @@ const SMALL_IN_FLIGHT_MAX: usize = 2;
 /// The handle for submitting commands. Clones share the same proposer.
 #[derive(Clone)]
 pub struct Proposer {
-    queue: mpsc::Sender<Waiting>,
+    queue: mpsc::Sender<QueuedCommand>,
     answer_timeout: Duration,
 }
 
@@ -63,7 +63,7 @@ impl Proposer {
             replica,
             time,
             entry_bytes: limits.entry_bytes,
-            gathering: Gathering::new(limits, waiting),
+            batcher: Batcher::new(limits, waiting),
             in_flight: Arc::new(Semaphore::new(limits.entries_in_flight_max)),
         };
         let task = quorate_chain::spawn(async move {
@@ -87,16 +87,16 @@ impl Proposer {
         let (answer, receiver) = oneshot::channel();
         // If the proposer has stopped, the send below drops the reply channel, which `Pending` reports.
         let held = Holding::new(Component::Waiting, command.bytes());
-        let asker = Asker {
+        let caller = Caller {
             answer,
             _permit: permit,
         };
         let _ = self
             .queue
-            .send(Waiting {
+            .send(QueuedCommand {
                 command,
                 urgency,
-                asker,
+                caller,
                 _held: held,
             })
             .await;
@@ -162,7 +162,7 @@ struct Packer {
     replica: Replica,
     time: Arc<LeaderTime>,
     entry_bytes: usize,
-    gathering: Gathering,
+    batcher: Batcher,
     in_flight: Arc<Semaphore>,
 }
 
@@ -211,11 +211,11 @@ impl Packer {
         while let Ok(permit) = self.in_flight.clone().acquire_owned().await
             && let Ok(small) = small.clone().acquire_owned().await
         {
-            let Some((mut commands, askers)) = self.gathering.next_batch().await else {
+            let Some((mut commands, callers)) = self.batcher.next_batch().await else {
                 return;
             };
             if buggify("node/proposal/wait") {
-                tokio::time::sleep(WAIT).await;
+                tokio::time::sleep(SIMULATED_DELAY).await;
             }
             let first = if is_new {
                 first_version(&self.replica)
@@ -243,7 +243,7 @@ impl Packer {
             let small = (bytes < SMALL_BYTES).then_some(small);
             self.replica
                 .propose(entry, count, move |result| {
-                    answer_all(askers, result);
+                    answer_all(callers, result);
                     drop((permit, small, held));
                 })
                 .await;
@@ -255,19 +255,19 @@ impl Packer {
 }
 
 /// Sends each caller its result. It runs inside openraft's tasks, so it does nothing else.
-fn answer_all(askers: VecDeque<Asker>, result: Result<Vec<Outcome>, NotDone>) {
+fn answer_all(callers: VecDeque<Caller>, result: Result<Vec<Outcome>, NotDone>) {
     match result {
         Ok(mut outcomes) => {
             if planted(Bug::AnswersMixedUp) {
                 outcomes.reverse();
             }
-            for (asker, outcome) in askers.into_iter().zip(outcomes) {
-                let _ = asker.answer.send(Ok(outcome)); // the caller may have given up
+            for (caller, outcome) in callers.into_iter().zip(outcomes) {
+                let _ = caller.answer.send(Ok(outcome)); // the caller may have given up
             }
         }
         Err(e) => {
-            for asker in askers {
-                let _ = asker.answer.send(Err(e.clone()));
+            for caller in callers {
+                let _ = caller.answer.send(Err(e.clone()));
             }
         }
     }

@@ -20,7 +20,7 @@
 //!
 //! * Nothing expires because the current or the next leader's clock is wrong.
 //! * On a leader change, time falls behind by the delay in applying and observing the last timestamp:
-//!   [`LOOK_INTERVAL`] plus replication latency, or up to 250 ms in a healthy cluster. A later step to a
+//!   [`POLL_INTERVAL`] plus replication latency, or up to 250 ms in a healthy cluster. A later step to a
 //!   correct clock is no larger, so no deadline fires more than that early.
 //! * If replicated time is wrong because a majority had wrong clocks after a full outage, correcting it takes
 //!   ten times the error. Meanwhile it runs at 90% to 110% speed, and deadlines still follow it. Fixing the
@@ -49,12 +49,12 @@ const STAMP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time slews towards the wall clock by at most this fraction (1/n) of the elapsed time.
 const SLEW: u64 = 10;
 /// How often a replica checks the latest applied timestamp.
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
-/// The maximum lag at a leader change that `docs/semantics.md` promises, provided that replication takes no longer than this minus [`LOOK_INTERVAL`].
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The maximum lag at a leader change that `docs/semantics.md` promises, provided that replication takes no longer than this minus [`POLL_INTERVAL`].
 #[cfg(test)]
 const LAG_MS_MAX: u64 = 250;
 /// A new leader warns if its clock differs from replicated time by more than this. It is also the threshold for a corrective step.
-const DIFFERENCE_TOLD_MS: u64 = 5_000;
+const CLOCK_DIFFERENCE_MS_MAX: u64 = 5_000;
 
 /// A shard's replicated time, as this node would write it into an entry.
 pub struct LeaderTime {
@@ -88,9 +88,9 @@ impl LeaderTime {
         }
         let at = self.elapsed();
         let leadership = self.leadership.borrow().clone();
-        let seen = self.seen();
+        let seen = self.applied_stamp();
         let mut leader_clock = self.leader_clock.lock();
-        leader_clock.see(seen, leadership.term, at);
+        leader_clock.observe(seen, leadership.term, at);
         let before = leader_clock.led_term();
         let agreed = || match planted(Bug::OwnClockBelieved) {
             true => AgreedTime {
@@ -107,7 +107,7 @@ impl LeaderTime {
         );
         if before != leader_clock.led_term()
             && leadership.mine
-            && now_ms.abs_diff(wall_ms) > DIFFERENCE_TOLD_MS
+            && now_ms.abs_diff(wall_ms) > CLOCK_DIFFERENCE_MS_MAX
         {
             tracing::warn!(
                 now_ms,
@@ -122,7 +122,7 @@ impl LeaderTime {
     pub fn known_ms(&self) -> Option<u64> {
         let now_ms = self.now_ms();
         let leader_clock = self.leader_clock.lock();
-        (leader_clock.knows || leader_clock.leading.is_some()).then_some(now_ms)
+        (leader_clock.knows_time || leader_clock.leading.is_some()).then_some(now_ms)
     }
 
     /// The time for a request that may have arrived before this node became leader. A process that does not know the time yet uses its wall clock, because its last timestamp may be days old.
@@ -145,7 +145,7 @@ impl LeaderTime {
 
     /// The latest timestamp applied here, or 0 if there was none.
     pub fn last_stamp_ms(&self) -> u64 {
-        self.seen().stamp_ms
+        self.applied_stamp().stamp_ms
     }
 
     /// Returns once the last timestamp is recent, or the wait for the next one has timed out.
@@ -153,25 +153,25 @@ impl LeaderTime {
         while self.now_ms().saturating_sub(self.last_stamp_ms()) > UNSTAMPED_MS_MAX
             && self.leader_clock.lock().awaits_stamp(self.elapsed())
         {
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Tracks the leader's timestamps for as long as the replica runs.
     pub async fn follow(&self) {
         loop {
-            let seen = self.seen();
+            let seen = self.applied_stamp();
             let term = self.leadership.borrow().term;
-            self.leader_clock.lock().see(seen, term, self.elapsed());
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            self.leader_clock.lock().observe(seen, term, self.elapsed());
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    fn seen(&self) -> Seen {
+    fn applied_stamp(&self) -> AppliedStamp {
         let state = self.replica.state().read();
         // An unreadable state is about to stop the node. Until then, 0 is safe, since it is older than any timestamp.
         let stamp_ms = read::now_ms(&state).unwrap_or_default();
-        Seen {
+        AppliedStamp {
             stamp_ms,
             term: state.applied().last.map_or(0, |id| id.term),
         }
@@ -180,7 +180,7 @@ impl LeaderTime {
 
 /// What a replica has applied.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Seen {
+struct AppliedStamp {
     /// The latest timestamp.
     stamp_ms: u64,
     /// The term of the last entry.
@@ -194,13 +194,13 @@ struct LeaderClock {
     stamp_ms: u64,
     seen_at: Duration,
     /// A lower bound on replicated time, and when it was computed.
-    least_us: u64,
-    least_at: Duration,
+    floor_us: u64,
+    floor_at: Duration,
     /// The term of the last applied entry, and the latest timestamp when that term was first seen. Any later timestamp belongs to that term.
     term: u64,
     stamp_before_ms: u64,
     /// Whether a timestamp from a then-current term was applied, so that this process knows the time.
-    knows: bool,
+    knows_time: bool,
     leading: Option<Leading>,
     /// When reads began to wait for the next timestamp.
     awaited_at: Option<Duration>,
@@ -218,10 +218,12 @@ struct Leading {
 
 impl LeaderClock {
     /// Records the latest applied timestamp. `term` is the current term.
-    fn see(&mut self, seen: Seen, term: u64, at: Duration) {
+    fn observe(&mut self, seen: AppliedStamp, term: u64, at: Duration) {
         if seen.stamp_ms > self.stamp_ms {
-            self.least_us = self.at_least_us(at).max(seen.stamp_ms.saturating_mul(1000));
-            self.least_at = at;
+            self.floor_us = self
+                .lower_bound_us(at)
+                .max(seen.stamp_ms.saturating_mul(1000));
+            self.floor_at = at;
             self.stamp_ms = seen.stamp_ms;
             self.seen_at = at;
             self.awaited_at = None;
@@ -230,7 +232,7 @@ impl LeaderClock {
             self.term = seen.term;
             self.stamp_before_ms = seen.stamp_ms;
         } else if seen.term == term && seen.stamp_ms > self.stamp_before_ms {
-            self.knows = true;
+            self.knows_time = true;
         }
     }
 
@@ -243,19 +245,19 @@ impl LeaderClock {
         at: Duration,
     ) -> u64 {
         let wall_us = wall_ms.saturating_mul(1000);
-        let reckoned_us = self.reckoned_us(at);
+        let extrapolated_us = self.extrapolated_us(at);
         let Some(term) = leads_in else {
             self.leading = None;
-            return reckoned_us / 1000;
+            return extrapolated_us / 1000;
         };
         let leading = match self.leading.take().filter(|leading| leading.term == term) {
             Some(leading) if leading.unheard > 0 => {
-                leading.at_later(wall_us, at).corrected(agreed())
+                leading.advanced_to(wall_us, at).corrected(agreed())
             }
-            Some(leading) => leading.at_later(wall_us, at),
-            None if self.knows => Leading {
+            Some(leading) => leading.advanced_to(wall_us, at),
+            None if self.knows_time => Leading {
                 term,
-                now_us: reckoned_us,
+                now_us: extrapolated_us,
                 at,
                 unheard: 0,
             },
@@ -263,7 +265,7 @@ impl LeaderClock {
                 let AgreedTime { wall_ms, unheard } = agreed();
                 Leading {
                     term,
-                    now_us: reckoned_us.max(wall_ms.saturating_mul(1000)),
+                    now_us: extrapolated_us.max(wall_ms.saturating_mul(1000)),
                     at,
                     unheard,
                 }
@@ -276,18 +278,18 @@ impl LeaderClock {
     }
 
     /// The time extrapolated from the last timestamp.
-    fn reckoned_us(&self, at: Duration) -> u64 {
+    fn extrapolated_us(&self, at: Duration) -> u64 {
         let passed = micros(at.saturating_sub(self.seen_at));
         self.stamp_ms
             .saturating_mul(1000)
             .saturating_add(passed)
-            .max(self.at_least_us(at))
+            .max(self.lower_bound_us(at))
     }
 
     /// A lower bound on the time: extrapolated from the timestamp that arrived fastest, assuming that the leader always slews backwards.
-    fn at_least_us(&self, at: Duration) -> u64 {
-        let passed = micros(at.saturating_sub(self.least_at));
-        self.least_us.saturating_add(passed - passed / SLEW)
+    fn lower_bound_us(&self, at: Duration) -> u64 {
+        let passed = micros(at.saturating_sub(self.floor_at));
+        self.floor_us.saturating_add(passed - passed / SLEW)
     }
 
     /// All reads share one [`STAMP_TIMEOUT`]: after it, a cluster that cannot write is read without delay.
@@ -303,7 +305,8 @@ impl LeaderClock {
 impl Leading {
     /// A step ends leases early, so a small difference is left to the slew.
     fn corrected(self, AgreedTime { wall_ms, unheard }: AgreedTime) -> Self {
-        let steps = unheard < self.unheard && wall_ms > self.now_us / 1000 + DIFFERENCE_TOLD_MS;
+        let steps =
+            unheard < self.unheard && wall_ms > self.now_us / 1000 + CLOCK_DIFFERENCE_MS_MAX;
         let now_us = if steps {
             wall_ms.saturating_mul(1000)
         } else {
@@ -316,14 +319,17 @@ impl Leading {
         }
     }
 
-    fn at_later(self, wall_us: u64, at: Duration) -> Self {
+    fn advanced_to(self, wall_us: u64, at: Duration) -> Self {
         let passed = micros(at.saturating_sub(self.at));
         if passed < 1000 {
             return self; // accumulate short intervals, or frequent calls would slew less
         }
         let steady = self.now_us.saturating_add(passed);
-        let most = passed / SLEW;
-        let now_us = wall_us.clamp(steady.saturating_sub(most), steady.saturating_add(most));
+        let max_slew_us = passed / SLEW;
+        let now_us = wall_us.clamp(
+            steady.saturating_sub(max_slew_us),
+            steady.saturating_add(max_slew_us),
+        );
         Self { now_us, at, ..self }
     }
 }
@@ -380,16 +386,16 @@ mod tests {
     /// A follower in term 1 that applied the timestamp `THEN` ten seconds after it started.
     fn follower() -> LeaderClock {
         let mut leader_clock = LeaderClock::default();
-        leader_clock.see(
-            Seen {
+        leader_clock.observe(
+            AppliedStamp {
                 stamp_ms: THEN - 10_000,
                 term: 1,
             },
             1,
             s(0),
         );
-        leader_clock.see(
-            Seen {
+        leader_clock.observe(
+            AppliedStamp {
                 stamp_ms: THEN,
                 term: 1,
             },
@@ -462,24 +468,24 @@ mod tests {
         assert_eq!(leader_clock.now_ms(Some(1), THEN, s(1)), THEN);
         // Entries from before the outage are applied along with the new leader's first entry, and say nothing about the current time.
         let mut leader_clock = LeaderClock::default();
-        leader_clock.see(
-            Seen {
+        leader_clock.observe(
+            AppliedStamp {
                 stamp_ms: THEN - 1000,
                 term: 4,
             },
             5,
             s(0),
         );
-        leader_clock.see(
-            Seen {
+        leader_clock.observe(
+            AppliedStamp {
                 stamp_ms: THEN,
                 term: 4,
             },
             6,
             s(1),
         );
-        leader_clock.see(
-            Seen {
+        leader_clock.observe(
+            AppliedStamp {
                 stamp_ms: THEN,
                 term: 6,
             },
@@ -492,8 +498,8 @@ mod tests {
         );
         // A clock that is behind is not followed: replicated time does not go back.
         let mut leader_clock = LeaderClock::default();
-        leader_clock.see(
-            Seen {
+        leader_clock.observe(
+            AppliedStamp {
                 stamp_ms: THEN,
                 term: 4,
             },
@@ -506,8 +512,8 @@ mod tests {
     #[test]
     fn reelected_leader_does_not_jump_to_its_wall_clock() {
         let mut leader_clock = LeaderClock::default();
-        leader_clock.see(
-            Seen {
+        leader_clock.observe(
+            AppliedStamp {
                 stamp_ms: 0,
                 term: 1,
             },
@@ -515,8 +521,8 @@ mod tests {
             s(0),
         );
         assert_eq!(leader_clock.now_ms(Some(1), THEN, s(1)), THEN);
-        leader_clock.see(
-            Seen {
+        leader_clock.observe(
+            AppliedStamp {
                 stamp_ms: THEN,
                 term: 1,
             },
@@ -531,8 +537,8 @@ mod tests {
     fn leader_clock_jumps_forward_to_a_future_timestamp_written_by_a_previous_leader() {
         let mut leader_clock = follower();
         assert_eq!(leader_clock.now_ms(Some(2), THEN, s(10)), THEN);
-        leader_clock.see(
-            Seen {
+        leader_clock.observe(
+            AppliedStamp {
                 stamp_ms: THEN + 5000,
                 term: 1,
             },
@@ -543,7 +549,7 @@ mod tests {
         assert_eq!(leader_clock.now_ms(Some(2), THEN, s(12)), THEN + 5900);
     }
 
-    /// Simulates a leader whose time runs at `percent`, which writes occasional timestamps and then fails. A follower receives them late, checks them every [`LOOK_INTERVAL`], and takes over. Returns how far its time is ahead of the former leader's, and the time since the last timestamp, in milliseconds.
+    /// Simulates a leader whose time runs at `percent`, which writes occasional timestamps and then fails. A follower receives them late, checks them every [`POLL_INTERVAL`], and takes over. Returns how far its time is ahead of the former leader's, and the time since the last timestamp, in milliseconds.
     fn change_of_leaders(percent: u64, draw: &mut impl FnMut(u64) -> u64) -> (i64, u64) {
         let by_leader = |at_ms: u64| THEN + at_ms * percent / 100;
         let late_ms = 200;
@@ -558,7 +564,7 @@ mod tests {
         let last_ms = stamps.last().unwrap().0;
         let mut leader_clock = LeaderClock::default();
         let now_ms = silent_ms + late_ms + 1200 + draw(400);
-        for look_ms in (0..now_ms).step_by(usize::try_from(LOOK_INTERVAL.as_millis()).unwrap()) {
+        for look_ms in (0..now_ms).step_by(usize::try_from(POLL_INTERVAL.as_millis()).unwrap()) {
             let applied = stamps
                 .iter()
                 .filter(|(_, applied_ms)| *applied_ms <= look_ms);
@@ -566,8 +572,8 @@ mod tests {
                 .map(|(at_ms, _)| by_leader(*at_ms))
                 .max()
                 .unwrap_or_default();
-            leader_clock.see(
-                Seen { stamp_ms, term: 1 },
+            leader_clock.observe(
+                AppliedStamp { stamp_ms, term: 1 },
                 1,
                 Duration::from_millis(look_ms),
             );
@@ -606,8 +612,8 @@ mod tests {
     fn entry_applied_late_does_not_set_cluster_time_back_to_its_timestamp() {
         let mut leader_clock = follower();
         // Written after one second but applied after five: its leader was cut off, and another node led in between.
-        leader_clock.see(
-            Seen {
+        leader_clock.observe(
+            AppliedStamp {
                 stamp_ms: THEN + 1000,
                 term: 1,
             },
@@ -624,8 +630,8 @@ mod tests {
             [40, 41, 42, 90].map(|at| leader_clock.awaits_stamp(s(at))),
             [true, true, false, false]
         );
-        leader_clock.see(
-            Seen {
+        leader_clock.observe(
+            AppliedStamp {
                 stamp_ms: THEN + HOUR,
                 term: 1,
             },
@@ -641,8 +647,8 @@ mod tests {
     #[test]
     fn extreme_clock_values_are_tolerated() {
         let mut leader_clock = LeaderClock::default();
-        leader_clock.see(
-            Seen {
+        leader_clock.observe(
+            AppliedStamp {
                 stamp_ms: u64::MAX,
                 term: u64::MAX,
             },

@@ -13,7 +13,7 @@ use quorate_testing::TestCluster;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 async fn start(partitions: u32) -> (TestCluster, Client) {
     let cluster = TestCluster::start().await;
@@ -45,7 +45,7 @@ async fn publish(client: &Client, message: Message<u32>) {
 }
 
 /// Starts a worker whose handlers never return and hand their jobs off, as if to a thread that cannot be cancelled.
-fn passing_on(worker: Worker<u32, Json>) -> (Working, mpsc::Receiver<Job<u32>>) {
+fn start_handing_off(worker: Worker<u32, Json>) -> (Working, mpsc::Receiver<Job<u32>>) {
     let (sender, jobs) = mpsc::channel(8);
     let handler = move |job: Job<u32>| {
         sender.try_send(job).unwrap();
@@ -55,14 +55,14 @@ fn passing_on(worker: Worker<u32, Json>) -> (Working, mpsc::Receiver<Job<u32>>) 
 }
 
 async fn next(jobs: &mut mpsc::Receiver<Job<u32>>) -> Job<u32> {
-    timeout(PATIENCE, jobs.recv()).await.unwrap().unwrap()
+    timeout(TEST_TIMEOUT, jobs.recv()).await.unwrap().unwrap()
 }
 
 #[tokio::test]
 async fn transaction_of_a_job_commits_only_while_the_job_has_its_lease() {
     for (partitions, is_cancelled) in [(0, true), (0, false), (3, true), (3, false)] {
         let (cluster, client) = start(partitions).await;
-        let (_worker, mut jobs) = passing_on(client.queue("q").worker());
+        let (_worker, mut jobs) = start_handing_off(client.queue("q").worker());
         let message = Message::new(1).id("order");
         publish(
             &client,
@@ -112,7 +112,7 @@ async fn transaction_of_a_job_commits_only_while_the_job_has_its_lease() {
 #[tokio::test]
 async fn handler_may_commit_after_it_has_acknowledged_its_own_message() {
     let (_cluster, client) = start(0).await;
-    let (_worker, mut jobs) = passing_on(client.queue("q").worker());
+    let (_worker, mut jobs) = start_handing_off(client.queue("q").worker());
     publish(&client, Message::new(1)).await;
     let job = next(&mut jobs).await;
     job.transaction().ack(&job).commit().await.unwrap();
@@ -124,11 +124,11 @@ async fn cancelled_handler_holds_its_key_until_it_ends_or_the_grace_period_does(
     for ends in [true, false] {
         let (_cluster, client) = start(0).await;
         let grace = if ends {
-            2 * PATIENCE
+            2 * TEST_TIMEOUT
         } else {
             Duration::from_millis(100)
         };
-        let (_worker, mut jobs) = passing_on(client.queue("q").worker().grace(grace));
+        let (_worker, mut jobs) = start_handing_off(client.queue("q").worker().grace(grace));
         publish(&client, Message::new(1).key("anna").id("charge")).await;
         let charge = next(&mut jobs).await;
         client.queue::<u32>("q").cancel("charge").await.unwrap();
@@ -237,7 +237,7 @@ async fn messages_of_a_failed_batch_are_leased_again_if_the_subscription_has_a_r
         .queue("q")
         .worker()
         .batches(2, Duration::from_secs(5));
-    timeout(PATIENCE, Box::pin(worker.run_until(is_done, handler)))
+    timeout(TEST_TIMEOUT, Box::pin(worker.run_until(is_done, handler)))
         .await
         .unwrap()
         .unwrap();

@@ -103,7 +103,7 @@ async fn message_is_found_by_id_whichever_partition_holds_it() {
         Message::new(1)
             .id(id)
             .key(key_in(elsewhere(id), 3))
-            .delay(PATIENCE * 10)
+            .delay(TEST_TIMEOUT * 10)
     };
     publish(&client, ["a", "b", "c"].map(delayed)).await;
     let queue = client.queue::<u32>("q");
@@ -114,7 +114,7 @@ async fn message_is_found_by_id_whichever_partition_holds_it() {
     assert!(queue.status("z").await.unwrap().is_none());
     assert!(queue.cancel("a").await.unwrap() && !queue.cancel("z").await.unwrap());
     client.queues().cancel("q", "b").await.unwrap();
-    refused(
+    assert_refused(
         client.queues().cancel("q", "z").await,
         &Reason::UnknownMessage,
     );

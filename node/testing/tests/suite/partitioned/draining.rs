@@ -25,7 +25,7 @@ async fn short_queue(client: &Client) -> (Queue<String, Json>, Consumer<String, 
 }
 
 async fn take(consumer: &mut Consumer<String, Json>) -> Delivery<String> {
-    soon(consumer.next()).await.unwrap().unwrap()
+    within_timeout(consumer.next()).await.unwrap().unwrap()
 }
 
 #[tokio::test]
@@ -153,7 +153,7 @@ async fn stopping_worker_keeps_the_leases_behind_a_stalled_commit() {
         .concurrency(1)
         .prefetch(7)
         .grace(lease * 3 / 2);
-    soon(worker.run_until(tokio::time::sleep(lease / 2), step))
+    within_timeout(worker.run_until(tokio::time::sleep(lease / 2), step))
         .await
         .unwrap();
     let mut consumer = attach(&client, 8).await;

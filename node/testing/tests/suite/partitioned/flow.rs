@@ -64,7 +64,7 @@ async fn messages_without_a_key_are_spread_evenly_across_partitions() {
         placed,
         Vec::from_iter((0..9).map(|n| (n / 3, u64::from(n % 3) + 1)))
     );
-    refused(
+    assert_refused(
         producer.publish(Message::new(9).partition(3)).await,
         &Reason::Invalid,
     );
@@ -181,14 +181,14 @@ async fn running_worker_and_reader_discover_newly_added_partitions() {
             .await
             .is_err()
     );
-    refused(
+    assert_refused(
         client.queues().repartition("q", 4, 1, false).await,
         &Reason::Invalid,
     );
     client.queues().repartition("q", 4, 1, true).await.unwrap();
     publish(&client, [Message::new(7).partition(3)]).await;
     assert_eq!(
-        soon(reader.next())
+        within_timeout(reader.next())
             .await
             .unwrap()
             .unwrap()
@@ -235,11 +235,14 @@ async fn idle_consumer_and_reader_notice_when_their_queue_becomes_partitioned() 
     let mut consumer = attach(&client, 8).await;
     let mut reader = client.queues().read("q", Start::Earliest, 0, true);
     next(&mut consumer).await.ack().await.unwrap();
-    soon(reader.next()).await.unwrap().unwrap();
+    within_timeout(reader.next()).await.unwrap().unwrap();
     client.queues().repartition("q", 2, 1, true).await.unwrap();
     publish(&client, [Message::new(2).partition(1)]).await;
     assert_eq!(next(&mut consumer).await.partition(), Some(1));
-    assert_eq!(soon(reader.next()).await.unwrap().unwrap().body, "2");
+    assert_eq!(
+        within_timeout(reader.next()).await.unwrap().unwrap().body,
+        "2"
+    );
 }
 
 #[tokio::test]
@@ -247,8 +250,11 @@ async fn consumer_ends_when_its_queue_is_deleted() {
     let (_cluster, client) = start(3).await;
     let mut consumer = attach(&client, 8).await;
     client.queues().delete("q").await.unwrap();
-    refused(
-        soon(consumer.next()).await.unwrap().map_err(Error::from),
+    assert_refused(
+        within_timeout(consumer.next())
+            .await
+            .unwrap()
+            .map_err(Error::from),
         &Reason::UnknownQueue,
     );
     assert!(consumer.next().await.is_none());

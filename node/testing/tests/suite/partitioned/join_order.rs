@@ -169,18 +169,18 @@ async fn step_over_the_quota_adds_no_more_bytes_or_names_than_it_removes() {
         .await
         .unwrap();
     let mut consumer = queue.consumer().attach().await.unwrap();
-    let delivery = soon(consumer.next()).await.unwrap().unwrap();
+    let delivery = within_timeout(consumer.next()).await.unwrap().unwrap();
     let step = || {
         client
             .transaction()
             .ack_lease("q", "", delivery.position, delivery.token)
     };
     let one_name = || step().fan_in("a", (0, 2), &queue, String::new());
-    refused(
+    assert_refused(
         step().publish(&queue, "x".repeat(1100)).commit().await,
         &Reason::QuotaReached,
     );
-    refused(
+    assert_refused(
         one_name()
             .fan_in("b", (0, 2), &queue, String::new())
             .commit()

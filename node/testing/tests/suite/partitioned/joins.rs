@@ -145,7 +145,7 @@ async fn step_that_does_not_fit_its_record_is_refused_in_every_partition() {
             let result = unfit.commit().await;
             assert!(matches!(result, Err(Error::Config(_))), "{result:?}");
         }
-        refused(
+        assert_refused(
             local
                 .transaction()
                 .cancel_if_delayed("missing", "event/e")
@@ -154,7 +154,7 @@ async fn step_that_does_not_fit_its_record_is_refused_in_every_partition() {
             &Reason::UnknownQueue,
         );
         let missing = client.queue::<u32>("missing");
-        refused(
+        assert_refused(
             local
                 .transaction()
                 .wait_for_event("other", DAY, &missing, 1)
@@ -175,8 +175,8 @@ async fn timeout_is_refused_if_its_queue_would_not_take_it() {
                 .fan_in_timeout("f", 2, DAY, &client.queue::<u32>(queue), message)
                 .commit()
         };
-        refused(set("missing", Message::new(1)).await, &Reason::UnknownQueue);
-        refused(
+        assert_refused(set("missing", Message::new(1)).await, &Reason::UnknownQueue);
+        assert_refused(
             set("q", Message::new(1).priority(1)).await,
             &Reason::Invalid,
         );
@@ -205,7 +205,7 @@ async fn timeouts_of_begun_fan_ins_count_against_the_quota() {
     let timeout = client
         .transaction()
         .fan_in_timeout("f", 2, DAY, &queue, "x".repeat(40_000));
-    refused(timeout.commit().await, &Reason::QuotaReached);
+    assert_refused(timeout.commit().await, &Reason::QuotaReached);
 }
 
 #[tokio::test]
@@ -236,7 +236,7 @@ async fn name_takes_a_key_where_its_steps_run_until_it_is_deleted_there() {
         .commit()
         .await
         .unwrap();
-    refused(run("b").await, &Reason::QuotaReached);
+    assert_refused(run("b").await, &Reason::QuotaReached);
 }
 
 #[tokio::test]
@@ -298,9 +298,9 @@ async fn status_follows_a_signalled_waiter_to_its_partition() {
         }
     };
     let (status, signalled, ()) = tokio::join!(
-        soon(queue.wait("event/e", PATIENCE)),
-        soon(signal),
-        soon(work)
+        within_timeout(queue.wait("event/e", TEST_TIMEOUT)),
+        within_timeout(signal),
+        within_timeout(work)
     );
     signalled.unwrap();
     assert_eq!(status.unwrap().unwrap().position, 2);
@@ -340,7 +340,7 @@ async fn step_that_deletes_its_name_first_is_checked_like_any_other() {
     let (_cluster, client) = start(2).await;
     let anew = || client.partition(1).transaction().delete("event/e");
     let missing = client.queue::<u32>("missing");
-    refused(
+    assert_refused(
         anew().wait_for_event("e", DAY, &missing, 1).commit().await,
         &Reason::UnknownQueue,
     );
@@ -387,7 +387,7 @@ async fn steps_behind_a_fan_in_for_a_full_queue_keep_their_leases() {
         .worker()
         .prefetch(7)
         .batches(1, Duration::ZERO);
-    soon(worker.run_until(Box::pin(test), handler))
+    within_timeout(worker.run_until(Box::pin(test), handler))
         .await
         .unwrap();
 }

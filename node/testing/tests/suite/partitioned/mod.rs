@@ -24,7 +24,7 @@ use quorate_client::{
 use quorate_testing::TestCluster;
 
 /// Longer than the 30 s after which a consumer of an unpartitioned queue looks for partitions.
-const PATIENCE: Duration = Duration::from_secs(90);
+const TEST_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A cluster with the queue `q`, which is ordered by key and has all its partitions in one shard.
 async fn start(partitions: u32) -> (TestCluster, Client) {
@@ -106,15 +106,15 @@ async fn attach(client: &Client, credit: u32) -> Consumer<u32, Json> {
 }
 
 async fn next(consumer: &mut Consumer<u32, Json>) -> Delivery<u32> {
-    soon(consumer.next()).await.unwrap().unwrap()
+    within_timeout(consumer.next()).await.unwrap().unwrap()
 }
 
-fn soon<T>(work: impl Future<Output = T>) -> impl Future<Output = T> {
-    tokio::time::timeout(PATIENCE, Box::pin(work)).map(Result::unwrap)
+fn within_timeout<T>(work: impl Future<Output = T>) -> impl Future<Output = T> {
+    tokio::time::timeout(TEST_TIMEOUT, Box::pin(work)).map(Result::unwrap)
 }
 
 async fn until(mut holds: impl AsyncFnMut() -> bool) {
-    soon(async {
+    within_timeout(async {
         while !holds().await {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -127,7 +127,7 @@ async fn length(client: &Client, queue: &str) -> u64 {
 }
 
 #[track_caller]
-fn refused<T>(result: Result<T, Error>, reason: &Reason) {
+fn assert_refused<T>(result: Result<T, Error>, reason: &Reason) {
     let error = result.err().unwrap();
     assert_eq!(error.reason(), Some(reason), "{error}");
 }

@@ -123,7 +123,7 @@ async fn messages_without_a_key_are_refused_only_when_every_partition_is_full() 
         assert_eq!((&mut pending).await.unwrap().position, 1 + u64::from(n));
         assert_eq!(pending.partition(), Some(0));
     }
-    refused(producer.publish(8).await, &Reason::QueueFull);
+    assert_refused(producer.publish(8).await, &Reason::QueueFull);
     producer.close().await.unwrap();
 }
 
@@ -140,7 +140,7 @@ async fn closing_does_not_wait_for_a_partition_that_went_down_after_it_was_used(
         .unwrap();
     let builder = Client::builder()
         .endpoints(cluster.endpoints())
-        .timeout(2 * PATIENCE);
+        .timeout(2 * TEST_TIMEOUT);
     let client = builder.connector(cut.clone()).build().unwrap();
     let producer = client.queue::<u32>("q").producer().open().await.unwrap();
     let mut consumer = attach(&client, 8).await;
@@ -152,8 +152,8 @@ async fn closing_does_not_wait_for_a_partition_that_went_down_after_it_was_used(
         next(&mut consumer).await.ack().await.unwrap();
     }
     cut.cut.send_replace(true);
-    soon(producer.close()).await.unwrap();
-    soon(consumer.detach()).await.unwrap();
+    within_timeout(producer.close()).await.unwrap();
+    within_timeout(consumer.detach()).await.unwrap();
 }
 
 #[tokio::test]
@@ -216,7 +216,7 @@ async fn step_whose_partition_goes_down_does_not_stop_the_others() {
         .unwrap();
     let builder = Client::builder()
         .endpoints(cluster.endpoints())
-        .timeout(2 * PATIENCE);
+        .timeout(2 * TEST_TIMEOUT);
     let client = builder.connector(cut.clone()).build().unwrap();
     let mut is_cut = cut.cut.subscribe();
     let _worker = client
@@ -231,7 +231,7 @@ async fn step_whose_partition_goes_down_does_not_stop_the_others() {
             }
         });
     publish(&direct, [Message::new(1).partition(1)]).await;
-    soon(is_cut.changed()).await.unwrap();
+    within_timeout(is_cut.changed()).await.unwrap();
     publish(&direct, [Message::new(0).partition(0)]).await;
     until(async || length(&direct.partition(0), "q").await == 0).await;
     assert_eq!(length(&direct.partition(1), "q").await, 1);
@@ -259,7 +259,7 @@ async fn batch_that_waits_for_its_own_full_partition_does_not_stop_the_others() 
         until(async || length(&client, "q").await == 0).await;
     };
     let worker = client.queue::<u32>("q").worker().batches(4, Duration::ZERO);
-    soon(worker.run_until(Box::pin(test), handler))
+    within_timeout(worker.run_until(Box::pin(test), handler))
         .await
         .unwrap();
     let mut consumer = target.consumer().attach().await.unwrap();
@@ -304,7 +304,7 @@ async fn request_without_a_key_avoids_a_partition_that_is_down_or_full() {
         .unwrap();
     for queue in [whole, client.queue("q")] {
         for n in 0..16 {
-            assert_eq!(queue.request::<u32>(n, PATIENCE).await.unwrap(), 0);
+            assert_eq!(queue.request::<u32>(n, TEST_TIMEOUT).await.unwrap(), 0);
         }
     }
     worker.stop().await.unwrap();

@@ -103,7 +103,7 @@ async fn new_leader_does_not_partition_a_queue_whose_workers_may_use_keys() {
     publish(&client, [Message::new(1)]).await;
     until(async || length(&client, "q").await == 0).await;
     cluster.kill_leader().await;
-    refused(
+    assert_refused(
         client.queues().repartition("q", 4, 1, true).await,
         &Reason::Invalid,
     );
@@ -117,7 +117,7 @@ async fn raise_does_not_take_the_local_keys_from_the_workers_of_another_queue() 
     let worker = client.queue::<u32>("q").worker().start(step);
     fill(&client, 2, 2).await;
     until(async || length(&client, "q").await == 0).await;
-    refused(
+    assert_refused(
         client.queues().repartition("other", 4, 1, true).await,
         &Reason::Invalid,
     );

@@ -61,8 +61,8 @@ async fn refused_request_is_not_resent_beyond_its_deadline_or_one_mebibyte() {
     let queue = client.queue::<String>("q");
 
     for (size, timeout, copies) in [
-        (100_000, PATIENCE, 8),
-        (400_000, PATIENCE, 3),
+        (100_000, TEST_TIMEOUT, 8),
+        (400_000, TEST_TIMEOUT, 3),
         (100_000, Duration::from_millis(1), 1),
     ] {
         let error = queue

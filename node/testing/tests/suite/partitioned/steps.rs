@@ -27,7 +27,7 @@ async fn transaction_is_confined_to_the_partition_of_the_message_it_acks() {
             .ack_lease("q", "", b.position, b.token),
         client.local_to(&b).transaction().ack(&a),
     ] {
-        refused(crossing.commit().await, &Reason::CrossPartition);
+        assert_refused(crossing.commit().await, &Reason::CrossPartition);
     }
     client.report_progress(&a, &50).await.unwrap();
     client
@@ -99,10 +99,10 @@ async fn reply_reaches_the_requester_in_any_partition() {
     for partition in 0..3 {
         let request = Message::new(1).key(key_in(partition, 3));
         assert_eq!(
-            queue.request::<u32>(request, PATIENCE).await.unwrap(),
+            queue.request::<u32>(request, TEST_TIMEOUT).await.unwrap(),
             partition
         );
-        assert!(queue.request::<u32>(1, PATIENCE).await.unwrap() < 3);
+        assert!(queue.request::<u32>(1, TEST_TIMEOUT).await.unwrap() < 3);
     }
     worker.stop().await.unwrap();
     let astray = Message::new(1).partition(1).header(REPLY_TO, "reply/1");
@@ -114,7 +114,7 @@ async fn reply_reaches_the_requester_in_any_partition() {
     let mut consumer = attach(&client, 8).await;
     for _ in 0..2 {
         let delivery = next(&mut consumer).await;
-        refused(
+        assert_refused(
             client.transaction().reply(&delivery, &1).commit().await,
             &Reason::CrossPartition,
         );

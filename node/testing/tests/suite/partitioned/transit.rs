@@ -4,7 +4,7 @@ use quorate_client::{Job, QueueInfo, Tolerance};
 
 use super::*;
 
-/// Enough steps that waiting 2 s for each would exceed [`PATIENCE`].
+/// Enough steps that waiting 2 s for each would exceed [`TEST_TIMEOUT`].
 const STEPS: u32 = 60;
 
 /// `q` has numbered messages in partition 0, and partition 1 of `next` is full.
@@ -16,7 +16,7 @@ async fn blocked() -> (TestCluster, Client) {
         (0..STEPS).map(|n| Message::new(n).key(key_in(0, 2))),
     )
     .await;
-    (cluster, client.with_timeout(2 * PATIENCE))
+    (cluster, client.with_timeout(2 * TEST_TIMEOUT))
 }
 
 fn onward(n: u32) -> Message<u32> {
@@ -84,7 +84,7 @@ async fn step_in_transit_frees_its_handler_and_keeps_its_order() {
 async fn explicit_commit_of_a_step_does_not_wait_for_a_full_partition() {
     let (_cluster, client) = blocked().await;
     let mut consumer = attach(&client, 8).await;
-    soon(async {
+    within_timeout(async {
         for _ in 0..STEPS {
             let delivery = next(&mut consumer).await;
             let step = client
@@ -156,6 +156,6 @@ async fn waiting_transaction_does_not_hold_up_the_later_ones_of_its_client() {
             futures::future::try_join_all(some).await.unwrap();
         }
     };
-    let (waited, ()) = soon(async { tokio::join!(waiting, later) }).await;
+    let (waited, ()) = within_timeout(async { tokio::join!(waiting, later) }).await;
     assert!(waited.unwrap_err().is_committed());
 }
