@@ -209,6 +209,15 @@ impl Outgoing {
     }
 }
 
+/// The fields that the server adds to a message. Those that do not apply are 0.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct DeliveryInfo {
+    pub(crate) position: u64,
+    pub(crate) token: u64,
+    pub(crate) attempt: u32,
+    pub(crate) published_at_ms: u64,
+}
+
 /// A delivered message. It is an array, which hosts parse faster than an object: position, token, attempt,
 /// time of publication, content type, body (always a span), id, key, subject, headers, priority, partition.
 #[derive(Serialize)]
@@ -230,21 +239,18 @@ pub(crate) struct Incoming<'a>(
 impl<'a> Incoming<'a> {
     pub(crate) fn of(delivery: &'a Delivery<Bytes>, data: &mut Vec<u8>) -> Self {
         let Delivery {
-            position,
-            token,
-            attempt,
-            published_at_ms,
             meta,
             content_type,
             value,
             ..
         } = delivery;
-        Self::new(
-            (*position, *token, *attempt, *published_at_ms),
-            (meta, content_type, value),
-            data,
-        )
-        .in_partition(delivery.partition())
+        let info = DeliveryInfo {
+            position: delivery.position,
+            token: delivery.token,
+            attempt: delivery.attempt,
+            published_at_ms: delivery.published_at_ms,
+        };
+        Self::new(info, meta, content_type, value, data).in_partition(delivery.partition())
     }
 
     pub(crate) fn in_partition(mut self, partition: Option<u32>) -> Self {
@@ -254,15 +260,17 @@ impl<'a> Incoming<'a> {
 
     /// Also for a message that is only read, whose token is 0.
     pub(crate) fn new(
-        (position, token, attempt, published_at_ms): (u64, u64, u32, u64),
-        (meta, content_type, body): (&'a Meta, &'a str, &[u8]),
+        info: DeliveryInfo,
+        meta: &'a Meta,
+        content_type: &'a str,
+        body: &[u8],
         data: &mut Vec<u8>,
     ) -> Self {
         Self(
-            Big(position),
-            Big(token),
-            attempt,
-            published_at_ms,
+            Big(info.position),
+            Big(info.token),
+            info.attempt,
+            info.published_at_ms,
             content_type,
             Blob::span(body, data),
             &meta.id,

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::{Answer, State, log};
 use crate::settings::Selector;
-use crate::wire::{Big, Blob, Incoming, Millis, Reply, snake_case};
+use crate::wire::{Big, Blob, DeliveryInfo, Incoming, Millis, Reply, snake_case};
 
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
@@ -124,8 +124,13 @@ async fn parked_page(
 }
 
 fn parked(one: &PeekedMessage, partition: Option<u32>, data: &mut Vec<u8>) -> Value {
-    let numbers = (one.position, 0, one.attempt, one.published_at_ms);
-    let message = Incoming::new(numbers, (&one.meta, &one.content_type, &one.body), data)
-        .in_partition(partition);
+    let info = DeliveryInfo {
+        position: one.position,
+        token: 0,
+        attempt: one.attempt,
+        published_at_ms: one.published_at_ms,
+    };
+    let message =
+        Incoming::new(info, &one.meta, &one.content_type, &one.body, data).in_partition(partition);
     json!({ "message": message, "with_key": one.with_key, "failures": failures(&one.failures) })
 }

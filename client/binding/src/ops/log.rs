@@ -13,7 +13,7 @@ use tokio::sync::Mutex;
 
 use super::{Answer, State, nothing};
 use crate::settings::Start;
-use crate::wire::{Big, Incoming, Millis, Reply};
+use crate::wire::{Big, DeliveryInfo, Incoming, Millis, Reply};
 
 /// A page ends once its bodies reach this size.
 const PAGE_BYTES: usize = 4 << 20;
@@ -167,11 +167,12 @@ fn reply(found: &Found, next: Option<Big>, number: u64) -> Reply {
             content_type,
             body,
         } = stored;
-        let message = Incoming::new(
-            (*position, 0, 0, *published_at_ms),
-            (meta, content_type, body),
-            &mut data,
-        );
+        let info = DeliveryInfo {
+            position: *position,
+            published_at_ms: *published_at_ms,
+            ..DeliveryInfo::default()
+        };
+        let message = Incoming::new(info, meta, content_type, body, &mut data);
         let missing = Vec::from_iter(missing.iter().map(|gap| [Big(gap.start), Big(gap.end)]));
         messages.push(json!({ "message": message.in_partition(*partition), "missing": missing }));
     }

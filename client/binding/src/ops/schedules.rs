@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{Answer, State};
-use crate::wire::{ContentType, Incoming, Outgoing, Reply};
+use crate::wire::{ContentType, DeliveryInfo, Incoming, Outgoing, Reply};
 
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
@@ -78,13 +78,14 @@ fn describe(schedule: &Schedule, problem: Option<&String>, data: &mut Vec<u8>) -
             .unwrap_or_default()
             .as_millis() as u64
     };
+    let (meta, body) = (&schedule.message.meta, &schedule.message.value);
     json!({
         "name": schedule.name,
         "cron": schedule.cron.expression,
         "time_zone": schedule.cron.time_zone,
         "skip_missed": schedule.cron.skip_missed,
         "queue": schedule.queue,
-        "message": Incoming::new((0, 0, 0, 0), (&schedule.message.meta, "", &schedule.message.value), data),
+        "message": Incoming::new(DeliveryInfo::default(), meta, "", body, data),
         "next_ms": schedule.next.map(ms),
         "last_ms": schedule.last.map(ms),
         "problem": problem,

@@ -167,109 +167,122 @@ pub(super) async fn progress(
 }
 
 pub(super) fn build(state: &State, steps: Vec<Step>, data: &Bytes) -> Result<Transaction, Error> {
-    let target = |queue: String, content_type: ContentType| {
-        state.client.queue_with::<Bytes, _>(queue, content_type)
-    };
     steps
         .into_iter()
         .try_fold(state.client.transaction(), |tx, step| {
-            Ok(match step {
-                Step::Ack(held) => held.add(state, |delivery| tx.ack(delivery))?,
-                Step::Reply { to, json } => {
-                    let answer = raw(json)?;
-                    to.add(state, |delivery| tx.reply(delivery, &answer))?
-                }
-                Step::Result { of, json } => {
-                    let result = raw(json)?;
-                    of.add(state, |delivery| tx.ack_with_result(delivery, &result))?
-                }
-                Step::FanIn {
-                    name,
-                    index,
-                    of,
-                    queue,
-                    content_type,
-                    message,
-                } => tx.fan_in(
-                    &name,
-                    (index, of),
-                    &target(queue, content_type),
-                    message.message(data)?,
-                ),
-                Step::FanInTimeout {
-                    name,
-                    of,
-                    timeout_ms,
-                    queue,
-                    content_type,
-                    message,
-                } => tx.fan_in_timeout(
-                    &name,
-                    of,
-                    timeout_ms.0,
-                    &target(queue, content_type),
-                    message.message(data)?,
-                ),
-                Step::WaitForEvent {
-                    name,
-                    timeout_ms,
-                    queue,
-                    content_type,
-                    message,
-                } => tx.wait_for_event(
-                    &name,
-                    timeout_ms.0,
-                    &target(queue, content_type),
-                    message.message(data)?,
-                ),
-                Step::Signal { name, json } => tx.signal(&name, &raw(json)?),
-                Step::CancelUnfinished { queue, message } => tx.cancel_unfinished(&queue, message),
-                Step::TakeParked {
-                    queue,
-                    subscription,
-                    position,
-                } => tx.take_parked(&queue, &subscription, position.0),
-                Step::Publish {
-                    queue,
-                    content_type,
-                    message,
-                } => tx.publish(&target(queue, content_type), message.message(data)?),
-                Step::Put { key, value, ttl_ms } => {
-                    tx.put_for(&key, value.bytes(data)?, duration(ttl_ms))
-                }
-                Step::Delete { key } => tx.delete(&key),
-                Step::Cancel {
-                    queue,
-                    message,
-                    if_delayed,
-                } => {
-                    if if_delayed {
-                        tx.cancel_if_delayed(&queue, message)
-                    } else {
-                        tx.cancel(&queue, message)
-                    }
-                }
-                Step::RequireVersion { key, version } => tx.require_version(&key, version.0),
-                Step::RequireTail { queue, position } => tx.require_tail(&queue, position.0),
-                Step::RequireLengthBelow {
-                    queue,
-                    subscription,
-                    length,
-                } => tx.require_length_below(&queue, &subscription, length),
-                Step::RequireHeld(held) => held.add(state, |delivery| tx.require_held(delivery))?,
-                Step::OfJob(worker, number, Big(position)) => {
-                    let batch = state
-                        .workers
-                        .get(worker)
-                        .ok()
-                        .and_then(|open| open.batch(number));
-                    batch
-                        .ok_or(Error::StaleLease { position })?
-                        .iter()
-                        .fold(tx, |tx, job| tx.of_job(job))
-                }
-            })
+            add_step(state, tx, step, data)
         })
+}
+
+fn add_step(
+    state: &State,
+    tx: Transaction,
+    step: Step,
+    data: &Bytes,
+) -> Result<Transaction, Error> {
+    let target = |queue: String, content_type: ContentType| {
+        state.client.queue_with::<Bytes, _>(queue, content_type)
+    };
+    Ok(match step {
+        Step::Ack(held) => held.add(state, |delivery| tx.ack(delivery))?,
+        Step::Reply { to, json } => {
+            let answer = raw(json)?;
+            to.add(state, |delivery| tx.reply(delivery, &answer))?
+        }
+        Step::Result { of, json } => {
+            let result = raw(json)?;
+            of.add(state, |delivery| tx.ack_with_result(delivery, &result))?
+        }
+        Step::FanIn {
+            name,
+            index,
+            of,
+            queue,
+            content_type,
+            message,
+        } => tx.fan_in(
+            &name,
+            (index, of),
+            &target(queue, content_type),
+            message.message(data)?,
+        ),
+        Step::FanInTimeout {
+            name,
+            of,
+            timeout_ms,
+            queue,
+            content_type,
+            message,
+        } => tx.fan_in_timeout(
+            &name,
+            of,
+            timeout_ms.0,
+            &target(queue, content_type),
+            message.message(data)?,
+        ),
+        Step::WaitForEvent {
+            name,
+            timeout_ms,
+            queue,
+            content_type,
+            message,
+        } => tx.wait_for_event(
+            &name,
+            timeout_ms.0,
+            &target(queue, content_type),
+            message.message(data)?,
+        ),
+        Step::Signal { name, json } => tx.signal(&name, &raw(json)?),
+        Step::CancelUnfinished { queue, message } => tx.cancel_unfinished(&queue, message),
+        Step::TakeParked {
+            queue,
+            subscription,
+            position,
+        } => tx.take_parked(&queue, &subscription, position.0),
+        Step::Publish {
+            queue,
+            content_type,
+            message,
+        } => tx.publish(&target(queue, content_type), message.message(data)?),
+        Step::Put { key, value, ttl_ms } => tx.put_for(&key, value.bytes(data)?, duration(ttl_ms)),
+        Step::Delete { key } => tx.delete(&key),
+        Step::Cancel {
+            queue,
+            message,
+            if_delayed,
+        } => match if_delayed {
+            true => tx.cancel_if_delayed(&queue, message),
+            false => tx.cancel(&queue, message),
+        },
+        Step::RequireVersion { key, version } => tx.require_version(&key, version.0),
+        Step::RequireTail { queue, position } => tx.require_tail(&queue, position.0),
+        Step::RequireLengthBelow {
+            queue,
+            subscription,
+            length,
+        } => tx.require_length_below(&queue, &subscription, length),
+        Step::RequireHeld(held) => held.add(state, |delivery| tx.require_held(delivery))?,
+        Step::OfJob(worker, number, Big(position)) => {
+            add_jobs(state, tx, worker, number, position)?
+        }
+    })
+}
+
+/// Ties the transaction to the leases of a handler's jobs.
+fn add_jobs(
+    state: &State,
+    tx: Transaction,
+    worker: u64,
+    number: u64,
+    position: u64,
+) -> Result<Transaction, Error> {
+    let batch = state
+        .workers
+        .get(worker)
+        .ok()
+        .and_then(|open| open.batch(number));
+    let batch = batch.ok_or(Error::StaleLease { position })?;
+    Ok(batch.iter().fold(tx, |tx, job| tx.of_job(job)))
 }
 
 pub(super) async fn commit(state: Arc<State>, steps: Vec<Step>, data: Bytes) -> Answer {

@@ -31,6 +31,46 @@ async fn after_a_night(cluster: &TestCluster, client: &Client) -> SystemTime {
     set_up(client).await.unwrap().next.unwrap()
 }
 
+/// Waits for the dead letter of an order without an address, checks it and supplies the address.
+async fn correct_parked_order(client: &Client, order: u64) {
+    let mut dead = client.queue::<u64>(DEAD).consumer().attach().await.unwrap();
+    let letter = tokio::time::timeout(LONG, dead.next())
+        .await
+        .unwrap()
+        .unwrap()
+        .unwrap();
+    let why = format!("order {order}, attempt 3 in {PARCELS}: there is no address");
+    assert_eq!(describe(&letter), why);
+    let parked = Peek {
+        state: Some(MessageState::Parked),
+        ..Peek::default()
+    };
+    assert_eq!(
+        client
+            .queues()
+            .peek(PARCELS, &parked)
+            .await
+            .unwrap()
+            .messages
+            .len(),
+        1
+    );
+    assert_eq!(correct(client, letter, "there").await.unwrap(), 1);
+}
+
+/// Checks that the events of `order` before `night` end with it being unpaid.
+async fn assert_unpaid_before(client: &Client, order: u64, night: SystemTime) {
+    let first_day = replay(client, "audit", Start::Earliest, night)
+        .await
+        .unwrap();
+    let events: Vec<_> = first_day
+        .into_iter()
+        .filter(|event| event.order == order)
+        .collect();
+    let event = |status| Event { order, status };
+    assert_eq!(events, [event(Status::Reserved), event(Status::Unpaid)]);
+}
+
 #[tokio::test]
 async fn example_shop_handles_every_kind_of_order_end_to_end() {
     let cluster = TestCluster::start().await;
@@ -78,29 +118,7 @@ async fn example_shop_handles_every_kind_of_order_end_to_end() {
     becomes(&client, declined, Status::Cancelled).await;
 
     // The order without an address is parked after three attempts, and a copy comes here.
-    let mut dead = client.queue::<u64>(DEAD).consumer().attach().await.unwrap();
-    let letter = tokio::time::timeout(LONG, dead.next())
-        .await
-        .unwrap()
-        .unwrap()
-        .unwrap();
-    let why = format!("order {nowhere}, attempt 3 in {PARCELS}: there is no address");
-    assert_eq!(describe(&letter), why);
-    let parked = Peek {
-        state: Some(MessageState::Parked),
-        ..Peek::default()
-    };
-    assert_eq!(
-        client
-            .queues()
-            .peek(PARCELS, &parked)
-            .await
-            .unwrap()
-            .messages
-            .len(),
-        1
-    );
-    assert_eq!(correct(&client, letter, "there").await.unwrap(), 1);
+    correct_parked_order(&client, nowhere).await;
     becomes(&client, nowhere, Status::Shipped).await;
 
     // One customer pays in time, and one does not.
@@ -125,21 +143,7 @@ async fn example_shop_handles_every_kind_of_order_end_to_end() {
     assert_eq!((report.shipped, report.cancelled), (3, 1));
 
     // The log still has the first day, without the reminder of the second.
-    let first_day = replay(&client, "audit", Start::Earliest, night)
-        .await
-        .unwrap();
-    let of_forgotten: Vec<_> = first_day
-        .into_iter()
-        .filter(|event| event.order == forgotten)
-        .collect();
-    let event = |status| Event {
-        order: forgotten,
-        status,
-    };
-    assert_eq!(
-        of_forgotten,
-        [event(Status::Reserved), event(Status::Unpaid)]
-    );
+    assert_unpaid_before(&client, forgotten, night).await;
     assert_eq!(
         client
             .queues()

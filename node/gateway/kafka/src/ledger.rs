@@ -144,7 +144,8 @@ impl Place {
         &mut self,
         service: &Service,
         context: &Context,
-        (state, ttl_ms): (&[u8], u64),
+        state: &[u8],
+        ttl_ms: u64,
         mut write: LedgerWrite,
     ) -> Result<(), Fault> {
         if state.len() > STATE_BYTES_MAX {

@@ -113,7 +113,7 @@ pub(super) async fn open(
         publisher,
         started.client_properties,
         Arc::clone(outbox),
-        (&host.process, &host.budgets, &host.random),
+        host,
     );
     Ok(Opened {
         shared,

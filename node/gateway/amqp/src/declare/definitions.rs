@@ -159,17 +159,7 @@ impl Definitions {
                 .map_err(|why| problems.push(why))
                 .unwrap_or_default(),
         );
-        let places = self
-            .exchanges()
-            .map(|one| &one.vhost)
-            .chain(self.queues.iter().map(|one| &one.vhost));
-        let places = places.chain(self.bindings.iter().map(|one| &one.vhost));
-        let places = places
-            .chain(self.policies.iter().map(|one| &one.vhost))
-            .cloned();
-        let places: BTreeSet<_> = places
-            .chain(self.vhosts.iter().map(|one| Some(one.name.clone())))
-            .collect();
+        let places = self.vhost_names();
         let mut vhosts = BTreeMap::new();
         for place in &places {
             let vhost = Vhost::new(
@@ -213,12 +203,11 @@ impl Definitions {
             );
         }
         problems.extend(check_vhosts(&places.iter().flatten().collect()));
-        if !problems.is_empty() || is_dry_run {
-            return if problems.is_empty() {
-                Ok(Vec::new())
-            } else {
-                Err(problems)
-            };
+        if !problems.is_empty() {
+            return Err(problems);
+        }
+        if is_dry_run {
+            return Ok(Vec::new());
         }
 
         let mut warnings = Vec::new();
@@ -248,6 +237,21 @@ impl Definitions {
                 .map_err(|why| vec![of("binding to", &spec.destination, at, why)])?;
         }
         Ok(warnings)
+    }
+
+    /// Every vhost that the file mentions. `None` stands for the client's own namespace.
+    fn vhost_names(&self) -> BTreeSet<Option<String>> {
+        let places = self
+            .exchanges()
+            .map(|one| &one.vhost)
+            .chain(self.queues.iter().map(|one| &one.vhost));
+        let places = places.chain(self.bindings.iter().map(|one| &one.vhost));
+        let places = places
+            .chain(self.policies.iter().map(|one| &one.vhost))
+            .cloned();
+        places
+            .chain(self.vhosts.iter().map(|one| Some(one.name.clone())))
+            .collect()
     }
 
     /// Without RabbitMQ's own, which some exports have.

@@ -19,6 +19,7 @@ pub(crate) use memory::{Budgets, Memory};
 pub(crate) use outbox::Outbox;
 pub(crate) use process::Process;
 
+use crate::connection::Host;
 use crate::declare::{OWNER_LABEL, Vhost};
 use crate::exception::{Exception, RESOURCE_LOCKED, Result};
 use crate::limits::{BUFFERED_BYTES_MAX, CONSUMERS_MAX};
@@ -59,12 +60,12 @@ impl Shared {
         publisher: Client,
         peer: FieldTable,
         outbox: Arc<Outbox>,
-        (process, budgets, random): (&Arc<Process>, &Budgets, &Arc<dyn Random>),
+        host: &Host,
     ) -> Self {
         Self {
-            id: process.owner(random.next_u64()),
-            memory: Arc::new(budgets.of(&vhost.client.namespace())),
-            process: Arc::clone(process),
+            id: host.process.owner(host.random.next_u64()),
+            memory: Arc::new(host.budgets.of(&vhost.client.namespace())),
+            process: Arc::clone(&host.process),
             user,
             vhost,
             publisher: Mutex::new(publisher),
@@ -75,7 +76,7 @@ impl Shared {
             transaction_bytes: Arc::new(Semaphore::new(BUFFERED_BYTES_MAX)),
             closing: CancellationToken::new(),
             failure: OnceLock::new(),
-            random: Arc::clone(random),
+            random: Arc::clone(&host.random),
             blocked: Mutex::default(),
         }
     }

@@ -199,7 +199,7 @@ async fn save(gateway: &Shared, context: &Context, held: &mut Held) -> Result<()
             ..LedgerWrite::default()
         };
         held.place
-            .save(&gateway.service, context, (&live.stored(), 0), write)
+            .save(&gateway.service, context, &live.stored(), 0, write)
             .await?;
     }
     live.answer_syncs();

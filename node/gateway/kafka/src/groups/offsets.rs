@@ -288,7 +288,8 @@ async fn keep_first_commits(
 pub(crate) async fn resolve(
     service: &Service,
     context: &Context,
-    (group, producer): (&str, i64),
+    group: &str,
+    producer: i64,
     commits: bool,
     fence: Fence,
 ) -> Result<(), Fault> {

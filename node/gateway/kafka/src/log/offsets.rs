@@ -51,12 +51,12 @@ pub(crate) async fn list(caller: &Caller, request: ListOffsetsRequest) -> ListOf
                         }
                         .cast_signed(),
                     )),
-                    LATEST_TIME => latest(caller, (&context, &log), is_committed).await,
+                    LATEST_TIME => latest(caller, &context, &log, is_committed).await,
                     LATEST_TIERED => Ok((-1, -1)),
                     time @ 0.. if caller.version == 0 => {
-                        search_in_version_0(caller, (&context, &log), time).await
+                        search_in_version_0(caller, &context, &log, time).await
                     }
-                    time @ 0.. => search(caller, (&context, &log), time, is_committed).await,
+                    time @ 0.. => search(caller, &context, &log, time, is_committed).await,
                     _ => Err(Code::UnsupportedVersion.into()),
                 }
             };
@@ -88,11 +88,11 @@ pub(crate) async fn list(caller: &Caller, request: ListOffsetsRequest) -> ListOf
 /// These clients take -1 for the end, and their records may have no time. Kafka also rounds down.
 async fn search_in_version_0(
     caller: &Caller,
-    source: (&Context, &LogInfo),
+    context: &Context,
+    log: &LogInfo,
     time: i64,
 ) -> Result<(i64, i64), Fault> {
-    let (context, log) = source;
-    if let found @ (_, 0..) = search(caller, source, time, false).await? {
+    if let found @ (_, 0..) = search(caller, context, log, time, false).await? {
         return Ok(found);
     }
     let offset = log.bounds.end.saturating_sub(1).max(log.bounds.start);
@@ -123,27 +123,30 @@ async fn search_in_version_0(
 /// A log knows its latest time, so it is read only if that record was deleted or aborted.
 async fn latest(
     caller: &Caller,
-    source: (&Context, &LogInfo),
+    context: &Context,
+    log: &LogInfo,
     is_committed: bool,
 ) -> Result<(i64, i64), Fault> {
-    if source.1.settings.is_some()
+    if log.settings.is_some()
         && let found @ (_, 0..) = search(
             caller,
-            source,
-            source.1.latest_ms.cast_signed(),
+            context,
+            log,
+            log.latest_ms.cast_signed(),
             is_committed,
         )
         .await?
     {
         return Ok(found);
     }
-    search(caller, source, LATEST_TIME, is_committed).await
+    search(caller, context, log, LATEST_TIME, is_committed).await
 }
 
 /// The time and offset of the first record from a time on, or of the first with the latest time.
 async fn search(
     caller: &Caller,
-    (context, log): (&Context, &LogInfo),
+    context: &Context,
+    log: &LogInfo,
     time: i64,
     is_committed: bool,
 ) -> Result<(i64, i64), Fault> {

@@ -280,12 +280,12 @@ impl Session {
                 }
                 tokio::task::coop::consume_budget().await;
                 let leases = self.leases.entry(*key).or_default();
-                let room = (bytes, count == request.max_records as u32);
+                let needs_one = count == request.max_records as u32;
                 let acquired = async {
                     source
                         .as_ref()
                         .map_err(Clone::clone)?
-                        .acquire(caller, &self.member, count, room, leases)
+                        .acquire(caller, &self.member, count, bytes, needs_one, leases)
                         .await
                 };
                 if let Some(acquired) = acquired.await.transpose() {

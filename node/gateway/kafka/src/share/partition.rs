@@ -88,7 +88,8 @@ impl Source {
         caller: &Caller,
         member: &str,
         count: u32,
-        (bytes, needs_one): (usize, bool),
+        bytes: usize,
+        needs_one: bool,
         leases: &mut Leases,
     ) -> Result<Option<Acquired>, Fault> {
         let service = caller.service();

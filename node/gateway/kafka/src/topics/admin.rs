@@ -61,7 +61,7 @@ pub(crate) async fn create_by_default(caller: &Caller, name: &str) -> Result<(),
         num_partitions: -1,
         replication_factor: -1
     });
-    create(caller, &topic, (false, deadline(0)), &Mutex::default())
+    create(caller, &topic, false, deadline(0), &Mutex::default())
         .await
         .map(drop)
 }
@@ -70,10 +70,10 @@ pub(crate) async fn create_topics(
     caller: &Caller,
     request: CreateTopicsRequest,
 ) -> CreateTopicsResponse {
-    let how = (request.validate_only, deadline(request.timeout_ms));
+    let deadline = deadline(request.timeout_ms);
     let widening = &Mutex::default();
     let one = |topic: CreatableTopic| async move {
-        let created = create(caller, &topic, how, widening)
+        let created = create(caller, &topic, request.validate_only, deadline, widening)
             .await
             .map_err(Fault::of_controller);
         if !request.validate_only
@@ -103,7 +103,8 @@ pub(crate) async fn create_topics(
 async fn create(
     caller: &Caller,
     topic: &CreatableTopic,
-    (only_validates, deadline): (bool, Instant),
+    only_validates: bool,
+    deadline: Instant,
     widening: &Mutex<()>,
 ) -> Result<CreatableTopicResult, Fault> {
     caller.spend_on_change(0, &topic.name).await?;
@@ -230,9 +231,9 @@ pub(crate) async fn create_partitions(
     request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
     let mut results = Vec::new();
-    let how = (request.validate_only, deadline(request.timeout_ms));
+    let deadline = deadline(request.timeout_ms);
     for topic in request.topics {
-        let done = raise(caller, &topic, how)
+        let done = raise(caller, &topic, request.validate_only, deadline)
             .await
             .map_err(Fault::of_controller);
         results.push(build!(CreatePartitionsTopicResult {
@@ -247,7 +248,8 @@ pub(crate) async fn create_partitions(
 async fn raise(
     caller: &Caller,
     topic: &CreatePartitionsTopic,
-    (only_validates, deadline): (bool, Instant),
+    only_validates: bool,
+    deadline: Instant,
 ) -> Result<(), Fault> {
     caller.spend_on_change(0, &topic.name).await?;
     let service = caller.service();

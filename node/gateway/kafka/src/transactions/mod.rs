@@ -200,12 +200,10 @@ impl Transaction {
             quota_use,
             ..LedgerWrite::default()
         };
-        let state = (
-            &self.state.encode_to_vec()[..],
-            if due_ms.is_some() { 0 } else { RETENTION_MS },
-        );
+        let state = self.state.encode_to_vec();
+        let ttl_ms = if due_ms.is_some() { 0 } else { RETENTION_MS };
         self.place
-            .save(&self.gateway.service, &self.context, state, write)
+            .save(&self.gateway.service, &self.context, &state, ttl_ms, write)
             .await
     }
 
@@ -257,12 +255,12 @@ impl Transaction {
         };
         let offsets = async {
             for group in &self.state.groups {
-                let whose = (group.as_str(), self.state.producer);
                 let commits = marker == Marker::Commit;
                 groups::offsets::resolve(
                     &self.gateway.service,
                     &self.context,
-                    whose,
+                    group,
+                    self.state.producer,
                     commits,
                     self.place.unchanged(),
                 )
