@@ -18,6 +18,10 @@ fn whom(rng: &mut Rng, nodes: usize) -> Whom {
     }
 }
 
+fn target_or_random(rng: &mut Rng, nodes: usize, target: Option<Whom>) -> Whom {
+    target.unwrap_or_else(|| whom(rng, nodes))
+}
+
 fn loss(rng: &mut Rng) -> Loss {
     *rng.pick(&[Loss::Nothing, Loss::Unsynced, Loss::Torn])
 }
@@ -114,18 +118,12 @@ pub(super) fn fault(
     damageable: &[usize],
     target: Option<Whom>,
 ) -> Fault {
-    let whom = |rng: &mut Rng, nodes| target.unwrap_or_else(|| whom(rng, nodes));
+    let whom = |rng: &mut Rng, nodes| target_or_random(rng, nodes, target);
     match kind {
         Kind::Loss => Fault::Loss {
             per_million: rng.magnitude(50, 20_000) as u32,
         },
-        Kind::Slow => {
-            let least = ms(rng, 1, 300);
-            Fault::Slow {
-                whom: whom(rng, nodes),
-                latency: (least, least + ms(rng, 1, 1000)),
-            }
-        }
+        Kind::Slow => slow_network(rng, nodes, target),
         Kind::UnevenLatency => Fault::Spread {
             greatest: ms(rng, 5, 500),
         },
@@ -135,19 +133,7 @@ pub(super) fn fault(
             every: ms(rng, 20, 2000),
         },
         Kind::Hold => Fault::Hold(rng.percent(70).then(|| whom(rng, nodes))),
-        Kind::Crash => {
-            let ops = if rng.percent(30) {
-                0
-            } else {
-                rng.magnitude(1, 200)
-            };
-            Fault::Crash {
-                whom: whom(rng, nodes),
-                ops,
-                after: rng.percent(50),
-                loss: loss(rng),
-            }
-        }
+        Kind::Crash => crash(rng, nodes, target),
         Kind::CrashAll => Fault::CrashAll {
             ops_max: rng.magnitude(1, 100),
             loss: power_loss(rng),
@@ -173,20 +159,9 @@ pub(super) fn fault(
         },
         Kind::FailSync => Fault::FailSync(whom(rng, nodes)),
         Kind::FullDisk => Fault::Full(whom(rng, nodes)),
-        Kind::SlowDisk => {
-            let least = ms(rng, 5, 5000);
-            // What begins on the slow disk has to be over when the healed nodes are to agree.
-            Fault::SlowDisk {
-                whom: whom(rng, nodes),
-                latency: (least, least + ms(rng, 1, 10_000)),
-            }
-        }
+        Kind::SlowDisk => slow_disk(rng, nodes, target),
         Kind::DamageAtRest => at_rest(rng, *rng.clone().pick(damageable)),
-        Kind::BitRot => Fault::Rot {
-            node: *rng.pick(damageable),
-            victim: *rng.pick(&[Victim::Log, Victim::State]),
-            bits: rng.magnitude(1, 64) as u32,
-        },
+        Kind::BitRot => bit_rot(rng, damageable),
         Kind::LostWrites => lost_writes(rng, damageable),
         Kind::LogStalls => Fault::LogStalls {
             whom: whom(rng, nodes),
@@ -199,24 +174,12 @@ pub(super) fn fault(
         Kind::Upgrade => Fault::Upgrade {
             apart: ms(rng, 50, 2000),
         },
-        Kind::LowDiskSpace => {
-            let about = rng.magnitude(1 << 10, 8 << 20);
-            Fault::Scarce {
-                left: (0..nodes)
-                    .map(|_| about * rng.between(50, 150) / 100)
-                    .collect(),
-            }
-        }
+        Kind::LowDiskSpace => low_disk_space(rng, nodes),
         Kind::Hang => Fault::Hang(whom(rng, nodes)),
         Kind::DeletedDirectory => Fault::Gone {
             node: *rng.pick(damageable),
         },
-        Kind::CrashInstalling => Fault::CrashInstalling {
-            whom: whom(rng, nodes),
-            away: ms(rng, 200, 5000),
-            ops_max: rng.magnitude(2, 80),
-            loss: loss(rng),
-        },
+        Kind::CrashInstalling => crash_installing(rng, nodes, target),
         Kind::Depose => Fault::Depose { loss: loss(rng) },
         Kind::PauseClient => Fault::PauseClient { nth: rng.below(64) },
         Kind::ChangeAddress => Fault::Move {
@@ -228,6 +191,63 @@ pub(super) fn fault(
             behind: ms(rng, 50, 3000),
             loss: loss(rng),
         },
+    }
+}
+
+fn slow_network(rng: &mut Rng, nodes: usize, target: Option<Whom>) -> Fault {
+    let least = ms(rng, 1, 300);
+    Fault::Slow {
+        whom: target_or_random(rng, nodes, target),
+        latency: (least, least + ms(rng, 1, 1000)),
+    }
+}
+
+fn crash(rng: &mut Rng, nodes: usize, target: Option<Whom>) -> Fault {
+    let ops = if rng.percent(30) {
+        0
+    } else {
+        rng.magnitude(1, 200)
+    };
+    Fault::Crash {
+        whom: target_or_random(rng, nodes, target),
+        ops,
+        after: rng.percent(50),
+        loss: loss(rng),
+    }
+}
+
+fn crash_installing(rng: &mut Rng, nodes: usize, target: Option<Whom>) -> Fault {
+    Fault::CrashInstalling {
+        whom: target_or_random(rng, nodes, target),
+        away: ms(rng, 200, 5000),
+        ops_max: rng.magnitude(2, 80),
+        loss: loss(rng),
+    }
+}
+
+fn slow_disk(rng: &mut Rng, nodes: usize, target: Option<Whom>) -> Fault {
+    let least = ms(rng, 5, 5000);
+    // What begins on the slow disk has to be over when the healed nodes are to agree.
+    Fault::SlowDisk {
+        whom: target_or_random(rng, nodes, target),
+        latency: (least, least + ms(rng, 1, 10_000)),
+    }
+}
+
+fn low_disk_space(rng: &mut Rng, nodes: usize) -> Fault {
+    let about = rng.magnitude(1 << 10, 8 << 20);
+    Fault::Scarce {
+        left: (0..nodes)
+            .map(|_| about * rng.between(50, 150) / 100)
+            .collect(),
+    }
+}
+
+fn bit_rot(rng: &mut Rng, damageable: &[usize]) -> Fault {
+    Fault::Rot {
+        node: *rng.pick(damageable),
+        victim: *rng.pick(&[Victim::Log, Victim::State]),
+        bits: rng.magnitude(1, 64) as u32,
     }
 }
 

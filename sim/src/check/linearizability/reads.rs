@@ -114,7 +114,10 @@ fn same(asked: &Asked<'_>, naive: &Naive) -> Result<(), String> {
                 state,
             },
             Answer::Peeked(given),
-        ) => same_peek(given, naive, find(queue)?, *from, *count, *state),
+        ) => {
+            let (queue, sub) = find(queue)?;
+            same_peek(given, naive, queue, sub, *from, *count, *state)
+        }
         (Call::ShowQueue { queue }, Answer::Shown(given)) => {
             let (row, sub) = find(queue)?;
             if given.name != *queue
@@ -204,7 +207,8 @@ fn same_stat(given: &QueueStat, expected: &Stat) -> Result<(), String> {
 fn same_peek(
     given: &quorate_client::Peeked,
     naive: &Naive,
-    (queue, sub): (&Queue, &Sub),
+    queue: &Queue,
+    sub: &Sub,
     from: u64,
     count: u32,
     state: Option<MessageState>,
@@ -224,7 +228,7 @@ fn same_peek(
     } else {
         count as usize
     };
-    let all = view::peek(naive, (queue, sub), from, state);
+    let all = view::peek(naive, queue, sub, from, state);
     let end = match given.next_position {
         0 => all.len(),
         next => all.partition_point(|row| row.position < next),

@@ -375,19 +375,32 @@ fn plain(
         .collect()
 }
 
+/// A settle as it appears in the log.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct WireSettle {
+    outcome: i32,
+    /// `None` matches any delay.
+    delay_ms: Option<u64>,
+}
+
 /// Outcome and delay as the client sends them: on the wire a zero means the subscription's own. For an
 /// extension by that the client says how long it takes that to be, so that it knows when the lease ends.
-fn wire_of(how: How) -> (i32, Option<u64>) {
+fn wire_of(how: How) -> WireSettle {
     let delay = |given: Option<u64>| given.map_or(0, |ms| ms.max(1));
-    match how {
-        How::Ack => (Settling::Ack.into(), Some(0)),
-        How::Retry(after) => (Settling::Retry.into(), Some(delay(after))),
-        How::Release(after) => (Settling::Release.into(), Some(delay(after))),
-        How::Extend(by) => (Settling::Extend.into(), by.map(|ms| ms.max(1))),
+    let (outcome, delay_ms) = match how {
+        How::Ack => (Settling::Ack, Some(0)),
+        How::Retry(after) => (Settling::Retry, Some(delay(after))),
+        How::Release(after) => (Settling::Release, Some(delay(after))),
+        How::Extend(by) => (Settling::Extend, by.map(|ms| ms.max(1))),
+    };
+    WireSettle {
+        outcome: outcome.into(),
+        delay_ms,
     }
 }
 
-fn is_as_asked(row: &Settled, (outcome, delay_ms): (i32, Option<u64>)) -> bool {
+fn is_as_asked(row: &Settled, asked: WireSettle) -> bool {
+    let WireSettle { outcome, delay_ms } = asked;
     row.outcome == outcome && delay_ms.is_none_or(|delay_ms| row.delay_ms == delay_ms)
 }
 

@@ -93,8 +93,8 @@ pub(super) async fn run(cx: Cx, plan: EverythingPlan, mut rng: Rng) {
             }
             17..=19 => {
                 let which = which(&mut rng);
-                let how = (rng.percent(70), 0);
-                drop(unpark::call(&cx, queue, some_sub(&mut rng), &which, how).await);
+                let redrive = rng.percent(70);
+                drop(unpark::call(&cx, queue, some_sub(&mut rng), &which, redrive, 0).await);
             }
             20 | 21 => transacting::look(&anywhere(&cx, &mut rng), &mut rng).await,
             22..=25 => transacting::run(&anywhere(&cx, &mut rng), &mut rng, queue, &[]).await,

@@ -75,7 +75,8 @@ async fn crowd(cx: &Cx, plan: &CrowdPlan, rng: &mut Rng) {
                     QUEUE,
                     "default",
                     &Selector::default(),
-                    (rng.percent(70), 0),
+                    rng.percent(70),
+                    0,
                 )
                 .await,
             );

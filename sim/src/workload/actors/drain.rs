@@ -104,7 +104,7 @@ async fn redrive(cx: &Cx, queue: &str) {
             to_position: position,
             ..Selector::default()
         };
-        let _ = unpark::call(cx, queue, "default", &which, (true, 0)).await; // the next stat tells
+        let _ = unpark::call(cx, queue, "default", &which, true, 0).await; // the next stat tells
     }
 }
 

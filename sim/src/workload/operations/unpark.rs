@@ -11,10 +11,10 @@ pub(crate) async fn call(
     queue: &str,
     name: &str,
     which: &Selector,
-    how: (bool, u32),
+    redrive: bool,
+    per_second: u32,
 ) -> Result<(), Answer> {
     let subs = cx.client.subscriptions(queue);
-    let (redrive, per_second) = how;
     let work = async {
         match redrive {
             true => subs.redrive(name, which, per_second).await,
