@@ -55,7 +55,7 @@ impl Addresses {
     /// Records a member's announced, still unverified addresses. `written` is its record in the membership.
     pub(crate) fn claim(&self, id: u64, written: &Peer, place: Place) {
         let mut known = written.clone();
-        self.correct(id, &mut known);
+        self.update_addresses(id, &mut known);
         if place.is_known() && place != Place::of(&known) {
             self.claims.lock().insert(id, place);
         }
@@ -74,7 +74,7 @@ impl Addresses {
     }
 
     /// Updates `written` with the member's actual addresses. Returns whether they changed.
-    pub(crate) fn correct(&self, id: u64, written: &mut Peer) -> bool {
+    pub(crate) fn update_addresses(&self, id: u64, written: &mut Peer) -> bool {
         let moved = self.moved.lock();
         let found = moved
             .get(&id)
@@ -122,15 +122,23 @@ mod tests {
         assert!(addresses.take_claims().is_empty(), "nothing new");
         addresses.claim(1, &peer(10), place(30));
         assert_eq!(addresses.take_claims(), [(1, place(30))].into());
-        let correct = |written: u16| {
+        let update_addresses = |written: u16| {
             let mut peer = peer(written);
-            (addresses.correct(1, &mut peer), Place::of(&peer))
+            (addresses.update_addresses(1, &mut peer), Place::of(&peer))
         };
-        assert_eq!(correct(10), (false, place(10)), "nobody has looked yet");
+        assert_eq!(
+            update_addresses(10),
+            (false, place(10)),
+            "nobody has looked yet"
+        );
         addresses.found(1, &peer(10), place(30));
-        assert_eq!(correct(10), (true, place(30)));
-        assert_eq!(correct(30), (false, place(30)), "it is written");
-        assert_eq!(correct(40), (false, place(40)), "and has moved again");
+        assert_eq!(update_addresses(10), (true, place(30)));
+        assert_eq!(update_addresses(30), (false, place(30)), "it is written");
+        assert_eq!(
+            update_addresses(40),
+            (false, place(40)),
+            "and has moved again"
+        );
         addresses.claim(1, &peer(10), place(30));
         assert!(addresses.take_claims().is_empty(), "that is known");
         addresses.claim(1, &peer(10), place(10));

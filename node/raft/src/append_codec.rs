@@ -35,7 +35,7 @@ pub(crate) fn encode(
     futures::stream::poll_fn(move |cx| {
         while out.remaining() < SHARED_BYTES_MIN {
             match requests.poll_next_unpin(cx) {
-                Poll::Ready(Some(request)) => put(request, &mut out),
+                Poll::Ready(Some(request)) => encode_request(request, &mut out),
                 _ if out.has_remaining() => break,
                 end => return end.map(|_| None),
             }
@@ -44,7 +44,7 @@ pub(crate) fn encode(
     })
 }
 
-fn put(mut request: wire::AppendRequest, out: &mut Pieces) {
+fn encode_request(mut request: wire::AppendRequest, out: &mut Pieces) {
     out.tail.put_u8(0);
     out.tail
         .put_u32(u32::try_from(request.encoded_len()).unwrap_or(u32::MAX));
@@ -73,7 +73,7 @@ pub(crate) fn decode(
     futures::stream::poll_fn(move |cx| {
         loop {
             if expected.is_none() && arrived.remaining() >= PREFIX_BYTES {
-                expected = Some(length(&mut arrived)?);
+                expected = Some(parse_length_prefix(&mut arrived)?);
             }
             if let Some(length) = expected.take_if(|length| *length <= arrived.remaining()) {
                 let request = wire::AppendRequest::decode((&mut arrived).take(length));
@@ -92,7 +92,7 @@ pub(crate) fn decode(
     })
 }
 
-fn length(prefix: &mut impl Buf) -> Result<usize, Status> {
+fn parse_length_prefix(prefix: &mut impl Buf) -> Result<usize, Status> {
     match (prefix.get_u8(), prefix.get_u32() as usize) {
         (0, length @ ..=PEER_MESSAGE_BYTES_MAX) => Ok(length),
         (0, length) => Err(Status::out_of_range(format!(
@@ -246,7 +246,7 @@ mod tests {
     async fn encoded_requests_are_standard_grpc_messages() {
         let mut body = Bytes::from(encode(iter(requests())).collect::<Vec<_>>().await.concat());
         for sent in requests() {
-            let length = length(&mut body).unwrap();
+            let length = parse_length_prefix(&mut body).unwrap();
             assert_eq!(
                 wire::AppendRequest::decode(body.split_to(length)).unwrap(),
                 sent

@@ -37,7 +37,7 @@ impl Digest {
 pub(crate) struct Ticket(Arc<()>);
 
 /// Why a stream cannot continue.
-pub(crate) enum NotTaken {
+pub(crate) enum ReceiveError {
     /// Another stream superseded it, or the partial snapshot to resume is missing.
     Replaced,
     Store(quorate_storage::Error),
@@ -45,28 +45,28 @@ pub(crate) enum NotTaken {
 
 /// The partially received snapshot, if any.
 #[derive(Default)]
-pub(crate) struct Arriving(Mutex<Option<Part>>);
+pub(crate) struct IncomingSnapshot(Mutex<Option<PartialSnapshot>>);
 
-struct Part {
+struct PartialSnapshot {
     installer: Installer,
     digest: Digest,
     stream: Weak<()>,
     grown_at: Instant,
 }
 
-impl Part {
-    fn is_of(&self, ticket: &Ticket) -> bool {
+impl PartialSnapshot {
+    fn belongs_to(&self, ticket: &Ticket) -> bool {
         self.stream.ptr_eq(&Arc::downgrade(&ticket.0))
     }
 }
 
-impl Arriving {
+impl IncomingSnapshot {
     /// Starts a new snapshot, discarding any partial one.
     pub async fn begin(&self, installer: Installer) -> Ticket {
         let ticket = Ticket::default();
         let digest = Digest::default();
         let stream = Arc::downgrade(&ticket.0);
-        *self.0.lock().await = Some(Part {
+        *self.0.lock().await = Some(PartialSnapshot {
             installer,
             digest,
             stream,
@@ -84,49 +84,50 @@ impl Arriving {
     }
 
     /// Attaches a stream that resumes after the chunks with this digest.
-    pub async fn resume(&self, after: &[u8]) -> Result<Ticket, NotTaken> {
+    pub async fn resume(&self, after: &[u8]) -> Result<Ticket, ReceiveError> {
         let mut part = self.0.lock().await;
         let ticket = Ticket::default();
         let part = part
             .as_mut()
             .filter(|part| part.digest.to_wire() == after)
-            .ok_or(NotTaken::Replaced)?;
+            .ok_or(ReceiveError::Replaced)?;
         part.stream = Arc::downgrade(&ticket.0);
         Ok(ticket)
     }
 
     /// Adds the next chunk. Cancel safe: either both the digest and the installer get it, or neither.
-    pub async fn chunk(&self, ticket: &Ticket, chunk: Bytes) -> Result<(), NotTaken> {
+    pub async fn chunk(&self, ticket: &Ticket, chunk: Bytes) -> Result<(), ReceiveError> {
         let mut slot = self.0.lock().await;
         let part = slot
             .as_mut()
-            .filter(|part| part.is_of(ticket))
-            .ok_or(NotTaken::Replaced)?;
+            .filter(|part| part.belongs_to(ticket))
+            .ok_or(ReceiveError::Replaced)?;
         part.digest = part.digest.and(&chunk);
         part.grown_at = Instant::now();
         part.installer
             .chunk(chunk)
             .await
-            .map_err(NotTaken::Store)
+            .map_err(ReceiveError::Store)
             .inspect_err(|_| *slot = None)
     }
 
     /// Takes the snapshot after the stream's last chunk.
-    pub async fn end(&self, ticket: &Ticket) -> Result<(Installer, Digest), NotTaken> {
+    pub async fn end(&self, ticket: &Ticket) -> Result<(Installer, Digest), ReceiveError> {
         let part = self
             .0
             .lock()
             .await
-            .take_if(|part| part.is_of(ticket))
-            .ok_or(NotTaken::Replaced)?;
+            .take_if(|part| part.belongs_to(ticket))
+            .ok_or(ReceiveError::Replaced)?;
         Ok((part.installer, part.digest))
     }
 
     /// Discards a partial snapshot that has no stream: after the resume window, or at once if disk space is low.
     pub fn expire(&self, is_low_on_space: bool) {
         if let Ok(mut part) = self.0.try_lock() {
-            let is_due =
-                |part: &Part| is_low_on_space || part.grown_at.elapsed() > 2 * RESUME_WITHIN;
+            let is_due = |part: &PartialSnapshot| {
+                is_low_on_space || part.grown_at.elapsed() > 2 * RESUME_WITHIN
+            };
             part.take_if(|part| part.stream.strong_count() == 0 && is_due(part));
         }
     }

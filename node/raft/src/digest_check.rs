@@ -25,13 +25,13 @@ use crate::fatal::Fatal;
 use crate::hex::hex;
 
 /// Every index that is a multiple of this is a checkpoint.
-const EVERY_ENTRIES: u64 = 64;
+const CHECKPOINT_INTERVAL: u64 = 64;
 /// How many checkpoints to keep. A follower that lags further is compared once it has caught up.
-const KEPT_MAX: usize = 256;
+const CHECKPOINTS_MAX: usize = 256;
 /// How long to wait for a majority to agree on a digest.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(3);
 /// A dispute expires after this long. A mismatch that persists is then detected again.
-const FORGOTTEN_AFTER: Duration = Duration::from_secs(10);
+const DISPUTE_TTL: Duration = Duration::from_secs(10);
 
 type Digest = [u8; 16];
 
@@ -79,7 +79,7 @@ pub struct Checkpoints(Arc<Mutex<VecDeque<Checkpoint>>>);
 impl Checkpoints {
     /// Called after each applied entry. Computes the digest only at a checkpoint.
     pub(crate) fn applied(&self, index: u64, digest: impl FnOnce() -> Option<Digest>) {
-        if index == 0 || !index.is_multiple_of(EVERY_ENTRIES) {
+        if index == 0 || !index.is_multiple_of(CHECKPOINT_INTERVAL) {
             return;
         }
         let Some(digest) = digest() else { return }; // the store reports read errors itself
@@ -106,7 +106,7 @@ impl Checkpoints {
         {
             return;
         }
-        if kept.len() == KEPT_MAX {
+        if kept.len() == CHECKPOINTS_MAX {
             kept.pop_front();
         }
         kept.push_back(checkpoint);
@@ -126,15 +126,19 @@ impl Checkpoints {
     }
 
     /// The fatal error if this replica's digest differs from `theirs`. The current digest, `now`, is compared only while the state is still at that index.
-    pub(crate) fn against(&self, theirs: Checkpoint, now: Option<Checkpoint>) -> Option<Fatal> {
+    pub(crate) fn check_divergence(
+        &self,
+        theirs: Checkpoint,
+        now: Option<Checkpoint>,
+    ) -> Option<Fatal> {
         let mine = self.answer(Some(theirs), now);
         let mine =
             mine.filter(|mine| mine.index == theirs.index && mine.digest != theirs.digest)?;
-        Some(differs(mine, theirs))
+        Some(divergence_error(mine, theirs))
     }
 }
 
-fn differs(mine: Checkpoint, theirs: Checkpoint) -> Fatal {
+fn divergence_error(mine: Checkpoint, theirs: Checkpoint) -> Fatal {
     Fatal::Differs {
         index: mine.index,
         mine: hex(&mine.digest),
@@ -146,16 +150,16 @@ fn differs(mine: Checkpoint, theirs: Checkpoint) -> Fatal {
 pub(crate) struct Comparison {
     me: u64,
     mine: Checkpoints,
-    found: Mutex<Found>,
+    found: Mutex<Findings>,
 }
 
 #[derive(Default)]
-struct Found {
+struct Findings {
     /// The latest checkpoint at which each other replica's digest matched.
     agreed: BTreeMap<u64, u64>,
     dispute: Option<Dispute>,
     /// The state's index and digest at the previous request.
-    stood: Option<Checkpoint>,
+    previous: Option<Checkpoint>,
 }
 
 /// A digest mismatch that is being resolved.
@@ -163,7 +167,7 @@ struct Dispute {
     at: Checkpoint,
     since: Instant,
     /// The digest that each replica reported at this checkpoint.
-    heard: BTreeMap<u64, Digest>,
+    digests: BTreeMap<u64, Digest>,
     /// The correct digest, once decided.
     right: Option<Digest>,
 }
@@ -178,12 +182,12 @@ impl Comparison {
     }
 
     /// The checkpoint to request from the followers. `now` is the state's current index and digest, which becomes a checkpoint if it has not changed since the previous call.
-    pub(crate) fn question(&self, now: Option<Checkpoint>) -> Option<Checkpoint> {
+    pub(crate) fn checkpoint_to_request(&self, now: Option<Checkpoint>) -> Option<Checkpoint> {
         let mut found = self.found.lock();
         if let Some(dispute) = &found.dispute {
             return Some(dispute.at);
         }
-        let before = std::mem::replace(&mut found.stood, now);
+        let before = std::mem::replace(&mut found.previous, now);
         if let Some(now) = now.filter(|_| now == before) {
             self.mine.keep(now);
         }
@@ -195,7 +199,7 @@ impl Comparison {
         let found = self.found.lock();
         let dispute = found.dispute.as_ref()?;
         let digest = dispute.right?;
-        let its = dispute.heard.get(&node)?;
+        let its = dispute.digests.get(&node)?;
         (*its != digest).then_some(Checkpoint {
             digest,
             ..dispute.at
@@ -222,7 +226,7 @@ impl Comparison {
         let mut found = self.found.lock();
         found
             .dispute
-            .take_if(|dispute| now - dispute.since > FORGOTTEN_AFTER);
+            .take_if(|dispute| now - dispute.since > DISPUTE_TTL);
         if mine == answer {
             let agreed = found.agreed.entry(node).or_default();
             *agreed = answer.index.max(*agreed);
@@ -234,11 +238,11 @@ impl Comparison {
                 hex(&answer.digest),
                 hex(&mine.digest)
             );
-            let heard = BTreeMap::from([(self.me, mine.digest)]);
+            let digests = BTreeMap::from([(self.me, mine.digest)]);
             found.dispute = Some(Dispute {
                 at: mine,
                 since: now,
-                heard,
+                digests,
                 right: None,
             });
         }
@@ -246,13 +250,13 @@ impl Comparison {
             .dispute
             .as_mut()
             .filter(|dispute| dispute.at.index == answer.index)?;
-        dispute.heard.insert(node, answer.digest);
-        dispute.right = dispute.of_most(&voters());
+        dispute.digests.insert(node, answer.digest);
+        dispute.right = dispute.majority_digest(&voters());
         if dispute.right.is_none() && now - dispute.since > WAIT_TIMEOUT {
             dispute.right = Some(mine.digest);
         }
         let right = dispute.right.filter(|right| *right != mine.digest)?;
-        Some(differs(
+        Some(divergence_error(
             mine,
             Checkpoint {
                 digest: right,
@@ -264,9 +268,13 @@ impl Comparison {
 
 impl Dispute {
     /// The digest that a majority of the voters has.
-    fn of_most(&self, voters: &BTreeSet<u64>) -> Option<Digest> {
+    fn majority_digest(&self, voters: &BTreeSet<u64>) -> Option<Digest> {
         let mut votes = BTreeMap::<Digest, usize>::new();
-        for (_, digest) in self.heard.iter().filter(|(node, _)| voters.contains(node)) {
+        for (_, digest) in self
+            .digests
+            .iter()
+            .filter(|(node, _)| voters.contains(node))
+        {
             *votes.entry(*digest).or_default() += 1;
         }
         votes

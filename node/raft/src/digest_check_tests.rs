@@ -1,6 +1,6 @@
 use super::*;
 
-const AT: u64 = 10 * EVERY_ENTRIES;
+const AT: u64 = 10 * CHECKPOINT_INTERVAL;
 
 fn checkpoint(digest: u8) -> Checkpoint {
     Checkpoint {
@@ -47,7 +47,7 @@ fn replicas_with_matching_digests_keep_running() {
         (None, None)
     );
     assert_eq!(cluster.0.agreed(), BTreeMap::from([(2, AT), (3, AT)]));
-    assert_eq!(cluster.0.question(None), Some(checkpoint(7)));
+    assert_eq!(cluster.0.checkpoint_to_request(None), Some(checkpoint(7)));
 }
 
 #[test]
@@ -65,10 +65,10 @@ fn follower_whose_state_digest_differs_from_the_majority_is_stopped() {
     // The follower stops when it receives the verdict.
     let its = applied(8);
     assert!(matches!(
-        its.against(checkpoint(7), None),
+        its.check_divergence(checkpoint(7), None),
         Some(Fatal::Differs { index: AT, .. })
     ));
-    assert_eq!(applied(7).against(checkpoint(7), None), None);
+    assert_eq!(applied(7).check_divergence(checkpoint(7), None), None);
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn follower_is_no_longer_marked_as_diverged_once_its_old_digest_expires() {
     cluster.answered(2, 8, Duration::ZERO);
     cluster.answered(3, 7, Duration::ZERO);
     // The follower has restarted with the correct state and is checked again.
-    assert_eq!(cluster.answered(2, 7, FORGOTTEN_AFTER * 2), None);
+    assert_eq!(cluster.answered(2, 7, DISPUTE_TTL * 2), None);
     assert_eq!(cluster.0.verdict_on(2), None);
 }
 
@@ -127,10 +127,16 @@ fn idle_leader_compares_state_digests_at_its_current_index() {
             digest: [9; 16],
         })
     };
-    assert_eq!(cluster.0.question(at(AT + 1)), Some(checkpoint(7)));
-    assert_eq!(cluster.0.question(at(AT + 2)), Some(checkpoint(7)));
-    assert_eq!(cluster.0.question(at(AT + 2)), at(AT + 2));
-    assert_eq!(cluster.0.question(at(AT + 3)), at(AT + 2));
+    assert_eq!(
+        cluster.0.checkpoint_to_request(at(AT + 1)),
+        Some(checkpoint(7))
+    );
+    assert_eq!(
+        cluster.0.checkpoint_to_request(at(AT + 2)),
+        Some(checkpoint(7))
+    );
+    assert_eq!(cluster.0.checkpoint_to_request(at(AT + 2)), at(AT + 2));
+    assert_eq!(cluster.0.checkpoint_to_request(at(AT + 3)), at(AT + 2));
 }
 
 #[test]
@@ -147,17 +153,21 @@ fn lagging_follower_answers_a_digest_request_with_an_earlier_checkpoint() {
         behind.answer(Some(checkpoint(7)), Some(checkpoint(8))),
         Some(checkpoint(8))
     );
-    behind.applied(EVERY_ENTRIES, || Some([1; 16]));
+    behind.applied(CHECKPOINT_INTERVAL, || Some([1; 16]));
     assert_eq!(
         index(behind.answer(Some(checkpoint(7)), None)),
-        Some(EVERY_ENTRIES)
+        Some(CHECKPOINT_INTERVAL)
     );
-    for nth in 2..2 * KEPT_MAX as u64 {
-        behind.applied(nth * EVERY_ENTRIES, || Some([1; 16]));
+    for nth in 2..2 * CHECKPOINTS_MAX as u64 {
+        behind.applied(nth * CHECKPOINT_INTERVAL, || Some([1; 16]));
     }
-    assert_eq!(behind.0.lock().len(), KEPT_MAX, "a bounded number is kept");
+    assert_eq!(
+        behind.0.lock().len(),
+        CHECKPOINTS_MAX,
+        "a bounded number is kept"
+    );
     let asked = Checkpoint {
-        index: 500 * EVERY_ENTRIES,
+        index: 500 * CHECKPOINT_INTERVAL,
         digest: [0; 16],
     };
     assert_eq!(

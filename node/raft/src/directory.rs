@@ -50,10 +50,10 @@ impl Links {
 
     /// Reports to the leader of shard 0.
     pub async fn report(&self, addr: &str, report: NodeReport) -> Result<ReportResponse, String> {
-        self.within(
+        self.call_with_timeout(
             addr,
             REPORT_INTERVAL + ANSWER_TIMEOUT,
-            self.to(addr).report(report),
+            self.client_for(addr).report(report),
         )
         .await
     }
@@ -68,7 +68,7 @@ impl Links {
                 offset: all.len() as u64,
             };
             let part = self
-                .within(addr, SLOW_TIMEOUT, self.to(addr).fetch(request))
+                .call_with_timeout(addr, SLOW_TIMEOUT, self.client_for(addr).fetch(request))
                 .await?;
             if *revision.get_or_insert(part.revision) != part.revision || part.data.is_empty() {
                 return Err("the catalogue changed during the transfer".into());
@@ -83,14 +83,18 @@ impl Links {
     /// Whether the node leads the shard. An error if it has no replica.
     pub async fn leads(&self, addr: &str, request: ShardRequest) -> Result<bool, String> {
         Ok(self
-            .within(addr, ANSWER_TIMEOUT / 2, self.to(addr).find_leader(request))
+            .call_with_timeout(
+                addr,
+                ANSWER_TIMEOUT / 2,
+                self.client_for(addr).find_leader(request),
+            )
             .await?
             .leads)
     }
 
     /// Asks a shard's leader to hand over.
     pub async fn hand_over(&self, addr: &str, request: ShardRequest) -> Result<(), String> {
-        self.within(addr, SLOW_TIMEOUT, self.to(addr).hand_over(request))
+        self.call_with_timeout(addr, SLOW_TIMEOUT, self.client_for(addr).hand_over(request))
             .await
             .map(drop)
     }
@@ -102,7 +106,7 @@ impl Links {
         request: ShardRequest,
     ) -> Result<Vec<NamespaceUsage>, String> {
         Ok(self
-            .within(addr, ANSWER_TIMEOUT, self.to(addr).usage(request))
+            .call_with_timeout(addr, ANSWER_TIMEOUT, self.client_for(addr).usage(request))
             .await?
             .namespaces)
     }
@@ -110,8 +114,12 @@ impl Links {
     /// Hands an encoded relay command to a shard's leader.
     pub async fn relay(&self, addr: &str, request: RelayRequest) -> Result<RelayResponse, String> {
         let transfer = Duration::from_secs((request.command.len() / RELAY_BYTES_PER_SECOND) as u64);
-        self.within(addr, SLOW_TIMEOUT + transfer, self.to(addr).relay(request))
-            .await
+        self.call_with_timeout(
+            addr,
+            SLOW_TIMEOUT + transfer,
+            self.client_for(addr).relay(request),
+        )
+        .await
     }
 
     /// Calls a node's Kafka gateway.
@@ -123,10 +131,11 @@ impl Links {
         deadline: Duration,
     ) -> Result<Bytes, String> {
         Ok(self
-            .within(
+            .call_with_timeout(
                 addr,
                 deadline,
-                self.to(addr).gateway(GatewayCall { cluster_id, data }),
+                self.client_for(addr)
+                    .gateway(GatewayCall { cluster_id, data }),
             )
             .await?
             .data)
@@ -141,7 +150,7 @@ impl Links {
         let mut client = self.connect(addr);
         // Boxed, because the compiler cannot prove that a generic streaming call is `Send`.
         let call: futures::future::BoxFuture<'_, _> = Box::pin(client.backup(requests));
-        let parts = self.within(addr, SLOW_TIMEOUT, call).await?;
+        let parts = self.call_with_timeout(addr, SLOW_TIMEOUT, call).await?;
         let next = |mut parts: tonic::Streaming<quorate_proto::peer::v1::BackupPart>| async move {
             let part = tokio::time::timeout(BACKUP_TIMEOUT, parts.message())
                 .await
@@ -153,7 +162,7 @@ impl Links {
         Ok(futures::stream::try_unfold(parts, next).boxed())
     }
 
-    fn to(&self, addr: &str) -> DirectoryClient<Channel> {
+    fn client_for(&self, addr: &str) -> DirectoryClient<Channel> {
         let mut open = self.open.lock();
         if open.len() >= LINKS_MAX {
             open.clear();
@@ -172,7 +181,7 @@ impl Links {
         .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
     }
 
-    async fn within<T>(
+    async fn call_with_timeout<T>(
         &self,
         addr: &str,
         deadline: Duration,

@@ -44,7 +44,7 @@ impl Progress {
     }
 
     /// How long pending writes have made no progress. The log ends at `last` and is on disk up to `durable`.
-    fn look(
+    fn stalled_for(
         &mut self,
         durable: Option<u64>,
         last: Option<u64>,
@@ -88,7 +88,7 @@ impl Health {
         let stalled = {
             let mut progress = self.progress.lock();
             progress.note_chores(self.log.chores());
-            progress.look(durable, last, self.silent_after, Instant::now())
+            progress.stalled_for(durable, last, self.silent_after, Instant::now())
         };
         let FreeSpace {
             free_bytes,
@@ -148,7 +148,7 @@ mod tests {
         let mut now = Instant::now();
         let mut look = |durable: Option<u64>, last: Option<u64>| {
             now += SECOND;
-            progress.look(durable, last, SECOND, now)
+            progress.stalled_for(durable, last, SECOND, now)
         };
         assert_eq!(look(None, None), Duration::ZERO);
         assert_eq!(
@@ -181,7 +181,7 @@ mod tests {
         for (chores, waited) in [(0, 0), (0, 1), (1, 0), (2, 0), (2, 1), (2, 2)] {
             progress.note_chores(chores);
             assert_eq!(
-                progress.look(Some(7), Some(8), SECOND, now),
+                progress.stalled_for(Some(7), Some(8), SECOND, now),
                 waited * SECOND
             );
             now += SECOND;
@@ -195,19 +195,19 @@ mod tests {
         for waited in 0..4 {
             progress.unanswered = Some(now);
             assert_eq!(
-                progress.look(Some(7), Some(7), 2 * SECOND, now),
+                progress.stalled_for(Some(7), Some(7), 2 * SECOND, now),
                 waited * SECOND
             );
             now += SECOND;
         }
         progress.unanswered = Some(now);
         assert_eq!(
-            progress.look(Some(8), Some(8), 2 * SECOND, now),
+            progress.stalled_for(Some(8), Some(8), 2 * SECOND, now),
             Duration::ZERO,
             "the log goes on"
         );
         now += 2 * SECOND;
-        let stalled = progress.look(Some(8), Some(8), 2 * SECOND, now);
+        let stalled = progress.stalled_for(Some(8), Some(8), 2 * SECOND, now);
         assert_eq!(stalled, Duration::ZERO, "no leader speaks any more");
     }
 }

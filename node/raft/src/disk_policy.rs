@@ -226,7 +226,7 @@ mod tests {
     }
 
     /// Runs the admission check for voters 1, 2, … with these reports. Node 1 leads.
-    fn judge(reports: &[Option<Report>], is_new: bool) -> Result<(), Vec<u64>> {
+    fn check_admission(reports: &[Option<Report>], is_new: bool) -> Result<(), Vec<u64>> {
         let all = (1..).zip(reports);
         let set: BTreeSet<u64> = all.clone().map(|(id, _)| id).collect();
         let reports: BTreeMap<u64, Report> = all
@@ -271,27 +271,33 @@ mod tests {
     fn accepting_new_data_requires_free_disk_space_on_a_majority_of_voters() {
         let room = Some(with(500));
         let short = Some(with(99));
-        assert_eq!(judge(&[room, room, room], false), Ok(()));
+        assert_eq!(check_admission(&[room, room, room], false), Ok(()));
         assert_eq!(
-            judge(&[room, room, short], false),
+            check_admission(&[room, room, short], false),
             Ok(()),
             "a minority that is full stops nobody"
         );
-        assert_eq!(judge(&[room, short, short], false), Err(vec![2, 3]));
         assert_eq!(
-            judge(&[short, room, room], false),
+            check_admission(&[room, short, short], false),
+            Err(vec![2, 3])
+        );
+        assert_eq!(
+            check_admission(&[short, room, room], false),
             Ok(()),
             "the leader is one of them"
         );
-        assert_eq!(judge(&[short], false), Err(vec![1]));
+        assert_eq!(check_admission(&[short], false), Err(vec![1]));
         assert_eq!(
-            judge(&[room, short], false),
+            check_admission(&[room, short], false),
             Err(vec![2]),
             "of two, both are the majority"
         );
-        assert_eq!(judge(&[room, room, room, short, short], false), Ok(()));
         assert_eq!(
-            judge(&[room, room, short, short, short], false),
+            check_admission(&[room, room, room, short, short], false),
+            Ok(())
+        );
+        assert_eq!(
+            check_admission(&[room, room, short, short, short], false),
             Err(vec![3, 4, 5])
         );
     }
@@ -301,21 +307,24 @@ mod tests {
         let room = Some(with(500));
         let short = Some(with(99));
         assert_eq!(
-            judge(&[room, short, None], false),
+            check_admission(&[room, short, None], false),
             Err(vec![2]),
             "the full one is the other half"
         );
         assert_eq!(
-            judge(&[room, None, None], false),
+            check_admission(&[room, None, None], false),
             Ok(()),
             "a quorum is missing, not room"
         );
         assert_eq!(
-            judge(&[room, short, None], true),
+            check_admission(&[room, short, None], true),
             Ok(()),
             "a new leader gives them time to report"
         );
-        assert_eq!(judge(&[room, short, short], true), Err(vec![2, 3]));
+        assert_eq!(
+            check_admission(&[room, short, short], true),
+            Err(vec![2, 3])
+        );
     }
 
     #[test]
@@ -323,9 +332,9 @@ mod tests {
         let room = Some(with(500));
         let short = Some(with(99));
         let hung = Some(stalled(500));
-        assert_eq!(judge(&[room, hung, room], false), Ok(()));
-        assert_eq!(judge(&[room, hung, short], false), Err(vec![3]));
-        assert_eq!(judge(&[room, hung, hung], false), Ok(()));
+        assert_eq!(check_admission(&[room, hung, room], false), Ok(()));
+        assert_eq!(check_admission(&[room, hung, short], false), Err(vec![3]));
+        assert_eq!(check_admission(&[room, hung, hung], false), Ok(()));
     }
 
     #[test]

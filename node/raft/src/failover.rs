@@ -40,7 +40,7 @@ const STAGGER: Duration = Duration::from_millis(15);
 /// Time between two rounds of a campaign.
 const ROUND_INTERVAL: Duration = Duration::from_millis(25);
 /// The extra campaign delay of a candidate that is unfit to lead.
-const STEP_BACK: Duration = Duration::from_millis(250);
+const UNFIT_CANDIDATE_DELAY: Duration = Duration::from_millis(250);
 /// After this many rounds, the normal election timers take over.
 const ROUNDS_MAX: u32 = 20;
 
@@ -63,7 +63,7 @@ pub async fn run(replica: Replica, transport: Arc<dyn Transport>) {
                     None => tokio::time::sleep(MEMBERS_INTERVAL).await,
                 }
             };
-            refused(transport.as_ref(), &addr).await;
+            wait_until_refused(transport.as_ref(), &addr).await;
         };
         tokio::select! {
             biased;
@@ -74,10 +74,10 @@ pub async fn run(replica: Replica, transport: Arc<dyn Transport>) {
                 if replica.health().report().is_in_need(replica.settings().log_stall_after) {
                     let vote = replica.raft().server_metrics().borrow_watched().vote;
                     let is_its = vote.committed && vote.leader_id.term == led.term;
-                    if is_its && !let_go(&replica, vote, &led).await {
+                    if is_its && !drop_lease(&replica, vote, &led).await {
                         return;
                     }
-                    tokio::time::sleep(STEP_BACK).await;
+                    tokio::time::sleep(UNFIT_CANDIDATE_DELAY).await;
                 }
                 campaign(&replica, &led).await;
                 // Whatever the outcome, each leadership is challenged only once.
@@ -90,7 +90,7 @@ pub async fn run(replica: Replica, transport: Arc<dyn Transport>) {
 }
 
 /// Returns when a connection is refused.
-async fn refused(transport: &dyn Transport, addr: &str) {
+async fn wait_until_refused(transport: &dyn Transport, addr: &str) {
     let mut unreachable = RECONNECT_INTERVAL;
     loop {
         match tokio::time::timeout(CONNECT_TIMEOUT, transport.connect(addr.to_owned())).await {
@@ -149,7 +149,7 @@ async fn campaign(replica: &Replica, led: &Leadership) {
             continue;
         }
         // Drop the lease first: while it holds, this node rejects the other candidates too.
-        if !let_go(replica, vote, led).await {
+        if !drop_lease(replica, vote, led).await {
             return;
         }
         if round == 0 {
@@ -166,7 +166,7 @@ async fn campaign(replica: &Replica, led: &Leadership) {
 }
 
 /// Drops the lease of `led` by faking a leadership transfer to another node, which has no other effect in openraft. Returns false if the replica has stopped.
-async fn let_go(replica: &Replica, vote: Vote, led: &Leadership) -> bool {
+async fn drop_lease(replica: &Replica, vote: Vote, led: &Leadership) -> bool {
     let handed_over = TransferLeaderRequest::new(vote, led.leader.unwrap_or_default(), None);
     replica
         .raft()
@@ -218,7 +218,7 @@ mod tests {
             let began = tokio::time::Instant::now();
             let steps = VecDeque::from([(away, 126), (ErrorKind::ConnectionRefused, 1)]);
             let transport = Failing(Mutex::new((steps, 0)));
-            refused(&transport, "host:1").await;
+            wait_until_refused(&transport, "host:1").await;
             assert_eq!(transport.0.lock().expect("nobody panicked").1, 127);
             assert!(
                 began.elapsed() > Duration::from_secs(58),

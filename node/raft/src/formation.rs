@@ -23,13 +23,13 @@ use crate::transport::Transport;
 use crate::types::{Peer, versions_from_wire};
 
 /// How often to poll the other nodes.
-const ASK_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A bootstrap node's name and hello response.
 type Answer = (String, wire::HelloResponse);
 
 /// The last logged error for each bootstrap node, so that it is logged only once.
-type Told = BTreeMap<String, String>;
+type LoggedErrors = BTreeMap<String, String>;
 
 /// A node that has no cluster yet, and the list it was started with.
 pub struct Formation {
@@ -126,9 +126,9 @@ impl Formation {
         adoptions: &mut mpsc::Receiver<wire::AdoptRequest>,
     ) -> Result<Founding, FormationError> {
         let first = self.position()? == 0;
-        let mut told = Told::new();
+        let mut logged = LoggedErrors::new();
         loop {
-            let answers = self.ask_all(&mut told).await;
+            let answers = self.greet_all(&mut logged).await;
             if planted(Bug::AmnesiaAccepted) {
                 for (_, answer) in answers.iter().flatten() {
                     if let Some(member) = answer.members.iter().find(|m| m.name == self.name) {
@@ -142,10 +142,10 @@ impl Formation {
                     }
                 }
             }
-            if let Some(founding) = conclude(&answers, first)? {
+            if let Some(founding) = decide_from_responses(&answers, first)? {
                 return Ok(founding);
             }
-            match tokio::time::timeout(ASK_INTERVAL, adoptions.recv()).await {
+            match tokio::time::timeout(POLL_INTERVAL, adoptions.recv()).await {
                 Ok(Some(adoption)) => return adopted(&adoption),
                 Ok(None) => {
                     return Err(FormationError::Confused("the peer API has stopped".into()));
@@ -162,9 +162,9 @@ impl Formation {
         client_addr: &str,
     ) -> Result<BTreeMap<u64, Peer>, FormationError> {
         self.position()?;
-        let mut told = Told::new();
+        let mut logged = LoggedErrors::new();
         loop {
-            let answers = self.ask_all(&mut told).await;
+            let answers = self.greet_all(&mut logged).await;
             let mut members = BTreeMap::new();
             for (index, answer) in answers.iter().enumerate() {
                 let id = index as u64 + 1;
@@ -218,7 +218,7 @@ impl Formation {
             if members.len() == self.bootstrap.len() {
                 return Ok(members);
             }
-            tokio::time::sleep(ASK_INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -241,11 +241,11 @@ impl Formation {
     }
 
     /// Each node's hello response, in list order. This node's is synthesized, and an unreachable node's is `None`.
-    async fn ask_all(&self, told: &mut Told) -> Vec<Option<Answer>> {
+    async fn greet_all(&self, logged: &mut LoggedErrors) -> Vec<Option<Answer>> {
         let asked = self
             .bootstrap
             .iter()
-            .map(|(name, addr)| self.ask(name, addr));
+            .map(|(name, addr)| self.greet_node(name, addr));
         let mut answers = Vec::new();
         for ((name, addr), answer) in self
             .bootstrap
@@ -253,12 +253,12 @@ impl Formation {
             .zip(futures::future::join_all(asked).await)
         {
             match &answer {
-                Ok(_) if told.remove(name).is_some() => {
+                Ok(_) if logged.remove(name).is_some() => {
                     tracing::info!("{name} at {addr} is reachable")
                 }
-                Err(why) if told.get(name) != Some(why) => {
+                Err(why) if logged.get(name) != Some(why) => {
                     tracing::info!("waiting for {name} at {addr}: {why}");
-                    told.insert(name.clone(), why.clone());
+                    logged.insert(name.clone(), why.clone());
                 }
                 _ => {}
             }
@@ -267,7 +267,7 @@ impl Formation {
         answers
     }
 
-    async fn ask(&self, name: &str, addr: &str) -> Result<wire::HelloResponse, String> {
+    async fn greet_node(&self, name: &str, addr: &str) -> Result<wire::HelloResponse, String> {
         if name == self.name {
             return Ok(wire::HelloResponse {
                 name: name.to_owned(),
@@ -293,7 +293,10 @@ impl Formation {
 /// Decides what a new node should do from the responses, which are in list order. `None` means poll again.
 ///
 /// One response proves that a cluster exists. Proving that none exists takes all of them.
-fn conclude(answers: &[Option<Answer>], first: bool) -> Result<Option<Founding>, FormationError> {
+fn decide_from_responses(
+    answers: &[Option<Answer>],
+    first: bool,
+) -> Result<Option<Founding>, FormationError> {
     if answers
         .iter()
         .flatten()
@@ -380,24 +383,37 @@ mod tests {
     }
 
     /// What the first node concludes from the answers of the second and the third.
-    fn by_first(
+    fn first_node_decision(
         second: Option<Answer>,
         third: Option<Answer>,
     ) -> Result<Option<Founding>, FormationError> {
-        conclude(&[new(), second, third], true)
+        decide_from_responses(&[new(), second, third], true)
     }
 
     #[test]
     fn only_the_first_node_bootstraps_and_only_if_all_nodes_are_new() {
-        assert_eq!(by_first(new(), new()).unwrap(), Some(Founding::Found));
-        assert_eq!(conclude(&[new(), new(), new()], false).unwrap(), None);
-        assert_eq!(by_first(new(), None).unwrap(), None, "one is silent");
         assert_eq!(
-            by_first(new(), node(3, None)).unwrap(),
+            first_node_decision(new(), new()).unwrap(),
+            Some(Founding::Found)
+        );
+        assert_eq!(
+            decide_from_responses(&[new(), new(), new()], false).unwrap(),
+            None
+        );
+        assert_eq!(
+            first_node_decision(new(), None).unwrap(),
+            None,
+            "one is silent"
+        );
+        assert_eq!(
+            first_node_decision(new(), node(3, None)).unwrap(),
             None,
             "one is starting"
         );
-        assert_eq!(by_first(None, member(3)).unwrap(), Some(Founding::Late));
+        assert_eq!(
+            first_node_decision(None, member(3)).unwrap(),
+            Some(Founding::Late)
+        );
     }
 
     /// The error asks the operator to empty all directories.
@@ -405,15 +421,16 @@ mod tests {
     fn cluster_counts_as_unformed_only_if_every_node_reports_empty_storage() {
         let adopted = || node(2, Some(0));
         assert!(
-            by_first(adopted(), new()).is_err() && by_first(adopted(), node(3, Some(0))).is_err()
+            first_node_decision(adopted(), new()).is_err()
+                && first_node_decision(adopted(), node(3, Some(0))).is_err()
         );
         assert_eq!(
-            conclude(&[new(), adopted(), new()], false).unwrap(),
+            decide_from_responses(&[new(), adopted(), new()], false).unwrap(),
             None,
             "the founder may be at it"
         );
         assert_eq!(
-            by_first(adopted(), member(3)).unwrap(),
+            first_node_decision(adopted(), member(3)).unwrap(),
             Some(Founding::Late),
             "the second only lags"
         );
@@ -423,7 +440,11 @@ mod tests {
             (node(3, Some(9)), "it is about to name its members"),
             (node(5, Some(0)), "it joins as a new member"),
         ] {
-            assert_eq!(by_first(adopted(), third).unwrap(), None, "{why}");
+            assert_eq!(
+                first_node_decision(adopted(), third).unwrap(),
+                None,
+                "{why}"
+            );
         }
     }
 }

@@ -14,10 +14,10 @@ use crate::types::{Entry, Unreadable, entry_from_wire};
 
 /// The version gate of one replica. Clones share it.
 #[derive(Clone, Debug)]
-pub struct Gate(Arc<Shared>);
+pub struct Gate(Arc<GateState>);
 
 #[derive(Debug)]
-struct Shared {
+struct GateState {
     versions: Versions,
     active: AtomicU32,
     end: End,
@@ -26,7 +26,7 @@ struct Shared {
 impl Gate {
     /// A gate for a build that supports `versions`, with the first version active.
     pub fn new(versions: Versions) -> Self {
-        Self(Arc::new(Shared {
+        Self(Arc::new(GateState {
             versions,
             active: AtomicU32::new(FIRST),
             end: End::default(),
@@ -49,7 +49,7 @@ impl Gate {
     }
 
     /// Records that the applied state has activated `version`.
-    pub(crate) fn is_active(&self, version: u32) {
+    pub(crate) fn note_active_version(&self, version: u32) {
         self.0.active.fetch_max(version, Ordering::AcqRel);
     }
 
@@ -97,7 +97,7 @@ impl Gate {
     }
 
     /// Converts a storage result. Stops the replica here on data loss, because openraft keeps only the error's text.
-    pub(crate) fn stored<T>(
+    pub(crate) fn check_storage_result<T>(
         &self,
         result: Result<T, quorate_storage::Error>,
     ) -> std::io::Result<T> {
@@ -110,7 +110,7 @@ impl Gate {
     }
 
     /// Stops the replica because a log entry is unreadable, and returns the error for openraft.
-    pub(crate) fn met(&self, index: u64, why: Unreadable) -> std::io::Error {
+    pub(crate) fn unreadable_entry(&self, index: u64, why: Unreadable) -> std::io::Error {
         self.cannot_read(format!("the entry at index {index} of the log"), why);
         why.into()
     }

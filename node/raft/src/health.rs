@@ -17,7 +17,7 @@ use crate::replica::Replica;
 use crate::reports::{Short, Shortage};
 
 /// How often a node checks its own health.
-const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a leader waits for its successor to take over. After that, normal elections decide.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// A leader that could not hand over tries again after this.
@@ -25,7 +25,7 @@ const HAND_OVER_INTERVAL: Duration = Duration::from_secs(5);
 
 /// State kept between health checks.
 #[derive(Default)]
-struct Watch {
+struct HealthMonitor {
     /// When this node became the leader.
     leads_since: Option<Instant>,
     tried: Option<Instant>,
@@ -35,11 +35,11 @@ struct Watch {
 
 /// Runs until the replica stops.
 pub async fn run(replica: Replica) {
-    let mut interval = tokio::time::interval(LOOK_INTERVAL);
+    let mut interval = tokio::time::interval(CHECK_INTERVAL);
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut leadership = replica.leadership();
     let mut news = replica.reports().news();
-    let mut watch = Watch::default();
+    let mut watch = HealthMonitor::default();
     loop {
         tokio::select! {
             biased;
@@ -48,15 +48,15 @@ pub async fn run(replica: Replica) {
             _ = interval.tick() => {}
         }
         let now = leadership.borrow_and_update().clone();
-        watch.look(&replica, &now).await;
+        watch.check(&replica, &now).await;
     }
 }
 
-impl Watch {
-    async fn look(&mut self, replica: &Replica, leadership: &Leadership) {
+impl HealthMonitor {
+    async fn check(&mut self, replica: &Replica, leadership: &Leadership) {
         let own = replica.health().report();
         let settings = replica.settings();
-        self.say(replica, &own);
+        self.log_health_change(replica, &own);
         // An unfit node does not stand for election while there is, or may soon be, another leader.
         let others_first = replica
             .heard()
@@ -72,7 +72,7 @@ impl Watch {
                 ..Self::default()
             };
             replica.reports().spare(BTreeSet::new());
-            replica.refuse(None);
+            replica.set_refusal(None);
             return;
         }
         let leads_since = *self.leads_since.get_or_insert_with(Instant::now);
@@ -84,7 +84,7 @@ impl Watch {
         let blocked_after = settings.log_blocked_after(replica.log().writing_bytes());
         let is_blocked = replica.health().is_log_full()
             && own.is_stalled(blocked_after)
-            && leads_for >= settings.settled_after();
+            && leads_for >= settings.min_leadership_time();
         let voters = Voters {
             sets: &membership.voters,
             leader: replica.node_id(),
@@ -93,9 +93,9 @@ impl Watch {
             stall_after: settings.log_stall_after,
             blocked: (is_blocked && !planted(Bug::BlockedLeaderStays)).then_some(blocked_after),
         };
-        spare(replica, &voters);
+        update_paused_followers(replica, &voters);
         let successor = voters.successor(|id| replica.matched(id), replica.last_index());
-        replica.refuse(voters.admit().err().map(|short| {
+        replica.set_refusal(voters.admit().err().map(|short| {
             let named = short.iter().filter_map(|id| {
                 let member = membership.members.iter().find(|member| member.id == *id)?;
                 Some(Short {
@@ -110,7 +110,7 @@ impl Watch {
         }));
         if let Some(to) = successor {
             let why = match own.is_unwell(settings.log_stall_after) {
-                true => problem(&own, settings.log_stall_after),
+                true => describe_problem(&own, settings.log_stall_after),
                 false if own.drained => "this node is drained",
                 false => "log writes are stalled and the write buffer is full: check the disk",
             };
@@ -132,7 +132,7 @@ impl Watch {
     }
 
     /// Updates the health flags and logs each change of the disk's health once.
-    fn say(&mut self, replica: &Replica, own: &Report) {
+    fn log_health_change(&mut self, replica: &Replica, own: &Report) {
         let stall_after = replica.settings().log_stall_after;
         self.in_need = own.is_in_need(stall_after);
         let unwell = own.is_unwell(stall_after);
@@ -145,7 +145,7 @@ impl Watch {
                 reserve_bytes = own.reserve_bytes,
                 stalled_ms = own.stalled.as_millis(),
                 "{}",
-                problem(own, stall_after)
+                describe_problem(own, stall_after)
             );
         } else {
             tracing::warn!(
@@ -157,7 +157,7 @@ impl Watch {
 }
 
 /// Updates the set of paused followers and resets the streams to newly paused ones.
-fn spare(replica: &Replica, voters: &Voters<'_>) {
+fn update_paused_followers(replica: &Replica, voters: &Voters<'_>) {
     let before = replica.reports().spared();
     let fits = |report: &Report| {
         let needed = replica.log().index_leaving(report.free_bytes);
@@ -195,7 +195,7 @@ fn spare(replica: &Replica, voters: &Voters<'_>) {
     }
 }
 
-fn problem(own: &Report, stall_after: Duration) -> &'static str {
+fn describe_problem(own: &Report, stall_after: Duration) -> &'static str {
     match own.level() {
         _ if own.is_stalled(stall_after) => "log writes are stalled: check the disk",
         Level::Short => "free disk space is below the reserve: free up space or enlarge the disk",

@@ -19,10 +19,10 @@ pub struct InflightSnapshots(Mutex<Sending>);
 struct Sending {
     /// The number of transfers started so far.
     begun: u64,
-    by_number: BTreeMap<u64, OneOf>,
+    by_number: BTreeMap<u64, InflightSnapshot>,
 }
 
-struct OneOf {
+struct InflightSnapshot {
     /// Index of the last entry in it.
     last: u64,
     /// Set once it has arrived.
@@ -44,7 +44,7 @@ impl InflightSnapshots {
         let number = sending.begun;
         sending.by_number.insert(
             number,
-            OneOf {
+            InflightSnapshot {
                 last,
                 forget_at: None,
             },

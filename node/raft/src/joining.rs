@@ -21,7 +21,7 @@ use crate::transport::Transport;
 use crate::types::versions_to_wire;
 
 /// Pause between two rounds.
-const ASK_INTERVAL: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// Long enough for the leader to verify the new node and commit two entries before it responds.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -71,12 +71,12 @@ impl Joiner {
     /// [`Refused`].
     pub async fn join(&self, seeds: &[String]) -> Result<TakenIn, Refused> {
         // The last error from each address, so that it is logged only once.
-        let mut told = BTreeMap::new();
+        let mut logged = BTreeMap::new();
         loop {
             let mut to_ask: VecDeque<String> = seeds.iter().cloned().collect();
             let mut hints = seeds.len();
             while let Some(addr) = to_ask.pop_front() {
-                match self.ask(&addr).await {
+                match self.request_join(&addr).await {
                     Ok(answer) if answer.node_id != 0 => {
                         let cluster_id = answer.cluster_id.as_ref().try_into();
                         let bad =
@@ -101,21 +101,21 @@ impl Joiner {
                     }
                     Err(status) => {
                         let why = status.message().to_owned();
-                        if told.get(&addr) != Some(&why) {
+                        if logged.get(&addr) != Some(&why) {
                             tracing::info!(
                                 shard = self.shard.as_ref().map(|it| it.0),
                                 "not a member yet: {addr}: {why}"
                             );
-                            told.insert(addr, why);
+                            logged.insert(addr, why);
                         }
                     }
                 }
             }
-            tokio::time::sleep(ASK_INTERVAL).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 
-    async fn ask(&self, addr: &str) -> Result<wire::JoinResponse, tonic::Status> {
+    async fn request_join(&self, addr: &str) -> Result<wire::JoinResponse, tonic::Status> {
         let (shard, cluster_id) = self.shard.clone().unwrap_or_default();
         let request = wire::JoinRequest {
             shard,

@@ -27,7 +27,7 @@ pub(crate) async fn watch(
     raft: Raft,
     me: u64,
     mut heard: watch::Receiver<Option<(u64, u64)>>,
-    told: watch::Sender<Leadership>,
+    sender: watch::Sender<Leadership>,
     end: End,
     meters: Arc<Meters>,
 ) {
@@ -54,7 +54,7 @@ pub(crate) async fn watch(
             now.term,
             now.leader.unwrap_or(if now.mine { me } else { 0 }),
         );
-        let last = told.borrow().clone();
+        let last = sender.borrow().clone();
         let before = (last.term, last.leader.unwrap_or(0));
         let spoke = *heard.borrow_and_update();
         if let Some(spoke) = spoke
@@ -73,7 +73,7 @@ pub(crate) async fn watch(
                 meters.changed_leader();
             }
         }
-        told.send_if_modified(|before| std::mem::replace(before, now.clone()) != now);
+        sender.send_if_modified(|before| std::mem::replace(before, now.clone()) != now);
         let stopped = tokio::select! {
             biased;
             changed = metrics.changed() => changed.is_err(),
@@ -81,7 +81,7 @@ pub(crate) async fn watch(
             _ = heard.changed() => false,
         };
         if stopped {
-            told.send_replace(Leadership::default());
+            sender.send_replace(Leadership::default());
             if let Err(why) = &raft.metrics().borrow_watched().running_state
                 && !matches!(why, RaftFatal::Stopped)
             {

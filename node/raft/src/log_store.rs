@@ -86,9 +86,13 @@ impl LogStore {
     fn entries(&self, read: Result<Vec<Record>, quorate_storage::Error>) -> io::Result<Vec<Entry>> {
         let entry = |record: Record| {
             let index = record.id.index;
-            entry_from_record(record).map_err(|why| self.gate.met(index, why))
+            entry_from_record(record).map_err(|why| self.gate.unreadable_entry(index, why))
         };
-        self.gate.stored(read)?.into_iter().map(entry).collect()
+        self.gate
+            .check_storage_result(read)?
+            .into_iter()
+            .map(entry)
+            .collect()
     }
 }
 

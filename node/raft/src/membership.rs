@@ -137,7 +137,7 @@ impl Replica {
         let member = |(id, peer): (&u64, &Peer)| {
             let id = *id;
             let mut peer = peer.clone();
-            if self.addresses().correct(id, &mut peer) {
+            if self.addresses().update_addresses(id, &mut peer) {
                 moved.insert(id);
             }
             Member { id, peer }
@@ -154,7 +154,7 @@ impl Replica {
     /// Records the addresses that a member announces.
     pub fn claim(&self, id: u64, incarnation: &[u8], place: Place) {
         if let Some(written) = self
-            .written(id)
+            .recorded_peer(id)
             .filter(|written| written.incarnation == incarnation)
         {
             self.addresses().claim(id, &written, place);
@@ -168,13 +168,13 @@ impl Replica {
 
     /// Records that the member responds at `place`, which new connections then use.
     pub fn found(&self, id: u64, place: Place) {
-        if let Some(written) = self.written(id) {
+        if let Some(written) = self.recorded_peer(id) {
             self.addresses().found(id, &written, place);
         }
     }
 
     /// A member's record in the membership.
-    fn written(&self, id: u64) -> Option<Peer> {
+    fn recorded_peer(&self, id: u64) -> Option<Peer> {
         let metrics = self.raft().server_metrics().borrow_watched().clone();
         metrics
             .membership_config

@@ -39,9 +39,9 @@ use tonic::transport::Channel;
 
 use abort_on_drop::abortable;
 use greeting::Greeting;
-use notices::with_next_entries;
+use notices::coalesce_commit_notices;
 use problem::Problem;
-use streams::{StreamItem, is_of_purged, message_bytes, until_deposed, until_reset};
+use streams::{StreamItem, message_bytes, needs_purged_entries, until_deposed, until_reset};
 use wire_form::{answer_from_wire, append_to_wire, incomplete, rpc_error};
 
 use crate::addresses::Addresses;
@@ -67,7 +67,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const SNAPSHOT_RETRY_INTERVAL: Duration = RETRY_INTERVAL;
 const SNAPSHOT_RETRY_INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// How often to recheck a follower whose disk accepts no more data.
-const STUCK_LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const STUCK_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long to wait for such a follower before reporting it to openraft as unreachable, so that its part of the log can be purged.
 const STUCK_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -119,13 +119,13 @@ impl Network {
     fn ask_for_digest(&self, target: u64, request: &mut wire::AppendRequest) {
         request.checkpoint = self
             .comparison
-            .question(digest_check::now(&self.state))
+            .checkpoint_to_request(digest_check::now(&self.state))
             .map(Into::into);
         request.differs = self.comparison.verdict_on(target).map(Into::into);
     }
 
     /// A peer's record in the effective membership, or `before` if there is none. That membership may never be committed, but it is the one by which openraft counts votes.
-    fn written(&self, id: u64, before: &Peer) -> Peer {
+    fn recorded_peer(&self, id: u64, before: &Peer) -> Peer {
         let Some(members) = self.members.get() else {
             return before.clone();
         };
@@ -140,13 +140,13 @@ impl Network {
 
     /// A peer's current address.
     fn addr_of(&self, id: u64, before: &Peer) -> String {
-        let mut peer = self.written(id, before);
-        self.addresses.correct(id, &mut peer);
+        let mut peer = self.recorded_peer(id, before);
+        self.addresses.update_addresses(id, &mut peer);
         peer.peer_addr
     }
 
     /// Checks the state digest in a follower's response.
-    fn compare(&self, target: u64, answer: &wire::AppendResponse) {
+    fn compare_digest(&self, target: u64, answer: &wire::AppendResponse) {
         let Some(checkpoint) = digest_check::from_wire(answer.checkpoint.as_ref()) else {
             return;
         };
@@ -260,7 +260,7 @@ impl Connection {
     }
 
     /// Runs a call with a timeout.
-    async fn within<T>(
+    async fn call_with_timeout<T>(
         &self,
         deadline: Duration,
         action: RPCTypes,
@@ -283,7 +283,7 @@ impl Connection {
         }
     }
 
-    async fn ask_vote(
+    async fn request_vote(
         &mut self,
         request: VoteRequest<Types>,
         option: RPCOption,
@@ -304,7 +304,9 @@ impl Connection {
                 client.vote(request).await
             }
         };
-        let answer = self.within(option.hard_ttl(), RPCTypes::Vote, call).await?;
+        let answer = self
+            .call_with_timeout(option.hard_ttl(), RPCTypes::Vote, call)
+            .await?;
         if buggify("raft/network/lose_vote") {
             return Err(incomplete("the vote response was lost"));
         }
@@ -323,14 +325,14 @@ impl Connection {
     /// Waits until the follower no longer reports a full or stalled disk, or its report expires.
     async fn until_unstuck(&self) {
         while self.is_stuck() {
-            tokio::time::sleep(STUCK_LOOK_INTERVAL).await;
+            tokio::time::sleep(STUCK_POLL_INTERVAL).await;
         }
     }
 
     /// Waits until replication to the follower may proceed.
-    async fn until_sent_entries(&self) {
+    async fn until_replication_allowed(&self) {
         while self.is_stuck() || self.shared.reports.spared().contains(&self.target) {
-            tokio::time::sleep(STUCK_LOOK_INTERVAL).await;
+            tokio::time::sleep(STUCK_POLL_INTERVAL).await;
         }
     }
 
@@ -343,7 +345,7 @@ impl Connection {
         reports.is_stuck(self.target, *age, *stall_after)
     }
 
-    fn takes_nothing(&self) -> Unreachable<Types> {
+    fn disk_unavailable_error(&self) -> Unreachable<Types> {
         Unreachable::new(&AnyError::error(format!(
             "the disk of {} cannot accept more data",
             self.peer.name
@@ -369,7 +371,7 @@ impl Connection {
                 self.problem.clear();
                 shared.addresses.claim(
                     self.target,
-                    &shared.written(self.target, &self.peer),
+                    &shared.recorded_peer(self.target, &self.peer),
                     place,
                 );
                 Ok(())
@@ -406,11 +408,11 @@ impl Connection {
         let target = self.target;
         let shard = self.shared.shard;
         let shared = self.shared.clone();
-        if tokio::time::timeout(STUCK_TIMEOUT, self.until_sent_entries())
+        if tokio::time::timeout(STUCK_TIMEOUT, self.until_replication_allowed())
             .await
             .is_err()
         {
-            return Err(RPCError::Unreachable(self.takes_nothing()));
+            return Err(RPCError::Unreachable(self.disk_unavailable_error()));
         }
         if !self.greeting.is_fresh() {
             self.greet(term).await?;
@@ -418,11 +420,12 @@ impl Connection {
         let mut route = self.route();
         let log = shared.log.clone();
         let vote = shared.log.clone();
-        let input = until_deposed(with_next_entries(input), term, move || {
+        let input = until_deposed(coalesce_commit_notices(input), term, move || {
             vote.vote().map_or(0, |vote| vote.term)
         });
-        let input =
-            input.take_while(move |request| futures::future::ready(!is_of_purged(request, &log)));
+        let input = input.take_while(move |request| {
+            futures::future::ready(!needs_purged_entries(request, &log))
+        });
         let ends = shared.clone();
         let name = self.peer.name.clone();
         let input =
@@ -463,9 +466,9 @@ impl RaftNetworkV2<Types> for Connection {
         let mut client = self.client.clone();
         let call = async move { client.heartbeat(request).await };
         let answer = self
-            .within(option.hard_ttl(), RPCTypes::AppendEntries, call)
+            .call_with_timeout(option.hard_ttl(), RPCTypes::AppendEntries, call)
             .await?;
-        self.shared.compare(self.target, &answer);
+        self.shared.compare_digest(self.target, &answer);
         if let Some(report) = &answer.report {
             self.shared.clocks.note(self.target, report.clock_ms);
             let ahead_ms = ahead(report.clock_ms, (self.shared.wall_ms)());
@@ -500,7 +503,7 @@ impl RaftNetworkV2<Types> for Connection {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.ask_vote(request, option, false).await
+        self.request_vote(request, option, false).await
     }
 
     async fn pre_vote(
@@ -508,7 +511,7 @@ impl RaftNetworkV2<Types> for Connection {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.ask_vote(request, option, true).await
+        self.request_vote(request, option, true).await
     }
 
     async fn full_snapshot(
@@ -524,7 +527,7 @@ impl RaftNetworkV2<Types> for Connection {
             return tokio::select! {
                 biased;
                 closed = cancel => Err(StreamingError::Closed(closed)),
-                () = self.until_unstuck() => Err(StreamingError::Unreachable(self.takes_nothing())),
+                () = self.until_unstuck() => Err(StreamingError::Unreachable(self.disk_unavailable_error())),
             };
         }
         tokio::select! {
@@ -547,7 +550,7 @@ impl RaftNetworkV2<Types> for Connection {
         };
         let mut client = self.client.clone();
         let call = async move { client.transfer_leader(request).await };
-        self.within(option.hard_ttl(), RPCTypes::TransferLeader, call)
+        self.call_with_timeout(option.hard_ttl(), RPCTypes::TransferLeader, call)
             .await?;
         Ok(Ok(()))
     }

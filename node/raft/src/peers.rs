@@ -35,7 +35,7 @@ const _: () = assert!(PUBLISH_BYTES_MAX + MESSAGE_HEAD_BYTES_MAX < PEER_MESSAGE_
 pub const HELLO_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long, and how often, to retry a member that is still opening its log. It needs entries to become ready.
 const START_TIMEOUT: Duration = Duration::from_millis(200);
-const START_LOOK_INTERVAL: Duration = Duration::from_millis(5);
+const START_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The overhead of one entry in a message, in bytes.
 pub(crate) const ENTRY_HEAD_BYTES: usize = 64;
@@ -326,7 +326,7 @@ pub async fn hello(
         if !is_starting || tokio::time::Instant::now() >= starts_until {
             break answer;
         }
-        tokio::time::sleep(START_LOOK_INTERVAL).await;
+        tokio::time::sleep(START_POLL_INTERVAL).await;
     };
     if answer.cluster_id.is_empty() && answer.incarnation == peer.incarnation[..] {
         return Err(silent(

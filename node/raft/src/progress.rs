@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// How often to re-read the timeout, which may change.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Tracks when a task last made progress.
 pub struct Progress {
@@ -46,8 +46,8 @@ impl Progress {
         tokio::pin!(work);
         loop {
             let until = *self.last.lock() + (self.deadline)();
-            let look = until.min(Instant::now() + LOOK_INTERVAL);
-            if let Ok(done) = tokio::time::timeout_at(look, &mut work).await {
+            let next_check = until.min(Instant::now() + CHECK_INTERVAL);
+            if let Ok(done) = tokio::time::timeout_at(next_check, &mut work).await {
                 return Ok(done);
             }
             let deadline = (self.deadline)();

@@ -67,7 +67,7 @@ pub async fn go_on_alone(log: &ShardLog, state: &State, survivor: Survivor) -> R
         });
         entry_to_record(Entry { log_id, payload })
     };
-    let alone = Payload::Membership(alone(id, survivor.peer)?);
+    let alone = Payload::Membership(single_node_membership(id, survivor.peer)?);
     let records = vec![
         entry(1, alone),
         entry(2, Payload::Normal(Commands(batch.encode()))),
@@ -97,7 +97,7 @@ pub fn known_as(state: &State, id: u64) -> Result<Peer, Error> {
 pub fn membership_of(id: u64, peer: Peer, since: LogId) -> Result<Bytes, Error> {
     Ok(members_to_bytes(&Members::new(
         Some(log_id_from_store(since)),
-        alone(id, peer)?,
+        single_node_membership(id, peer)?,
     )))
 }
 
@@ -135,7 +135,7 @@ fn new_epoch(state: &State, survivor: &Survivor) -> Result<Batch, Error> {
     })
 }
 
-fn alone(id: u64, peer: Peer) -> Result<Membership<u64, Peer>, Error> {
+fn single_node_membership(id: u64, peer: Peer) -> Result<Membership<u64, Peer>, Error> {
     Membership::new(vec![[id].into()], BTreeMap::from([(id, peer)])).map_err(stopped)
 }
 

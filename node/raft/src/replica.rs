@@ -25,7 +25,7 @@ use tokio::task::JoinHandle;
 pub use status::Follower;
 
 use crate::addresses::Addresses;
-use crate::arriving::Arriving;
+use crate::arriving::IncomingSnapshot;
 use crate::digest_check::Checkpoints;
 use crate::disk_health::Health;
 use crate::error::Error;
@@ -116,7 +116,7 @@ struct Inner {
     refusal: watch::Sender<Option<Shortage>>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
     under_way: Arc<InflightSnapshots>,
-    arriving: Arriving,
+    arriving: IncomingSnapshot,
     /// Whether it was shut down.
     is_shut_down: watch::Sender<bool>,
     upkeep: watch::Sender<crate::upkeep::Last>,
@@ -166,7 +166,7 @@ impl Replica {
             }
             () = self.0.log.ready() => {}
         }
-        let responder = Done::new(move |result| done(answers(result, commands)));
+        let responder = Done::new(move |result| done(to_outcomes(result, commands)));
         // A stopped core drops the responder, which reports `NotDone::Unknown`.
         let _ = self
             .0
@@ -178,7 +178,7 @@ impl Replica {
     /// Like [`propose`](Replica::propose) for one command, but only if this node has led continuously in `term`. Only the leader changes the membership, so the caller's view of it still holds when the entry is written.
     pub async fn propose_in(&self, term: u64, entry: Bytes) -> Result<Outcome, NotDone> {
         let (send, receive) = oneshot::channel();
-        let responder = Done::new(move |result| drop(send.send(answers(result, 1))));
+        let responder = Done::new(move |result| drop(send.send(to_outcomes(result, 1))));
         let leader = LeaderId {
             term,
             node_id: self.0.me.node_id,
@@ -300,7 +300,7 @@ impl Replica {
         &self.0.network.addresses
     }
 
-    pub(crate) fn arriving(&self) -> &Arriving {
+    pub(crate) fn arriving(&self) -> &IncomingSnapshot {
         &self.0.arriving
     }
 
@@ -416,7 +416,7 @@ impl Replica {
 }
 
 /// Converts openraft's result for an entry that holds `commands` commands.
-fn answers(result: Option<WriteResult>, commands: usize) -> Result<Vec<Outcome>, NotDone> {
+fn to_outcomes(result: Option<WriteResult>, commands: usize) -> Result<Vec<Outcome>, NotDone> {
     match result {
         Some(Ok(answer)) if answer.data.0.len() == commands => Ok(answer.data.0),
         Some(Err(ClientWriteError::ForwardToLeader(to))) => Err(NotDone::NotLeader {

@@ -12,13 +12,13 @@ use crate::leadership::Leadership;
 use crate::replica::Replica;
 
 /// The log's size limit while disk space is low, in bytes.
-const SHORT_OF_ROOM_BYTES_MAX: u64 = 4 << 20;
+const LOW_SPACE_BYTES_MAX: u64 = 4 << 20;
 
 /// While a snapshot is in flight, the log may grow to this multiple of its limit.
 const INFLIGHT_FACTOR: u64 = 4;
 
 /// The minimum interval between snapshots forced for paused followers.
-const SPARED_SNAPSHOT_INTERVAL: Duration = Duration::from_secs(10);
+const FORCED_SNAPSHOT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Flushes the state, so that a restart replays little, and purges the log whenever it holds more than its
 /// bound. Runs until the replica stops.
@@ -27,13 +27,13 @@ pub async fn run(replica: Replica) {
     let mut interval = tokio::time::interval(settings.retention_interval);
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut asked = None;
-    let mut spared = Spared::default();
+    let mut spared = PausedFollowers::default();
     loop {
         interval.tick().await;
         let is_short = replica.log().room().is_short() || replica.state().room().is_short();
         replica.arriving().expire(is_short);
-        let bytes_max = bound(is_short, settings.log_bytes_max);
-        if let Err(e) = let_go_of_laggards(&replica, asked.take(), bytes_max) {
+        let bytes_max = log_size_limit(is_short, settings.log_bytes_max);
+        if let Err(e) = reset_lagging_followers(&replica, asked.take(), bytes_max) {
             tracing::warn!("failed to check the log size: {e}");
             return; // the log is damaged, and its store has stopped
         }
@@ -50,7 +50,7 @@ pub async fn run(replica: Replica) {
                 return; // the replica has stopped
             }
         }
-        if let Err(e) = spared.look(&replica).await {
+        if let Err(e) = spared.force_snapshot_if_due(&replica).await {
             tracing::warn!("failed to purge the log: {e}");
             return; // the replica has stopped
         }
@@ -59,17 +59,17 @@ pub async fn run(replica: Replica) {
 
 /// Forces snapshots for nearly full followers to which replication is paused; see [`crate::disk_policy::Voters::spared`]. The entries that would free their space may come after more entries than they can store, and a snapshot skips those. It is offered once a follower's missing entries are purged, and accepted if it fits.
 #[derive(Default)]
-struct Spared {
+struct PausedFollowers {
     /// When a snapshot was last forced.
     at: Option<Instant>,
     /// The term in which this node leads, and an index at or after its first entry in that term.
     began: Option<(u64, u64)>,
 }
 
-impl Spared {
+impl PausedFollowers {
     /// Purges the paused followers' next entries, if the interval has passed and the state does not need them. A follower that is down and lags further then needs a snapshot too.
-    async fn look(&mut self, replica: &Replica) -> Result<(), Error> {
-        let Some(began) = self.began(replica) else {
+    async fn force_snapshot_if_due(&mut self, replica: &Replica) -> Result<(), Error> {
+        let Some(began) = self.term_start_index(replica) else {
             return Ok(());
         };
         let began = if planted(Bug::FullFollowerForgotten) {
@@ -79,7 +79,7 @@ impl Spared {
         };
         if self
             .at
-            .is_some_and(|at| at.elapsed() < SPARED_SNAPSHOT_INTERVAL)
+            .is_some_and(|at| at.elapsed() < FORCED_SNAPSHOT_INTERVAL)
         {
             return Ok(());
         }
@@ -96,7 +96,7 @@ impl Spared {
             return Ok(());
         }
         let state = replica.state();
-        if lacks >= state.needed_from() && are_bodies_few(replica) {
+        if lacks >= state.needed_from() && can_move_bodies(replica) {
             state
                 .bring_in(lacks)
                 .await
@@ -109,7 +109,7 @@ impl Spared {
     }
 
     /// An index at or after this leader's first entry in its term; `None` unless this node leads.
-    fn began(&mut self, replica: &Replica) -> Option<u64> {
+    fn term_start_index(&mut self, replica: &Replica) -> Option<u64> {
         let Leadership { term, mine, .. } = *replica.leadership().borrow();
         let last = replica
             .log()
@@ -121,7 +121,7 @@ impl Spared {
 }
 
 /// Whether the log holds message bodies, and few enough to fit in this node's state and on each paused follower. Unless they are moved, one old message would pin the log and prevent the snapshot.
-fn are_bodies_few(replica: &Replica) -> bool {
+fn can_move_bodies(replica: &Replica) -> bool {
     let bytes = replica.state().bytes_in_log();
     let room = replica.state().room();
     let reports = replica.reports().within(replica.settings().silent_after());
@@ -135,9 +135,9 @@ fn are_bodies_few(replica: &Replica) -> bool {
 }
 
 /// The log's current size limit. When disk space is low, entries kept only to save lagging followers a snapshot are purged.
-fn bound(is_short: bool, bytes_max: u64) -> u64 {
+fn log_size_limit(is_short: bool, bytes_max: u64) -> u64 {
     if is_short {
-        bytes_max.min(SHORT_OF_ROOM_BYTES_MAX)
+        bytes_max.min(LOW_SPACE_BYTES_MAX)
     } else {
         bytes_max
     }
@@ -169,7 +169,7 @@ async fn keep_within_bounds(replica: &Replica, bytes_max: u64) -> Result<Option<
         Some(free) if free >= log.first() => free,
         _ => return Ok(None),
     });
-    upto = upto.min(kept_for_snapshots(
+    upto = upto.min(purge_limit_for_snapshots(
         replica.inflight_snapshots(),
         bytes,
         bytes_max,
@@ -181,7 +181,11 @@ async fn keep_within_bounds(replica: &Replica, bytes_max: u64) -> Result<Option<
 }
 
 /// Resets the streams of followers that hold back the purge requested up to `asked` by more than the log's size limit. openraft retains whatever a stream may still have to send. These followers catch up from a snapshot instead.
-fn let_go_of_laggards(replica: &Replica, asked: Option<u64>, bytes_max: u64) -> Result<(), Error> {
+fn reset_lagging_followers(
+    replica: &Replica,
+    asked: Option<u64>,
+    bytes_max: u64,
+) -> Result<(), Error> {
     let Some(asked) = asked else { return Ok(()) };
     let log = replica.log();
     let first_bytes = log.index_leaving(log.bytes().saturating_sub(bytes_max));
@@ -205,7 +209,7 @@ fn let_go_of_laggards(replica: &Replica, asked: Option<u64>, bytes_max: u64) -> 
 }
 
 /// The purge limit imposed by snapshots in flight, whose following entries are needed soon. It is lifted once the log is too large, so that a slow transfer cannot grow it without bound.
-fn kept_for_snapshots(under_way: Option<u64>, bytes: u64, bytes_max: u64) -> u64 {
+fn purge_limit_for_snapshots(under_way: Option<u64>, bytes: u64, bytes_max: u64) -> u64 {
     under_way
         .filter(|_| bytes <= bytes_max.saturating_mul(INFLIGHT_FACTOR))
         .unwrap_or(u64::MAX)
@@ -235,14 +239,14 @@ mod tests {
     #[test]
     fn log_retention_for_an_in_flight_snapshot_is_bounded() {
         let bound = 1 << 20;
-        assert_eq!(kept_for_snapshots(None, 2 * bound, bound), u64::MAX);
-        assert_eq!(kept_for_snapshots(Some(70), 2 * bound, bound), 70);
+        assert_eq!(purge_limit_for_snapshots(None, 2 * bound, bound), u64::MAX);
+        assert_eq!(purge_limit_for_snapshots(Some(70), 2 * bound, bound), 70);
         assert_eq!(
-            kept_for_snapshots(Some(70), INFLIGHT_FACTOR * bound, bound),
+            purge_limit_for_snapshots(Some(70), INFLIGHT_FACTOR * bound, bound),
             70
         );
         assert_eq!(
-            kept_for_snapshots(Some(70), INFLIGHT_FACTOR * bound + 1, bound),
+            purge_limit_for_snapshots(Some(70), INFLIGHT_FACTOR * bound + 1, bound),
             u64::MAX
         );
     }

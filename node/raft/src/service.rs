@@ -28,13 +28,13 @@ use crate::reports::report_to_wire;
 use crate::types::{Peer as NewNode, Types, log_id_from_wire, versions_to_wire, vote_from_wire};
 use crate::{digest_check, snapshot};
 use convert::{append_answer, append_request, incomplete, new_node, vote_request, vote_response};
-use seats::{Seat, Shared};
+use seats::{PeerApiState, Seat};
 
 pub use port::Port;
 
 /// The peer API's handler. It serves from startup, even before the node has an identity, because cluster formation depends on that response.
 #[derive(Clone)]
-pub struct PeerApi(Arc<Shared>);
+pub struct PeerApi(Arc<PeerApiState>);
 
 /// What a node knows of itself before it has a cluster.
 #[derive(Clone, Debug)]
@@ -90,7 +90,7 @@ fn has_removed(replica: &Replica, asking: &wire::HelloRequest) -> bool {
 }
 
 /// Stops the replica if a leader announces an active version that this build cannot read.
-fn leave_if_unfit(replica: &Replica, asking: &wire::HelloRequest) {
+fn stop_if_incompatible(replica: &Replica, asking: &wire::HelloRequest) {
     let is_member = replica
         .incarnation_of(asking.node_id)
         .is_some_and(|it| it == asking.incarnation[..]);
@@ -124,14 +124,14 @@ impl Peer for PeerApi {
             .as_ref()
             .filter(|it| it.me().cluster_id == request.cluster_id[..])
         {
-            leave_if_unfit(replica, &request);
+            stop_if_incompatible(replica, &request);
             removed = has_removed(replica, &request);
             let place = Place {
                 peer_addr: request.peer_addr,
                 client_addr: request.client_addr,
             };
             replica.claim(request.node_id, &request.incarnation, place);
-            replica.beat_now();
+            replica.send_heartbeat_now();
         }
         let tails = replica.iter().map(|it| wire::ShardTail {
             shard: request.shard,
@@ -221,7 +221,7 @@ impl Peer for PeerApi {
         request: Request<wire::VoteRequest>,
     ) -> Result<Response<wire::VoteResponse>, Status> {
         let mut request = request.into_inner();
-        let replica = self.for_raft(request.route.take())?;
+        let replica = self.replica_for_raft_message(request.route.take())?;
         let own = replica.raft().server_metrics().borrow_watched().vote;
         let answer = replica
             .raft()
@@ -236,7 +236,7 @@ impl Peer for PeerApi {
         request: Request<wire::VoteRequest>,
     ) -> Result<Response<wire::VoteResponse>, Status> {
         let mut request = request.into_inner();
-        let replica = self.for_raft(request.route.take())?;
+        let replica = self.replica_for_raft_message(request.route.take())?;
         let answer = replica
             .raft()
             .pre_vote(vote_request(request, None)?)
@@ -262,14 +262,14 @@ impl Peer for PeerApi {
         request: Request<wire::AppendRequest>,
     ) -> Result<Response<wire::AppendResponse>, Status> {
         let mut request = request.into_inner();
-        let replica = self.for_raft(request.route.take())?;
+        let replica = self.replica_for_raft_message(request.route.take())?;
         let asked = digest_check::from_wire(request.checkpoint.as_ref());
         let differs = digest_check::from_wire(request.differs.as_ref());
         let request = append_request(request, replica.gate())?;
         replica.heard().note(&request.vote);
         // The leader waits for one interval, and needs the report even if Raft is blocked on the disk.
-        let patience = Duration::from_millis(replica.settings().heartbeat_ms) * 3 / 4;
-        let answered = tokio::time::timeout(patience, replica.raft().append_entries(request)).await;
+        let timeout = Duration::from_millis(replica.settings().heartbeat_ms) * 3 / 4;
+        let answered = tokio::time::timeout(timeout, replica.raft().append_entries(request)).await;
         replica.health().core_answered(answered.is_ok());
         let report = replica.health().report();
         let mut response = match answered.ok().transpose().map_err(fatal)? {
@@ -289,7 +289,8 @@ impl Peer for PeerApi {
         if !matches!(response.result, Some(Answer::HigherVote(_))) {
             let now = digest_check::now(replica.state());
             response.checkpoint = replica.checkpoints().answer(asked, now).map(Into::into);
-            if let Some(why) = differs.and_then(|theirs| replica.checkpoints().against(theirs, now))
+            if let Some(why) =
+                differs.and_then(|theirs| replica.checkpoints().check_divergence(theirs, now))
             {
                 replica.gate().end().because(why);
             }
@@ -305,7 +306,7 @@ impl Peer for PeerApi {
         let Some(Part::Head(mut head)) = parts.message().await?.and_then(|m| m.part) else {
             return Err(incomplete("head"));
         };
-        let replica = self.for_raft(head.route.take())?;
+        let replica = self.replica_for_raft_message(head.route.take())?;
         tokio::select! {
             biased;
             answer = snapshot::receive(&replica, head, parts) => answer.map(Response::new),
@@ -318,7 +319,10 @@ impl Peer for PeerApi {
         request: Request<wire::TransferLeaderRequest>,
     ) -> Result<Response<wire::TransferLeaderResponse>, Status> {
         let mut request = request.into_inner();
-        let raft = self.for_raft(request.route.take())?.raft().clone();
+        let raft = self
+            .replica_for_raft_message(request.route.take())?
+            .raft()
+            .clone();
         let vote = request
             .vote
             .map(vote_from_wire)

@@ -63,7 +63,7 @@ impl Settings {
     }
 
     /// How long a node must have led before it hands over because of a blocked log. Otherwise leadership would keep rotating when all disks are slow.
-    pub(crate) fn settled_after(&self) -> Duration {
+    pub(crate) fn min_leadership_time(&self) -> Duration {
         self.log_stall_after
     }
 

@@ -31,11 +31,11 @@ const CHUNKS_IN_FLIGHT: usize = 1;
 /// The delay with which [`Bug::SnapshotClaimsTooMuch`] reads the applied index.
 const LATE: Duration = Duration::from_millis(100);
 /// How many recent chunks a transfer can resume from: four times what fits in a stream's window.
-const MARKS_MAX: usize = 256;
+const RESUME_POINTS_MAX: usize = 256;
 /// How long a transfer stays resumable after its last chunk. A lost connection is detected within 4 s.
 const LINGER: Duration = Duration::from_secs(5);
 /// How often to retry an unreachable receiver.
-const ASK_INTERVAL: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Why a snapshot was not sent.
 #[derive(Debug, thiserror::Error)]
@@ -106,15 +106,16 @@ pub async fn send(
         chunks,
         throttle,
         marks: VecDeque::new(),
-        rows_most: 0,
+        rows_high_water: 0,
         began: Instant::now(),
     };
     loop {
         match sending.stream(client, progress).await {
             Err(NotSent::Interrupted(why))
-                if sending.rows_most > 0 && !planted(Bug::SnapshotBeginsAgain) =>
+                if sending.rows_high_water > 0 && !planted(Bug::SnapshotBeginsAgain) =>
             {
-                let arrived = tokio::time::timeout(RESUME_WITHIN, sending.ask(client)).await;
+                let arrived =
+                    tokio::time::timeout(RESUME_WITHIN, sending.query_received(client)).await;
                 sending.rewind(arrived.map_err(|_| failed(&why))??).await?;
                 tracing::info!(why, "resuming an interrupted snapshot transfer");
             }
@@ -130,15 +131,15 @@ struct Sending {
     chunks: Option<Chunks>,
     throttle: Throttle,
     /// Resume points at the ends of the most recent chunks.
-    marks: VecDeque<Mark>,
+    marks: VecDeque<ResumePoint>,
     /// The highest row count reached. Resent rows do not count as progress.
-    rows_most: u64,
+    rows_high_water: u64,
     began: Instant,
 }
 
 /// A resume point at the end of a chunk.
 #[derive(Clone, Default)]
-struct Mark {
+struct ResumePoint {
     digest: Digest,
     rows: u64,
     next: Cursor,
@@ -192,7 +193,7 @@ impl Sending {
         progress: &Progress,
     ) -> Result<(), NotSent> {
         let send = |part| parts.send(wire::SnapshotRequest { part: Some(part) });
-        let Mark {
+        let ResumePoint {
             mut digest,
             mut rows,
             ..
@@ -208,10 +209,10 @@ impl Sending {
             self.throttle.pass(chunk.bytes.len() as u64).await;
             digest = digest.and(&chunk.bytes);
             rows = rows + chunk.rows;
-            if self.marks.len() == MARKS_MAX {
+            if self.marks.len() == RESUME_POINTS_MAX {
                 self.marks.pop_front();
             }
-            self.marks.push_back(Mark {
+            self.marks.push_back(ResumePoint {
                 digest,
                 rows,
                 next: chunk.next,
@@ -219,8 +220,8 @@ impl Sending {
             if send(Part::Chunk(chunk.bytes)).await.is_err() {
                 return Ok(());
             }
-            if rows > self.rows_most {
-                self.rows_most = rows;
+            if rows > self.rows_high_water {
+                self.rows_high_water = rows;
                 progress.note();
             }
         }
@@ -233,7 +234,7 @@ impl Sending {
     }
 
     /// The digest of what has arrived, once the receiver can be reached.
-    async fn ask(&mut self, client: &mut PeerClient<Channel>) -> Result<Bytes, NotSent> {
+    async fn query_received(&mut self, client: &mut PeerClient<Channel>) -> Result<Bytes, NotSent> {
         self.chunks()?;
         let head = wire::SnapshotHead {
             asks: true,
@@ -243,7 +244,7 @@ impl Sending {
             part: Some(Part::Head(head)),
         };
         loop {
-            tokio::time::sleep(ASK_INTERVAL).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
             match client
                 .snapshot(futures::stream::iter([question.clone()]))
                 .await

@@ -104,15 +104,16 @@ impl StateMachine {
             }
             io::Error::other(e)
         })?;
-        self.gate.stored(writer.commit(log_id_to_store(id), None))?;
+        self.gate
+            .check_storage_result(writer.commit(log_id_to_store(id), None))?;
         if let Some(version) = outcome.version {
-            self.gate.is_active(version);
+            self.gate.note_active_version(version);
         }
         self.meters
             .applied
             .note(u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX));
         self.meters.entries.note(entry.len() as u64);
-        self.show(id, Some(entry));
+        self.record_applied(id, Some(entry));
         // The node owns the receiver, and does not need the effects while it shuts down.
         let _ = self.applied.send(Applied {
             index: id.index,
@@ -126,13 +127,13 @@ impl StateMachine {
     fn apply_other(&self, id: &LogId, membership: Option<bytes::Bytes>) -> io::Result<()> {
         let writer = self.state.write();
         self.gate
-            .stored(writer.commit(log_id_to_store(id), membership))?;
-        self.show(id, None);
+            .check_storage_result(writer.commit(log_id_to_store(id), membership))?;
+        self.record_applied(id, None);
         Ok(())
     }
 
     /// Notes the digest of a checkpoint, and lets a simulation see what was applied.
-    fn show(&self, id: &LogId, entry: Option<&bytes::Bytes>) {
+    fn record_applied(&self, id: &LogId, entry: Option<&bytes::Bytes>) {
         self.checkpoints.applied(id.index, || {
             quorate_machine::read::digest(&self.state.read()).ok()
         });
@@ -150,7 +151,7 @@ impl StateMachine {
     /// What a snapshot of the flushed state would hold.
     fn current(&self) -> io::Result<SnapshotOf<Types, SnapshotData>> {
         let _blocking = quorate_chain::blocking();
-        let snapshot = self.gate.stored(self.state.as_flushed())?;
+        let snapshot = self.gate.check_storage_result(self.state.as_flushed())?;
         let last_membership = members_from_bytes(&snapshot.membership())?;
         let last = if planted(Bug::PurgeAboveFlushed) {
             self.state.applied().last
@@ -236,7 +237,7 @@ impl RaftStateMachine<Types> for StateMachine {
             .ok_or_else(|| io::Error::other("the snapshot has no log id"))?;
         let membership = members_to_bytes(&meta.last_membership);
         self.gate
-            .stored(received.install(log_id_to_store(last), membership).await)?;
+            .check_storage_result(received.install(log_id_to_store(last), membership).await)?;
         self.meters.installed_snapshot();
         let (active, next_deadline_ms) = {
             let state = self.state.read();
@@ -250,7 +251,7 @@ impl RaftStateMachine<Types> for StateMachine {
         self.gate
             .check(active, "the snapshot")
             .map_err(io::Error::other)?;
-        self.gate.is_active(active);
+        self.gate.note_active_version(active);
         let _ = self.applied.send(Applied {
             index: last.index,
             effects: Vec::new(),
@@ -272,7 +273,8 @@ impl RaftSnapshotBuilder<Types> for StateMachine {
     type SnapshotData = SnapshotData;
 
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, SnapshotData>> {
-        self.gate.stored(self.state.snapshot().await)?;
+        self.gate
+            .check_storage_result(self.state.snapshot().await)?;
         self.current()
     }
 }

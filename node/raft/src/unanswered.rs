@@ -12,22 +12,22 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The request side of a stream's byte budget.
 #[derive(Clone)]
-pub(crate) struct Requests(Arc<Shared>);
+pub(crate) struct Requests(Arc<ByteBudget>);
 
 /// The response side, which releases the budget in request order. Dropping it rejects further requests.
-pub(crate) struct Answers(Arc<Shared>);
+pub(crate) struct Answers(Arc<ByteBudget>);
 
-struct Shared {
+struct ByteBudget {
     budget: Arc<Semaphore>,
     bytes_max: u32,
     held: Mutex<VecDeque<OwnedSemaphorePermit>>,
 }
 
 /// Creates the two sides for a stream with at most `bytes_max` unacknowledged bytes. A larger request is admitted alone.
-pub(crate) fn sides(bytes_max: u64) -> (Requests, Answers) {
+pub(crate) fn byte_budget(bytes_max: u64) -> (Requests, Answers) {
     let bytes_max = u32::try_from(bytes_max).unwrap_or(u32::MAX).max(1);
     let budget = Arc::new(Semaphore::new(bytes_max as usize));
-    let shared = Arc::new(Shared {
+    let shared = Arc::new(ByteBudget {
         budget,
         bytes_max,
         held: Mutex::default(),
@@ -84,7 +84,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn request_over_the_in_flight_byte_limit_waits_for_earlier_responses() {
-        let (requests, answers) = sides(MAX);
+        let (requests, answers) = byte_budget(MAX);
         assert!(requests.take(HALF).await && requests.take(HALF).await);
         assert!(waits(&requests, 1).await);
         answers.answered();
@@ -97,7 +97,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn request_larger_than_the_byte_limit_is_admitted_once_no_other_is_in_flight() {
-        let (requests, answers) = sides(MAX);
+        let (requests, answers) = byte_budget(MAX);
         assert!(requests.take(1).await);
         assert!(waits(&requests, 9 * HALF).await);
         answers.answered();
@@ -106,7 +106,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn request_waiting_for_in_flight_capacity_fails_when_the_response_stream_is_dropped() {
-        let (requests, answers) = sides(MAX);
+        let (requests, answers) = byte_budget(MAX);
         assert!(requests.take(2 * HALF).await);
         let waiting = tokio::spawn(async move { requests.take(1).await });
         tokio::task::yield_now().await;

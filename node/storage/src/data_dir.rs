@@ -53,7 +53,7 @@ struct Inner {
     /// Closing it releases the lock.
     lock: File,
     /// The directory's device and inode, to detect a replacement at the same path.
-    number: Number,
+    number: FileId,
     identity: Mutex<Option<(u64, Identity)>>,
 }
 
@@ -63,8 +63,8 @@ impl DataDir {
     /// # Errors
     /// [`Error::InUse`], [`Error::IdentityMissing`], [`Error::Amnesia`] if a used identity's log is missing or empty, [`Error::Corrupt`] if both identity copies are invalid, an environment is truncated or corruption was recorded earlier, [`Error::NewerFormat`], [`Error::Disk`]. Each environment's owner is checked only when it is opened.
     pub fn open(path: &Path) -> Result<DataDir, Error> {
-        make(path)?;
-        let (path, lock) = enter(path)?;
+        create_dir_durably(path)?;
+        let (path, lock) = lock_directory(path)?;
         check_restored(&path)?;
         if let Some(what) = Self::damage(&path) {
             return Err(Error::corrupt(path.display().to_string(), what));
@@ -84,7 +84,7 @@ impl DataDir {
                 what,
             });
         }
-        let (path, lock) = enter(path)?;
+        let (path, lock) = lock_directory(path)?;
         check_restored(&path)?;
         Self::load(path, lock)
     }
@@ -95,7 +95,7 @@ impl DataDir {
     /// As [`open`](DataDir::open).
     pub fn open_to_restore(path: &Path) -> Result<DataDir, Error> {
         if path.join(RESTORING).exists() {
-            let (path, lock) = enter(path)?;
+            let (path, lock) = lock_directory(path)?;
             if check_restored(&path).is_err() {
                 remove(&path, is_data)?;
                 // Replicas that predate the restore were set aside, and are kept.
@@ -154,8 +154,7 @@ impl DataDir {
         for environment in environments {
             preflight::check(&environment.join(DATA_FILE))?;
         }
-        let number =
-            number_of(&fs::metadata(&path).map_err(|e| Error::io("inspecting", &path, &e))?);
+        let number = file_id(&fs::metadata(&path).map_err(|e| Error::io("inspecting", &path, &e))?);
         Ok(DataDir(Arc::new(Inner {
             path,
             lock,
@@ -214,7 +213,7 @@ impl DataDir {
     }
 
     /// Fails with [`Error::Gone`] if the directory, its lock, its identity or its log was removed or replaced. Blocks, so only disk actors may call it.
-    pub(crate) fn check_place(&self, log: Number) -> Result<(), Error> {
+    pub(crate) fn check_still_in_place(&self, log: FileId) -> Result<(), Error> {
         let Inner {
             path, lock, number, ..
         } = &*self.0;
@@ -222,7 +221,7 @@ impl DataDir {
             path: path.clone(),
             what,
         };
-        let lock = lock.metadata().map(|meta| number_of(&meta)).ok();
+        let lock = lock.metadata().map(|meta| file_id(&meta)).ok();
         let wanted = [
             ("it", path.clone(), Some(*number)),
             (LOCK, path.join(LOCK), lock),
@@ -230,7 +229,7 @@ impl DataDir {
         let log = ("log/owner", self.log_path().join(OWNER_FILE), Some(log));
         for (name, path, wanted) in wanted.into_iter().chain([log]) {
             match fs::metadata(&path) {
-                Ok(meta) if Some(number_of(&meta)) == wanted => {}
+                Ok(meta) if Some(file_id(&meta)) == wanted => {}
                 Ok(_) => return Err(gone(format!("{name} was replaced"))),
                 Err(e) if e.kind() == ErrorKind::NotFound => {
                     return Err(gone(format!("{name} is missing")));
@@ -238,17 +237,17 @@ impl DataDir {
                 Err(e) => return Err(gone(format!("{name} is inaccessible: {e}"))),
             }
         }
-        match self.identity().is_none() || identity::is_there(path) {
+        match self.identity().is_none() || identity::exists(path) {
             true => Ok(()),
             false => Err(gone("its identity files are missing".into())),
         }
     }
 
     /// The device and inode of the log's owner file.
-    pub(crate) fn log_number(&self) -> Result<Number, Error> {
+    pub(crate) fn log_file_id(&self) -> Result<FileId, Error> {
         let path = self.log_path().join(OWNER_FILE);
         fs::metadata(&path)
-            .map(|meta| number_of(&meta))
+            .map(|meta| file_id(&meta))
             .map_err(|e| Error::io("inspecting", &path, &e))
     }
 
@@ -261,7 +260,7 @@ impl DataDir {
         names(path)
             .ok()?
             .iter()
-            .filter_map(|name| state_of(name))
+            .filter_map(|name| parse_state_name(name))
             .map(|(shard, _)| shard)
             .find(|id| *id != 0)
     }
@@ -278,7 +277,7 @@ impl DataDir {
     pub(crate) fn state_generation(&self, shard: u32) -> Result<u64, Error> {
         let states = names(&self.0.path)?
             .into_iter()
-            .filter_map(|name| state_of(&name));
+            .filter_map(|name| parse_state_name(&name));
         Ok(states
             .filter(|(of, _)| *of == shard)
             .map(|(_, generation)| generation)
@@ -406,7 +405,7 @@ impl DataDir {
 }
 
 /// Locks a directory and completes any interrupted discard. Returns its canonical path and the lock.
-fn enter(path: &Path) -> Result<(PathBuf, File), Error> {
+fn lock_directory(path: &Path) -> Result<(PathBuf, File), Error> {
     let path = path
         .canonicalize()
         .map_err(|e| Error::io("inspecting", path, &e))?;
@@ -430,7 +429,7 @@ fn is_data(name: &str) -> bool {
     let name = name.strip_suffix(".new").unwrap_or(name);
     [LOG, POD, DAMAGED].contains(&name)
         || identity::COPIES.contains(&name)
-        || state_of(name).is_some()
+        || parse_state_name(name).is_some()
 }
 
 pub(crate) fn remove(path: &Path, which: impl Fn(&str) -> bool) -> Result<(), Error> {
@@ -471,14 +470,14 @@ pub(crate) fn write(dir: &Path, name: &str, text: &str) -> Result<(), Error> {
 }
 
 /// A file's device and inode numbers.
-pub(crate) type Number = (u64, u64);
+pub(crate) type FileId = (u64, u64);
 
-fn number_of(meta: &Metadata) -> Number {
+fn file_id(meta: &Metadata) -> FileId {
     (meta.dev(), meta.ino())
 }
 
 /// Creates the directory and any missing parents, and syncs their entries. The directory must survive a power loss before the node acknowledges anything stored in it.
-fn make(path: &Path) -> Result<(), Error> {
+fn create_dir_durably(path: &Path) -> Result<(), Error> {
     let above = |path: &Path| match path.parent() {
         Some(above) if above != Path::new("") => above.to_owned(),
         _ => PathBuf::from("."),
@@ -526,7 +525,7 @@ pub(crate) fn names(path: &Path) -> Result<Vec<String>, Error> {
 }
 
 /// Parses a state directory's name into shard and generation; `None` for an unfinished `.new` one.
-fn state_of(name: &str) -> Option<(u32, u64)> {
+fn parse_state_name(name: &str) -> Option<(u32, u64)> {
     let rest = name.strip_prefix(STATE)?;
     match rest.split_once('.') {
         None => Some((rest.parse().ok()?, 0)),
@@ -538,7 +537,7 @@ fn state_of(name: &str) -> Option<(u32, u64)> {
 fn environments(path: &Path) -> Result<Vec<PathBuf>, Error> {
     let mut states = BTreeMap::new();
     for name in names(path)? {
-        if let Some((shard, generation)) = state_of(&name) {
+        if let Some((shard, generation)) = parse_state_name(&name) {
             let newest = states
                 .entry(shard)
                 .or_insert_with(|| (generation, name.clone()));

@@ -19,7 +19,7 @@ pub trait DiskRunner: Send + Sync + 'static {
 
     /// Queries the file system that holds `path`. Reports no free space if the query fails, so that no new data is accepted.
     fn volume(&self, path: &Path) -> Volume {
-        match ask(path) {
+        match stat_volume(path) {
             Ok(volume) => volume,
             Err(error) => {
                 tracing::warn!(%error, path = %path.display(), "cannot determine free disk space");
@@ -52,7 +52,7 @@ const TMPFS: u64 = 0x0102_1994;
 /// NFS, SMB, SMB2, CIFS, CephFS.
 const REMOTE: [u64; 5] = [0x6969, 0x517B, 0xFE53_4D42, 0xFF53_4D42, 0x00C3_6400];
 
-fn ask(path: &Path) -> rustix::io::Result<Volume> {
+fn stat_volume(path: &Path) -> rustix::io::Result<Volume> {
     let stat = rustix::fs::statvfs(path)?;
     let magic = rustix::fs::statfs(path)?.f_type as u64;
     Ok(Volume {

@@ -157,7 +157,7 @@ pub(crate) fn load(dir: &Path) -> Result<Option<(u64, Identity)>, Error> {
 }
 
 /// Whether at least one copy exists.
-pub(crate) fn is_there(dir: &Path) -> bool {
+pub(crate) fn exists(dir: &Path) -> bool {
     COPIES.iter().any(|copy| dir.join(copy).exists())
 }
 

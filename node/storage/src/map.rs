@@ -39,7 +39,7 @@ const FULL_BELOW_BYTES: u64 = 4 << 20;
 /// On a small volume, the threshold is its size divided by this instead.
 const FULL_BELOW_PART: u64 = 64;
 /// On a full volume, a write is attempted only if the file's unused space exceeds 1.5 times its size by this much. The margin is for operations that free space.
-const INSIDE_MIN: u64 = 1 << 20;
+const UNUSED_BYTES_MIN: u64 = 1 << 20;
 
 /// Opens an environment of `bytes` without writing to its directory. The caller holds the data directory's
 /// lock.
@@ -86,20 +86,20 @@ pub(crate) enum Failure {
 }
 
 /// An error from a transaction's `fill` callback.
-pub(crate) enum Fault {
+pub(crate) enum FillError {
     Lmdb(heed::Error),
     Other(Error),
 }
 
-impl From<heed::Error> for Fault {
-    fn from(error: heed::Error) -> Fault {
-        Fault::Lmdb(error)
+impl From<heed::Error> for FillError {
+    fn from(error: heed::Error) -> FillError {
+        FillError::Lmdb(error)
     }
 }
 
-impl From<Error> for Fault {
-    fn from(error: Error) -> Fault {
-        Fault::Other(error)
+impl From<Error> for FillError {
+    fn from(error: Error) -> FillError {
+        FillError::Other(error)
     }
 }
 
@@ -149,7 +149,7 @@ impl Map {
         size: MapSize,
         runner: &Arc<dyn DiskRunner>,
     ) -> Result<Map, Error> {
-        make(path, identity, EnvFlags::NO_SYNC)?;
+        init_environment(path, identity, EnvFlags::NO_SYNC)?;
         Self::open_as(path, identity, size, runner, EnvFlags::NO_SYNC)
     }
 
@@ -168,7 +168,7 @@ impl Map {
             .max(claimed.min(size.max_bytes));
         let env = open_env(
             path,
-            reserved(limit).max(claimed.next_multiple_of(1 << 20)),
+            map_size_for(limit).max(claimed.next_multiple_of(1 << 20)),
             flags,
         )?;
         let failed = |e: heed::Error| Error::lmdb("opening", path, &e);
@@ -222,7 +222,7 @@ impl Map {
     pub fn write<G>(
         &self,
         added: Option<u64>,
-        fill: &mut dyn FnMut(&Map, &mut RwTxn) -> Result<(), Fault>,
+        fill: &mut dyn FnMut(&Map, &mut RwTxn) -> Result<(), FillError>,
         seal: impl FnOnce() -> G,
     ) -> Result<G, Failure> {
         let bytes = added.unwrap_or(0);
@@ -233,12 +233,12 @@ impl Map {
             return Err(Failure::Full);
         }
         // Only a transaction with a known size is sure to stay within the preallocated space.
-        let covered = self.lengthen(bytes, added.is_some())? && added.is_some();
-        let failure = |error| self.failure(error, covered);
+        let covered = self.preallocate(bytes, added.is_some())? && added.is_some();
+        let failure = |error| self.classify_error(error, covered);
         let mut txn = self.env.write_txn().map_err(failure)?;
         fill(self, &mut txn).map_err(|fault| match fault {
-            Fault::Lmdb(error) => failure(error),
-            Fault::Other(error) => Failure::Fatal(error),
+            FillError::Lmdb(error) => failure(error),
+            FillError::Other(error) => Failure::Fatal(error),
         })?;
         let used = live_bytes([self.rows, self.meta, self.in_log], &txn).map_err(failure)?;
         let guard = seal();
@@ -328,7 +328,7 @@ impl Map {
             let _alone = (alone(), self.gate.write());
             // SAFETY: no transaction is active. Short readers hold the gate or what `alone` took, long ones
             // are counted and were none, and the only writer is the actor that called this.
-            unsafe { self.env.resize(reserved(limit) as usize) }
+            unsafe { self.env.resize(map_size_for(limit) as usize) }
         };
         self.long.store(0, Ordering::Release);
         result.map_err(|e| Error::lmdb("growing the map of", &self.path, &e))?;
@@ -391,19 +391,19 @@ impl Map {
 
     /// Preallocates space for a transaction of about `bytes` that is exempt from the quota.
     pub fn foresee(&self, bytes: u64) -> Result<(), Failure> {
-        self.lengthen(bytes, false).map(drop)
+        self.preallocate(bytes, false).map(drop)
     }
 
     /// Preallocates file space before pages are written, so that a full volume is detected here and not in the middle of a write. Returns whether space for `bytes` is guaranteed. Unless `must` is set, the transaction proceeds anyway, since it may be what frees space.
-    fn lengthen(&self, bytes: u64, must: bool) -> Result<bool, Failure> {
+    fn preallocate(&self, bytes: u64, must: bool) -> Result<bool, Failure> {
         if planted(Bug::ShortWriteFatal) {
             return Ok(false);
         }
         let claimed = self.claimed_bytes();
-        let most = self.env.info().map_size as u64;
+        let limit = self.env.info().map_size as u64;
         match self
             .preallocation
-            .take(claimed + 3 * bytes, most, || self.look().free_bytes)
+            .take(claimed + 3 * bytes, limit, || self.look().free_bytes)
         {
             Ok(taken) => {
                 let mut volume = self.volume.lock();
@@ -416,7 +416,7 @@ impl Map {
                     .preallocation
                     .held_bytes()
                     .saturating_sub(self.used.load(Ordering::Relaxed));
-                if !must || inside > bytes + bytes / 2 + INSIDE_MIN {
+                if !must || inside > bytes + bytes / 2 + UNUSED_BYTES_MIN {
                     Ok(false)
                 } else {
                     Err(Failure::DiskFull)
@@ -431,11 +431,11 @@ impl Map {
     }
 
     /// Classifies a transaction's error. LMDB reports a short write as `EIO`, which is how a volume that fills up mid-write appears. `EIO` therefore counts as a full disk if the transaction may have exceeded its preallocated space and the volume really is full. The whole transaction is then redone with every page rewritten, so a failed sync is never simply retried.
-    fn failure(&self, error: heed::Error, covered: bool) -> Failure {
+    fn classify_error(&self, error: heed::Error, covered: bool) -> Failure {
         match &error {
             heed::Error::Mdb(MdbError::MapFull) => Failure::Full,
             heed::Error::Io(e) if is_full(e) => Failure::DiskFull,
-            heed::Error::Io(e) if is_short(e) && !covered && self.has_run_full() => {
+            heed::Error::Io(e) if is_eio(e) && !covered && self.is_out_of_space() => {
                 Failure::DiskFull
             }
             _ => Failure::Fatal(Error::lmdb("writing", &self.path, &error)),
@@ -443,24 +443,24 @@ impl Map {
     }
 
     /// Whether the volume is full, at least for this file.
-    fn has_run_full(&self) -> bool {
+    fn is_out_of_space(&self) -> bool {
         !planted(Bug::ShortWriteFatal)
-            && (is_nothing_left(self.look()) || self.preallocation.is_stuck())
+            && (is_volume_full(self.look()) || self.preallocation.is_stuck())
     }
 }
 
 /// The map size for this quota, with headroom for transactions that free pages once the quota is exhausted.
-fn reserved(limit: u64) -> u64 {
+fn map_size_for(limit: u64) -> u64 {
     (limit + limit / 8 + (1 << 20)).next_multiple_of(1 << 20)
 }
 
 /// Whether the volume has so little free space that it explains a short write.
-fn is_nothing_left(volume: Volume) -> bool {
+fn is_volume_full(volume: Volume) -> bool {
     volume.free_bytes < FULL_BELOW_BYTES.min(volume.total_bytes / FULL_BELOW_PART)
 }
 
 /// Whether the error is `EIO`, which LMDB reports for a short write and the system for a failed one.
-fn is_short(error: &std::io::Error) -> bool {
+fn is_eio(error: &std::io::Error) -> bool {
     rustix::io::Errno::from_io_error(error) == Some(rustix::io::Errno::IO)
 }
 
@@ -494,12 +494,12 @@ fn open_env(path: &Path, map_bytes: u64, flags: EnvFlags) -> Result<Env<WithoutT
 /// Creates an environment next to `path` and renames it after its first commit. One found without a commit is therefore corrupt, not the result of a crash during creation.
 fn create(path: &Path, identity: &Identity) -> Result<(), Error> {
     let fresh = PathBuf::from(format!("{}.new", path.display()));
-    make(&fresh, identity, EnvFlags::empty())?;
-    give_name(&fresh, path)
+    init_environment(&fresh, identity, EnvFlags::empty())?;
+    rename_durably(&fresh, path)
 }
 
 /// Creates an environment with its tables, replacing anything at `path`.
-fn make(path: &Path, identity: &Identity, flags: EnvFlags) -> Result<(), Error> {
+fn init_environment(path: &Path, identity: &Identity, flags: EnvFlags) -> Result<(), Error> {
     let io = |e: std::io::Error| Error::io("making", path, &e);
     let lmdb = |e: heed::Error| Error::lmdb("making", path, &e);
     if path.exists() {
@@ -517,7 +517,7 @@ fn make(path: &Path, identity: &Identity, flags: EnvFlags) -> Result<(), Error> 
 }
 
 /// Durably renames the directory `from`, which must not be open, to `to`.
-pub(crate) fn give_name(from: &Path, to: &Path) -> Result<(), Error> {
+pub(crate) fn rename_durably(from: &Path, to: &Path) -> Result<(), Error> {
     sync_dir(from)?;
     fs::rename(from, to).map_err(|e| Error::io("making", to, &e))?;
     sync_dir(to.parent().unwrap_or(to))
@@ -534,13 +534,13 @@ mod tests {
             total_bytes,
             ..Volume::default()
         };
-        assert!(is_nothing_left(volume((2 << 20) - 1, 400 << 20)));
+        assert!(is_volume_full(volume((2 << 20) - 1, 400 << 20)));
         assert!(
-            !is_nothing_left(volume(5 << 20, 400 << 20)),
+            !is_volume_full(volume(5 << 20, 400 << 20)),
             "a disk that fails"
         );
         assert!(
-            !is_nothing_left(volume(1 << 20, 8 << 20)) && is_nothing_left(volume(1 << 16, 8 << 20))
+            !is_volume_full(volume(1 << 20, 8 << 20)) && is_volume_full(volume(1 << 16, 8 << 20))
         );
     }
 }

@@ -15,13 +15,13 @@ const AHEAD: u64 = 8 << 20;
 const STEP_MIN: u64 = 4 << 20;
 const STEP_MAX: u64 = 64 << 20;
 /// The smallest extension worth making, in bytes.
-const TAKE_MIN: u64 = 64 << 10;
+const EXTEND_MIN: u64 = 64 << 10;
 /// The size of each write of zeros if the file system does not support `fallocate`.
 const ZEROS: usize = 1 << 20;
 
 /// The result of a preallocation.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Taken {
+pub(crate) struct Allocated {
     /// The number of bytes allocated.
     pub bytes: u64,
     /// Whether the full amount is allocated, including the margin ahead.
@@ -33,7 +33,7 @@ pub(crate) struct Preallocation {
     file: File,
     len: AtomicU64,
     /// The total size of the file's holes, which can exist if it was created elsewhere or by another program.
-    hollow: u64,
+    hole_bytes: u64,
 }
 
 impl Preallocation {
@@ -43,32 +43,34 @@ impl Preallocation {
         let file = File::options().write(true).open(path).map_err(failed)?;
         let meta = file.metadata().map_err(failed)?;
         let there = (meta.blocks() * 512).max(claimed);
-        let hollow = match meta.len().saturating_sub(there) {
+        let hole_bytes = match meta.len().saturating_sub(there) {
             0 => 0,
             _ if reserve(&file, 0, meta.len()).is_ok() => 0,
-            hollow => hollow,
+            hole_bytes => hole_bytes,
         };
         Ok(Preallocation {
             file,
             len: AtomicU64::new(meta.len()),
-            hollow,
+            hole_bytes,
         })
     }
 
     /// The bytes allocated to the file on the volume.
     pub fn held_bytes(&self) -> u64 {
-        self.len.load(Ordering::Relaxed).saturating_sub(self.hollow)
+        self.len
+            .load(Ordering::Relaxed)
+            .saturating_sub(self.hole_bytes)
     }
 
     /// Extends the file beyond `needed` bytes, up to the given limit, on a volume with `free` bytes. If the volume is nearly full, allocates less so that some space remains.
     ///
     /// # Errors
     /// An [`is_full`] error if `needed` bytes cannot be allocated. Any other error means a failing disk.
-    pub fn take(&self, needed: u64, most: u64, free: impl Fn() -> u64) -> io::Result<Taken> {
-        let wanted = (needed + AHEAD).min(most.max(needed));
+    pub fn take(&self, needed: u64, limit: u64, free: impl Fn() -> u64) -> io::Result<Allocated> {
+        let wanted = (needed + AHEAD).min(limit.max(needed));
         let mut len = self.len.load(Ordering::Relaxed);
         if wanted <= len {
-            return Ok(Taken {
+            return Ok(Allocated {
                 bytes: 0,
                 is_whole: true,
             });
@@ -77,32 +79,33 @@ impl Preallocation {
         len = len.max(self.file.metadata()?.len());
         self.len.store(len, Ordering::Relaxed);
         if wanted <= len {
-            return Ok(Taken {
+            return Ok(Allocated {
                 bytes: 0,
                 is_whole: true,
             });
         }
         let step = (len / 4).clamp(STEP_MIN, STEP_MAX);
-        let mut to = wanted.next_multiple_of(step).min(most.max(wanted));
+        let mut to = wanted.next_multiple_of(step).min(limit.max(wanted));
         let free = free();
         if free < to - len {
             // Take half of the free space, or more if needed, but always leave an eighth.
-            let most = free / 8 * 7 / TAKE_MIN * TAKE_MIN;
-            to = len + (free / 2 / TAKE_MIN * TAKE_MIN).max(needed.saturating_sub(len).min(most));
+            let limit = free / 8 * 7 / EXTEND_MIN * EXTEND_MIN;
+            to = len
+                + (free / 2 / EXTEND_MIN * EXTEND_MIN).max(needed.saturating_sub(len).min(limit));
         }
         if to < needed {
             return Err(ErrorKind::StorageFull.into());
         }
         if to > len {
-            self.lengthen(len, to)?;
+            self.extend(len, to)?;
         }
-        Ok(Taken {
+        Ok(Allocated {
             bytes: to - len,
             is_whole: to >= wanted,
         })
     }
 
-    fn lengthen(&self, len: u64, to: u64) -> io::Result<()> {
+    fn extend(&self, len: u64, to: u64) -> io::Result<()> {
         let taken = reserve(&self.file, len, to - len).or_else(|error| match error.kind() {
             ErrorKind::Unsupported => self.fill(len, to),
             _ => Err(error),
@@ -134,7 +137,7 @@ impl Preallocation {
         let more = self
             .file
             .metadata()
-            .and_then(|meta| self.lengthen(meta.len(), meta.len() + TAKE_MIN));
+            .and_then(|meta| self.extend(meta.len(), meta.len() + EXTEND_MIN));
         more.is_err_and(|error| is_full(&error))
     }
 }
@@ -208,7 +211,7 @@ mod tests {
         );
         assert_eq!(
             preallocation.take(2000, MANY, || 0).unwrap(),
-            Taken {
+            Allocated {
                 bytes: 0,
                 is_whole: true
             }
@@ -228,7 +231,7 @@ mod tests {
         let taken = preallocation.take(1 << 20, MANY, || 4 << 20).unwrap();
         assert_eq!(
             taken,
-            Taken {
+            Allocated {
                 bytes: 2 << 20,
                 is_whole: false
             }
@@ -245,7 +248,7 @@ mod tests {
             .unwrap();
         assert_eq!(
             more,
-            Taken {
+            Allocated {
                 bytes: 700 << 10,
                 is_whole: false
             },

@@ -85,7 +85,7 @@ impl DiskRunner for Quick {
 }
 
 /// Counts instead of aborting.
-pub(crate) fn counting() -> (OnFatal, Arc<AtomicUsize>) {
+pub(crate) fn counting_on_fatal() -> (OnFatal, Arc<AtomicUsize>) {
     let count = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&count);
     let on_fatal = move |_: &Error| {
@@ -115,7 +115,7 @@ pub(crate) fn open_log(dir: &DataDir, threads: bool) -> Log {
 }
 
 /// Waits until the environment or log at `path` is closed.
-pub(crate) async fn gone(path: &Path) {
+pub(crate) async fn wait_until_closed(path: &Path) {
     let path = path.canonicalize().unwrap();
     for _ in 0..5000 {
         let owner = std::fs::File::open(path.join(OWNER_FILE));

@@ -14,7 +14,9 @@ use crate::disk::{DiskRunner, Inline, Running, Volume};
 use crate::identity::Identity;
 use crate::log::{Log, LogOptions};
 use crate::state::{State, StateOptions};
-use crate::testing::{Quick, gone, identity, member, open_log, record, runner, runtime};
+use crate::testing::{
+    Quick, identity, member, open_log, record, runner, runtime, wait_until_closed,
+};
 use crate::watch::Watch;
 
 fn used(path: &Path) -> Identity {
@@ -30,7 +32,7 @@ fn used(path: &Path) -> Identity {
         shard.wait_durable(49).await.unwrap();
         drop(shard);
         log.close().await;
-        gone(&path.join("log")).await;
+        wait_until_closed(&path.join("log")).await;
         dir.identity().unwrap()
     })
 }
@@ -51,7 +53,7 @@ fn used_state(path: &Path) -> std::path::PathBuf {
         .unwrap();
         state.close().await.unwrap();
         log.close().await;
-        gone(&path.join("state-0")).await;
+        wait_until_closed(&path.join("state-0")).await;
     });
     path.join("state-0/data.mdb")
 }
@@ -111,18 +113,18 @@ fn corrupt_identity_file_is_repaired_from_its_copy_unless_both_are_corrupt() {
     let tmp = tempfile::tempdir().unwrap();
     let a = tmp.path().join("identity.a");
     let b = tmp.path().join("identity.b");
-    let whose = used(tmp.path());
+    let owner = used(tmp.path());
     let good = fs::read(&a).unwrap();
     for (copy, cut) in [(&a, 0), (&a, 20), (&b, 60), (&b, good.len() - 1)] {
         fs::write(copy, &good[..cut]).unwrap();
         assert_eq!(
             DataDir::open(tmp.path()).unwrap().identity(),
-            Some(whose.clone())
+            Some(owner.clone())
         );
         assert_eq!(fs::read(copy).unwrap(), good);
     }
     fs::remove_file(&b).unwrap();
-    assert_eq!(DataDir::open(tmp.path()).unwrap().identity(), Some(whose));
+    assert_eq!(DataDir::open(tmp.path()).unwrap().identity(), Some(owner));
     assert_eq!(fs::read(&b).unwrap(), good);
     for at in 0..good.len() {
         fs::write(&a, &good).unwrap();
@@ -308,9 +310,9 @@ fn log_reports_the_free_space_of_its_volume() {
 
 /// A volume that the kernel makes read-only after an error.
 #[derive(Default)]
-struct Turning(AtomicBool);
+struct ReadOnlySwitch(AtomicBool);
 
-impl DiskRunner for Turning {
+impl DiskRunner for ReadOnlySwitch {
     fn run(&self, name: &str, actor: BoxFuture<'static, ()>) -> Running {
         Inline.run(name, actor)
     }
@@ -331,7 +333,7 @@ impl DiskRunner for Turning {
 fn health_check_fails_when_the_volume_becomes_read_only() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
-        let turning = Arc::new(Turning::default());
+        let turning = Arc::new(ReadOnlySwitch::default());
         let dir = member(tmp.path());
         let disk = turning.clone() as Arc<dyn DiskRunner>;
         let log = Log::open(&dir, LogOptions::default(), &disk).unwrap();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quorate_simpoint::{Bug, planted};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::data_dir::{DataDir, Number};
+use crate::data_dir::{DataDir, FileId};
 use crate::disk::{DiskRunner, Running, Volume};
 use crate::error::Error;
 use crate::log::ShardLog;
@@ -22,7 +22,7 @@ pub struct Watch {
 struct Watched {
     dir: DataDir,
     /// The device and inode of the log's owner file.
-    number: Number,
+    number: FileId,
     log: ShardLog,
     state: State,
 }
@@ -40,7 +40,7 @@ impl Watch {
     ) -> Result<Watch, Error> {
         let watched = Watched {
             dir: dir.clone(),
-            number: dir.log_number()?,
+            number: dir.log_file_id()?,
             log: log.clone(),
             state: state.clone(),
         };
@@ -80,7 +80,7 @@ impl Watched {
         if planted(Bug::GoneIgnored) {
             return Ok(());
         }
-        self.dir.check_place(self.number)?;
+        self.dir.check_still_in_place(self.number)?;
         let volumes: [Volume; 2] = [self.log.look(), self.state.look()];
         match volumes.iter().any(|volume| volume.is_read_only) {
             true => {

@@ -15,19 +15,19 @@ use futures::{Stream, StreamExt};
 use parking_lot::Mutex;
 
 /// A request stream that ends when its [`AbortOnDrop`] is dropped.
-pub(super) struct Abortable<S>(Arc<Shared<S>>);
+pub(super) struct Abortable<S>(Arc<RequestSlot<S>>);
 
 /// Drops the requests when it is dropped, even if tonic still holds the stream.
-pub(super) struct AbortOnDrop<S>(Arc<Shared<S>>);
+pub(super) struct AbortOnDrop<S>(Arc<RequestSlot<S>>);
 
-struct Shared<S> {
+struct RequestSlot<S> {
     requests: Mutex<Option<S>>,
     reader: AtomicWaker,
 }
 
 /// Wraps `requests` and returns the guard that aborts them.
 pub(super) fn abortable<S>(requests: S) -> (Abortable<S>, AbortOnDrop<S>) {
-    let shared = Arc::new(Shared {
+    let shared = Arc::new(RequestSlot {
         requests: Mutex::new(Some(requests)),
         reader: AtomicWaker::new(),
     });

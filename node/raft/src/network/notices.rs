@@ -20,7 +20,7 @@ pub(super) const NOTICE_WAIT_MAX: Duration = Duration::from_millis(2);
 /// Drops commit notifications that a later request supersedes. The first request is never held back, because it probes for the end of the follower's log.
 ///
 /// openraft treats a response as covering all requests up to its entry, so dropped ones need none.
-pub(super) fn with_next_entries<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin>(
+pub(super) fn coalesce_commit_notices<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin>(
     requests: S,
 ) -> impl Stream<Item = S::Item> + Unpin {
     let mut requests = requests.fuse();
@@ -106,7 +106,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn commit_index_update_is_piggybacked_on_entries_or_sent_alone_after_a_delay() {
         let (ask, requests) = mpsc::unbounded();
-        let mut requests = with_next_entries(requests);
+        let mut requests = coalesce_commit_notices(requests);
         let from = Instant::now();
         let ask = |entry, committed| ask.unbounded_send(request(entry, committed)).unwrap();
 
@@ -141,7 +141,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn pending_commit_index_update_is_sent_before_the_replication_stream_ends() {
         let requests = futures::stream::iter([request(true, 1), request(false, 2)]);
-        let sent = with_next_entries(requests).map(|request| request.leader_commit.unwrap().index);
+        let sent =
+            coalesce_commit_notices(requests).map(|request| request.leader_commit.unwrap().index);
         assert_eq!(sent.collect::<Vec<_>>().await, [1, 2]);
     }
 }

@@ -57,7 +57,7 @@ pub(super) fn until_deposed<S: Stream + Unpin>(
 }
 
 /// Whether the request's entries were purged before they could be read (see `log_store.rs`). openraft sends such a follower a snapshot, but its replication task may still be working on an older command. Ending the stream makes the task pick up the newer one.
-pub(super) fn is_of_purged(request: &AppendEntriesRequest<Types>, log: &ShardLog) -> bool {
+pub(super) fn needs_purged_entries(request: &AppendEntriesRequest<Types>, log: &ShardLog) -> bool {
     let next = request.prev_log_id.map_or(0, |prev| prev.index + 1);
     request.entries.is_empty() && log.purged().is_some_and(|purged| next <= purged.index)
 }

@@ -13,7 +13,7 @@ use crate::upkeep::{Last, SoFar, Upkeep, Work};
 /// How long a poll waits for completion. Shorter than the time after which a client also tries another node.
 const WAIT_TIMEOUT: Duration = Duration::from_millis(200);
 /// A scrub that has not been polled for this long yields to other work, since at a low rate it takes days.
-const FORSAKEN_AFTER: Duration = Duration::from_secs(3);
+const ABANDONED_AFTER: Duration = Duration::from_secs(3);
 
 fn running(last: &Last) -> Option<Upkeep> {
     match last {
@@ -31,7 +31,7 @@ impl Replica {
         self.0.upkeep.send_if_modified(|last| {
             let mut asked_at = self.0.upkeep_asked_at.lock();
             let gives_way =
-                |other: Upkeep| other.work != Work::Compact && asked_at.elapsed() > FORSAKEN_AFTER;
+                |other: Upkeep| other.work != Work::Compact && asked_at.elapsed() > ABANDONED_AFTER;
             let is_known = last.as_ref().is_some_and(|(last, _)| *last == asked);
             let begins = !is_known && running(last).is_none_or(gives_way);
             if begins {
@@ -55,7 +55,7 @@ impl Replica {
     }
 
     /// Runs the requested work until the replica stops.
-    pub(super) async fn keep_up(self) {
+    pub(super) async fn run_maintenance(self) {
         let mut last = self.0.upkeep.subscribe();
         while last.wait_for(|last| running(last).is_some()).await.is_ok() {
             let now = last.borrow().clone();

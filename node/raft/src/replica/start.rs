@@ -78,7 +78,7 @@ impl Replica {
             LogStore::new(log.clone(), gate.clone()),
             machine,
         );
-        let raft = raft.await.map_err(|e| not_started(&gate, &e))?;
+        let raft = raft.await.map_err(|e| startup_error(&gate, &e))?;
         let _ = network.members.set(raft.server_metrics()); // set only here
         let (told, leadership) = watch::channel(Leadership::default());
         let heard = Arc::<Heard>::default();
@@ -120,7 +120,7 @@ impl Replica {
             tokio::spawn(retention::run(self.clone())),
             tokio::spawn(failover::run(self.clone(), transport)),
             tokio::spawn(health::run(self.clone())),
-            tokio::spawn(self.clone().keep_up()),
+            tokio::spawn(self.clone().run_maintenance()),
         ]);
     }
 }
@@ -135,12 +135,12 @@ fn check_version(state: &State, gate: &Gate) -> Result<(), Error> {
             reads_to: gate.versions().reads_to,
         });
     }
-    gate.is_active(active);
+    gate.note_active_version(active);
     Ok(())
 }
 
 /// The startup error. Prefers corruption or unreadable data recorded in the gate to openraft's vaguer error.
-fn not_started(gate: &Gate, e: &impl ToString) -> Error {
+fn startup_error(gate: &Gate, e: &impl ToString) -> Error {
     match gate.end().why() {
         Some(Fatal::Damaged(e)) => Error::Damaged(e),
         Some(why @ Fatal::Unreadable { .. }) => Error::Unreadable(why.to_string()),

@@ -40,7 +40,7 @@ impl Replica {
             .clone();
         let member = |(id, peer): (&u64, &Peer)| {
             let mut peer = peer.clone();
-            self.addresses().correct(*id, &mut peer);
+            self.addresses().update_addresses(*id, &mut peer);
             peer_to_wire(*id, &peer)
         };
         metrics.membership().nodes().map(member).collect()
@@ -173,7 +173,7 @@ impl Replica {
     }
 
     /// Sends heartbeats at once if this node leads, because a restarted member is not ready until it receives one.
-    pub(crate) fn beat_now(&self) {
+    pub(crate) fn send_heartbeat_now(&self) {
         if self.0.leadership.borrow().mine {
             // If Raft's queue is full, the member waits for the interval.
             let _ = futures::FutureExt::now_or_never(self.0.raft.trigger().heartbeat());
@@ -185,7 +185,7 @@ impl Replica {
         self.0.refusal.subscribe()
     }
 
-    pub(crate) fn refuse(&self, why: Option<Shortage>) {
+    pub(crate) fn set_refusal(&self, why: Option<Shortage>) {
         self.0.refusal.send_if_modified(|before| {
             let was = before.is_some();
             let is = why.is_some();
@@ -211,7 +211,7 @@ impl Replica {
             .clone();
         let id = id?;
         let mut peer = membership.membership().get_node(&id)?.clone();
-        self.addresses().correct(id, &mut peer);
+        self.addresses().update_addresses(id, &mut peer);
         Some(peer.peer_addr)
     }
 

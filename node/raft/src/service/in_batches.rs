@@ -72,7 +72,7 @@ mod tests {
     }
 
     /// Whether the commit index sent with these entries is passed to Raft.
-    fn hears(batches: &mut InBatches, entries: Vec<Entry>, committed: u64) -> bool {
+    fn passes_commit(batches: &mut InBatches, entries: Vec<Entry>, committed: u64) -> bool {
         let vote = Vote::new_committed(1, 1);
         let leader_commit = Some(id(committed));
         let request = AppendEntriesRequest {
@@ -89,7 +89,8 @@ mod tests {
         let heard_at = |bytes| {
             let mut batches = InBatches::default();
             Vec::from_iter(
-                (1..=33).filter(|index| hears(&mut batches, entry(*index, bytes), index - 1)),
+                (1..=33)
+                    .filter(|index| passes_commit(&mut batches, entry(*index, bytes), index - 1)),
             )
         };
         assert_eq!(heard_at(100), [16, 32]);
@@ -100,13 +101,13 @@ mod tests {
     #[test]
     fn follower_defers_a_commit_index_update_only_if_another_update_will_follow() {
         let batches = &mut InBatches::default();
-        assert!(!hears(batches, entry(5, 100), 4));
-        assert!(hears(batches, Vec::new(), 5), "a notice");
+        assert!(!passes_commit(batches, entry(5, 100), 4));
+        assert!(passes_commit(batches, Vec::new(), 5), "a notice");
         assert!(
-            hears(batches, entry(6, 100), 6),
+            passes_commit(batches, entry(6, 100), 6),
             "the others were faster, and no notice follows"
         );
-        assert!(hears(
+        assert!(passes_commit(
             batches,
             vec![Entry {
                 log_id: id(7),

@@ -24,13 +24,13 @@ impl PeerApi {
         let Some(mut first) = requests.try_next().await? else {
             return Ok(futures::stream::empty().boxed());
         };
-        let replica = self.for_raft(first.route.take())?;
+        let replica = self.replica_for_raft_message(first.route.take())?;
         let log = replica.log().clone();
         if buggify("raft/replicate/refuse_append") {
             return Err(Status::unavailable("stream rejected (injected fault)"));
         }
         let gate = replica.gate().clone();
-        let (taken, answers) = unanswered::sides(log.queue_bytes_max() / 4);
+        let (taken, answers) = unanswered::byte_budget(log.queue_bytes_max() / 4);
         let pause = LowDiskPause::new(replica.clone());
         pause.pass(&first).await;
         taken.take(first.encoded_len()).await;

@@ -16,7 +16,7 @@ use super::{Join, LocalNode, PeerApi};
 use crate::peers::Me;
 use crate::replica::Replica;
 
-pub(super) struct Shared {
+pub(super) struct PeerApiState {
     pub(super) node: LocalNode,
     pub(super) adoptions: mpsc::Sender<wire::AdoptRequest>,
     seats: RwLock<BTreeMap<u32, Seat>>,
@@ -52,7 +52,7 @@ impl PeerApi {
             )]
             .into(),
         );
-        Self(Arc::new(Shared {
+        Self(Arc::new(PeerApiState {
             node,
             adoptions,
             seats,
@@ -160,10 +160,13 @@ impl PeerApi {
     }
 
     /// Like [`replica`](Self::replica), for Raft messages. Also rejects senders excluded by a recovery, whose messages would mix two histories.
-    pub(super) fn for_raft(&self, route: Option<wire::Route>) -> Result<Replica, Status> {
+    pub(super) fn replica_for_raft_message(
+        &self,
+        route: Option<wire::Route>,
+    ) -> Result<Replica, Status> {
         let sender = route.as_ref().map_or(0, |route| route.from);
         let replica = self.replica(route)?;
-        if replica.incarnation_of(sender).is_none() && has_left_out(&replica, sender) {
+        if replica.incarnation_of(sender).is_none() && is_excluded_by_recovery(&replica, sender) {
             return Err(Status::failed_precondition(
                 "the sender is no longer a member",
             ));
@@ -173,7 +176,7 @@ impl PeerApi {
 }
 
 /// Whether a recovery may have excluded this sender, which is not a known member. A newer member would have a higher id than the known ones, and could not lead without a sole voter knowing.
-fn has_left_out(replica: &Replica, sender: u64) -> bool {
+fn is_excluded_by_recovery(replica: &Replica, sender: u64) -> bool {
     let membership = replica.membership();
     let is_sole_voter =
         !membership.is_joint() && membership.target().iter().eq([&replica.me().node_id]);

@@ -9,7 +9,7 @@ use quorate_storage::log::ShardLog;
 use quorate_storage::state::Arrived;
 use tonic::{Status, Streaming};
 
-use crate::arriving::{Digest, NotTaken};
+use crate::arriving::{Digest, ReceiveError};
 use crate::progress::Progress;
 use crate::replica::Replica;
 use crate::state_machine::SnapshotData;
@@ -68,7 +68,7 @@ pub async fn receive(
         .await
         .map_err(|e| Status::deadline_exceeded(e.to_string()))??;
     let log = replica.log();
-    if holds(log, &vote, &last).map_err(|e| Status::internal(e.to_string()))? {
+    if log_covers(log, &vote, &last).map_err(|e| Status::internal(e.to_string()))? {
         return Ok(wire::SnapshotResponse {
             vote: Some(vote_to_wire(&vote)),
             ..Default::default()
@@ -103,24 +103,24 @@ async fn rows(
             .state()
             .install(head.bytes)
             .await
-            .map_err(NotTaken::Store);
-        arriving.begin(installer.map_err(not_taken)?).await
+            .map_err(ReceiveError::Store);
+        arriving.begin(installer.map_err(to_status)?).await
     } else {
-        arriving.resume(&head.resumes).await.map_err(not_taken)?
+        arriving.resume(&head.resumes).await.map_err(to_status)?
     };
     loop {
         match parts.message().await?.and_then(|m| m.part) {
             Some(Part::Chunk(chunk)) => {
-                arriving.chunk(&ticket, chunk).await.map_err(not_taken)?;
+                arriving.chunk(&ticket, chunk).await.map_err(to_status)?;
                 progress.note();
             }
             Some(Part::End(end)) => {
-                let (installer, digest) = arriving.end(&ticket).await.map_err(not_taken)?;
+                let (installer, digest) = arriving.end(&ticket).await.map_err(to_status)?;
                 return match digest.to_wire() == end.digest {
                     true => installer
                         .end(end.rows)
                         .await
-                        .map_err(|e| not_taken(NotTaken::Store(e))),
+                        .map_err(|e| to_status(ReceiveError::Store(e))),
                     false => Err(Status::data_loss("the snapshot was corrupted in transit")),
                 };
             }
@@ -132,8 +132,8 @@ async fn rows(
     }
 }
 
-fn not_taken(e: NotTaken) -> Status {
-    let NotTaken::Store(e) = e else {
+fn to_status(e: ReceiveError) -> Status {
+    let ReceiveError::Store(e) = e else {
         return Status::aborted("this stream was superseded by another");
     };
     let what = e.to_string();
@@ -148,7 +148,7 @@ fn not_taken(e: NotTaken) -> Status {
 }
 
 /// Whether the durable log already covers `last`. It must contain that exact entry, not merely reach its index: a later leader that never had `last` may have written another entry there (Raft paper, figure 8). Purged entries are committed, as is everything in a snapshot. A leader that has purged its log and does not know a follower's progress may send a needless snapshot. openraft would then move back to the snapshot's end, which trips its debug assertions. If the vote differs, openraft decides.
-fn holds(log: &ShardLog, vote: &Vote, last: &LogId) -> Result<bool, Error> {
+fn log_covers(log: &ShardLog, vote: &Vote, last: &LogId) -> Result<bool, Error> {
     let last = log_id_to_store(last);
     if log.vote() != Some(vote_to_store(vote))
         || log
@@ -238,7 +238,7 @@ mod tests {
     }
 
     fn held(log: &ShardLog, vote: &Vote, last: Id) -> bool {
-        holds(log, vote, &log_id_from_store(last)).expect("it can be read")
+        log_covers(log, vote, &log_id_from_store(last)).expect("it can be read")
     }
 
     #[tokio::test]

@@ -134,7 +134,7 @@ pub struct Node {
     pub replica: Replica,
     pub disk: Arc<Disk>,
     server: JoinHandle<()>,
-    looking: JoinHandle<()>,
+    monitor: JoinHandle<()>,
     _log: Log,
     _dir: TempDir,
 }
@@ -162,7 +162,7 @@ impl Node {
         let shard = log.shard(0).expect("a shard");
         let state = State::open(&data, &shard, state_options(), &runner).expect("a state");
         let watch = Watch::start(&data, &shard, &state, &runner).expect("a watch");
-        let looking = tokio::spawn(async move {
+        let monitor = tokio::spawn(async move {
             while watch.look().await.is_ok() {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
@@ -188,8 +188,8 @@ impl Node {
             clippy::disallowed_methods,
             reason = "a test proposes a bounded number of entries"
         )]
-        let (applied, mut told) = mpsc::unbounded_channel();
-        tokio::spawn(async move { while told.recv().await.is_some() {} });
+        let (applied, mut receiver) = mpsc::unbounded_channel();
+        tokio::spawn(async move { while receiver.recv().await.is_some() {} });
         let transport: Arc<dyn Transport> = Arc::new(Tcp);
         let replica = Replica::start(Parts {
             me: me.clone(),
@@ -229,7 +229,7 @@ impl Node {
                 replica,
                 disk,
                 server,
-                looking,
+                monitor,
                 _log: log,
                 _dir: dir,
             },
@@ -253,17 +253,17 @@ impl Node {
             ..Publish::default()
         };
         let entry: Bytes = Batch::new(1, vec![Op::Publish(publish).into()]).encode();
-        let (tell, told) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         self.replica
-            .propose(entry, 1, |done| drop(tell.send(done.map(drop))))
+            .propose(entry, 1, |done| drop(sender.send(done.map(drop))))
             .await;
-        told
+        receiver
     }
 
     /// Proposes an entry and waits for the result.
     pub async fn commit(&self, bytes: usize) -> Result<(), NotDone> {
-        let told = self.propose(bytes).await;
-        let answer = tokio::time::timeout(Duration::from_secs(5), told).await;
+        let receiver = self.propose(bytes).await;
+        let answer = tokio::time::timeout(Duration::from_secs(5), receiver).await;
         answer
             .map_err(|_| NotDone::Unknown)?
             .unwrap_or(Err(NotDone::Unknown))
@@ -283,7 +283,7 @@ impl Node {
     /// Simulates killing the process, except that queued writes may still complete.
     pub async fn kill(self) {
         self.server.abort();
-        self.looking.abort();
+        self.monitor.abort();
         self.replica.shutdown().await;
     }
 }
@@ -318,9 +318,9 @@ pub async fn leader(nodes: &[Node]) -> usize {
 }
 
 /// Polls until the condition holds, and panics after about 15 s.
-pub async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+pub async fn until(what: &str, mut condition: impl FnMut() -> bool) {
     for _ in 0..1500 {
-        if is_so() {
+        if condition() {
             return;
         }
         tokio::time::sleep(Duration::from_millis(10)).await;

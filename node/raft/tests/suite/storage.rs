@@ -28,13 +28,13 @@ struct Guard {
 }
 
 /// The suite applies entries that it never appended, but a state flush waits for its entries to be durable in the log. So the state gets a separate shard's log, to which this wrapper appends each applied entry.
-struct Witnessed {
+struct LoggedStateMachine {
     machine: StateMachine,
     log: ShardLog,
 }
 
-impl StoreBuilder<Types, LogStore, Witnessed, Guard> for OnDisk {
-    async fn build(&self) -> Result<(Guard, LogStore, Witnessed), StorageError<Types>> {
+impl StoreBuilder<Types, LogStore, LoggedStateMachine, Guard> for OnDisk {
+    async fn build(&self) -> Result<(Guard, LogStore, LoggedStateMachine), StorageError<Types>> {
         let dir = TempDir::new().expect("a temporary directory");
         let data = DataDir::open(dir.path()).expect("a new data directory");
         let identity = Identity {
@@ -60,7 +60,7 @@ impl StoreBuilder<Types, LogStore, Witnessed, Guard> for OnDisk {
             _log: log,
             _dir: dir,
         };
-        let machine = Witnessed {
+        let machine = LoggedStateMachine {
             machine: StateMachine::new(state, applied, gate.clone()),
             log: witness,
         };
@@ -68,7 +68,7 @@ impl StoreBuilder<Types, LogStore, Witnessed, Guard> for OnDisk {
     }
 }
 
-impl RaftStateMachine<Types> for Witnessed {
+impl RaftStateMachine<Types> for LoggedStateMachine {
     type SnapshotData = SnapshotData;
     type SnapshotBuilder = StateMachine;
 

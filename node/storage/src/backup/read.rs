@@ -10,7 +10,7 @@ use crate::error::Error;
 use crate::state::chunk;
 
 /// The magic numbers of compressed files, and the programs that write them.
-const PACKED: [(&[u8], &str); 4] = [
+const COMPRESSION_MAGICS: [(&[u8], &str); 4] = [
     (b"\x1f\x8b", "gzip"),
     (b"\x28\xb5\x2f\xfd", "zstd"),
     (b"\xfd7zXZ", "xz"),
@@ -91,9 +91,11 @@ impl Reader {
                 (frame::HEAD, None) => {
                     Piece::Head(self.section.head.insert(Head::decode(&payload)?).clone())
                 }
-                (frame::CHUNK, Some(_)) => self.count(&payload).map(|()| Piece::Chunk(payload))?,
+                (frame::CHUNK, Some(_)) => {
+                    self.count_rows(&payload).map(|()| Piece::Chunk(payload))?
+                }
                 (frame::END, Some(head)) if payload[..] == sum => {
-                    self.pass(&whole);
+                    self.consume(&whole);
                     pieces.push(Piece::End(self.end_section(head)?));
                     continue;
                 }
@@ -102,7 +104,7 @@ impl Reader {
                 }
                 _ => return Err(self.damaged()),
             };
-            self.pass(&whole);
+            self.consume(&whole);
             pieces.push(piece);
         }
         Ok(pieces)
@@ -177,7 +179,7 @@ impl Reader {
                 if self.offset > 0 {
                     return Err(self.damaged());
                 }
-                let packed = PACKED
+                let packed = COMPRESSION_MAGICS
                     .iter()
                     .find(|(magic, _)| self.pending.starts_with(magic));
                 return Err(packed.map_or_else(
@@ -189,7 +191,7 @@ impl Reader {
                 return Ok(None);
             }
             self.pending.advance(MAGIC.len());
-            self.pass(MAGIC);
+            self.consume(MAGIC);
         }
         let Some(mut length) = self.pending.get(1..HEADER_BYTES) else {
             return Ok(None);
@@ -201,7 +203,7 @@ impl Reader {
         Ok((self.pending.len() >= length).then(|| self.pending.split_to(length).freeze()))
     }
 
-    fn count(&mut self, chunk: &[u8]) -> Result<(), Error> {
+    fn count_rows(&mut self, chunk: &[u8]) -> Result<(), Error> {
         let rows = chunk::rows(0, chunk, |key, value| {
             self.section.recount.add(key, value);
             Ok(())
@@ -210,7 +212,7 @@ impl Reader {
         Ok(())
     }
 
-    fn pass(&mut self, bytes: &[u8]) {
+    fn consume(&mut self, bytes: &[u8]) {
         self.section.hash.write(bytes);
         self.section.bytes += bytes.len() as u64;
         self.offset += bytes.len() as u64;

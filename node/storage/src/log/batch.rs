@@ -29,7 +29,7 @@ use crate::error::Error;
 
 /// Bytes before the heads.
 pub(crate) const BATCH_HEADER_BYTES: usize = 48;
-const SUMMED: usize = 40;
+const CHECKSUMMED_BYTES: usize = 40;
 const VERSION: u16 = 1;
 const MAGIC: &[u8; 4] = b"QBAT";
 /// A larger buffer is freed after use.
@@ -60,7 +60,7 @@ impl Chain {
 }
 
 /// A batch's size on disk in bytes, rounded up to whole blocks.
-pub(crate) fn blocks(heads: usize, record_bytes: u64) -> u64 {
+pub(crate) fn padded_len(heads: usize, record_bytes: u64) -> u64 {
     ((BATCH_HEADER_BYTES + heads * head::BYTES) as u64 + record_bytes).next_multiple_of(BLOCK)
 }
 
@@ -85,7 +85,7 @@ impl Buffer {
             .iter()
             .map(|(_, record)| record::encoded_bytes(record))
             .sum();
-        self.begin(blocks(heads.len(), record_bytes) as usize);
+        self.begin(padded_len(heads.len(), record_bytes) as usize);
         let mut h = [0; BATCH_HEADER_BYTES];
         h[..4].copy_from_slice(MAGIC);
         h[4..6].copy_from_slice(&VERSION.to_le_bytes());
@@ -96,7 +96,7 @@ impl Buffer {
         h[20..24].copy_from_slice(&bytes.to_le_bytes());
         h[24..32].copy_from_slice(&chain.number.to_le_bytes());
         h[32..40].copy_from_slice(&chain.prev.to_le_bytes());
-        let mut sum = XxHash3_64::oneshot_with_seed(chain.seed, &h[..SUMMED]);
+        let mut sum = XxHash3_64::oneshot_with_seed(chain.seed, &h[..CHECKSUMMED_BYTES]);
         self.put(&h);
         for (shard, head) in heads {
             let row = head.encode(*shard);
@@ -112,7 +112,7 @@ impl Buffer {
         }
         let rest = self.len.next_multiple_of(BLOCK as usize) - self.len;
         self.put(&[0; BLOCK as usize][..rest]);
-        self.bytes[SUMMED..SUMMED + 8].copy_from_slice(&sum.to_le_bytes());
+        self.bytes[CHECKSUMMED_BYTES..CHECKSUMMED_BYTES + 8].copy_from_slice(&sum.to_le_bytes());
         (places, sum)
     }
 
@@ -258,7 +258,7 @@ impl<'a> Window<'a> {
         };
         let mut next = at + BATCH_HEADER_BYTES as u64;
         let end = next + u64::from(h.u32_at(20));
-        let mut sum = XxHash3_64::oneshot_with_seed(seed, &h.0[..SUMMED]);
+        let mut sum = XxHash3_64::oneshot_with_seed(seed, &h.0[..CHECKSUMMED_BYTES]);
         let mut rows = Vec::new();
         for _ in 0..h.u32_at(12) {
             let row = self
@@ -296,7 +296,7 @@ impl<'a> Window<'a> {
             ));
             next += u64::from(bytes);
         }
-        if next != end || sum != h.u64_at(SUMMED) {
+        if next != end || sum != h.u64_at(CHECKSUMMED_BYTES) {
             return Ok(None);
         }
         let version = u16::from_le_bytes([h.0[4], h.0[5]]);

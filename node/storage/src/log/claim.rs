@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use crate::error::Error;
 use crate::identity::Identity;
-use crate::map::give_name;
+use crate::map::rename_durably;
 use crate::owner::{self, OWNER_FILE};
 
 /// Creates the log directory if necessary and locks it. The lock is held until the returned file is dropped.
@@ -26,7 +26,7 @@ pub(crate) fn claim(path: &Path, identity: &Identity) -> Result<File, Error> {
             .write_all(&owner::encode(identity))
             .and_then(|()| owner.sync_all())
             .map_err(failed)?;
-        give_name(&new, path)?;
+        rename_durably(&new, path)?;
     }
     let mut owner = File::open(path.join(OWNER_FILE)).map_err(failed)?;
     owner.try_lock().map_err(|error| match error {

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 use super::segment::BLOCK;
 use super::*;
-use crate::testing::{gone, member, record, runner, runtime};
+use crate::testing::{member, record, runner, runtime, wait_until_closed};
 
 const ALL: u64 = u64::MAX;
 /// The payload offset of the first record in a batch with one head.
@@ -234,7 +234,7 @@ fn appends_after_recovery_overwrite_a_torn_write() {
                 drop(opened);
             }
             drop(shard);
-            gone(&log.tmp.path().join("log")).await;
+            wait_until_closed(&log.tmp.path().join("log")).await;
         }
     });
 }

@@ -20,13 +20,13 @@ use crate::map::Failure;
 use crate::preallocate::is_full;
 
 /// A new segment's size is the log's size divided by this.
-const PARTS: u64 = 8;
+const SEGMENT_SIZE_DIVISOR: u64 = 8;
 /// How many segments a log's files exceed its size limit by: the purged part of the first segment, the unused part of the last, the spare, and what is appended before the next purge.
-const BEYOND_SEGMENTS: u64 = 4;
+const OVERSHOOT_SEGMENTS: u64 = 4;
 /// Segments that are not needed yet may use at most the volume's free space divided by this.
-const VOLUME_PARTS: u64 = 16;
+const VOLUME_SHARE_DIVISOR: u64 = 16;
 /// Without a spare segment, this much of the last one is reserved for operations that free space.
-const KEPT_BYTES: u64 = 256 << 10;
+const RESERVED_TAIL_BYTES: u64 = 256 << 10;
 /// Zero-filling ahead pays off only for batches up to this size. For larger ones, the file system's metadata writes are negligible.
 const SHORT_BYTES: u64 = 16 << 10;
 /// A segment created for a batch of at least `LONG_BYTES` has space for `LONG_BATCHES` such batches.
@@ -55,7 +55,7 @@ impl SegmentSize {
 
     /// The steady-state size of the files of a log that is purged whenever it reaches `log_bytes`.
     pub fn steady_bytes(self, log_bytes: u64) -> u64 {
-        log_bytes.saturating_add(BEYOND_SEGMENTS * self.max_bytes)
+        log_bytes.saturating_add(OVERSHOOT_SEGMENTS * self.max_bytes)
     }
 }
 
@@ -108,7 +108,7 @@ impl Files {
             let len = live.last().map_or(0, |last| last.len);
             // Without a spare segment, the end of this one is reserved for operations that free space.
             let kept = if self.free.is_empty() {
-                KEPT_BYTES.min(len / 4)
+                RESERVED_TAIL_BYTES.min(len / 4)
             } else {
                 0
             };
@@ -116,19 +116,19 @@ impl Files {
                 return Ok(());
             }
         }
-        while self.ready(bytes).next().is_none() {
-            match self.make(bytes.max(self.shared_len(bytes))) {
+        while self.usable_free_segments(bytes).next().is_none() {
+            match self.create_segment(bytes.max(self.shared_len(bytes))) {
                 Err(Failure::Full | Failure::DiskFull) if self.remove_shorter(bytes)? => {}
                 made => made?,
             }
         }
-        if !frees && self.ready(0).count() == 1 {
-            self.make(self.shared_len(bytes))?;
+        if !frees && self.usable_free_segments(0).count() == 1 {
+            self.create_segment(self.shared_len(bytes))?;
         }
-        let Some(next) = self.ready(bytes).next() else {
+        let Some(next) = self.usable_free_segments(bytes).next() else {
             return Err(Failure::Full);
         };
-        end_former_use(&self.free[next])?;
+        erase_first_batch(&self.free[next])?;
         let next = self.free.swap_remove(next);
         {
             let mut live = self.live.write();
@@ -141,8 +141,10 @@ impl Files {
 
     /// Deletes a free segment that is too small for a batch, to make space for a larger one. Returns false if there is none besides the reserved spare.
     fn remove_shorter(&mut self, bytes: u64) -> Result<bool, Failure> {
-        let shorter = self.ready(0).find(|at| self.free[*at].len < bytes);
-        let Some(at) = shorter.filter(|_| self.ready(0).count() > 1) else {
+        let shorter = self
+            .usable_free_segments(0)
+            .find(|at| self.free[*at].len < bytes);
+        let Some(at) = shorter.filter(|_| self.usable_free_segments(0).count() > 1) else {
             return Ok(false);
         };
         self.free.remove(at).remove().map_err(Failure::Fatal)?;
@@ -160,7 +162,7 @@ impl Files {
     }
 
     /// The indexes of the free segments that hold at least `bytes`. Skips just-released ones that a reader still uses.
-    fn ready(&self, bytes: u64) -> impl Iterator<Item = usize> {
+    fn usable_free_segments(&self, bytes: u64) -> impl Iterator<Item = usize> {
         let fits = move |(_, segment): &(usize, &Arc<Segment>)| {
             segment.len >= bytes && Arc::strong_count(segment) == 1
         };
@@ -203,7 +205,7 @@ impl Files {
             .saturating_sub(self.live.read().bytes())
             .min(most);
         let lacking = wanted.saturating_sub(self.free_bytes());
-        let is_ample = lacking <= self.room.disk_free_bytes() / VOLUME_PARTS;
+        let is_ample = lacking <= self.room.disk_free_bytes() / VOLUME_SHARE_DIVISOR;
         self.lacking = if is_ample {
             lacking / self.size.max_bytes
         } else {
@@ -220,15 +222,17 @@ impl Files {
     /// How much free segment space to keep: what the log will need before the next purge. A purge leaves half of the log, which then overshoots its limit by a few segments. Those are kept too, unless the volume is low on space.
     fn free_bytes_max(&self) -> u64 {
         let held = self.live.read().bytes();
-        let spare = self.room.disk_free_bytes() / VOLUME_PARTS;
-        let beyond = (BEYOND_SEGMENTS * self.size.max_bytes).min(held).min(spare);
+        let spare = self.room.disk_free_bytes() / VOLUME_SHARE_DIVISOR;
+        let beyond = (OVERSHOOT_SEGMENTS * self.size.max_bytes)
+            .min(held)
+            .min(spare);
         (held + beyond).max(2 * self.size.min_bytes)
     }
 
     /// Creates a spare segment and zero-fills ahead for the next batches, off the critical path.
     pub fn prepare(&mut self, written: u64, buffer: &mut Buffer) {
         if (self.free.is_empty() || self.lacking > 0)
-            && let Err(Failure::Fatal(error)) = self.make(0)
+            && let Err(Failure::Fatal(error)) = self.create_segment(0)
         {
             // The write that needs the segment will retry and report the error.
             tracing::warn!(%error, "failed to create the next log segment");
@@ -243,7 +247,7 @@ impl Files {
     }
 
     /// Creates a free segment of at least `bytes`.
-    fn make(&mut self, bytes: u64) -> Result<(), Failure> {
+    fn create_segment(&mut self, bytes: u64) -> Result<(), Failure> {
         self.lacking = self.lacking.saturating_sub(1);
         let len = self.next_len()?.max(bytes);
         self.named += 1;
@@ -271,8 +275,8 @@ impl Files {
             .room
             .disk_free_bytes()
             .min(self.room.max_bytes.saturating_sub(taken));
-        let shared = LONG_BATCHES * bytes + KEPT_BYTES;
-        if bytes >= LONG_BYTES && shared <= room / VOLUME_PARTS {
+        let shared = LONG_BATCHES * bytes + RESERVED_TAIL_BYTES;
+        if bytes >= LONG_BYTES && shared <= room / VOLUME_SHARE_DIVISOR {
             shared
         } else {
             0
@@ -283,7 +287,7 @@ impl Files {
     fn next_len(&self) -> Result<u64, Failure> {
         let held = self.live.read().bytes();
         let size = self.size;
-        let len = (held / PARTS)
+        let len = (held / SEGMENT_SIZE_DIVISOR)
             .next_power_of_two()
             .clamp(size.min_bytes, size.max_bytes);
         let fits = |len: u64, room: u64| if len <= room { Some(len) } else { None };
@@ -306,7 +310,7 @@ impl Files {
 }
 
 /// Erases the first batch of a segment before reuse. Otherwise, if the next write were torn or lost, recovery would mistake the segment for its earlier use.
-fn end_former_use(segment: &Segment) -> Result<(), Failure> {
+fn erase_first_batch(segment: &Segment) -> Result<(), Failure> {
     if segment.read(0, 4).map_err(Failure::Fatal)? == [0; 4] || planted(Bug::FormerUseStays) {
         return Ok(());
     }

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use super::*;
 use crate::disk::{DiskRunner, Inline, Running, Volume};
 use crate::space::Bound;
-use crate::testing::{counting, id, member, record, runtime};
+use crate::testing::{counting_on_fatal, id, member, record, runtime};
 
 const MIB: u64 = 1 << 20;
 
@@ -39,7 +39,7 @@ impl DiskRunner for Small {
 }
 
 fn open(dir: &DataDir, volume: &Small) -> (Log, Arc<AtomicUsize>) {
-    let (on_fatal, failures) = counting();
+    let (on_fatal, failures) = counting_on_fatal();
     let segment = SegmentSize {
         min_bytes: 4 * MIB,
         max_bytes: 4 * MIB,

@@ -19,7 +19,7 @@ use crate::error::Error;
 pub const VERSION: u16 = 1;
 const MAGIC: &[u8; 4] = b"QHED";
 pub(crate) const BYTES: usize = 136;
-const SUMMED: usize = 128;
+const CHECKSUMMED_BYTES: usize = 128;
 
 /// The persisted metadata of a shard's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -67,11 +67,11 @@ impl Head {
             .chain([self.purged_sum])
             .chain(id_words(self.committed))
             .chain([vote.term, vote.node, self.start]);
-        for (place, word) in row[16..SUMMED].chunks_exact_mut(8).zip(words) {
+        for (place, word) in row[16..CHECKSUMMED_BYTES].chunks_exact_mut(8).zip(words) {
             place.copy_from_slice(&word.to_le_bytes());
         }
-        let sum = XxHash3_64::oneshot(&row[..SUMMED]);
-        row[SUMMED..].copy_from_slice(&sum.to_le_bytes());
+        let sum = XxHash3_64::oneshot(&row[..CHECKSUMMED_BYTES]);
+        row[CHECKSUMMED_BYTES..].copy_from_slice(&sum.to_le_bytes());
         row
     }
 

@@ -20,7 +20,7 @@ pub(crate) struct Place {
 
 /// A run of records from one leader, starting at index `from`.
 #[derive(Debug, Clone, Copy)]
-struct Reign {
+struct LeaderRun {
     from: u64,
     term: u64,
     node: u64,
@@ -31,7 +31,7 @@ struct Reign {
 pub(crate) struct Index {
     start: u64,
     places: VecDeque<Place>,
-    reigns: VecDeque<Reign>,
+    leader_runs: VecDeque<LeaderRun>,
 }
 
 impl Index {
@@ -49,8 +49,8 @@ impl Index {
     /// The log id of the record at `index`.
     pub fn id(&self, index: u64) -> Option<LogId> {
         self.get(index)?;
-        let after = self.reigns.partition_point(|reign| reign.from <= index);
-        let Reign { term, node, .. } = *self.reigns.get(after.checked_sub(1)?)?;
+        let after = self.leader_runs.partition_point(|run| run.from <= index);
+        let LeaderRun { term, node, .. } = *self.leader_runs.get(after.checked_sub(1)?)?;
         Some(LogId { term, node, index })
     }
 
@@ -66,8 +66,8 @@ impl Index {
 
     /// The records in this segment, in order.
     pub fn within(&self, segment: u32) -> impl Iterator<Item = (LogId, Place)> {
-        let from = self.before(segment);
-        let to = self.before(segment + 1);
+        let from = self.count_before_segment(segment);
+        let to = self.count_before_segment(segment + 1);
         (from..to).filter_map(|nth| {
             let index = self.start + nth as u64;
             Some((self.id(index)?, self.get(index)?))
@@ -76,16 +76,16 @@ impl Index {
 
     /// How many records are in this segment.
     pub fn count_within(&self, segment: u32) -> u64 {
-        (self.before(segment + 1) - self.before(segment)) as u64
+        (self.count_before_segment(segment + 1) - self.count_before_segment(segment)) as u64
     }
 
-    fn before(&self, segment: u32) -> usize {
+    fn count_before_segment(&self, segment: u32) -> usize {
         self.places.partition_point(|place| place.segment < segment)
     }
 
     /// The number of leading records that satisfy the predicate, which must hold only for a prefix.
-    pub fn count_while(&self, goes: impl Fn(&Place) -> bool) -> u64 {
-        self.places.partition_point(goes) as u64
+    pub fn count_while(&self, predicate: impl Fn(&Place) -> bool) -> u64 {
+        self.places.partition_point(predicate) as u64
     }
 
     /// Adds a written record, replacing any with the same or a later index, which were truncated. If it does not follow the last record, all earlier ones were purged.
@@ -93,16 +93,16 @@ impl Index {
         if id.index > self.end() || id.index < self.start {
             self.clear();
         }
-        self.cut(id.index);
+        self.truncate_from(id.index);
         if self.places.is_empty() {
             self.start = id.index;
         }
         if self
-            .reigns
+            .leader_runs
             .back()
             .is_none_or(|last| (last.term, last.node) != (id.term, id.node))
         {
-            self.reigns.push_back(Reign {
+            self.leader_runs.push_back(LeaderRun {
                 from: id.index,
                 term: id.term,
                 node: id.node,
@@ -116,7 +116,7 @@ impl Index {
         if !head.has_records() {
             return self.clear();
         }
-        self.cut(head.last.map_or(0, |last| last.index + 1));
+        self.truncate_from(head.last.map_or(0, |last| last.index + 1));
         let purged = head
             .start
             .saturating_sub(self.start)
@@ -124,26 +124,30 @@ impl Index {
         self.places.drain(..purged as usize);
         self.start += purged;
         while self
-            .reigns
+            .leader_runs
             .get(1)
             .is_some_and(|next| next.from <= self.start)
         {
-            self.reigns.pop_front();
+            self.leader_runs.pop_front();
         }
     }
 
     /// Drops the records from `index` on.
-    fn cut(&mut self, index: u64) {
+    fn truncate_from(&mut self, index: u64) {
         self.places
             .truncate(index.saturating_sub(self.start) as usize);
-        while self.reigns.back().is_some_and(|last| last.from >= index) {
-            self.reigns.pop_back();
+        while self
+            .leader_runs
+            .back()
+            .is_some_and(|last| last.from >= index)
+        {
+            self.leader_runs.pop_back();
         }
     }
 
     fn clear(&mut self) {
         self.places.clear();
-        self.reigns.clear();
+        self.leader_runs.clear();
     }
 }
 

@@ -64,7 +64,7 @@ use crate::identity::Identity;
 use files::Files;
 use free_space::LogSpace;
 use job::Job;
-use recover::{Recovered, Shelf};
+use recover::{Recovered, RecoveredShard};
 use shared::{Core, Shard};
 use writer::Writer;
 
@@ -123,7 +123,7 @@ impl Log {
         files.note();
         let shards = shards
             .into_iter()
-            .map(|(id, shelf)| (id, Arc::new(Shard::new(id, shelf))))
+            .map(|(id, recovered)| (id, Arc::new(Shard::new(id, recovered))))
             .collect();
         let core = Arc::new(Core {
             live,
@@ -172,7 +172,7 @@ impl Log {
         let mut shards = self.core.shards.lock();
         let shard = shards
             .entry(id)
-            .or_insert_with(|| Arc::new(Shard::new(id, Shelf::default())));
+            .or_insert_with(|| Arc::new(Shard::new(id, RecoveredShard::default())));
         Ok(ShardLog::new(
             Arc::clone(&self.core),
             self.jobs.clone(),

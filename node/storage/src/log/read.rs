@@ -16,7 +16,7 @@ const ATTEMPTS: usize = 64;
 /// Records at most this far apart are fetched in one read.
 const GAP_BYTES_MAX: u64 = 2 * BLOCK;
 /// The size limit of one read, unless a single record is larger.
-const PREALLOCATION_BYTES_MAX: u64 = 1 << 20;
+const READ_BYTES_MAX: u64 = 1 << 20;
 
 /// The records of `[from, to)`; see [`ShardLog::read`](super::ShardLog::read).
 pub(crate) fn records(
@@ -138,18 +138,18 @@ fn stored_records(
 ) -> Result<Option<Vec<Record>>, Error> {
     let mut records = Vec::with_capacity(places.len());
     while let Some(first) = places.first() {
-        let (preallocation, rest) = places.split_at(preallocation(places));
+        let (group, rest) = places.split_at(coalesced_count(places));
         let Some(segment) = core.live.read().get(first.segment).cloned() else {
             return Ok(None);
         };
         let start = u64::from(first.at);
-        let end = preallocation
+        let end = group
             .last()
             .map_or(start, |last| u64::from(last.at) + u64::from(last.bytes));
         let index = from + records.len() as u64;
         let read = || {
             let bytes = Bytes::from(segment.read(start, (end - start) as usize)?);
-            decode(shard, index, &bytes, preallocation)
+            decode(shard, index, &bytes, group)
         };
         let found = read().or_else(|error| {
             // The corruption may be only in the page cache.
@@ -164,17 +164,16 @@ fn stored_records(
 }
 
 /// How many of the leading records can be fetched in one read.
-fn preallocation(places: &[Place]) -> usize {
+fn coalesced_count(places: &[Place]) -> usize {
     let end = |place: &Place| u64::from(place.at) + u64::from(place.bytes);
-    let goes_on = |pair: &[Place]| {
+    let can_join = |pair: &[Place]| {
         let close = u64::from(pair[1].at)
             .checked_sub(end(&pair[0]))
             .is_some_and(|gap| gap <= GAP_BYTES_MAX);
-        let short =
-            end(&pair[1]).saturating_sub(u64::from(places[0].at)) <= PREALLOCATION_BYTES_MAX;
+        let short = end(&pair[1]).saturating_sub(u64::from(places[0].at)) <= READ_BYTES_MAX;
         pair[0].segment == pair[1].segment && close && short
     };
-    1 + places.windows(2).take_while(|pair| goes_on(pair)).count()
+    1 + places.windows(2).take_while(|pair| can_join(pair)).count()
 }
 
 fn decode(

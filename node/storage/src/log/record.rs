@@ -24,7 +24,7 @@ pub const VERSION: u16 = 1;
 /// Bytes before the payload.
 pub const HEADER_BYTES: usize = 56;
 /// The number of header bytes that the checksum covers.
-const SUMMED: usize = 48;
+const CHECKSUMMED_BYTES: usize = 48;
 const MAGIC: &[u8; 4] = b"QREC";
 
 /// A record's decoded header.
@@ -59,12 +59,12 @@ pub(crate) fn header(shard: ShardId, record: &Record, prev: u64) -> ([u8; HEADER
     h[32..40].copy_from_slice(&record.id.node.to_le_bytes());
     h[40..48].copy_from_slice(&prev.to_le_bytes());
     let checksum = sum(&h, &record.payload);
-    h[SUMMED..].copy_from_slice(&checksum.to_le_bytes());
+    h[CHECKSUMMED_BYTES..].copy_from_slice(&checksum.to_le_bytes());
     (h, checksum)
 }
 
 pub(crate) fn sum(header: &[u8; HEADER_BYTES], payload: &[u8]) -> u64 {
-    XxHash3_64::oneshot_with_seed(XxHash3_64::oneshot(&header[..SUMMED]), payload)
+    XxHash3_64::oneshot_with_seed(XxHash3_64::oneshot(&header[..CHECKSUMMED_BYTES]), payload)
 }
 
 /// Parses the header at the start of `bytes`, checking only its length and magic number.
@@ -83,7 +83,7 @@ pub(crate) fn peek(bytes: &[u8]) -> Option<Header> {
         },
         len: u32_at(12),
         prev: u64_at(40),
-        checksum: u64_at(SUMMED),
+        checksum: u64_at(CHECKSUMMED_BYTES),
         version: u16::from_le_bytes([h[4], h[5]]),
         kind: h[6],
     })

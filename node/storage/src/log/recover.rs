@@ -24,7 +24,7 @@ use crate::error::Error;
 
 /// The recovered head and index of one shard's log.
 #[derive(Default)]
-pub(crate) struct Shelf {
+pub(crate) struct RecoveredShard {
     pub head: Head,
     pub index: Index,
 }
@@ -36,7 +36,7 @@ pub(crate) struct Recovered {
     /// The highest number in a segment file's name.
     pub named: u64,
     pub chain: Chain,
-    pub shards: BTreeMap<ShardId, Shelf>,
+    pub shards: BTreeMap<ShardId, RecoveredShard>,
     /// Where a torn batch begins.
     pub torn: Option<(Arc<Segment>, u64)>,
 }
@@ -68,22 +68,22 @@ pub(crate) fn recover(dir: &Path, seed: u64, open: &OpenFiles) -> Result<Recover
                 .is_some_and(|(_, then)| used.leads_to(then.begins));
         match used.summary {
             Some(summary) if fits => {
-                let end = scan.summary(summary);
+                let end = scan.accept_summary(summary);
                 scan.push(used.segment, end);
             }
             Some(summary) if follows && is_continued_within(&summary, number, &used.segment)? => {
-                let end = scan.summary(summary);
-                scan.batches(number, used.segment, end)?;
+                let end = scan.accept_summary(summary);
+                scan.scan_batches(number, used.segment, end)?;
             }
-            _ => scan.batches(number, used.segment, 0)?,
+            _ => scan.scan_batches(number, used.segment, 0)?,
         }
     }
-    let torn = scan.end()?;
+    let torn = scan.finish_last_batch()?;
     // Segments before the last run of consecutive numbers were released.
     let released: Vec<_> = numbered.into_values().map(|used| used.segment).collect();
     scan.check_end(&free, &released)?;
-    for (shard, shelf) in &mut scan.shards {
-        check(*shard, shelf, &scan.segments, first)?;
+    for (shard, recovered) in &mut scan.shards {
+        check(*shard, recovered, &scan.segments, first)?;
     }
     free.extend(released);
     let Scan {
@@ -128,7 +128,7 @@ struct Scan {
     segments: VecDeque<Arc<Segment>>,
     /// The offset at which each segment's batches end.
     ends: Vec<u64>,
-    shards: BTreeMap<ShardId, Shelf>,
+    shards: BTreeMap<ShardId, RecoveredShard>,
     /// The last batch read and its offset. It is accepted only once another batch follows or its payloads are verified.
     last: Option<(Found, u64)>,
     /// A segment dropped because its only batch was torn.
@@ -154,10 +154,10 @@ impl Scan {
     }
 
     /// Adds the records that a summary lists. Returns the offset at which its last batch ends.
-    fn summary(&mut self, summary: Summary) -> u64 {
+    fn accept_summary(&mut self, summary: Summary) -> u64 {
         self.first = false;
         if let Some((before, _)) = self.last.take() {
-            self.count(before);
+            self.accept_batch(before);
         }
         for summary::Part {
             shard,
@@ -165,12 +165,12 @@ impl Scan {
             records,
         } in summary.shards
         {
-            let shelf = self.shards.entry(shard).or_default();
+            let recovered = self.shards.entry(shard).or_default();
             records
                 .into_iter()
-                .for_each(|(id, place)| shelf.index.push(id, place));
-            shelf.index.keep(&head);
-            shelf.head = head;
+                .for_each(|(id, place)| recovered.index.push(id, place));
+            recovered.index.keep(&head);
+            recovered.head = head;
         }
         self.chain = summary.next;
         summary.end
@@ -182,7 +182,12 @@ impl Scan {
     }
 
     /// Reads a segment's batches, starting at offset `at`.
-    fn batches(&mut self, number: u32, segment: Arc<Segment>, mut at: u64) -> Result<(), Error> {
+    fn scan_batches(
+        &mut self,
+        number: u32,
+        segment: Arc<Segment>,
+        mut at: u64,
+    ) -> Result<(), Error> {
         let mut window = Window::new(&segment);
         let past = planted(Bug::PastCounted);
         while let Some(batch) = window
@@ -206,7 +211,7 @@ impl Scan {
             let from = at;
             let end = batch.end;
             if let Some((before, _)) = self.last.replace((batch, from)) {
-                self.count(before);
+                self.accept_batch(before);
             }
             at = end;
         }
@@ -214,7 +219,7 @@ impl Scan {
         Ok(())
     }
 
-    fn count(&mut self, batch: Found) {
+    fn accept_batch(&mut self, batch: Found) {
         for (header, place) in batch.records {
             self.shards
                 .entry(header.shard)
@@ -223,19 +228,19 @@ impl Scan {
                 .push(header.id, place);
         }
         for (shard, head) in batch.heads {
-            let shelf = self.shards.entry(shard).or_default();
-            shelf.index.keep(&head);
-            shelf.head = head;
+            let recovered = self.shards.entry(shard).or_default();
+            recovered.index.keep(&head);
+            recovered.head = head;
         }
     }
 
     /// Accepts the last batch if it is intact. Otherwise discards it and returns its location.
-    fn end(&mut self) -> Result<Option<(Arc<Segment>, u64)>, Error> {
+    fn finish_last_batch(&mut self) -> Result<Option<(Arc<Segment>, u64)>, Error> {
         let (Some((last, from)), Some(segment)) = (self.last.take(), self.segments.back()) else {
             return Ok(None);
         };
         if Window::new(segment).is_whole(&last)? {
-            self.count(last);
+            self.accept_batch(last);
             return Ok(None);
         }
         tracing::warn!(path = %segment.path().display(), from, "discarding a torn final log batch");
@@ -301,17 +306,17 @@ impl Scan {
 /// Checks that the recovered records match the shard's head.
 fn check(
     shard: ShardId,
-    shelf: &mut Shelf,
+    recovered: &mut RecoveredShard,
     segments: &VecDeque<Arc<Segment>>,
     first: u32,
 ) -> Result<(), Error> {
-    let head = &shelf.head;
-    let index = &shelf.index;
+    let head = &recovered.head;
+    let index = &recovered.index;
     let (Some(last), true) = (head.last, head.has_records()) else {
         return Ok(());
     };
     let read = |index: u64| {
-        let place = shelf
+        let place = recovered
             .index
             .get(index)
             .ok_or_else(|| damaged(shard, index, "it is missing"))?;
@@ -327,16 +332,20 @@ fn check(
         let whole = (head.start..=last.index)
             .take_while(|index| read(*index).is_ok())
             .last();
-        let end = whole
-            .and_then(|index| Some((shelf.index.id(index)?, shelf.index.get(index)?.checksum)));
+        let end = whole.and_then(|index| {
+            Some((
+                recovered.index.id(index)?,
+                recovered.index.get(index)?.checksum,
+            ))
+        });
         let (last, last_sum) =
             end.map_or((head.purged, head.purged_sum), |(id, sum)| (Some(id), sum));
-        shelf.head = Head {
+        recovered.head = Head {
             last,
             last_sum,
-            ..shelf.head
+            ..recovered.head
         };
-        shelf.index.keep(&shelf.head);
+        recovered.index.keep(&recovered.head);
         return Ok(());
     }
     if index.last() != Some(last)

@@ -15,7 +15,7 @@ const ALL: u64 = u64::MAX;
 const SEGMENT_BYTES: u64 = 128 << 10;
 
 /// Opens the log, runs `work`, then drops the log without closing it, as in a crash.
-fn life<T>(dir: &Path, work: impl AsyncFnOnce(&ShardLog) -> T) -> Result<T, Error> {
+fn run_then_crash<T>(dir: &Path, work: impl AsyncFnOnce(&ShardLog) -> T) -> Result<T, Error> {
     runtime().block_on(async {
         let segment = SegmentSize {
             min_bytes: SEGMENT_BYTES,
@@ -49,7 +49,7 @@ fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 #[test]
 fn log_at_its_size_limit_reuses_its_files() {
     let tmp = tempfile::tempdir().unwrap();
-    let names = life(tmp.path(), async |log| {
+    let names = run_then_crash(tmp.path(), async |log| {
         let mut names = Vec::new();
         for index in 0..300 {
             append(log, record(1, index, 20_000)).await;
@@ -74,7 +74,7 @@ fn log_at_its_size_limit_reuses_its_files() {
 fn lost_write_at_segment_start_is_reported_as_corruption() {
     let tmp = tempfile::tempdir().unwrap();
     let first = ..BLOCK as usize;
-    let (path, stale) = life(tmp.path(), async |log| {
+    let (path, stale) = run_then_crash(tmp.path(), async |log| {
         for index in 0..100 {
             let before = files(tmp.path());
             append(log, record(1, index, 20_000)).await;
@@ -95,7 +95,7 @@ fn lost_write_at_segment_start_is_reported_as_corruption() {
     let mut bytes = fs::read(&path).unwrap();
     bytes[first].copy_from_slice(&stale[first]);
     fs::write(&path, bytes).unwrap();
-    let found = life(tmp.path(), async |log| log.last());
+    let found = run_then_crash(tmp.path(), async |log| log.last());
     assert!(matches!(found, Err(Error::Corrupt { .. })), "{found:?}");
 }
 
@@ -197,7 +197,7 @@ proptest! {
         let mut next = 0;
         let mut mark = 0;
         for ((sizes, node, (purges, tears)), term) in lives.into_iter().zip(1..) {
-            life(tmp.path(), async |log| {
+            run_then_crash(tmp.path(), async |log| {
                 if let (true, Some(last)) = (purges, kept.last()) {
                     log.purge(last.id).unwrap();
                     log.save_vote(Vote { term, node, committed: true }).await.unwrap();
@@ -217,7 +217,7 @@ proptest! {
                 kept.pop();
                 next -= 1;
             }
-            let found = life(tmp.path(), async |log| log.read(log.first(), ALL, ALL).unwrap()).unwrap();
+            let found = run_then_crash(tmp.path(), async |log| log.read(log.first(), ALL, ALL).unwrap()).unwrap();
             prop_assert!(found == kept, "{} of {} records in term {term}", found.len(), kept.len());
         }
     }
@@ -252,8 +252,8 @@ fn log_with_many_segments_keeps_a_bounded_number_of_files_open() {
         descriptors_in(tmp.path())
     };
     for open in [
-        life(tmp.path(), write).unwrap(),
-        life(tmp.path(), read).unwrap(),
+        run_then_crash(tmp.path(), write).unwrap(),
+        run_then_crash(tmp.path(), read).unwrap(),
     ] {
         assert!((1..=2 * OPEN_SEGMENTS_MAX).contains(&open), "{open}");
     }

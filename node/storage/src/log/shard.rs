@@ -237,7 +237,7 @@ impl ShardLog {
                 ));
             }
             if let Some(last) = last {
-                self.expect(memory.id(last.index), last)?;
+                self.check_id(memory.id(last.index), last)?;
             }
             self.send(Job::Truncate {
                 shard: Arc::clone(&self.shard),
@@ -266,7 +266,7 @@ impl ShardLog {
         let inside =
             memory.last.is_some_and(|last| upto.index <= last.index) && upto.index >= memory.start;
         if inside {
-            self.expect(memory.id(upto.index), upto)?;
+            self.check_id(memory.id(upto.index), upto)?;
         }
         self.send(Job::Purge {
             shard: Arc::clone(&self.shard),
@@ -356,7 +356,7 @@ impl ShardLog {
         let _ = self.send(Job::Seal);
     }
 
-    fn expect(&self, found: Option<LogId>, id: LogId) -> Result<(), Error> {
+    fn check_id(&self, found: Option<LogId>, id: LogId) -> Result<(), Error> {
         if found == Some(id) {
             return Ok(());
         }

@@ -14,7 +14,7 @@ use super::head::Head;
 use super::live::Live;
 use super::memory::Memory;
 use super::options::LogOptions;
-use super::recover::Shelf;
+use super::recover::RecoveredShard;
 use super::types::ShardId;
 use crate::error::Error;
 
@@ -83,7 +83,7 @@ pub(crate) struct Shard {
 }
 
 impl Shard {
-    pub fn new(id: ShardId, Shelf { head, index }: Shelf) -> Shard {
+    pub fn new(id: ShardId, RecoveredShard { head, index }: RecoveredShard) -> Shard {
         Shard {
             id,
             memory: RwLock::new(Memory::new(&head, index)),

@@ -30,7 +30,7 @@ const FINAL: &[u8; 4] = b"QSUM";
 const INTERIM: &[u8; 4] = b"QINT";
 const VERSION: u16 = 1;
 const FOOTER_BYTES: usize = 56;
-const SUMMED: usize = 48;
+const CHECKSUMMED_BYTES: usize = 48;
 /// The size of one shard's section, excluding its records.
 const SHARD_BYTES: usize = head::BYTES + 16;
 const RECORD_BYTES: usize = 32;
@@ -90,11 +90,11 @@ impl Summary {
             self.next.prev,
             self.shards.len() as u64,
         ];
-        for (place, word) in footer[8..SUMMED].chunks_exact_mut(8).zip(words) {
+        for (place, word) in footer[8..CHECKSUMMED_BYTES].chunks_exact_mut(8).zip(words) {
             place.copy_from_slice(&word.to_le_bytes());
         }
         let sum = sum(self.next.seed, &body, &footer);
-        footer[SUMMED..].copy_from_slice(&sum.to_le_bytes());
+        footer[CHECKSUMMED_BYTES..].copy_from_slice(&sum.to_le_bytes());
         let whole = (body.len() + FOOTER_BYTES).next_multiple_of(BLOCK as usize);
         let mut blocks = vec![0; whole - body.len() - FOOTER_BYTES];
         blocks.extend(body);
@@ -104,7 +104,10 @@ impl Summary {
 }
 
 fn sum(seed: u64, body: &[u8], footer: &[u8; FOOTER_BYTES]) -> u64 {
-    XxHash3_64::oneshot_with_seed(XxHash3_64::oneshot_with_seed(seed, body), &footer[..SUMMED])
+    XxHash3_64::oneshot_with_seed(
+        XxHash3_64::oneshot_with_seed(seed, body),
+        &footer[..CHECKSUMMED_BYTES],
+    )
 }
 
 /// Reads the summary of segment `number`; `None` if it has no valid one. It may be left over from an earlier use of the segment; see [`Summary::next`].
@@ -134,7 +137,7 @@ pub(crate) fn read(segment: &Segment, number: u32, seed: u64) -> Result<Option<S
         return Ok(None);
     }
     let body = segment.read(at - bytes, bytes as usize)?;
-    if sum(seed, &body, footer) != word(SUMMED) {
+    if sum(seed, &body, footer) != word(CHECKSUMMED_BYTES) {
         return Ok(None);
     }
     let next = Chain {

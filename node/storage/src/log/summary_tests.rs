@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use super::segment::BLOCK;
 use super::*;
-use crate::testing::{gone, id, member, record, runner, runtime};
+use crate::testing::{id, member, record, runner, runtime, wait_until_closed};
 
 const ALL: u64 = u64::MAX;
 
@@ -44,7 +44,7 @@ async fn write(dir: &Path, indexes: std::ops::Range<u64>) {
     }
     log.close().await;
     drop(shard);
-    gone(&dir.join("log")).await;
+    wait_until_closed(&dir.join("log")).await;
 }
 
 fn read(dir: &Path) -> Result<Vec<Record>, Error> {
@@ -53,7 +53,7 @@ fn read(dir: &Path) -> Result<Vec<Record>, Error> {
         let first = shard.purged().map_or(0, |purged| purged.index + 1);
         let records = shard.read(first, ALL, ALL);
         drop(shard);
-        gone(&dir.join("log")).await;
+        wait_until_closed(&dir.join("log")).await;
         records
     })
 }
@@ -189,7 +189,7 @@ fn write_long(dir: &Path, indexes: std::ops::Range<u64>) {
         }
         log.close().await;
         drop(shard);
-        gone(&dir.join("log")).await;
+        wait_until_closed(&dir.join("log")).await;
     });
 }
 

@@ -10,7 +10,10 @@ use tokio::sync::watch;
 use super::job::{Done, Job};
 use super::*;
 use crate::disk::{Inline, Threads};
-use crate::testing::{Held, Quick, counting, gone, id, member, open_log, record, runner, runtime};
+use crate::testing::{
+    Held, Quick, counting_on_fatal, id, member, open_log, record, runner, runtime,
+    wait_until_closed,
+};
 
 const ALL: u64 = u64::MAX;
 
@@ -190,7 +193,7 @@ async fn run_model(threads: bool, tail_bytes: u64, ops: Vec<Op>) {
                 } else {
                     drop(log)
                 }
-                gone(&dir.log_path()).await;
+                wait_until_closed(&dir.log_path()).await;
                 log = Log::open(&dir, options.clone(), &runner(threads)).unwrap();
                 shards = (0..3).map(|shard| log.shard(shard).unwrap()).collect();
                 for (shard, model) in shards.iter().zip(models.values()) {
@@ -359,7 +362,7 @@ fn purged_segments_are_reused_and_surplus_ones_deleted() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let dir = member(tmp.path());
-        let (fatal, count) = counting();
+        let (fatal, count) = counting_on_fatal();
         let log = Log::open(&dir, small(1 << 30, fatal), &runner(true)).unwrap();
         let shard = log.shard(0).unwrap();
         let mut most = 0;
@@ -381,7 +384,7 @@ fn purged_segments_are_reused_and_surplus_ones_deleted() {
         shard.wait_durable(2999).await.unwrap();
         log.close().await;
         drop(shard);
-        let log = Log::open(&dir, small(1 << 30, counting().0), &runner(true)).unwrap();
+        let log = Log::open(&dir, small(1 << 30, counting_on_fatal().0), &runner(true)).unwrap();
         let records = log.shard(0).unwrap().read(2801, ALL, ALL).unwrap();
         assert_eq!(
             (records.len(), records[0].clone()),
@@ -395,7 +398,7 @@ fn purged_segments_are_reused_and_surplus_ones_deleted() {
 fn full_log_blocks_until_space_is_freed() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
-        let (fatal, count) = counting();
+        let (fatal, count) = counting_on_fatal();
         let runner: Arc<dyn DiskRunner> = Arc::new(Quick);
         let log = Log::open(&member(tmp.path()), small(1 << 20, fatal), &runner).unwrap();
         let shard = log.shard(0).unwrap();
@@ -428,7 +431,7 @@ fn full_log_blocks_until_space_is_freed() {
 fn all_operations_fail_after_a_fatal_error() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
-        let (on_fatal, count) = counting();
+        let (on_fatal, count) = counting_on_fatal();
         let options = LogOptions {
             on_fatal,
             ..LogOptions::default()

@@ -106,18 +106,18 @@ impl<'a> Work<'a> {
 
 impl Touched {
     /// The checksum of a record of the log.
-    fn sum_of(&self, id: LogId) -> Result<u64, Error> {
+    fn checksum_of(&self, id: LogId) -> Result<u64, Error> {
         if let Some((new, sum)) = self.new.iter().rev().find(|(new, _)| new.index == id.index) {
-            return self.same(*new, id).map(|()| *sum);
+            return self.check_id(*new, id).map(|()| *sum);
         }
         let memory = self.shard.memory.read();
         let found = memory.index.id(id.index).zip(memory.index.get(id.index));
         let (found, place) = found
             .ok_or_else(|| damaged(self.shard.id, id.index, "it is indexed but not on disk"))?;
-        self.same(found, id).map(|()| place.checksum)
+        self.check_id(found, id).map(|()| place.checksum)
     }
 
-    fn same(&self, found: LogId, id: LogId) -> Result<(), Error> {
+    fn check_id(&self, found: LogId, id: LogId) -> Result<(), Error> {
         let what = || format!("{id:?} does not match {found:?} in the log");
         if found == id {
             Ok(())
@@ -130,7 +130,7 @@ impl Touched {
         self.head.last_sum = match last {
             None => 0,
             Some(id) if self.head.purged == Some(id) => self.head.purged_sum,
-            Some(id) => self.sum_of(id)?,
+            Some(id) => self.checksum_of(id)?,
         };
         self.head.last = last;
         self.new
@@ -147,7 +147,7 @@ impl Touched {
             && head.start <= upto.index
             && head.last.is_some_and(|last| upto.index <= last.index);
         // Purged beyond its end, the log begins anew.
-        let sum = if inside { self.sum_of(upto)? } else { 0 };
+        let sum = if inside { self.checksum_of(upto)? } else { 0 };
         let head = &mut self.head;
         head.purged = Some(upto);
         head.purged_sum = sum;

@@ -31,7 +31,7 @@ use crate::map::Failure;
 /// The delay that a simulation injects before writes and callbacks.
 const LATE: Duration = Duration::from_millis(30);
 /// Batches up to this size bypass the page cache even on the leader, because the copy would delay the receipt.
-const QUIET_BYTES_MAX: u64 = 64 << 10;
+const UNCACHED_BYTES_MAX: u64 = 64 << 10;
 
 pub(crate) struct Writer {
     /// The id of this node.
@@ -43,7 +43,7 @@ pub(crate) struct Writer {
     /// A summary that is waiting to be written, and its segment.
     summary: Option<(Arc<Segment>, Vec<u8>)>,
     /// The number of records in the last segment that no summary covers.
-    unsummed: u64,
+    unsummarized: u64,
     /// Whether the last batch is a seal, whose loss would be harmless.
     sealed: bool,
     queue: mpsc::UnboundedReceiver<Job>,
@@ -78,7 +78,7 @@ impl Writer {
     ) -> Writer {
         let (buffer, waiting, summary) = Default::default();
         // Force an early summary; a node that keeps restarting might otherwise never write one.
-        let unsummed = core.options.summary_records * u64::from(files.live.read().at() > 0);
+        let unsummarized = core.options.summary_records * u64::from(files.live.read().at() > 0);
         Writer {
             node,
             core,
@@ -86,7 +86,7 @@ impl Writer {
             chain,
             buffer,
             summary,
-            unsummed,
+            unsummarized,
             sealed: false,
             queue,
             waiting,
@@ -99,7 +99,7 @@ impl Writer {
     /// # Errors
     /// [`Error::Disk`], including when the disk is full.
     pub fn begin(&mut self) -> Result<(), Error> {
-        self.put(&mut Work::default())
+        self.write_batch(&mut Work::default())
             .map_err(|failure| match failure {
                 Failure::Fatal(error) => error,
                 Failure::Full | Failure::DiskFull => Error::io(
@@ -119,7 +119,7 @@ impl Writer {
                     None => return Error::Closed,
                 }
             }
-            self.take_arrived();
+            self.drain_queue();
             if self.waiting.is_empty() && self.queue.is_closed() {
                 return Error::Closed;
             }
@@ -134,7 +134,7 @@ impl Writer {
         }
     }
 
-    fn take_arrived(&mut self) {
+    fn drain_queue(&mut self) {
         while let Ok(job) = self.queue.try_recv() {
             self.waiting.push_back(job);
         }
@@ -167,7 +167,7 @@ impl Writer {
         }
         let began = Instant::now();
         let appends = batch.iter().filter(|job| job.bytes() > 0).count() as u64;
-        while let Err(failure) = self.transact(&batch) {
+        while let Err(failure) = self.write_jobs(&batch) {
             let is_believed = match failure {
                 Failure::Fatal(_) => planted(Bug::SyncErrorIgnored),
                 Failure::Full | Failure::DiskFull => planted(Bug::FullWriteBelieved),
@@ -177,10 +177,10 @@ impl Writer {
             }
             let mut result = self.core.room.recover(failure).await;
             if result.is_ok() {
-                result = self.relieve();
+                result = self.run_queued_purges();
             }
             if let Err(error) = result {
-                let end = self.end(error);
+                let end = self.stop(error);
                 batch
                     .into_iter()
                     .for_each(|job| job.finish(Err(end.clone())));
@@ -203,7 +203,7 @@ impl Writer {
         quorate_chain::lend_thread(finish, || self.waiting.is_empty() && self.queue.is_empty());
         // The rest is off the critical path. If it lacks disk space, the next batch handles that.
         if votes && let Err(Failure::Fatal(error)) = self.seal() {
-            return Err(self.end(error));
+            return Err(self.stop(error));
         }
         self.write_summary();
         self.write_interim_summary();
@@ -212,11 +212,11 @@ impl Writer {
     }
 
     /// Writes one batch and updates the readers' view of the disk.
-    fn transact(&mut self, jobs: &[Job]) -> Result<(), Failure> {
+    fn write_jobs(&mut self, jobs: &[Job]) -> Result<(), Failure> {
         let mut work = Work::of(jobs).map_err(Failure::Fatal)?;
         let seals = jobs.iter().any(|job| matches!(job, Job::Seal | Job::Close));
         if !work.touched.is_empty() {
-            self.put(&mut work)?;
+            self.write_batch(&mut work)?;
             self.sealed = false;
         } else if seals
             && !self.sealed
@@ -232,7 +232,7 @@ impl Writer {
         let shards = self.shards();
         let mut work = Work::default();
         shards.iter().for_each(|shard| _ = work.touch(shard));
-        self.put(&mut work)?;
+        self.write_batch(&mut work)?;
         self.sealed = true;
         Ok(())
     }
@@ -247,9 +247,9 @@ impl Writer {
         (live.last_number(), live.at())
     }
 
-    fn put(&mut self, work: &mut Work) -> Result<(), Failure> {
+    fn write_batch(&mut self, work: &mut Work) -> Result<(), Failure> {
         let shards = self.shards();
-        let bytes = batch::blocks(shards.len(), work.record_bytes());
+        let bytes = batch::padded_len(shards.len(), work.record_bytes());
         let before = self.end_of_log();
         let within = |shard: &Arc<Shard>| shard.memory.read().index.count_within(before.0);
         let records = shards.iter().map(within).sum::<u64>() + work.records.len() as u64;
@@ -260,7 +260,7 @@ impl Writer {
         )?;
         let (segment, at) = self.end_of_log();
         if segment > before.0 {
-            self.sum_up(before.0, before.1, &shards, true);
+            self.prepare_summary(before.0, before.1, &shards, true);
         }
         // Earlier segments may be released, so each segment starts with the heads of all shards.
         if at == 0 {
@@ -269,9 +269,10 @@ impl Writer {
         let (places, checksum) =
             self.buffer
                 .fill(segment, self.chain, &work.heads(), &work.records);
-        self.files.write(self.buffer.bytes(), self.cache(work))?;
+        self.files
+            .write(self.buffer.bytes(), self.cache_policy(work))?;
         self.buffer.shrink();
-        self.unsummed += work.records.len() as u64;
+        self.unsummarized += work.records.len() as u64;
         self.chain = Chain {
             number: self.chain.number + 1,
             prev: checksum,
@@ -310,12 +311,12 @@ impl Writer {
     }
 
     /// Consumers read a backlog from the leader, so only its own records are worth a copy in the page cache.
-    fn cache(&self, work: &Work) -> Cache {
+    fn cache_policy(&self, work: &Work) -> Cache {
         let leads = work
             .records
             .iter()
             .any(|(_, record)| record.id.node == self.node);
-        if leads && work.record_bytes() > QUIET_BYTES_MAX {
+        if leads && work.record_bytes() > UNCACHED_BYTES_MAX {
             Cache::Keep
         } else {
             Cache::Bypass
@@ -323,8 +324,8 @@ impl Writer {
     }
 
     /// Prepares the summary of segment `number`, whose batches end at offset `end`.
-    fn sum_up(&mut self, number: u32, end: u64, shards: &[Arc<Shard>], is_final: bool) {
-        self.unsummed = 0;
+    fn prepare_summary(&mut self, number: u32, end: u64, shards: &[Arc<Shard>], is_final: bool) {
+        self.unsummarized = 0;
         let Some(segment) = self.core.live.read().get(number).cloned() else {
             return;
         };
@@ -347,11 +348,11 @@ impl Writer {
 
     /// Writes an interim summary of the last segment, if one is due.
     fn write_interim_summary(&mut self) {
-        if self.unsummed >= self.core.options.summary_records
+        if self.unsummarized >= self.core.options.summary_records
             || buggify("storage/writer/early_summary")
         {
             let (number, end) = self.end_of_log();
-            self.sum_up(number, end, &self.shards(), false);
+            self.prepare_summary(number, end, &self.shards(), false);
             self.write_summary();
         }
     }
@@ -387,8 +388,8 @@ impl Writer {
     }
 
     /// Runs the purges queued behind a batch that is blocked on a full log; otherwise nothing would ever free space. Reordering is safe, because purging durable records is independent of pending appends.
-    fn relieve(&mut self) -> Result<(), Error> {
-        self.take_arrived();
+    fn run_queued_purges(&mut self) -> Result<(), Error> {
+        self.drain_queue();
         let (purges, rest): (Vec<Job>, Vec<Job>) =
             self.waiting.drain(..).partition(|job| match job {
                 Job::Purge { shard, upto } => shard
@@ -401,7 +402,7 @@ impl Writer {
         self.waiting.extend(rest);
         let mut jobs = purges;
         while !jobs.is_empty() {
-            match self.transact(&jobs) {
+            match self.write_jobs(&jobs) {
                 Ok(()) => jobs.clear(),
                 Err(Failure::Fatal(error)) => return Err(error),
                 Err(Failure::Full | Failure::DiskFull) => {
@@ -416,7 +417,7 @@ impl Writer {
     }
 
     /// Stops the log and returns the error for pending jobs. Being closed while waiting for space is not a failure.
-    fn end(&self, error: Error) -> Error {
+    fn stop(&self, error: Error) -> Error {
         let end = match error {
             Error::Closed => Error::Closed,
             ref failed => Error::Poisoned(failed.to_string()),

@@ -9,7 +9,7 @@ use quorate_simpoint::{Bug, planted};
 use super::applied::Applied;
 use super::flush::Flusher;
 use super::fresh::Fresh;
-use super::job::Last;
+use super::job::FinalGroup;
 use super::shared::Levels;
 use crate::error::Error;
 use crate::map::{Failure, Map};
@@ -20,7 +20,7 @@ const LATER: Duration = Duration::from_secs(2);
 impl Flusher {
     /// Creates the environment for an incoming snapshot. A new snapshot replaces a partial one, whose sender has given up, but not a complete one.
     pub(super) fn begin(&mut self, number: u64, bytes: u64) -> Result<(), Error> {
-        if self.is_kept {
+        if self.is_complete {
             return Err(Error::SnapshotWaits {
                 shard: self.core.shard,
             });
@@ -34,7 +34,7 @@ impl Flusher {
 
     /// Writes the snapshot's next chunks.
     pub(super) async fn rows(&mut self, number: u64, group: &[Bytes]) -> Result<(), Error> {
-        let mut fresh = self.take(number)?;
+        let mut fresh = self.take_incoming(number)?;
         let shard = self.core.shard;
         match self
             .write(&mut fresh, false, |fresh| fresh.put(shard, group))
@@ -53,21 +53,21 @@ impl Flusher {
 
     /// Blocks other snapshots until this one is installed or abandoned.
     pub(super) fn keep(&mut self, number: u64) -> Result<(), Error> {
-        self.fresh = Some(self.take(number)?);
-        self.is_kept = true;
+        self.fresh = Some(self.take_incoming(number)?);
+        self.is_complete = true;
         Ok(())
     }
 
     /// Discards the snapshot, unless it was already installed or replaced.
-    pub(super) fn give_up(&mut self, number: u64) {
-        if let Ok(fresh) = self.take(number) {
+    pub(super) fn abandon_snapshot(&mut self, number: u64) {
+        if let Ok(fresh) = self.take_incoming(number) {
             fresh.discard();
         }
     }
 
     /// Replaces the state with the snapshot. The old state stays valid until the rename.
-    pub(super) async fn install(&mut self, number: u64, last: Last) -> Result<(), Error> {
-        let mut fresh = self.take(number)?;
+    pub(super) async fn install(&mut self, number: u64, last: FinalGroup) -> Result<(), Error> {
+        let mut fresh = self.take_incoming(number)?;
         let shard = self.core.shard;
         let early = planted(Bug::SwitchBeforeRows);
         // Waits for space if necessary, because an error here would stop the Raft core.
@@ -92,13 +92,13 @@ impl Flusher {
             rows += Fresh::late(&map, self.core.shard, &last.group);
         }
         self.switch(map, rows, last.applied);
-        self.remove_former();
+        self.remove_old_environment();
         self.core.flushes.send_modify(|n| *n += 1);
         Ok(())
     }
 
     /// Removes the replaced environment.
-    pub(super) fn remove_former(&self) {
+    pub(super) fn remove_old_environment(&self) {
         let generation = self.core.dir.state_generation(self.core.shard);
         let removed =
             generation.and_then(|now| self.core.dir.remove_other_states(self.core.shard, now));
@@ -121,7 +121,7 @@ impl Flusher {
         self.core.note_owed(&levels);
     }
 
-    fn take(&mut self, number: u64) -> Result<Fresh, Error> {
+    fn take_incoming(&mut self, number: u64) -> Result<Fresh, Error> {
         let replaced = Error::SnapshotReplaced {
             shard: self.core.shard,
         };
@@ -129,7 +129,7 @@ impl Flusher {
             .fresh
             .take_if(|fresh| fresh.number == number)
             .ok_or(replaced)?;
-        self.is_kept = false;
+        self.is_complete = false;
         Ok(fresh)
     }
 
@@ -153,14 +153,14 @@ impl Flusher {
                         .recover(Failure::DiskFull, &*self.runner, || ())
                         .await?;
                 }
-                failure => return Err(self.no_space(fresh, failure)),
+                failure => return Err(self.handle_failure(fresh, failure)),
             }
         }
         Ok(())
     }
 
     /// Converts a write failure. A lack of space only aborts the snapshot, which can be resent, but a disk failure stops the state.
-    fn no_space(&self, fresh: &Fresh, failure: Failure) -> Error {
+    fn handle_failure(&self, fresh: &Fresh, failure: Failure) -> Error {
         match failure {
             Failure::Fatal(error @ Error::BadChunk { .. }) => error,
             Failure::Fatal(error) => self.fail(error),

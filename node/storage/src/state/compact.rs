@@ -71,7 +71,7 @@ impl Flusher {
         if old.has_timed_out() {
             self.core.map().stop_waiting_for_space();
         }
-        self.remove_former();
+        self.remove_old_environment();
         Ok(())
     }
 

@@ -18,7 +18,7 @@ use super::shared::{Core, Levels};
 use crate::disk::DiskRunner;
 use crate::error::Error;
 use crate::log::{LogId, ShardId};
-use crate::map::{Failure, Fault, Map};
+use crate::map::{Failure, FillError, Map};
 
 /// The delay that a simulation injects before a flush.
 pub(super) const LATE: Duration = Duration::from_millis(30);
@@ -32,7 +32,7 @@ pub(super) struct Flusher {
     /// The incoming snapshot.
     pub(super) fresh: Option<Fresh>,
     /// Whether that snapshot is complete, so that its installation must not fail.
-    pub(super) is_kept: bool,
+    pub(super) is_complete: bool,
 }
 
 /// Runs until the state is closed, all handles are dropped, or it fails.
@@ -45,7 +45,7 @@ pub(crate) async fn run(
         core,
         runner,
         fresh: None,
-        is_kept: false,
+        is_complete: false,
     };
     while let Some(job) = queue.recv().await {
         match job {
@@ -70,7 +70,7 @@ pub(crate) async fn run(
             Job::Install { number, last, done } => {
                 drop(done.send(flusher.install(number, last).await))
             }
-            Job::GiveUp { number } => flusher.give_up(number),
+            Job::GiveUp { number } => flusher.abandon_snapshot(number),
             Job::Compact(done) => drop(done.send(flusher.compact().await)),
             Job::Scrub { so_far, done } => drop(done.send(so_far.step(&flusher.core))),
             Job::Close => break,
@@ -90,10 +90,10 @@ pub(crate) async fn run(
 
 impl Flusher {
     async fn flush(&self) -> Result<Option<LogId>, Error> {
-        let Some((overlay, stands_for)) = self.core.levels.write().freeze() else {
+        let Some((overlay, applied_state)) = self.core.levels.write().freeze() else {
             return Ok(self.core.levels.read_recursive().flushed);
         };
-        if let Some(last) = stands_for.last
+        if let Some(last) = applied_state.last
             && !planted(Bug::FlushAheadOfLog)
         {
             // The log reports its own failure. The overlay stays frozen, so reads still work.
@@ -107,18 +107,18 @@ impl Flusher {
             self.runner.pause(LATE).await;
         }
         if planted(Bug::AppliedAheadOfRows) || planted(Bug::HalfAFlush) {
-            self.transact_in_part(&overlay, &stands_for);
+            self.write_partial_flush(&overlay, &applied_state);
             self.runner.pause(LATE).await;
         }
-        while let Err(failure) = self.transact(&overlay, &stands_for) {
+        while let Err(failure) = self.write_overlay(&overlay, &applied_state) {
             self.recover(failure).await?;
         }
         self.core.flushes.send_modify(|n| *n += 1);
         self.core.log.seal();
-        Ok(stands_for.last)
+        Ok(applied_state.last)
     }
 
-    fn transact(&self, overlay: &Overlay, stands_for: &Applied) -> Result<(), Failure> {
+    fn write_overlay(&self, overlay: &Overlay, applied_state: &Applied) -> Result<(), Failure> {
         let shard = self.core.shard;
         let mut disk_rows = 0;
         let mut needed = Needed::default();
@@ -126,7 +126,7 @@ impl Flusher {
         self.core.map().foresee(overlay.cost())?;
         let mut fill = |map: &Map, txn: &mut heed::RwTxn| {
             needed.bytes = put_rows(shard, map, txn, overlay.iter(), before)?;
-            applied::save(map, txn, stands_for)?;
+            applied::save(map, txn, applied_state)?;
             disk_rows = map.rows.len(txn)?;
             needed.from = in_log::first(map, txn)?;
             Ok(())
@@ -135,7 +135,7 @@ impl Flusher {
         self.core.map().write(None, &mut fill, || ())?;
         let mut levels = self.core.levels.write();
         levels.frozen = None;
-        levels.flushed = stands_for.last;
+        levels.flushed = applied_state.last;
         levels.needed = needed;
         levels.disk_rows = disk_rows;
         self.core.note_owed(&levels);
@@ -144,7 +144,7 @@ impl Flusher {
 
     /// Copies some bodies from the log into their rows, and returns whether more remain. Gives up if space runs out, because the flush queued behind it may free some.
     async fn bring_in(&self, upto: u64) -> Result<bool, Error> {
-        match self.transact_bring_in(upto) {
+        match self.move_bodies_from_log(upto) {
             Ok(more) => Ok(more),
             Err(Failure::Full | Failure::DiskFull) => {
                 tracing::warn!(
@@ -157,7 +157,7 @@ impl Flusher {
         }
     }
 
-    fn transact_bring_in(&self, upto: u64) -> Result<bool, Failure> {
+    fn move_bodies_from_log(&self, upto: u64) -> Result<bool, Failure> {
         let core = &*self.core;
         let mut needed = Needed::default();
         let before = core.levels.read_recursive().needed.bytes;
@@ -197,12 +197,12 @@ impl Flusher {
     }
 
     /// Writes part of a flush early, for [`Bug::AppliedAheadOfRows`] and [`Bug::HalfAFlush`].
-    fn transact_in_part(&self, overlay: &Overlay, stands_for: &Applied) {
+    fn write_partial_flush(&self, overlay: &Overlay, applied_state: &Applied) {
         let shard = self.core.shard;
         let half = overlay.iter().count() / 2;
         let mut fill = |map: &Map, txn: &mut heed::RwTxn| match planted(Bug::HalfAFlush) {
             true => put_rows(shard, map, txn, overlay.iter().take(half), 0).map(drop),
-            false => Ok(applied::save(map, txn, stands_for)?),
+            false => Ok(applied::save(map, txn, applied_state)?),
         };
         let _ = self.core.map().write(None, &mut fill, || ()); // the full flush hits the same error
     }
@@ -236,7 +236,7 @@ fn put_rows<'a>(
     txn: &mut heed::RwTxn,
     rows: impl Iterator<Item = (&'a Key, &'a Option<Value>)>,
     mut in_log: u64,
-) -> Result<u64, Fault> {
+) -> Result<u64, FillError> {
     for (key, value) in rows {
         if in_log::is_body(key)
             && let Some(old) = map.rows.get(txn, key)?

@@ -16,12 +16,12 @@ use heed::{PutFlags, RwTxn};
 use quorate_machine::tables::Table;
 use quorate_simpoint::{Bug, planted};
 
-use super::job::Last;
+use super::job::FinalGroup;
 use super::shared::Core;
 use super::{applied, chunk, row};
 use crate::error::Error;
 use crate::log::ShardId;
-use crate::map::{self, Failure, Fault, Map};
+use crate::map::{self, Failure, FillError, Map};
 
 /// Sync after this many bytes, so that the final sync is short.
 const SYNC_BYTES: u64 = 64 << 20;
@@ -90,7 +90,7 @@ impl Fresh {
         let mut rows = 0;
         let mut fill = |map: &Map, txn: &mut RwTxn| {
             rows = group.iter().try_fold(0, |sum, chunk| {
-                Ok::<_, Fault>(sum + put_rows(shard, map, txn, chunk)?)
+                Ok::<_, FillError>(sum + put_rows(shard, map, txn, chunk)?)
             })?;
             Ok(())
         };
@@ -103,7 +103,7 @@ impl Fresh {
     pub fn write(
         &mut self,
         bytes: u64,
-        fill: &mut dyn FnMut(&Map, &mut RwTxn) -> Result<(), Fault>,
+        fill: &mut dyn FnMut(&Map, &mut RwTxn) -> Result<(), FillError>,
     ) -> Result<(), Failure> {
         self.map.write(Some(bytes), fill, || ())?;
         self.unsynced_bytes += bytes;
@@ -115,7 +115,7 @@ impl Fresh {
     }
 
     /// Checks the row count, writes the last applied entry and syncs. `early` skips the check for [`Bug::SwitchBeforeRows`].
-    pub fn complete(&self, shard: ShardId, last: &Last, early: bool) -> Result<(), Failure> {
+    pub fn complete(&self, shard: ShardId, last: &FinalGroup, early: bool) -> Result<(), Failure> {
         if self.rows != last.rows && !early {
             let what = format!("wrote {} records, expected {}", self.rows, last.rows);
             return Err(Failure::Fatal(Error::BadChunk { shard, what }));
@@ -137,7 +137,7 @@ impl Fresh {
         let from = self.map.path().to_owned();
         let to = core.dir.state_path(core.shard, self.generation);
         drop(self.map);
-        map::give_name(&from, &to)?;
+        map::rename_durably(&from, &to)?;
         Ok((
             Map::open(&to, &core.dir.owner()?, core.options.map, &core.runner)?,
             self.rows,
@@ -149,7 +149,7 @@ impl Fresh {
         let mut rows = 0;
         let mut fill = |map: &Map, txn: &mut RwTxn| {
             rows = group.iter().try_fold(0, |sum, chunk| {
-                Ok::<_, Fault>(sum + put_rows(shard, map, txn, chunk)?)
+                Ok::<_, FillError>(sum + put_rows(shard, map, txn, chunk)?)
             })?;
             Ok(())
         };
@@ -168,7 +168,7 @@ impl Fresh {
 }
 
 /// Writes the rows of a chunk, which was checked; returns how many there are.
-fn put_rows(shard: ShardId, map: &Map, txn: &mut RwTxn, chunk: &[u8]) -> Result<u64, Fault> {
+fn put_rows(shard: ShardId, map: &Map, txn: &mut RwTxn, chunk: &[u8]) -> Result<u64, FillError> {
     let mut lmdb = None;
     let mut stored = Vec::new();
     let rows = chunk::rows(shard, chunk, |key, value| {

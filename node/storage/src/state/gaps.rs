@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use super::key::Key;
 
 /// A range with fewer tombstones is as quick to scan as to cache. Tests cache every range.
-const DEAD_MIN: usize = if cfg!(test) { 1 } else { 16 };
+const TOMBSTONES_MIN: usize = if cfg!(test) { 1 } else { 16 };
 /// The cache is cleared when it would exceed this many ranges.
 const GAPS_MAX: usize = 1024;
 
@@ -33,7 +33,7 @@ impl Gaps {
 
     /// Records that `from..to` has no rows, if the read skipped enough tombstones (`dead`).
     pub fn note(&mut self, dead: usize, from: &[u8], to: &[u8]) {
-        if dead < DEAD_MIN || from >= to {
+        if dead < TOMBSTONES_MIN || from >= to {
             return;
         }
         let mut from = Key::new(from);
@@ -68,7 +68,7 @@ impl Gaps {
         let from = from.clone();
         let to = to.clone();
         self.0.remove(&from);
-        let next = next_to(&key);
+        let next = successor_key(&key);
         if from < key {
             self.0.insert(from, key);
         }
@@ -84,7 +84,7 @@ impl Gaps {
 }
 
 /// The smallest key greater than `key`.
-pub(crate) fn next_to(key: &[u8]) -> Key {
+pub(crate) fn successor_key(key: &[u8]) -> Key {
     Key::new(&[key, &[0]].concat())
 }
 
@@ -116,7 +116,7 @@ mod tests {
     }
 
     /// The invariant: no cached range contains a row, and the ranges are non-empty and never touch.
-    fn holds(gaps: &Gaps, rows: &BTreeSet<u8>) -> bool {
+    fn invariant_holds(gaps: &Gaps, rows: &BTreeSet<u8>) -> bool {
         let covered = |row: &u8| gaps.after(&[*row]).is_some();
         let apart = gaps
             .0
@@ -159,7 +159,7 @@ mod tests {
                     }
                     Op::First(..) | Op::Last(..) => {}
                 }
-                prop_assert!(holds(&gaps, &rows), "{:?} {:?}", gaps.0, rows);
+                prop_assert!(invariant_holds(&gaps, &rows), "{:?} {:?}", gaps.0, rows);
             }
         }
     }

@@ -13,7 +13,7 @@ use twox_hash::XxHash3_64;
 
 use crate::error::Error;
 use crate::log::ShardLog;
-use crate::map::{Fault, Map};
+use crate::map::{FillError, Map};
 
 /// Smaller bodies are stored inline, because a reference would cost about as much.
 const BYTES_MIN: usize = 256;
@@ -160,7 +160,7 @@ pub(crate) fn note(
 }
 
 /// Removes the reference from the row at `key` to record `index`.
-pub(crate) fn forget(map: &Map, txn: &mut RwTxn, key: &[u8], index: u64) -> Result<(), Fault> {
+pub(crate) fn forget(map: &Map, txn: &mut RwTxn, key: &[u8], index: u64) -> Result<(), FillError> {
     if map.in_log.delete(txn, &row_key(index, key))? {
         return Ok(());
     }

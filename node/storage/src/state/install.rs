@@ -8,7 +8,7 @@ use quorate_machine::limits::KEY_BYTES_MAX;
 use tokio::sync::oneshot;
 
 use super::applied::Applied;
-use super::job::{Job, Last};
+use super::job::{FinalGroup, Job};
 use super::{State, chunk};
 use crate::error::Error;
 use crate::log::LogId;
@@ -62,7 +62,7 @@ impl Installer {
             pending: None,
         };
         installer
-            .ask(|done| Job::Begin {
+            .submit(|done| Job::Begin {
                 number,
                 bytes,
                 done,
@@ -97,7 +97,7 @@ impl Installer {
         }
         let number = self.number;
         let group = self.take_group();
-        self.ask(|done| Job::Rows {
+        self.submit(|done| Job::Rows {
             number,
             group,
             done,
@@ -106,7 +106,7 @@ impl Installer {
     }
 
     /// Waits for the write that a dropped [`chunk`](Installer::chunk) has begun, if any. Cancel safe.
-    async fn written(&mut self) -> Result<(), Error> {
+    async fn wait_for_write(&mut self) -> Result<(), Error> {
         let Some(pending) = &mut self.pending else {
             return Ok(());
         };
@@ -121,7 +121,7 @@ impl Installer {
     /// [`Error::BadChunk`] if rows are missing, or as [`chunk`](Installer::chunk). The state is unchanged.
     pub async fn end(mut self, rows: u64) -> Result<Arrived, Error> {
         // The future of a chunk may have been dropped before it saw its error.
-        self.written().await?;
+        self.wait_for_write().await?;
         if rows != self.rows {
             let what = format!("received {} records, expected {rows}", self.rows);
             return Err(Error::BadChunk {
@@ -130,7 +130,7 @@ impl Installer {
             });
         }
         let number = self.number;
-        self.ask(|done| Job::Keep { number, done }).await?;
+        self.submit(|done| Job::Keep { number, done }).await?;
         Ok(Arrived(self))
     }
 
@@ -139,14 +139,14 @@ impl Installer {
         std::mem::take(&mut self.group)
     }
 
-    async fn ask(
+    async fn submit(
         &mut self,
         job: impl FnOnce(oneshot::Sender<Result<(), Error>>) -> Job,
     ) -> Result<(), Error> {
         let (done, wait) = oneshot::channel();
         self.state.send(job(done))?;
         self.pending = Some(wait);
-        self.written().await
+        self.wait_for_write().await
     }
 }
 
@@ -166,13 +166,13 @@ impl Arrived {
         };
         let number = installer.number;
         let rows = installer.rows;
-        let last = Last {
+        let last = FinalGroup {
             group: installer.take_group(),
             rows,
             applied,
         };
         installer
-            .ask(|done| Job::Install { number, last, done })
+            .submit(|done| Job::Install { number, last, done })
             .await
     }
 }

@@ -9,7 +9,7 @@ use super::tests::{Rows, all, open, put, states, transfer};
 use super::*;
 use crate::log::{Log, LogOptions};
 use crate::map::MapSize;
-use crate::testing::{Quick, gone, id, member, open_log, record, runner, runtime};
+use crate::testing::{Quick, id, member, open_log, record, runner, runtime, wait_until_closed};
 
 /// A node's directory whose state has `rows` rows of 20 kB.
 struct Node {
@@ -57,7 +57,7 @@ impl Node {
 }
 
 /// Sends all chunks to an installer. Returns it with the row count and the last applied id.
-async fn arrived(from: &State, to: &State) -> (Installer, u64, LogId) {
+async fn send_all_chunks(from: &State, to: &State) -> (Installer, u64, LogId) {
     let mut snapshot = from.snapshot().await.unwrap();
     let mut installer = to.install(snapshot.bytes()).await.unwrap();
     let mut rows = 0;
@@ -82,7 +82,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 /// Opens a copied directory as a restarted node would. Returns its rows, last applied id and state directories.
-async fn found_in(dir: &Path) -> (Rows, Option<LogId>, Vec<String>) {
+async fn reopen_copy(dir: &Path) -> (Rows, Option<LogId>, Vec<String>) {
     let dir = DataDir::open(dir).unwrap();
     let log = open_log(&dir, true);
     let state = open(&dir, &log.shard(0).unwrap(), true, 1 << 20);
@@ -111,7 +111,7 @@ fn snapshot_install_is_atomic_across_crashes() {
             copied
         };
         // A crash during the transfer, with some rows written.
-        let (installer, rows, last) = arrived(&from.state, &to.state).await;
+        let (installer, rows, last) = send_all_chunks(&from.state, &to.state).await;
         assert_eq!(to.states(), ["state-0", "state-0.1.new"]);
         let arriving = crash("arriving");
         assert!(
@@ -146,11 +146,11 @@ fn snapshot_install_is_atomic_across_crashes() {
         copy(&old, &both.join("state-0"));
         fs::create_dir(half.join("state-0")).unwrap();
         assert_eq!(
-            found_in(&arriving).await,
+            reopen_copy(&arriving).await,
             (before, Some(id(1, 2)), vec!["state-0".into()])
         );
         for dir in [&both, &half, &done] {
-            let (rows, applied, states) = found_in(dir).await;
+            let (rows, applied, states) = reopen_copy(dir).await;
             assert!(rows == after, "{}", dir.display());
             assert_eq!(
                 (applied, states),
@@ -194,7 +194,7 @@ fn outgoing_snapshot_is_unaffected_by_snapshots_installed_meanwhile() {
         assert_eq!(to.state.flush().await.unwrap(), Some(id(1, 33)));
         let expected = all(&to.state.read());
         to.state.close().await.unwrap();
-        gone(&to.dir.state_path(0, 3)).await;
+        wait_until_closed(&to.dir.state_path(0, 3)).await;
         let again = open(&to.dir, &to.shard, true, 1 << 20);
         assert_eq!(all(&again.read()), expected);
     });
@@ -205,11 +205,11 @@ fn abandoned_or_superseded_incoming_snapshot_is_cleaned_up() {
     runtime().block_on(async {
         let from = Node::of(300);
         let to = Node::of(3);
-        drop(arrived(&from.state, &to.state).await.0);
+        drop(send_all_chunks(&from.state, &to.state).await.0);
         to.settled().await;
         assert_eq!(to.states(), ["state-0"]);
-        let (first, rows, last) = arrived(&from.state, &to.state).await;
-        let (second, ..) = arrived(&from.state, &to.state).await;
+        let (first, rows, last) = send_all_chunks(&from.state, &to.state).await;
+        let (second, ..) = send_all_chunks(&from.state, &to.state).await;
         assert_eq!(
             first.end(rows).await.err(),
             Some(Error::SnapshotReplaced { shard: 0 })
@@ -233,8 +233,8 @@ fn incoming_snapshot_is_rejected_while_another_snapshot_awaits_installation() {
     runtime().block_on(async {
         let from = Node::of(3);
         let to = Node::new(3, StateOptions::default(), &runner(false));
-        let (replaced, ..) = arrived(&from.state, &to.state).await;
-        let (installer, rows, last) = arrived(&from.state, &to.state).await;
+        let (replaced, ..) = send_all_chunks(&from.state, &to.state).await;
+        let (installer, rows, last) = send_all_chunks(&from.state, &to.state).await;
         let ignored = installer.end(rows).await.unwrap();
         drop(replaced);
         assert_eq!(
@@ -243,7 +243,7 @@ fn incoming_snapshot_is_rejected_while_another_snapshot_awaits_installation() {
         );
 
         drop(ignored);
-        let waiting = arrived(&from.state, &to.state)
+        let waiting = send_all_chunks(&from.state, &to.state)
             .await
             .0
             .end(rows)

@@ -36,7 +36,7 @@ pub(crate) enum Job {
     /// Replaces the state with the snapshot.
     Install {
         number: u64,
-        last: Last,
+        last: FinalGroup,
         done: oneshot::Sender<Result<(), Error>>,
     },
     /// Discards the snapshot.
@@ -52,7 +52,7 @@ pub(crate) enum Job {
 }
 
 /// The final part of a completely received snapshot.
-pub(crate) struct Last {
+pub(crate) struct FinalGroup {
     /// Chunks that are not in the environment yet.
     pub group: Vec<Bytes>,
     /// The expected total row count.

@@ -74,7 +74,7 @@ impl<'a> Disk<'a> {
         }
     }
 
-    fn of(&self, value: &Value) -> Result<Bytes, Error> {
+    fn resolve(&self, value: &Value) -> Result<Bytes, Error> {
         match value {
             Value::Inline(bytes) => Ok(bytes.clone()),
             Value::InLog(place) => self.core.body(*place),
@@ -91,7 +91,7 @@ pub(crate) fn get(overlays: &[&Overlay], disk: &Disk, key: &[u8]) -> Result<Opti
     let sought = Key::new(key);
     for overlay in overlays {
         if let Some(value) = overlay.get(&sought) {
-            return value.as_ref().map(|value| disk.of(value)).transpose();
+            return value.as_ref().map(|value| disk.resolve(value)).transpose();
         }
     }
     if disk.empty || key.is_empty() {
@@ -220,7 +220,7 @@ where
         }
         if let Some(Some(value)) = decided {
             return Ok(Search {
-                found: Some((Bytes::copy_from_slice(key), disk.of(value)?)),
+                found: Some((Bytes::copy_from_slice(key), disk.resolve(value)?)),
                 dead,
             });
         }

@@ -64,7 +64,7 @@ use crate::map::Map;
 use crate::space::{FreeSpace, Owed, Quota};
 use bodies::Bodies;
 use job::Job;
-use shared::{Core, Levels, in_map};
+use shared::{Core, Levels, map_bytes_for_bodies};
 
 /// The state of one shard. Cheap to clone.
 #[derive(Clone)]
@@ -128,7 +128,7 @@ impl State {
             stopped: OnceLock::new(),
             bodies: Bodies::new(log.clone()),
             held: Mutex::default(),
-            owed: AtomicU64::new(in_map(needed.bytes)),
+            owed: AtomicU64::new(map_bytes_for_bodies(needed.bytes)),
             unflushed: AtomicU64::new(0),
             flushes: watch::Sender::new(0),
             arrivals: AtomicU64::new(0),

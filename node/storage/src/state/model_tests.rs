@@ -8,7 +8,7 @@ use quorate_machine::store::Store;
 use super::tests::{Rows, check, entry, key_of, open, transfer_to_a_new_one};
 use super::*;
 use crate::log::ShardLog;
-use crate::testing::{gone, id, member, open_log, runtime};
+use crate::testing::{id, member, open_log, runtime, wait_until_closed};
 
 #[derive(Debug, Clone)]
 enum Op {
@@ -127,10 +127,10 @@ async fn run_model(threads: bool, flush_bytes: u64, ops: Vec<Op>) {
                 } else {
                     drop(state)
                 }
-                gone(&dir.state_path(3, 0)).await;
+                wait_until_closed(&dir.state_path(3, 0)).await;
                 drop(shard);
                 log.close().await;
-                gone(&dir.log_path()).await;
+                wait_until_closed(&dir.log_path()).await;
                 log = open_log(&dir, threads);
                 shard = log.shard(3).unwrap();
                 state = open(&dir, &shard, threads, flush_bytes);

@@ -38,7 +38,7 @@ impl Overlay {
 
     /// Records a change. A small value is copied out of its entry.
     pub fn set(&mut self, key: &[u8], value: Option<Value>) {
-        let value = value.map(independent);
+        let value = value.map(detach_from_entry);
         self.add(key.len(), value.as_ref());
         if let Some(old) = self.rows.insert(Key::new(key), value) {
             self.subtract(key.len(), old.as_ref());
@@ -78,13 +78,13 @@ impl Overlay {
     }
 
     fn add(&mut self, key_bytes: usize, value: Option<&Value>) {
-        let (cost, in_log) = figures(key_bytes, value);
+        let (cost, in_log) = row_sizes(key_bytes, value);
         self.cost += cost;
         self.in_log += in_log;
     }
 
     fn subtract(&mut self, key_bytes: usize, value: Option<&Value>) {
-        let (cost, in_log) = figures(key_bytes, value);
+        let (cost, in_log) = row_sizes(key_bytes, value);
         self.cost -= cost;
         self.in_log -= in_log;
     }
@@ -96,7 +96,7 @@ impl Overlay {
 }
 
 /// A row's memory cost and the size of its body in the log, in bytes.
-fn figures(key_bytes: usize, value: Option<&Value>) -> (u64, u64) {
+fn row_sizes(key_bytes: usize, value: Option<&Value>) -> (u64, u64) {
     let (inline, in_log) = match value {
         None => (0, 0),
         Some(Value::Inline(bytes)) => (bytes.len() as u64, 0),
@@ -105,7 +105,7 @@ fn figures(key_bytes: usize, value: Option<&Value>) -> (u64, u64) {
     (ROW_COST + key_bytes as u64 + inline, in_log)
 }
 
-fn independent(value: Value) -> Value {
+fn detach_from_entry(value: Value) -> Value {
     match value {
         Value::Inline(v) if v.len() < COPY_BELOW && !v.is_unique() => {
             Value::Inline(Bytes::copy_from_slice(&v))

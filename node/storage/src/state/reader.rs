@@ -45,7 +45,7 @@ impl<'a> StateReader<'a> {
         &self.levels.applied
     }
 
-    fn with<T>(&self, read: impl FnOnce(&[&Overlay]) -> T) -> T {
+    fn with_overlays<T>(&self, read: impl FnOnce(&[&Overlay]) -> T) -> T {
         match &self.levels.frozen {
             Some((frozen, _)) => read(&[&self.levels.active, frozen]),
             None => read(&[&self.levels.active]),
@@ -55,18 +55,18 @@ impl<'a> StateReader<'a> {
 
 impl Read for StateReader<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        Ok(self.with(|overlays| merge::get(overlays, &self.disk, key))?)
+        Ok(self.with_overlays(|overlays| merge::get(overlays, &self.disk, key))?)
     }
 
     fn first(&self, from: &[u8], to: &[u8]) -> Result<Option<(Bytes, Bytes)>, StoreError> {
         Ok(self
-            .with(|overlays| merge::first(overlays, &self.disk, from, to))?
+            .with_overlays(|overlays| merge::first(overlays, &self.disk, from, to))?
             .found)
     }
 
     fn last(&self, from: &[u8], to: &[u8]) -> Result<Option<(Bytes, Bytes)>, StoreError> {
         Ok(self
-            .with(|overlays| merge::last(overlays, &self.disk, from, to))?
+            .with_overlays(|overlays| merge::last(overlays, &self.disk, from, to))?
             .found)
     }
 

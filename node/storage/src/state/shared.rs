@@ -78,12 +78,14 @@ impl Core {
         let in_log: u64 = frozen
             .into_iter()
             .chain([&levels.active])
-            .map(|o| in_map(o.in_log()))
+            .map(|o| map_bytes_for_bodies(o.in_log()))
             .sum();
         let overlays = unflushed + in_log;
         self.unflushed.store(unflushed, Ordering::Relaxed);
-        self.owed
-            .store(overlays + in_map(levels.needed.bytes), Ordering::Relaxed);
+        self.owed.store(
+            overlays + map_bytes_for_bodies(levels.needed.bytes),
+            Ordering::Relaxed,
+        );
     }
 
     /// Reads a body from the log.
@@ -136,6 +138,6 @@ impl Levels {
 }
 
 /// The space that bodies need once copied into the map, assuming the worst case of half-full pages.
-pub(crate) fn in_map(body_bytes: u64) -> u64 {
+pub(crate) fn map_bytes_for_bodies(body_bytes: u64) -> u64 {
     2 * body_bytes
 }

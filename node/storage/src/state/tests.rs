@@ -13,7 +13,9 @@ use super::row::Value;
 use super::*;
 use crate::log::{Log, LogOptions, Record};
 use crate::map::MapSize;
-use crate::testing::{Held, counting, gone, id, member, open_log, record, runner, runtime};
+use crate::testing::{
+    Held, counting_on_fatal, id, member, open_log, record, runner, runtime, wait_until_closed,
+};
 
 pub(super) type Rows = BTreeMap<Vec<u8>, Bytes>;
 
@@ -46,9 +48,18 @@ pub(super) fn all(reader: &impl Read) -> Rows {
 
 pub(super) fn check(reader: &impl Read, model: &Rows) {
     assert_eq!(&all(reader), model);
-    let first = |from: &[u8], to: &[u8]| model.range(from.to_vec()..to.to_vec()).next().map(own);
-    let last =
-        |from: &[u8], to: &[u8]| model.range(from.to_vec()..to.to_vec()).next_back().map(own);
+    let first = |from: &[u8], to: &[u8]| {
+        model
+            .range(from.to_vec()..to.to_vec())
+            .next()
+            .map(to_owned_row)
+    };
+    let last = |from: &[u8], to: &[u8]| {
+        model
+            .range(from.to_vec()..to.to_vec())
+            .next_back()
+            .map(to_owned_row)
+    };
     for at in 0..12u8 {
         let from = vec![at];
         let to = vec![at + at % 5];
@@ -69,7 +80,7 @@ pub(super) fn key_of(at: u8) -> Vec<u8> {
     vec![at.min(Table::Body as u8), at]
 }
 
-fn own((key, value): (&Vec<u8>, &Bytes)) -> (Bytes, Bytes) {
+fn to_owned_row((key, value): (&Vec<u8>, &Bytes)) -> (Bytes, Bytes) {
     (Bytes::copy_from_slice(key), value.clone())
 }
 
@@ -292,7 +303,7 @@ fn reading_a_corrupt_row_is_a_fatal_error() {
         let tmp = tempfile::tempdir().unwrap();
         let dir = member(tmp.path());
         let log = open_log(&dir, true);
-        let (on_fatal, count) = counting();
+        let (on_fatal, count) = counting_on_fatal();
         let shard = log.shard(0).unwrap();
         let options = StateOptions {
             on_fatal,
@@ -513,7 +524,7 @@ fn message_body_stays_in_the_log_until_copied_into_the_state_database() {
         assert_eq!(state.read().get(&body(3)).unwrap().unwrap().len(), 100_000);
         assert_eq!(state.read().get(&body(0)).unwrap(), None);
         state.close().await.unwrap();
-        gone(&dir.state_path(0, 0)).await;
+        wait_until_closed(&dir.state_path(0, 0)).await;
         shard.truncate_after(Some(id(1, 2))).await.unwrap();
         let error = State::open(&dir, &shard, StateOptions::default(), &runner(false))
             .err()

@@ -10,7 +10,7 @@ use quorate_machine::tables::Table;
 use super::tests::{all, open, states};
 use super::*;
 use crate::log::{Log, LogOptions, Record};
-use crate::testing::{counting, id, member, open_log, record, runner, runtime};
+use crate::testing::{counting_on_fatal, id, member, open_log, record, runner, runtime};
 
 const ROW: u8 = Table::Queue as u8;
 
@@ -128,7 +128,7 @@ fn scrub_finds_corruption_in_unread_data() {
             let dir = member(tmp.path());
             let log = open_log(&dir, true);
             let shard = log.shard(0).unwrap();
-            let (on_fatal, ended) = counting();
+            let (on_fatal, ended) = counting_on_fatal();
             let options = StateOptions {
                 on_fatal,
                 ..StateOptions::default()

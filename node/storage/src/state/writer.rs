@@ -11,7 +11,7 @@ use quorate_machine::{Applied, ApplyError, Versions};
 use quorate_simpoint::{buggify, touched};
 
 use super::State;
-use super::gaps::{Gaps, next_to};
+use super::gaps::{Gaps, successor_key};
 use super::in_log::Entry;
 use super::job::Job;
 use super::key::Key;
@@ -109,7 +109,7 @@ impl<'a> StateWriter<'a> {
             );
             return Err(Error::misuse(state.core.shard, what));
         }
-        let hides_nothing = needless(
+        let hides_nothing = needless_tombstones(
             &mine,
             levels.frozen.as_ref().map(|(frozen, _)| frozen.as_ref()),
             &disk,
@@ -140,7 +140,7 @@ impl<'a> StateWriter<'a> {
         }
     }
 
-    fn with<T>(&self, read: impl FnOnce(&[&Overlay]) -> T) -> T {
+    fn with_overlays<T>(&self, read: impl FnOnce(&[&Overlay]) -> T) -> T {
         match &self.levels.frozen {
             Some((frozen, _)) => read(&[&self.mine, &self.levels.active, frozen]),
             None => read(&[&self.mine, &self.levels.active]),
@@ -149,7 +149,11 @@ impl<'a> StateWriter<'a> {
 }
 
 /// For each change, whether it deletes a key that no level below the active one has. Such a tombstone would hide nothing, and queue rows turn over so fast that the tombstones would slow down scans.
-fn needless(mine: &Overlay, frozen: Option<&Overlay>, disk: &Disk) -> Result<Vec<bool>, Error> {
+fn needless_tombstones(
+    mine: &Overlay,
+    frozen: Option<&Overlay>,
+    disk: &Disk,
+) -> Result<Vec<bool>, Error> {
     // Most removed rows never reached the disk. One search rules out all of them up to the next stored key.
     let mut stored = Some(&[][..]);
     let mut is_below = |key: &Key| {
@@ -173,7 +177,7 @@ impl Read for StateWriter<'_> {
         if let Some((_, value)) = last.as_ref().filter(|(last, _)| **last == *key) {
             return Ok(value.clone());
         }
-        let value = self.with(|overlays| merge::get(overlays, &self.disk, key))?;
+        let value = self.with_overlays(|overlays| merge::get(overlays, &self.disk, key))?;
         *last = Some((Key::new(key), value.clone()));
         Ok(value)
     }
@@ -182,7 +186,7 @@ impl Read for StateWriter<'_> {
         touched(1, from.len());
         let behind = self.gaps.borrow().after(from);
         let from = behind.as_deref().unwrap_or(from);
-        let search = self.with(|overlays| merge::first(overlays, &self.disk, from, to))?;
+        let search = self.with_overlays(|overlays| merge::first(overlays, &self.disk, from, to))?;
         if search.dead > 0 {
             let end = search.found.as_ref().map_or(to, |(key, _)| key);
             self.gaps.borrow_mut().note(search.dead, from, end);
@@ -194,9 +198,9 @@ impl Read for StateWriter<'_> {
         touched(1, to.len());
         let before = self.gaps.borrow().before(to);
         let to = before.as_deref().unwrap_or(to);
-        let search = self.with(|overlays| merge::last(overlays, &self.disk, from, to))?;
+        let search = self.with_overlays(|overlays| merge::last(overlays, &self.disk, from, to))?;
         if search.dead > 0 {
-            let begin = search.found.as_ref().map(|(key, _)| next_to(key));
+            let begin = search.found.as_ref().map(|(key, _)| successor_key(key));
             self.gaps
                 .borrow_mut()
                 .note(search.dead, begin.as_deref().unwrap_or(from), to);
