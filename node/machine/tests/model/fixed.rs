@@ -5,7 +5,7 @@ use quorate_machine::command::{
 };
 use quorate_machine::message::{Header, Message, attributes};
 
-use super::{Entry, FORMAT_VERSION, Input, Machine, Op, Tally, Tick, run};
+use super::{Entry, Input, Machine, Op, Tally, Tick, Upgrade, run};
 
 fn compare(ops: &[Op], machine: Machine) {
     let entry = |op: &Op| Entry {
@@ -67,7 +67,11 @@ fn dead_letter_pending_during_an_upgrade_gets_the_headers_of_the_new_format_vers
         Tick {}.into(),
         Tick {}.into(),
     ];
-    compare(&ops, Machine::with(1, (1, 3)));
+    let upgrade = Upgrade {
+        old_version: 1,
+        entries_left: 3,
+    };
+    compare(&ops, Machine::with(1, upgrade));
 }
 
 #[test]
@@ -104,5 +108,5 @@ fn refusal_does_not_count_the_unscanned_messages_of_its_own_transaction() {
         }
         .into(),
     ];
-    compare(&ops, Machine::with(1, (FORMAT_VERSION, 0)));
+    compare(&ops, Machine::with(1, Upgrade::NONE));
 }

@@ -162,9 +162,27 @@ fn with_options(entries: BoxedStrategy<Vec<Entry>>) -> impl Strategy<Value = Vec
     })
 }
 
-/// The format version of the first entries, and how many of them there are before the upgrade.
-fn upgrade() -> impl Strategy<Value = (u32, usize)> {
-    prop_oneof![Just((FORMAT_VERSION, 0)), (1..FORMAT_VERSION, 1usize..40)]
+/// An upgrade to the current format version during a history.
+#[derive(Clone, Copy, Debug)]
+struct Upgrade {
+    old_version: u32,
+    /// The number of entries that still have the old version.
+    entries_left: usize,
+}
+
+impl Upgrade {
+    const NONE: Self = Self {
+        old_version: FORMAT_VERSION,
+        entries_left: 0,
+    };
+}
+
+fn upgrade() -> impl Strategy<Value = Upgrade> {
+    let drawn = prop_oneof![Just((FORMAT_VERSION, 0)), (1..FORMAT_VERSION, 1usize..40)];
+    drawn.prop_map(|(old_version, entries_left)| Upgrade {
+        old_version,
+        entries_left,
+    })
 }
 
 /// Two thirds of the valid commands have their batches compressed. The model always gets them plain.
@@ -204,8 +222,7 @@ struct Machine {
     is_cut: bool,
     /// It has done what the model cannot follow, which ends the history.
     is_beyond_model: bool,
-    /// An older format version, and the number of entries that still have it.
-    upgrade: (u32, usize),
+    upgrade: Upgrade,
 }
 
 impl Machine {
@@ -233,7 +250,7 @@ impl Machine {
         }
     }
 
-    fn with(rows_max: u64, upgrade: (u32, usize)) -> Self {
+    fn with(rows_max: u64, upgrade: Upgrade) -> Self {
         let is_cut = rows_max < ENTRY_ROWS;
         Self {
             store: MemoryStore::new(),
@@ -246,8 +263,8 @@ impl Machine {
     }
 
     fn version(&self) -> u32 {
-        if self.upgrade.1 > 0 {
-            self.upgrade.0
+        if self.upgrade.entries_left > 0 {
+            self.upgrade.old_version
         } else {
             FORMAT_VERSION
         }
@@ -371,7 +388,7 @@ impl Machine {
         if read::digest(&self.store).ok() != digest::recount(&self.store).ok() {
             return Err("the digest is not that of the rows".into());
         }
-        self.upgrade.1 = self.upgrade.1.saturating_sub(1);
+        self.upgrade.entries_left = self.upgrade.entries_left.saturating_sub(1);
         if rebuild {
             self.replica = rebuilt(&self.replica);
         }
@@ -492,12 +509,12 @@ proptest! {
 
     #[test]
     fn exchanges_and_queue_options_match_the_model(entries in routed_entries(), rows_max in prop::option::of(prop_oneof![1u64..48, 1u64..400])) {
-        run(entries, Some(Machine::with(rows_max.unwrap_or(ENTRY_ROWS), (FORMAT_VERSION, 0))), &mut Tally::new())?;
+        run(entries, Some(Machine::with(rows_max.unwrap_or(ENTRY_ROWS), Upgrade::NONE)), &mut Tally::new())?;
     }
 
     #[test]
     fn delivery_limits_and_message_statuses_match_the_model(entries in with_options(prop_oneof![entries().boxed(), routed_entries().boxed()].boxed()), rows_max in prop::option::of(1u64..400)) {
-        run(entries, Some(Machine::with(rows_max.unwrap_or(ENTRY_ROWS), (FORMAT_VERSION, 0))), &mut Tally::new())?;
+        run(entries, Some(Machine::with(rows_max.unwrap_or(ENTRY_ROWS), Upgrade::NONE)), &mut Tally::new())?;
     }
 
     /// An entry that has hardly begun leaves the rest to the next: order, figures and answers are those of

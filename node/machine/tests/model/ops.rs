@@ -362,16 +362,7 @@ impl Input {
     }
 
     fn resolve_in_default(&self, naive: &Naive) -> Op {
-        let consumer = |share: usize| {
-            let all: Vec<(u64, u64)> = naive
-                .consumers
-                .iter()
-                .map(|(id, row)| (*id, row.generation))
-                .collect();
-            share_of(&all, share).copied().unwrap_or((999, 1))
-        };
         let namespace = namespace();
-        let stale_by = |stale: bool| u64::from(stale);
         match self {
             Input::Create {
                 queue,
@@ -415,47 +406,15 @@ impl Input {
                 let (producer, epoch, ..) = publish::known_producer(naive, *producer);
                 Op::CloseProducer(CloseProducer {
                     producer,
-                    epoch: epoch + stale_by(*stale),
+                    epoch: epoch + u64::from(*stale),
                 })
             }
             Input::Publish(publishing) => publishing.resolve(naive),
             Input::Transact(transacting) => transacting.resolve(naive),
-            Input::Attach {
-                session,
-                place,
-                credit,
-            } => attach(*session, *place, *credit),
-            Input::Credit {
-                consumer: at,
-                credit,
-                stale,
-                away,
-            } => {
-                let (consumer, generation) = consumer(*at);
-                let generation = generation + stale_by(*stale);
-                Op::Credit(Credit {
-                    consumer,
-                    generation,
-                    credit: *credit,
-                    away: *away,
-                })
-            }
-            Input::Detach {
-                consumer: at,
-                stale,
-                died,
-            } => {
-                let (consumer, generation) = consumer(*at);
-                Op::Detach(Detach {
-                    consumer,
-                    generation: generation + stale_by(*stale),
-                    died: *died,
-                })
-            }
-            Input::Settle {
-                consumer: at,
-                picks,
-            } => settle::resolve(naive, *at, consumer(*at).0, picks),
+            Input::Attach { .. }
+            | Input::Credit { .. }
+            | Input::Detach { .. }
+            | Input::Settle { .. } => self.resolve_consumer_op(naive),
             Input::Reschedule { queue, share, when } => {
                 crate::parked::reschedule(naive, *queue, *share, *when)
             }
@@ -487,6 +446,57 @@ impl Input {
                 above: *above,
                 count: *count,
             }),
+        }
+    }
+
+    /// Resolves an input that concerns a consumer session.
+    fn resolve_consumer_op(&self, naive: &Naive) -> Op {
+        let consumer = |share: usize| {
+            let all: Vec<(u64, u64)> = naive
+                .consumers
+                .iter()
+                .map(|(id, row)| (*id, row.generation))
+                .collect();
+            share_of(&all, share).copied().unwrap_or((999, 1))
+        };
+        match self {
+            Input::Attach {
+                session,
+                place,
+                credit,
+            } => attach(*session, *place, *credit),
+            Input::Credit {
+                consumer: at,
+                credit,
+                stale,
+                away,
+            } => {
+                let (consumer, generation) = consumer(*at);
+                let generation = generation + u64::from(*stale);
+                Op::Credit(Credit {
+                    consumer,
+                    generation,
+                    credit: *credit,
+                    away: *away,
+                })
+            }
+            Input::Detach {
+                consumer: at,
+                stale,
+                died,
+            } => {
+                let (consumer, generation) = consumer(*at);
+                Op::Detach(Detach {
+                    consumer,
+                    generation: generation + u64::from(*stale),
+                    died: *died,
+                })
+            }
+            Input::Settle {
+                consumer: at,
+                picks,
+            } => settle::resolve(naive, *at, consumer(*at).0, picks),
+            _ => unreachable!("it concerns no consumer"),
         }
     }
 

@@ -161,7 +161,7 @@ fn some_lease(naive: &Naive, share: u8) -> Option<(String, String, u64, u64)> {
 }
 
 /// A message that is delayed somewhere, by its id if it has one, or one behind it.
-fn some_delayed(naive: &Naive, (share, off, if_delayed): (u8, u64, bool)) -> Cancel {
+fn some_delayed(naive: &Naive, share: u8, off: u64, if_delayed: bool) -> Cancel {
     let mut found = Vec::new();
     for (name, queue) in &naive.queues {
         let delayed = |position: u64| {
@@ -200,7 +200,7 @@ fn some_delayed(naive: &Naive, (share, off, if_delayed): (u8, u64, bool)) -> Can
 }
 
 /// A message that is parked somewhere, or one behind it.
-fn some_parked(naive: &Naive, (share, off): (u8, u64)) -> TakeParked {
+fn some_parked(naive: &Naive, share: u8, off: u64) -> TakeParked {
     let mut found = Vec::new();
     for (queue_name, queue) in &naive.queues {
         for (sub_name, sub) in &queue.subs {
@@ -348,12 +348,12 @@ impl Transacting {
             cancel: self
                 .cancel
                 .iter()
-                .map(|one| some_delayed(naive, *one))
+                .map(|&(share, off, if_delayed)| some_delayed(naive, share, off, if_delayed))
                 .collect(),
             take_parked: self
                 .take_parked
                 .iter()
-                .map(|one| some_parked(naive, *one))
+                .map(|&(share, off)| some_parked(naive, share, off))
                 .collect(),
         })
     }

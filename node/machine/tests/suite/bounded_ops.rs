@@ -178,6 +178,7 @@ fn everything_at_once(world: &World) -> Op {
 }
 
 /// Each verb with what it does to a world of its own.
+#[allow(clippy::too_many_lines)] // a table of cases
 fn cases(world: &World) -> Vec<(&'static str, Op)> {
     let name = || "jobs".to_owned();
     let queue = || "jobs".to_owned();

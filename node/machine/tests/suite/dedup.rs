@@ -1,6 +1,6 @@
 //! Tests that a resent publish is stored once and returns its original positions (guarantee P5).
 
-use crate::common::{World, publish};
+use crate::common::{ProducerSession, World, publish};
 use quorate_machine::command::{CloseProducer, Op, Order, Publish};
 use quorate_machine::limits::{PRODUCER_UNACKED_MAX, PUBLISH_MESSAGES_MAX};
 use quorate_machine::reply::{Outcome, PositionRun, ProducerOpened, Refusal, Reply};
@@ -26,11 +26,11 @@ fn published(runs: &[(u64, u32)], duplicates: u32) -> Outcome {
     Ok(Reply::Published { positions })
 }
 
-fn send(world: &mut World, session: (u64, u64), first_seq: u64, bodies: &[&str]) -> Outcome {
+fn send(world: &mut World, session: ProducerSession, first_seq: u64, bodies: &[&str]) -> Outcome {
     world.one(Op::Publish(publish("jobs", session, first_seq, bodies)))
 }
 
-fn world() -> (World, (u64, u64)) {
+fn world() -> (World, ProducerSession) {
     let mut world = World::with_queue(Order::None);
     let opened = world.open("billing");
     assert_eq!((opened.epoch, opened.last_seq), (1, 0));

@@ -155,6 +155,7 @@ fn resent_transaction_is_applied_once() {
 }
 
 /// What is wrong with each, and the step with that in it.
+#[allow(clippy::too_many_lines)] // a table of cases
 fn refused(got: &[Got]) -> Vec<(&'static str, Transact)> {
     let good = || step(got);
     let with = |condition| Transact {

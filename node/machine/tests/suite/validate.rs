@@ -21,7 +21,7 @@ fn rows(store: &MemoryStore) -> Vec<(Vec<u8>, Bytes)> {
 }
 
 /// A command of each kind that says something that no state can make right, and the field that it is.
-#[allow(clippy::too_many_lines)] // it is a list
+#[allow(clippy::too_many_lines)] // a table of cases
 fn invalid() -> Vec<(Op, &'static str)> {
     let long = || "x".repeat(20_000);
     let queue = || "jobs".to_owned();

@@ -66,7 +66,10 @@ pub fn holder(by: u8) -> Bytes {
     Bytes::from(vec![by; 16])
 }
 
-pub fn publish(queue: &str, session: (u64, u64), first_seq: u64, bodies: &[&str]) -> Publish {
+/// A producer id and its epoch. `(0, 0)` means no session.
+pub type ProducerSession = (u64, u64);
+
+pub fn publish(queue: &str, session: ProducerSession, first_seq: u64, bodies: &[&str]) -> Publish {
     let message = |body: &&str| {
         Message {
             body: Bytes::copy_from_slice(body.as_bytes()),

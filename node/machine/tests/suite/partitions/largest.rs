@@ -24,6 +24,61 @@ fn message(number: usize, partition: u32) -> Message {
     }
 }
 
+/// Gives `jobs` the maximum number of subscriptions.
+fn add_subscriptions(cluster: &mut Cluster) {
+    let settings = Settings {
+        order: Order::Key.into(),
+        ..Settings::default()
+    };
+    for number in 1..SUBSCRIPTIONS_MAX {
+        cluster.ok(
+            0,
+            CreateSub {
+                queue: "jobs".into(),
+                name: format!("s{number}"),
+                settings,
+                ..CreateSub::default()
+            },
+        );
+    }
+}
+
+/// A relay to partition 0 in which each parcel has a message for every partition.
+fn widest_relay() -> Relay {
+    let wide = |number: usize| {
+        let all: Vec<_> = (0..PARTITIONS_MAX)
+            .map(|to| Message {
+                partition: Some(to),
+                ..Message::default()
+            })
+            .collect();
+        let super::PublishTo {
+            lengths,
+            messages,
+            attributes,
+            ..
+        } = super::batch("", &all);
+        super::Parcel {
+            number: 1 + (number * all.len()) as u64,
+            lengths,
+            messages,
+            attributes,
+            ..Default::default()
+        }
+    };
+    let namespace = super::bound(0);
+    let cargo = Cargo::Unplaced.into();
+    let parcels = (0..32).map(wide).collect();
+    Relay {
+        namespace,
+        source: 3,
+        cargo,
+        queue: "jobs".into(),
+        parcels,
+        floor: 0,
+    }
+}
+
 /// Applies each case, and reports its name, its operation and the rows of its entry.
 pub fn apply_all(mut each: impl FnMut(&str, &'static str, u64)) {
     let mut cluster = Cluster::with([plain("jobs").into()]);
@@ -46,21 +101,7 @@ pub fn apply_all(mut each: impl FnMut(&str, &'static str, u64)) {
         );
         each(name, kind, cluster.world(at).rows());
     };
-    let settings = Settings {
-        order: Order::Key.into(),
-        ..Settings::default()
-    };
-    for number in 1..SUBSCRIPTIONS_MAX {
-        cluster.ok(
-            0,
-            CreateSub {
-                queue: "jobs".into(),
-                name: format!("s{number}"),
-                settings,
-                ..CreateSub::default()
-            },
-        );
-    }
+    add_subscriptions(&mut cluster);
     run(
         &mut cluster,
         "raise",
@@ -104,44 +145,7 @@ pub fn apply_all(mut each: impl FnMut(&str, &'static str, u64)) {
     let longest = cluster.relay_of(0, 1, Cargo::Placed);
     run(&mut cluster, "take the longest parcel", 1, longest.into());
 
-    let wide = |number: usize| {
-        let all: Vec<_> = (0..PARTITIONS_MAX)
-            .map(|to| Message {
-                partition: Some(to),
-                ..Message::default()
-            })
-            .collect();
-        let super::PublishTo {
-            lengths,
-            messages,
-            attributes,
-            ..
-        } = super::batch("", &all);
-        super::Parcel {
-            number: 1 + (number * all.len()) as u64,
-            lengths,
-            messages,
-            attributes,
-            ..Default::default()
-        }
-    };
-    let namespace = super::bound(0);
-    let cargo = Cargo::Unplaced.into();
-    let parcels = (0..32).map(wide).collect();
-    run(
-        &mut cluster,
-        "pass on",
-        0,
-        Relay {
-            namespace,
-            source: 3,
-            cargo,
-            queue: "jobs".into(),
-            parcels,
-            floor: 0,
-        }
-        .into(),
-    );
+    run(&mut cluster, "pass on", 0, widest_relay().into());
 
     // The subscriptions of one queue make its publishes expensive.
     let waits = (0..TRANSACTION_PARTS_MAX).map(|number| wait(&number.to_string(), "jobs", 0));
