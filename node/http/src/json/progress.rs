@@ -51,19 +51,22 @@ pub struct Progress {
     failures: Vec<Failure>,
 }
 
-pub fn progress(source: (&str, &str), partition: Option<u32>, peeked: Peeked) -> Progress {
-    let queue = source.0.into();
-    let subscription = source.1.into();
+pub fn progress(
+    queue: &str,
+    subscription: &str,
+    partition: Option<u32>,
+    peeked: Peeked,
+) -> Progress {
     let lease = Lease {
-        queue,
-        subscription,
+        queue: queue.into(),
+        subscription: subscription.into(),
         partition,
         position: peeked.position,
         token: peeked.token,
     };
     let failures = peeked.failures.into_iter();
     Progress {
-        subscription: source.1.into(),
+        subscription: subscription.into(),
         state: match peeked.state {
             read::State::Ready => State::Ready,
             read::State::Leased => State::Leased,

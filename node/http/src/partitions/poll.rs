@@ -81,7 +81,8 @@ struct Poll {
 /// The response of the first partition that has messages, or else the partitions that did not answer.
 pub async fn receive(
     caller: &Caller,
-    (queue, subscription): (String, String),
+    queue: String,
+    subscription: String,
     take: Ask,
     partitions: u32,
     wait: Duration,

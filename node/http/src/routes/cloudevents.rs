@@ -77,7 +77,7 @@ async fn publish_events(
     Path(queue): Path<String>,
     body: MessagesBody,
 ) -> Result<Response> {
-    let messages = match body.media_type().as_str() {
+    let (messages, is_batch) = match body.media_type().as_str() {
         "application/cloudevents+json" => (vec![structured(parse_borrowed(&body.bytes)?)?], false),
         "application/cloudevents-batch+json" => {
             let Batched(events) = parse_borrowed(&body.bytes)?;
@@ -100,7 +100,7 @@ async fn publish_events(
         }
         _ => (vec![binary(&body)?], false),
     };
-    to_queue(&caller, queue, &body.headers, messages).await
+    to_queue(&caller, queue, &body.headers, messages, is_batch).await
 }
 
 fn binary(body: &MessagesBody) -> Result<Message> {

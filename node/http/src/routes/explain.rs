@@ -111,6 +111,28 @@ struct Explanation {
 }
 
 impl Obstacle {
+    fn new(kind: ObstacleKind, count: u64) -> Self {
+        Self {
+            kind,
+            count,
+            ..Self::default()
+        }
+    }
+
+    fn since(self, since_ms: u64) -> Self {
+        Self {
+            since: Time::unless_zero(since_ms),
+            ..self
+        }
+    }
+
+    fn per_header(self, header: String) -> Self {
+        Self {
+            header: unless_default(header),
+            ..self
+        }
+    }
+
     fn at(self, position: u64, key: &[u8], until_ms: u64) -> Self {
         let (key, key_base64) = key_out(key);
         Self {
@@ -132,20 +154,10 @@ impl Obstacle {
 
 fn obstacle(found: Found) -> Obstacle {
     use ObstacleKind as Kind;
-    let of = |kind, count| Obstacle {
-        kind,
-        count,
-        ..Obstacle::default()
-    };
+    let of = Obstacle::new;
     match found {
-        Found::Paused { since_ms } => Obstacle {
-            since: Time::unless_zero(since_ms),
-            ..of(Kind::Paused, 0)
-        },
-        Found::NoConsumer { since_ms } => Obstacle {
-            since: Time::unless_zero(since_ms),
-            ..of(Kind::NoConsumer, 0)
-        },
+        Found::Paused { since_ms } => of(Kind::Paused, 0).since(since_ms),
+        Found::NoConsumer { since_ms } => of(Kind::NoConsumer, 0).since(since_ms),
         Found::Away { consumer, messages } => of(Kind::Away, messages).by(consumer),
         Found::Active { consumer, messages } => of(Kind::Active, messages).by(consumer),
         Found::NoCredit { consumers } => of(Kind::NoCredit, consumers.into()),
@@ -154,38 +166,32 @@ fn obstacle(found: Found) -> Obstacle {
             tenant,
             until_ms,
             messages,
-        } => Obstacle {
-            header: unless_default(header),
-            ..of(Kind::RateLimit, messages).at(0, &tenant, until_ms)
-        },
+        } => of(Kind::RateLimit, messages)
+            .at(0, &tenant, until_ms)
+            .per_header(header),
         Found::ConcurrencyLimit {
             header,
             tenant,
             limit,
             messages,
-        } => {
-            let found = of(Kind::ConcurrencyLimit, messages).at(0, &tenant, 0);
-            Obstacle {
-                header: unless_default(header),
-                limit: Some(limit),
-                ..found
-            }
-        }
+        } => Obstacle {
+            limit: Some(limit),
+            ..of(Kind::ConcurrencyLimit, messages)
+                .at(0, &tenant, 0)
+                .per_header(header)
+        },
         Found::FanIn {
             name,
             done,
             of: children,
             missing,
             until_ms,
-        } => {
-            let found = of(Kind::FanIn, done.into()).at(0, &[], until_ms);
-            Obstacle {
-                name: Some(name),
-                of: Some(children),
-                missing: Some(missing),
-                ..found
-            }
-        }
+        } => Obstacle {
+            name: Some(name),
+            of: Some(children),
+            missing: Some(missing),
+            ..of(Kind::FanIn, done.into()).at(0, &[], until_ms)
+        },
         Found::StepRejected {
             name,
             reason,

@@ -103,16 +103,15 @@ async fn find_messages(
                      messages,
                      is_complete,
                  }: Matches| {
-        let source = (&*queue, &*subscription);
         let partition = caller
             .partition()
             .or_else(|| queues.contains_key(&queue).then_some(0));
         let one = |(peeked, message): (Peeked, _)| Match {
             message: Message::new(peeked.position, peeked.published_at_ms, message),
-            progress: progress(source, partition, peeked),
+            progress: progress(&queue, &subscription, partition, peeked),
         };
         let messages = messages.into_values().map(one).collect();
-        let status = status.map(|found| status::shown(source, partition, found));
+        let status = status.map(|found| status::shown(&queue, &subscription, partition, found));
         let one = SubscriptionMatches {
             queue,
             subscription,

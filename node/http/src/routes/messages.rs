@@ -214,7 +214,8 @@ async fn search(
     let shown = |((peeked, message), size): ((Peeked, _), _)| FoundMessage {
         message: excerpt(peeked.position, peeked.published_at_ms, message, size),
         progress: progress(
-            (&search.queue, &search.subscription),
+            &search.queue,
+            &search.subscription,
             caller.partition(),
             peeked,
         ),
@@ -308,7 +309,8 @@ async fn show_message(
             .await?;
         subscriptions.extend(found.messages.into_iter().map(|(peeked, _)| {
             progress(
-                (&search.queue, &search.subscription),
+                &search.queue,
+                &search.subscription,
                 caller.partition(),
                 peeked,
             )

@@ -155,7 +155,8 @@ pub async fn to_queue(
     caller: &Caller,
     queue: String,
     headers: &HeaderMap,
-    (messages, is_batch): (Vec<Message>, bool),
+    messages: Vec<Message>,
+    is_batch: bool,
 ) -> Result<Response> {
     // To the service, no name means "by subject".
     check_queue_name("queue", &queue)?;
@@ -194,7 +195,8 @@ async fn publish(
     Path(queue): Path<String>,
     body: MessagesBody,
 ) -> Result<Response> {
-    to_queue(&caller, queue, &body.headers, messages(&body)?).await
+    let (messages, is_batch) = messages(&body)?;
+    to_queue(&caller, queue, &body.headers, messages, is_batch).await
 }
 
 /// Publish to every queue with a route for a subject

@@ -136,9 +136,11 @@ async fn receive_from(
     let take = caller
         .again()
         .json(&json!({ "count": count, "lease_ms": lease_ms, "consumer": name }))?;
+    let (queue, subscription) = source;
     let polled = Box::pin(poll::receive(
         &caller,
-        source,
+        queue,
+        subscription,
         take,
         partitions,
         Duration::from_millis(wait_ms),

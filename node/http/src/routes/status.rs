@@ -62,7 +62,12 @@ pub struct MessageStatus {
     result_base64: Option<String>,
 }
 
-pub fn shown(source: (&str, &str), partition: Option<u32>, status: Status) -> MessageStatus {
+pub fn shown(
+    queue: &str,
+    subscription: &str,
+    partition: Option<u32>,
+    status: Status,
+) -> MessageStatus {
     let Status {
         message,
         progress: reported,
@@ -77,7 +82,7 @@ pub fn shown(source: (&str, &str), partition: Option<u32>, status: Status) -> Me
         partition,
         position: message.position,
         published_at: Time(message.published_at_ms),
-        delivery: progress(source, partition, message),
+        delivery: progress(queue, subscription, partition, message),
         outcome,
         finished_at,
         progress: reported,
@@ -100,7 +105,8 @@ async fn message_status(
         wait_ms,
     }): Query<StatusQuery>,
 ) -> Result<Response> {
-    let source = (&*queue, subscription.as_deref().unwrap_or("default"));
+    let subscription = subscription.as_deref().unwrap_or("default");
+    let source = (&*queue, subscription);
     let wait_ms = wait_ms.unwrap_or(0);
     let _counted = if wait_ms > 0 {
         caller.count_connection()?
@@ -128,7 +134,8 @@ async fn message_status(
         )
     };
     caller.large(&shown(
-        source,
+        &queue,
+        subscription,
         caller.partition(),
         found.ok_or_else(unknown)?,
     ))

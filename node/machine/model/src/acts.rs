@@ -1,6 +1,6 @@
 //! The reference model's audit log, which keeps every administrative operation.
 
-use quorate_machine::command::{Act, Command, Condition, Op, Recorded, RequireVersion};
+use quorate_machine::command::{Act, Command, Condition, Op, Recorded, RequireVersion, Transact};
 use quorate_machine::reply::{Outcome, Refusal};
 
 use crate::naive::Naive;
@@ -45,9 +45,6 @@ fn here(namespace: &str) -> String {
 
 fn what(op: &Op) -> Option<(Act, String, String)> {
     let nowhere = String::new();
-    let sub = |queue: &str, name: &str| {
-        format!("{queue}/{}", if name.is_empty() { "default" } else { name })
-    };
     Some(match op {
         Op::CreateQueue(one) => (Act::CreateQueue, here(&one.namespace), one.name.clone()),
         Op::UpdateQueue(one) => (Act::UpdateQueue, here(&one.namespace), one.name.clone()),
@@ -58,51 +55,13 @@ fn what(op: &Op) -> Option<(Act, String, String)> {
             here(&one.namespace),
             one.queue.clone(),
         ),
-        Op::CreateSub(one) => (
-            Act::CreateSubscription,
-            here(&one.namespace),
-            sub(&one.queue, &one.name),
-        ),
-        Op::UpdateSub(one) => (
-            Act::UpdateSubscription,
-            here(&one.namespace),
-            sub(&one.queue, &one.name),
-        ),
-        Op::SetSubOptions(one) => (
-            Act::UpdateSubscription,
-            here(&one.namespace),
-            sub(&one.queue, &one.name),
-        ),
-        Op::DeleteSub(one) => (
-            Act::DeleteSubscription,
-            here(&one.namespace),
-            sub(&one.queue, &one.name),
-        ),
-        Op::Seek(one) => (
-            Act::SeekSubscription,
-            here(&one.namespace),
-            sub(&one.queue, &one.name),
-        ),
-        Op::Pause(one) if one.paused => (
-            Act::PauseSubscription,
-            here(&one.namespace),
-            sub(&one.queue, &one.name),
-        ),
-        Op::Pause(one) => (
-            Act::ResumeSubscription,
-            here(&one.namespace),
-            sub(&one.queue, &one.name),
-        ),
-        Op::Unpark(one) if one.action == 1 => (
-            Act::RedriveMessages,
-            here(&one.namespace),
-            sub(&one.queue, &one.subscription),
-        ),
-        Op::Unpark(one) => (
-            Act::DiscardMessages,
-            here(&one.namespace),
-            sub(&one.queue, &one.subscription),
-        ),
+        Op::CreateSub(_)
+        | Op::UpdateSub(_)
+        | Op::SetSubOptions(_)
+        | Op::DeleteSub(_)
+        | Op::Seek(_)
+        | Op::Pause(_)
+        | Op::Unpark(_) => subscription_act(op)?,
         Op::PutUser(one) if one.user.is_none() => (Act::DeleteUser, nowhere, one.name.clone()),
         Op::PutUser(one) if one.revision == 0 => (Act::CreateUser, nowhere, one.name.clone()),
         Op::PutUser(one) => (Act::UpdateUser, nowhere, one.name.clone()),
@@ -115,23 +74,7 @@ fn what(op: &Op) -> Option<(Act, String, String)> {
         Op::PutNamespace(one) => (Act::UpdateNamespace, nowhere, one.name.clone()),
         Op::PlaceNamespace(one) => (Act::CreateNamespace, nowhere, one.name.clone()),
         Op::RecordAudit(one) => (one.act(), nowhere, one.subject.clone()),
-        Op::Transact(one) => {
-            let put = one.put.first()?;
-            let absent = Condition::Version(RequireVersion {
-                key: put.key.clone(),
-                version: 0,
-            });
-            let act = match one.require.first() {
-                _ if put.delete => Act::DeleteSchedule,
-                Some(first) if first.condition == Some(absent) => Act::CreateSchedule,
-                _ => Act::UpdateSchedule,
-            };
-            (
-                act,
-                here(&one.namespace),
-                put.key.strip_prefix("$schedule/")?.to_owned(),
-            )
-        }
+        Op::Transact(one) => schedule_act(one)?,
         Op::DeclareQueue(one) => (
             Act::CreateQueue,
             here(&one.create.namespace),
@@ -178,4 +121,74 @@ fn what(op: &Op) -> Option<(Act, String, String)> {
             return None;
         }
     })
+}
+
+fn subscription_act(op: &Op) -> Option<(Act, String, String)> {
+    let sub = |queue: &str, name: &str| {
+        format!("{queue}/{}", if name.is_empty() { "default" } else { name })
+    };
+    Some(match op {
+        Op::CreateSub(one) => (
+            Act::CreateSubscription,
+            here(&one.namespace),
+            sub(&one.queue, &one.name),
+        ),
+        Op::UpdateSub(one) => (
+            Act::UpdateSubscription,
+            here(&one.namespace),
+            sub(&one.queue, &one.name),
+        ),
+        Op::SetSubOptions(one) => (
+            Act::UpdateSubscription,
+            here(&one.namespace),
+            sub(&one.queue, &one.name),
+        ),
+        Op::DeleteSub(one) => (
+            Act::DeleteSubscription,
+            here(&one.namespace),
+            sub(&one.queue, &one.name),
+        ),
+        Op::Seek(one) => (
+            Act::SeekSubscription,
+            here(&one.namespace),
+            sub(&one.queue, &one.name),
+        ),
+        Op::Pause(one) if one.paused => (
+            Act::PauseSubscription,
+            here(&one.namespace),
+            sub(&one.queue, &one.name),
+        ),
+        Op::Pause(one) => (
+            Act::ResumeSubscription,
+            here(&one.namespace),
+            sub(&one.queue, &one.name),
+        ),
+        Op::Unpark(one) if one.action == 1 => (
+            Act::RedriveMessages,
+            here(&one.namespace),
+            sub(&one.queue, &one.subscription),
+        ),
+        Op::Unpark(one) => (
+            Act::DiscardMessages,
+            here(&one.namespace),
+            sub(&one.queue, &one.subscription),
+        ),
+        _ => return None,
+    })
+}
+
+/// A transaction is audited only if its first write is to a schedule.
+fn schedule_act(transaction: &Transact) -> Option<(Act, String, String)> {
+    let put = transaction.put.first()?;
+    let absent = Condition::Version(RequireVersion {
+        key: put.key.clone(),
+        version: 0,
+    });
+    let act = match transaction.require.first() {
+        _ if put.delete => Act::DeleteSchedule,
+        Some(first) if first.condition == Some(absent) => Act::CreateSchedule,
+        _ => Act::UpdateSchedule,
+    };
+    let name = put.key.strip_prefix("$schedule/")?;
+    Some((act, here(&transaction.namespace), name.to_owned()))
 }

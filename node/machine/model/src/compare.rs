@@ -24,6 +24,13 @@ use crate::view;
 /// Nothing, or what differs.
 pub type Same = Result<(), String>;
 
+/// Names a queue in the machine's reads. For a partitioned queue, the namespace includes the partition.
+#[derive(Clone, Copy)]
+struct QueueName<'a> {
+    namespace: &'a str,
+    name: &'a str,
+}
+
 pub(crate) fn same<T: PartialEq + Debug>(what: &str, given: &T, expected: &T) -> Same {
     if given == expected {
         return Ok(());
@@ -191,10 +198,11 @@ pub fn reads(store: &impl Read, naive: &Naive) -> Same {
         let bound = queue
             .partitioning
             .map(|row| quorate_terms::partitions::bind(namespace, row.own));
-        let name = (bound.as_deref().unwrap_or(namespace), name);
-        subs(store, naive, name, queue)?;
-        log(store, name, queue)?;
-        let declared = read::declared(store, name.0, name.1).map_err(failed)?;
+        let namespace = bound.as_deref().unwrap_or(namespace);
+        let queue_name = QueueName { namespace, name };
+        subs(store, naive, queue_name, queue)?;
+        log(store, queue_name, queue)?;
+        let declared = read::declared(store, namespace, name).map_err(failed)?;
         let default = queue.subs.get("default").map(|sub| sub.id);
         let consumers = naive
             .active(queue.id)
@@ -205,16 +213,16 @@ pub fn reads(store: &impl Read, naive: &Naive) -> Same {
             &(&declared.options, declared.consumers),
             &(&queue.declared.options, consumers),
         )?;
-        traces(store, name, queue)?;
+        traces(store, queue_name, queue)?;
         for (sub_name, sub) in &queue.subs {
-            let stat = uncompressed(read::stat(store, name.0, name.1, sub_name).map_err(failed)?);
+            let stat = uncompressed(read::stat(store, namespace, name, sub_name).map_err(failed)?);
             same(
                 &format!("figures of {path}/{sub_name}"),
                 &stat,
                 &view::stat(queue, sub, naive),
             )?;
-            attached(store, naive, name, sub_name, sub)?;
-            peeks(store, naive, name, sub_name, queue, sub, None)?;
+            attached(store, naive, queue_name, sub_name, sub)?;
+            peeks(store, naive, queue_name, sub_name, queue, sub, None)?;
             for state in [
                 State::Ready,
                 State::Leased,
@@ -222,10 +230,10 @@ pub fn reads(store: &impl Read, naive: &Naive) -> Same {
                 State::Retrying,
                 State::Parked,
             ] {
-                peeks(store, naive, name, sub_name, queue, sub, Some(state))?;
+                peeks(store, naive, queue_name, sub_name, queue, sub, Some(state))?;
             }
             held(store, naive, sub)?;
-            statuses(store, naive, name, sub_name, (queue, sub))?;
+            statuses(store, naive, queue_name, sub_name, queue, sub)?;
         }
     }
     namespaces(store, naive)?;
@@ -255,28 +263,29 @@ pub fn reads(store: &impl Read, naive: &Naive) -> Same {
 fn statuses(
     store: &impl Read,
     naive: &Naive,
-    (namespace, queue): (&str, &str),
-    name: &str,
-    of: (&Queue, &Sub),
+    QueueName { namespace, name }: QueueName<'_>,
+    sub_name: &str,
+    queue: &Queue,
+    sub: &Sub,
 ) -> Same {
     same(
         "options",
-        &read::sub_options(store, namespace, queue, name).map_err(failed)?,
-        &of.1.options,
+        &read::sub_options(store, namespace, name, sub_name).map_err(failed)?,
+        &sub.options,
     )?;
-    let ids: BTreeSet<&str> =
-        of.1.rows
-            .iter()
-            .map(|row| &*row.id)
-            .filter(|id| !id.is_empty())
-            .collect();
+    let ids: BTreeSet<&str> = sub
+        .rows
+        .iter()
+        .map(|row| &*row.id)
+        .filter(|id| !id.is_empty())
+        .collect();
     // What is not scanned yet may turn out to be gone.
-    for id in ids.into_iter().filter(|_| !of.1.is_behind()) {
-        let found = read::status(store, namespace, (queue, name), id).map_err(failed)?;
+    for id in ids.into_iter().filter(|_| !sub.is_behind()) {
+        let found = read::status(store, namespace, (name, sub_name), id).map_err(failed)?;
         same(
-            &format!("the status of {id:?} in {queue}/{name}"),
+            &format!("the status of {id:?} in {name}/{sub_name}"),
             &found,
-            &naive.status(of, id),
+            &naive.status((queue, sub), id),
         )?;
     }
     Ok(())
@@ -481,11 +490,11 @@ fn held(store: &impl Read, naive: &Naive, sub: &Sub) -> Same {
 fn attached(
     store: &impl Read,
     naive: &Naive,
-    (namespace, queue): (&str, &str),
-    name: &str,
+    QueueName { namespace, name }: QueueName<'_>,
+    sub_name: &str,
     sub: &Sub,
 ) -> Same {
-    let listed = read::consumers_of(store, namespace, queue, name).map_err(failed)?;
+    let listed = read::consumers_of(store, namespace, name, sub_name).map_err(failed)?;
     let given = listed.into_iter().map(|one| {
         (
             one.consumer,
@@ -516,7 +525,11 @@ fn attached(
     });
     let given: Vec<_> = given.collect();
     let expected: Vec<_> = expected.collect();
-    same(&format!("consumers of {queue}/{name}"), &given, &expected)
+    same(
+        &format!("consumers of {name}/{sub_name}"),
+        &given,
+        &expected,
+    )
 }
 
 /// The model stores plain messages. The machine's own checks verify the compressed sizes.
@@ -558,7 +571,12 @@ fn queues_of(store: &impl Read, naive: &Naive, namespace: &str) -> Same {
     same("queues", &(listed, more), &(expected, false))
 }
 
-fn subs(store: &impl Read, naive: &Naive, (namespace, name): (&str, &str), queue: &Queue) -> Same {
+fn subs(
+    store: &impl Read,
+    naive: &Naive,
+    QueueName { namespace, name }: QueueName<'_>,
+    queue: &Queue,
+) -> Same {
     let mut listed = read::subs(store, namespace, name).map_err(failed)?;
     listed
         .iter_mut()
@@ -578,7 +596,7 @@ fn subs(store: &impl Read, naive: &Naive, (namespace, name): (&str, &str), queue
 }
 
 /// What the trace says of some messages, in each subscription that is still there.
-fn traces(store: &impl Read, (namespace, name): (&str, &str), queue: &Queue) -> Same {
+fn traces(store: &impl Read, QueueName { namespace, name }: QueueName<'_>, queue: &Queue) -> Same {
     let trace_bytes = queue.settings.trace_bytes;
     let step = queue.messages.len() / 5 + 1;
     for position in queue
@@ -632,7 +650,7 @@ fn traces(store: &impl Read, (namespace, name): (&str, &str), queue: &Queue) -> 
 }
 
 /// What a queue stores, and what is missing of it, from the first position on.
-fn log(store: &impl Read, (namespace, name): (&str, &str), queue: &Queue) -> Same {
+fn log(store: &impl Read, QueueName { namespace, name }: QueueName<'_>, queue: &Queue) -> Same {
     if queue.is_unswept {
         return Ok(());
     }
@@ -682,7 +700,7 @@ fn log(store: &impl Read, (namespace, name): (&str, &str), queue: &Queue) -> Sam
 fn peeks(
     store: &impl Read,
     naive: &Naive,
-    (namespace, name): (&str, &str),
+    QueueName { namespace, name }: QueueName<'_>,
     sub_name: &str,
     queue: &Queue,
     sub: &Sub,

@@ -412,10 +412,11 @@ impl Naive {
     /// Fits messages to a queue, and publishes them.
     pub(crate) fn deliver(
         &mut self,
-        to: (&str, &str),
+        namespace: &str,
+        name: &str,
         messages: &[Message],
     ) -> Result<Vec<PositionRun>, Refusal> {
-        let queue = self.whole_queue(to.0, to.1)?;
+        let queue = self.whole_queue(namespace, name)?;
         let settings = queue.settings;
         let options = &queue.declared.options;
         let fitted = |given: &Message| {
@@ -442,7 +443,7 @@ impl Naive {
             Bytes::from(one.encode_to_vec())
         };
         let messages: Vec<Bytes> = messages.iter().map(fitted).collect();
-        self.publish_to(to, &messages, 0)
+        self.publish_to(namespace, name, &messages, 0)
     }
 
     /// The indexes, from `first` on, of the messages that a stopped binding would miss, if that is tolerated.
@@ -524,11 +525,10 @@ impl Naive {
         let mut queues = Vec::from_iter(queues);
         queues.sort_by_key(|(queue, _)| is_plain(self, queue));
         for (at, (queue, (indexes, messages))) in queues.into_iter().enumerate() {
-            let to = (namespace, queue.as_str());
             let singly = indexes.iter().any(|index| shared.contains(index));
             if is_plain(self, &queue) && (at >= self.copies_at_once() || !self.deferred.is_empty())
             {
-                match self.defer(to, &messages, singly) {
+                match self.defer(namespace, &queue, &messages, singly) {
                     Ok(()) => done.fan_out = 1,
                     Err(_) if tolerates => done.rejected.extend(indexes),
                     Err(refusal) => return Err(refusal),
@@ -536,11 +536,11 @@ impl Naive {
                 continue;
             }
             let mut positions = Vec::new();
-            match (!singly).then(|| self.deliver(to, &messages)) {
+            match (!singly).then(|| self.deliver(namespace, &queue, &messages)) {
                 Some(together) if together.is_ok() || !tolerates => positions = together?,
                 _ => {
                     for (index, message) in indexes.into_iter().zip(messages) {
-                        match self.deliver(to, &[message]) {
+                        match self.deliver(namespace, &queue, &[message]) {
                             Err(_) if tolerates => done.rejected.push(index),
                             placed => positions.extend(placed?),
                         }

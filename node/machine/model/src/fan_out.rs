@@ -50,7 +50,8 @@ impl Naive {
     /// Leaves published messages for a queue to later entries.
     pub(crate) fn defer(
         &mut self,
-        (namespace, name): (&str, &str),
+        namespace: &str,
+        name: &str,
         messages: &[Message],
         singly: bool,
     ) -> Result<(), Refusal> {
@@ -191,7 +192,7 @@ impl Naive {
         } else {
             Source::Rule
         };
-        match self.with_source(source, |own| own.deliver((namespace, name), messages)) {
+        match self.with_source(source, |own| own.deliver(namespace, name, messages)) {
             Ok(_) => Sent::Stored,
             Err(_) if !self.has_outboxes => Sent::Dropped("a queue rejected it"),
             Err(Refusal::Invalid { .. }) => Sent::Blocked(Blocked::Unsuitable),

@@ -299,7 +299,7 @@ impl Naive {
         let bytes = [Bytes::from(copy.encode_to_vec())];
         let stored = self.with_source(Source::Rule, |own| match passes {
             true => own.pass(namespace, to, &bytes),
-            false => own.publish_to((namespace, to), &bytes, 0),
+            false => own.publish_to(namespace, to, &bytes, 0),
         });
         match stored {
             Ok(_) => Sent::Stored,

@@ -32,16 +32,11 @@ impl Sub {
 
     /// Remembers why a message failed, if that was said.
     pub(crate) fn note(&mut self, position: u64, reason: &str, now_ms: u64) {
-        self.note_failure(position, (reason, ""), now_ms);
+        self.note_failure(position, reason, "", now_ms);
     }
 
     /// The same with a stack trace, which replaces the earlier one.
-    pub(crate) fn note_failure(
-        &mut self,
-        position: u64,
-        (reason, stack): (&str, &str),
-        now_ms: u64,
-    ) {
+    pub(crate) fn note_failure(&mut self, position: u64, reason: &str, stack: &str, now_ms: u64) {
         if reason.is_empty() && stack.is_empty() {
             return;
         }

@@ -13,6 +13,7 @@ use quorate_machine::work::Kind;
 use crate::fields;
 use crate::naive::{At, Consumer, Ends, Naive, Queue, Sub, invalid, take_first};
 use crate::namespaces::{check, path};
+use crate::subs::NewSub;
 
 /// Names of deleted queues that are remembered one by one.
 const TOMBSTONES_MAX: usize = 100_000;
@@ -87,8 +88,15 @@ impl Naive {
             kind: StartKind::Latest.into(),
             at: 0,
         };
-        let kept = (settings, filter, command.forward.clone(), self.owner);
-        row.add_sub((&command.name, "default"), kept, &start, now_ms, &mut None)?;
+        let default = NewSub {
+            queue: &command.name,
+            name: "default",
+            settings,
+            filter,
+            forward: command.forward.clone(),
+            owner: self.owner,
+        };
+        row.add_sub(default, &start, now_ms, &mut None)?;
         self.queues.insert(path, row);
         Ok(Reply::QueueCreated {
             settings,

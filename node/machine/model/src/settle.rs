@@ -9,7 +9,22 @@ use twox_hash::XxHash3_64;
 use crate::fields;
 use crate::naive::{At, Naive, Sub};
 
+/// What a subscription needs from the rest of the state to settle leases.
+pub(crate) struct SettleContext {
+    /// The consumers that discard what they park.
+    discarding: Vec<u64>,
+    /// The entry has version 6 or later.
+    is_current: bool,
+}
+
 impl Naive {
+    pub(crate) fn settle_context(&self) -> SettleContext {
+        SettleContext {
+            discarding: self.discarding(),
+            is_current: self.has_outboxes,
+        }
+    }
+
     pub(crate) fn settle(&mut self, command: &Settle) -> Outcome {
         let row = self
             .consumers
@@ -55,18 +70,11 @@ impl Naive {
                 let reason = (range.reason as usize)
                     .checked_sub(1)
                     .and_then(|at| command.reasons.get(at));
-                let discarding = self.discarding();
-                let is_current = self.has_outboxes;
+                let context = self.settle_context();
                 let sub = self.sub_of(queue, sub);
                 let held = sub.judge(command.consumer, range, &mut refused);
                 let reason = reason.map_or("", String::as_str);
-                left.extend(sub.carry_out(
-                    range,
-                    &held,
-                    (reason, &discarding, is_current),
-                    now_ms,
-                    &mut effects,
-                ));
+                left.extend(sub.carry_out(range, &held, reason, &context, now_ms, &mut effects));
             }
         }
         let revoked = effects.iter().filter_map(|effect| match effect {
@@ -131,23 +139,24 @@ impl Sub {
         &mut self,
         range: &SettleRange,
         held: &[u64],
-        (reason, discarding, is_current): (&str, &[u64], bool),
+        reason: &str,
+        context: &SettleContext,
         now_ms: u64,
         effects: &mut Vec<Effect>,
     ) -> Vec<Left> {
         let mut back = Vec::new();
         let mut left = Vec::new();
-        let failure = reason
+        let (reason, stack) = reason
             .split_once('\0')
-            .filter(|_| is_current)
+            .filter(|_| context.is_current)
             .unwrap_or((reason, ""));
         for position in held {
             match range.outcome() {
                 To::Unspecified | To::Extend => {}
                 To::Ack => self.trace(*position, EventKind::Acknowledged, ""),
                 To::Release => self.trace(*position, EventKind::Released, ""),
-                To::Retry => self.trace(*position, EventKind::Failed, failure.0),
-                To::Park => self.trace(*position, EventKind::Parked, failure.0),
+                To::Retry => self.trace(*position, EventKind::Failed, reason),
+                To::Park => self.trace(*position, EventKind::Parked, reason),
             }
             let went = match range.outcome() {
                 To::Unspecified => panic!("such a range is refused"),
@@ -175,12 +184,12 @@ impl Sub {
                     now_ms,
                 ),
                 To::Release => self.go_back(*position, At::Ready, now_ms),
-                To::Retry if range.delay_ms == 1 && is_current => {
-                    self.note_failure(*position, failure, now_ms);
+                To::Retry if range.delay_ms == 1 && context.is_current => {
+                    self.note_failure(*position, reason, stack, now_ms);
                     self.fail(*position, At::Ready, now_ms)
                 }
                 To::Retry => {
-                    self.note_failure(*position, failure, now_ms);
+                    self.note_failure(*position, reason, stack, now_ms);
                     let delay_ms = match range.delay_ms {
                         0 => self.backoff_ms(*position, range.first_token, now_ms),
                         given => given,
@@ -194,8 +203,9 @@ impl Sub {
                     )
                 }
                 To::Park => {
-                    self.note_failure(*position, failure, now_ms);
+                    self.note_failure(*position, reason, stack, now_ms);
                     let at = self.row(*position).at;
+                    let discarding = &context.discarding;
                     let discards =
                         matches!(at, At::Leased { consumer, .. } if discarding.contains(&consumer));
                     self.park_on_demand(*position, discards)

@@ -22,6 +22,16 @@ const SUBSCRIPTIONS_MAX: usize = 256;
 /// How far ahead of the cluster's clock a start may be.
 const START_AHEAD_MS_MAX: u64 = 60_000;
 
+/// A subscription to create, with validated settings.
+pub(crate) struct NewSub<'a> {
+    pub(crate) queue: &'a str,
+    pub(crate) name: &'a str,
+    pub(crate) settings: Settings,
+    pub(crate) filter: Option<Filter>,
+    pub(crate) forward: Forward,
+    pub(crate) owner: u64,
+}
+
 impl Sub {
     /// A message is there, and not looked at.
     pub(crate) fn note_new(&mut self, message: &Message) {
@@ -134,8 +144,7 @@ impl Queue {
 
     pub(crate) fn add_sub(
         &mut self,
-        (queue, name): (&str, &str),
-        (settings, filter, forward, owner): (Settings, Option<Filter>, Forward, u64),
+        new: NewSub<'_>,
         start: &Start,
         now_ms: u64,
         told: &mut Option<Vec<Step>>,
@@ -146,11 +155,11 @@ impl Queue {
             namespace: self.namespace,
             queue: self.id,
             id: self.last_sub,
-            settings,
-            filter,
-            forward,
-            owner,
-            names: (queue.into(), name.into()),
+            settings: new.settings,
+            filter: new.filter,
+            forward: new.forward,
+            owner: new.owner,
+            names: (new.queue.into(), new.name.into()),
             given_up: Vec::new(),
             dead_letters: false,
             single_active: false,
@@ -174,7 +183,7 @@ impl Queue {
             traced: Vec::new(),
         };
         self.look_from(&mut sub, start, now_ms, told);
-        self.subs.insert(name.into(), sub);
+        self.subs.insert(new.name.into(), sub);
         Ok(())
     }
 }
@@ -318,9 +327,15 @@ impl Naive {
         }
         queue.resolve(&command.start, now_ms)?;
         check("subscriptions", held + 1, space.quotas.subscriptions)?;
-        let names = (command.queue.as_str(), command.name.as_str());
-        let kept = (settings, filter, command.forward.clone(), owner);
-        let added = queue.add_sub(names, kept, &command.start, now_ms, &mut told);
+        let new = NewSub {
+            queue: &command.queue,
+            name: &command.name,
+            settings,
+            filter,
+            forward: command.forward.clone(),
+            owner,
+        };
+        let added = queue.add_sub(new, &command.start, now_ms, &mut told);
         self.told = told;
         added.map(|()| Reply::SubCreated {
             settings,

@@ -207,7 +207,7 @@ impl Naive {
             "" => self.route(namespace, nth, &messages)?,
             _ => {
                 self.unless_deferred(namespace, queue)?;
-                placed(self.publish_to((namespace, queue), &messages, *attributes)?)
+                placed(self.publish_to(namespace, queue, &messages, *attributes)?)
             }
         };
         done.published.extend(published);
@@ -280,8 +280,7 @@ impl Naive {
         let now_ms = self.now_ms;
         let mut effects = Vec::new();
         let leaving: Vec<u64> = self.leaving.keys().copied().collect();
-        let discarding = self.discarding();
-        let is_current = self.has_outboxes;
+        let context = self.settle_context();
         let sub = self
             .queue(&command.namespace, &lease.queue)?
             .sub(&lease.subscription)?;
@@ -298,7 +297,8 @@ impl Naive {
         sub.carry_out(
             &lease.range,
             &held,
-            (reason.map_or("", String::as_str), &discarding, is_current),
+            reason.map_or("", String::as_str),
+            &context,
             now_ms,
             &mut effects,
         );
@@ -313,7 +313,8 @@ impl Naive {
 
     pub(crate) fn publish_to(
         &mut self,
-        (namespace, name): (&str, &str),
+        namespace: &str,
+        name: &str,
         messages: &[Bytes],
         attributes: u32,
     ) -> Result<Vec<PositionRun>, Refusal> {
@@ -375,7 +376,7 @@ impl Naive {
                     .iter()
                     .fold(0, |all, bytes| all | attributes(&content(bytes)));
                 self.unless_deferred(namespace, &queue)?;
-                let positions = self.publish_to((namespace, &queue), &some, attributes)?;
+                let positions = self.publish_to(namespace, &queue, &some, attributes)?;
                 placed.push(Placed {
                     queue,
                     positions,

@@ -49,8 +49,10 @@ impl Naive {
         any_of: &[Permission],
         on: (Resource, &str),
     ) -> bool {
+        let (resource, name) = on;
         let mut known = self.users.values().filter(|known| known.id == owner);
-        owner == 0 || known.any(|known| permits(&known.user.grants, namespace, any_of, on))
+        owner == 0
+            || known.any(|known| permits(&known.user.grants, namespace, any_of, resource, name))
     }
 
     /// The same for topology. What a deleted user could do last goes on while its living heir may do it.
@@ -72,7 +74,7 @@ impl Naive {
             .take(16)
             .find(|user| self.users.values().any(|known| known.id == *user));
         any_of.iter().any(|one| {
-            permits(grants, namespace, &[*one], on)
+            permits(grants, namespace, &[*one], Resource::Queue, name)
                 && self.may(living.unwrap_or(0), namespace, &[*one], on)
         })
     }
@@ -124,13 +126,19 @@ impl Naive {
     }
 }
 
-fn permits(grants: &[Grant], namespace: &str, any_of: &[Permission], on: (Resource, &str)) -> bool {
+fn permits(
+    grants: &[Grant],
+    namespace: &str,
+    any_of: &[Permission],
+    resource: Resource,
+    name: &str,
+) -> bool {
     let namespace = crate::partitions::plain(namespace);
-    let matches = |grant: &Grant| match (on, grant.pattern.strip_suffix(ALL)) {
-        ((resource, _), _) if resource != grant.resource() => false,
-        ((Resource::Subject, subject), _) => is_route(&grant.pattern, subject),
-        ((_, name), Some(prefix)) => name.starts_with(prefix),
-        ((_, name), None) => name == grant.pattern,
+    let matches = |grant: &Grant| match (resource, grant.pattern.strip_suffix(ALL)) {
+        _ if resource != grant.resource() => false,
+        (Resource::Subject, _) => is_route(&grant.pattern, name),
+        (_, Some(prefix)) => name.starts_with(prefix),
+        (_, None) => name == grant.pattern,
     };
     let mut here = grants
         .iter()

@@ -256,11 +256,11 @@ impl Naive {
                     .iter()
                     .map(|it| Message::decode(it.clone()).unwrap_or_default()),
             );
-            return self.deliver((namespace, name), &decoded).map(|_| true);
+            return self.deliver(namespace, name, &decoded).map(|_| true);
         }
         // A queue without priorities still takes them: their publisher can no longer be refused.
         self.transit.is_joining = parcel.is_join;
-        let stored = self.publish_to((namespace, name), messages, 0);
+        let stored = self.publish_to(namespace, name, messages, 0);
         self.transit.is_joining = false;
         stored.map(|_| true)
     }

@@ -268,7 +268,7 @@ impl Naive {
             });
             let positions = match self.passes(&command.namespace, queue) {
                 true => self.pass(&command.namespace, queue, &batch)?,
-                false => self.publish_to((&command.namespace, queue), &batch, attributes)?,
+                false => self.publish_to(&command.namespace, queue, &batch, attributes)?,
             };
             placed.push(Placed {
                 queue: queue.clone(),
