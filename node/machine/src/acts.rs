@@ -70,7 +70,7 @@ pub(crate) fn unpark(op: &Unpark) -> Option<AuditEvent<'_>> {
 pub(crate) fn put_user(op: &PutUser) -> Option<AuditEvent<'_>> {
     let acts = [Act::CreateUser, Act::UpdateUser, Act::DeleteUser];
     Some((
-        change(op.revision == 0, op.user.is_none(), acts),
+        select_act(op.revision == 0, op.user.is_none(), acts),
         "",
         op.name.clone(),
     ))
@@ -83,7 +83,7 @@ pub(crate) fn put_namespace(op: &PutNamespace) -> Option<AuditEvent<'_>> {
         Act::DeleteNamespace,
     ];
     Some((
-        change(op.revision == 0, op.quotas.is_none(), acts),
+        select_act(op.revision == 0, op.quotas.is_none(), acts),
         "",
         op.name.clone(),
     ))
@@ -103,10 +103,10 @@ pub(crate) fn schedule(op: &Transact) -> Option<AuditEvent<'_>> {
         Act::UpdateSchedule,
         Act::DeleteSchedule,
     ];
-    on_queue(change(is_new, put.delete, acts), &op.namespace, name)
+    on_queue(select_act(is_new, put.delete, acts), &op.namespace, name)
 }
 
-fn change(is_new: bool, is_gone: bool, [create, update, delete]: [Act; 3]) -> Act {
+fn select_act(is_new: bool, is_gone: bool, [create, update, delete]: [Act; 3]) -> Act {
     match (is_new, is_gone) {
         (_, true) => delete,
         (true, false) => create,

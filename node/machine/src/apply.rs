@@ -65,7 +65,7 @@ pub fn apply_as<S: Store>(
     store: &mut S,
     entry: &Bytes,
 ) -> Result<Applied, ApplyError> {
-    within(
+    apply_entry(
         versions,
         store,
         entry,
@@ -80,10 +80,10 @@ pub fn apply_within<S: Store>(
     entry: &Bytes,
     rows_max: u64,
 ) -> Result<Applied, ApplyError> {
-    within(Versions::OWN, store, entry, rows_max)
+    apply_entry(Versions::OWN, store, entry, rows_max)
 }
 
-fn within<S: Store>(
+fn apply_entry<S: Store>(
     versions: Versions,
     store: &mut S,
     entry: &Bytes,
@@ -91,7 +91,7 @@ fn within<S: Store>(
 ) -> Result<Applied, ApplyError> {
     let batch = match versions::read_stored(versions, entry) {
         Ok(batch) => batch,
-        Err(_) if planted(Bug::UnreadableSkipped) => return Ok(skipped(store)?),
+        Err(_) if planted(Bug::UnreadableSkipped) => return Ok(skipped_entry(store)?),
         Err(unreadable) => return Err(unreadable.into()),
     };
     let mut tx = Tx::begin(store, batch.time_ms, Budget { rows_max })?;
@@ -107,7 +107,7 @@ fn within<S: Store>(
         let act = audit_record(by, &op, tx.version);
         tx.caller = caller.map_or(0, |caller| caller.user);
         let outcome = match is_permitted(&mut tx, caller)? {
-            true => carry_out(&mut tx, op)?,
+            true => apply_command(&mut tx, op)?,
             false => Err(Refusal::AccessChanged),
         };
         if let Some(act) = act {
@@ -175,7 +175,7 @@ fn is_permitted<S: Store>(tx: &mut Tx<'_, S>, caller: Option<Caller>) -> Result<
 }
 
 /// The result of an unreadable entry under [`Bug::UnreadableSkipped`].
-fn skipped(store: &impl Read) -> Result<Applied, StoreError> {
+fn skipped_entry(store: &impl Read) -> Result<Applied, StoreError> {
     let next_deadline_ms = time::next_deadline_ms(store)?;
     let replies = Vec::new();
     let effects = Vec::new();
@@ -207,7 +207,7 @@ fn validate(op: &Op, version: u32) -> Result<(), Refusal> {
     }
 }
 
-fn carry_out<S: Store>(tx: &mut Tx<'_, S>, op: Op) -> Result<Outcome, StoreError> {
+fn apply_command<S: Store>(tx: &mut Tx<'_, S>, op: Op) -> Result<Outcome, StoreError> {
     if let Err(refusal) = validate(&op, tx.version) {
         return Ok(Err(refusal));
     }

@@ -27,7 +27,7 @@ pub(crate) struct Digested<'a, S> {
     memos: RefCell<Vec<Memo>>,
     /// Caches whether the garbage table is empty, as it usually is, because each kind of pending
     /// work is looked up separately. `None` until the first lookup.
-    nothing_left: Cell<Option<bool>>,
+    garbage_empty: Cell<Option<bool>>,
     /// The sum at [`Digested::begin`], while writes can be rolled back.
     sum_before: Option<u128>,
     undo: Undo,
@@ -48,7 +48,7 @@ struct Memo {
 
 impl Memo {
     /// Whether a write to `key` invalidates this cached row.
-    fn is_about(&self, key: &[u8]) -> bool {
+    fn is_invalidated_by(&self, key: &[u8]) -> bool {
         self.key[..] <= *key && *key < self.until[..]
     }
 }
@@ -62,7 +62,7 @@ impl<'a, S: Store> Digested<'a, S> {
             scratch: Vec::new(),
             touched: Cell::new(0),
             memos: RefCell::default(),
-            nothing_left: Cell::new(None),
+            garbage_empty: Cell::new(None),
             sum_before: None,
             undo: Undo::default(),
         })
@@ -84,16 +84,18 @@ impl<'a, S: Store> Digested<'a, S> {
     }
 
     /// Invalidates the cached lookups that a write to `key` affects.
-    fn forget(&self, key: &[u8]) {
+    fn invalidate(&self, key: &[u8]) {
         if key.first() == Some(&(Table::Chunk as u8)) {
-            self.memos.borrow_mut().retain(|memo| !memo.is_about(key));
+            self.memos
+                .borrow_mut()
+                .retain(|memo| !memo.is_invalidated_by(key));
         } else if key.first() == Some(&(Table::Garbage as u8)) {
-            self.nothing_left.set(Some(false));
+            self.garbage_empty.set(Some(false));
         }
     }
 
     /// Whether `from..to` lies within the garbage table and that table is empty.
-    fn is_nothing_left(&self, from: &[u8], to: &[u8]) -> Result<bool, StoreError> {
+    fn is_garbage_empty(&self, from: &[u8], to: &[u8]) -> Result<bool, StoreError> {
         if from.first() != Some(&(Table::Garbage as u8)) {
             return Ok(false);
         }
@@ -102,11 +104,11 @@ impl<'a, S: Store> Digested<'a, S> {
         if to > &end[..] {
             return Ok(false);
         }
-        if let Some(known) = self.nothing_left.get() {
+        if let Some(known) = self.garbage_empty.get() {
             return Ok(known);
         }
         let nothing = self.store.first(&all, &end)?.is_none();
-        self.nothing_left.set(Some(nothing));
+        self.garbage_empty.set(Some(nothing));
         Ok(nothing)
     }
 
@@ -133,8 +135,8 @@ impl<'a, S: Store> Digested<'a, S> {
         }
         self.add(key, &value);
         self.touch(value.len());
-        self.forget(key);
-        self.note(key, old);
+        self.invalidate(key);
+        self.save_old_value(key, old);
         self.store.put(key, value)
     }
 
@@ -156,7 +158,7 @@ impl<'a, S: Store> Digested<'a, S> {
     pub(crate) fn insert(&mut self, key: &Key, value: Bytes) -> Result<(), StoreError> {
         // Read errors are left for the store to report.
         if CHECKS_WRITES && matches!(self.store.get_for_check(key), Ok(Some(_))) {
-            return Err(contradiction("already exists", key));
+            return Err(corruption_error("already exists", key));
         }
         self.replace(key, None, value)
     }
@@ -177,20 +179,20 @@ impl<'a, S: Store> Digested<'a, S> {
                 .get_for_check(key)
                 .is_ok_and(|row| row.is_none_or(|row| row != old))
         {
-            return Err(contradiction("has an unexpected value", key));
+            return Err(corruption_error("has an unexpected value", key));
         }
         self.subtract(key, old);
         self.touch(old.len());
-        self.forget(key);
-        self.note(key, Some(old));
+        self.invalidate(key);
+        self.save_old_value(key, Some(old));
         self.store.delete(key)
     }
 
     /// Removes a body row without reading it, since the digest excludes bodies. After
-    /// [`Digested::begin`], the removal is deferred until [`Digested::keep`]; no other row refers
+    /// [`Digested::begin`], the removal is deferred until [`Digested::commit`]; no other row refers
     /// to the body by then.
     pub(crate) fn forget_body(&mut self, key: &Key) -> Result<(), StoreError> {
-        assert!(!(CHECKS_WRITES && counted(key)));
+        assert!(!(CHECKS_WRITES && is_digested(key)));
         self.touch(0);
         if self.sum_before.is_some() {
             self.undo.forget_body(key);
@@ -205,25 +207,25 @@ impl<'a, S: Store> Digested<'a, S> {
     }
 
     /// Commits the writes since [`Digested::begin`].
-    pub(crate) fn keep(&mut self) -> Result<(), StoreError> {
+    pub(crate) fn commit(&mut self) -> Result<(), StoreError> {
         self.sum_before = None;
-        self.undo.keep(self.store)
+        self.undo.commit(self.store)
     }
 
     /// Rolls back the writes since [`Digested::begin`].
-    pub(crate) fn take_back(&mut self) -> Result<(), StoreError> {
+    pub(crate) fn roll_back(&mut self) -> Result<(), StoreError> {
         let Some(sum) = self.sum_before.take() else {
             return Ok(());
         };
         self.memos.borrow_mut().clear();
         self.sum = sum;
-        self.undo.take_back(self.store)
+        self.undo.roll_back(self.store)
     }
 
     /// Saves a row's old value in the undo log, if writes are being recorded.
-    fn note(&mut self, key: &Key, old: Option<&[u8]>) {
+    fn save_old_value(&mut self, key: &Key, old: Option<&[u8]>) {
         if self.sum_before.is_some() {
-            self.undo.note(key, old);
+            self.undo.save_old_value(key, old);
         }
     }
 
@@ -236,7 +238,7 @@ impl<'a, S: Store> Digested<'a, S> {
     }
 
     fn add(&mut self, key: &Key, value: &[u8]) {
-        if counted(key) {
+        if is_digested(key) {
             self.sum = self
                 .sum
                 .wrapping_add(row_hash(&mut self.scratch, key, value));
@@ -244,7 +246,7 @@ impl<'a, S: Store> Digested<'a, S> {
     }
 
     fn subtract(&mut self, key: &Key, value: &[u8]) {
-        if counted(key) {
+        if is_digested(key) {
             self.sum = self
                 .sum
                 .wrapping_sub(row_hash(&mut self.scratch, key, value));
@@ -260,7 +262,7 @@ impl<S: Store> Read for Digested<'_, S> {
     }
 
     fn first(&self, from: &[u8], to: &[u8]) -> Result<Option<(Bytes, Bytes)>, StoreError> {
-        let found = if self.is_nothing_left(from, to)? {
+        let found = if self.is_garbage_empty(from, to)? {
             None
         } else {
             self.store.first(from, to)?
@@ -296,7 +298,7 @@ impl<S: Store> Read for Digested<'_, S> {
     }
 }
 
-fn counted(key: &[u8]) -> bool {
+fn is_digested(key: &[u8]) -> bool {
     key.first() != Some(&(Table::Body as u8)) && key != &key::digest()[..]
 }
 
@@ -330,7 +332,7 @@ pub struct Recount {
 impl Recount {
     /// Adds a row to the digest.
     pub fn add(&mut self, key: &[u8], value: &[u8]) {
-        if counted(key) {
+        if is_digested(key) {
             self.sum = self
                 .sum
                 .wrapping_add(row_hash(&mut self.scratch, key, value));
@@ -359,7 +361,7 @@ pub fn recount(store: &impl Read) -> Result<[u8; 16], StoreError> {
 
 /// The error for inconsistent rows. Either the disk returned a stale row, which no checksum
 /// detects, or the state machine has a bug.
-fn contradiction(what: &str, key: &Key) -> StoreError {
+fn corruption_error(what: &str, key: &Key) -> StoreError {
     StoreError(format!(
         "corrupt state: record {} {what}",
         key.escape_ascii()

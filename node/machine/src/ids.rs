@@ -130,8 +130,8 @@ fn is_in_queue<S: Store>(
 /// The encoded size of a (position, id) pair.
 pub(crate) const PAIR_BYTES: usize = 24;
 
-/// Encodes positions and ids for [`forget_some`].
-pub(crate) fn pairs(ids: impl Iterator<Item = (u64, u128)>) -> Bytes {
+/// Encodes positions and ids for [`remove_pairs`].
+pub(crate) fn encode_pairs(ids: impl Iterator<Item = (u64, u128)>) -> Bytes {
     let mut pairs = BytesMut::new();
     for (position, id) in ids {
         pairs.put_u64(position);
@@ -142,21 +142,21 @@ pub(crate) fn pairs(ids: impl Iterator<Item = (u64, u128)>) -> Bytes {
 
 /// Removes the id rows of a deleted chunk, or leaves that to ticks if it exceeds the work budget.
 /// Leftover rows are harmless, because they point to messages that are no longer in the queue.
-pub(crate) fn forget<S: Store>(
+pub(crate) fn remove_chunk_ids<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     chunk: &Chunk,
 ) -> Result<(), StoreError> {
-    let pairs = pairs(chunk.ids());
-    if tx.room(2) < (pairs.len() / PAIR_BYTES) as u64 {
+    let pairs = encode_pairs(chunk.ids());
+    if tx.budget_for(2) < (pairs.len() / PAIR_BYTES) as u64 {
         return tx.rows.insert(&key::garbage_ids(queue, chunk.first), pairs);
     }
-    forget_some(tx, queue, pairs, u64::MAX).map(drop)
+    remove_pairs(tx, queue, pairs, u64::MAX).map(drop)
 }
 
 /// Removes the id rows of deleted messages until the entry has touched `until` rows. Returns the
 /// remaining pairs.
-pub(crate) fn forget_some<S: Store>(
+pub(crate) fn remove_pairs<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     mut pairs: Bytes,

@@ -172,11 +172,11 @@ fn page_from(store: &impl Read, id: LaneId) -> Result<Option<(u64, Bytes)>, Stor
 pub(crate) fn list(
     store: &impl Read,
     sub: SubId,
-    most: usize,
+    limit: usize,
 ) -> Result<Vec<(u64, Bytes)>, StoreError> {
     let mut singles = Vec::new();
     let mut from = key::of_sub(Table::Lane, sub);
-    while singles.len() < most
+    while singles.len() < limit
         && let Some((row, lane)) = store.first(&from, &key::lane_page(sub, 0))?
     {
         singles.push((key::last_u64(&row)?, lane));
@@ -184,7 +184,7 @@ pub(crate) fn list(
     }
     let mut lanes = Vec::new();
     let mut next = Some(0);
-    while let Some(lane) = next.filter(|_| lanes.len() < most)
+    while let Some(lane) = next.filter(|_| lanes.len() < limit)
         && let Some((bound, page)) = page_from(store, LaneId { sub, lane })?
     {
         let mut rest = &page[..];
@@ -202,7 +202,7 @@ pub(crate) fn list(
     }
     lanes.append(&mut singles);
     lanes.sort_by_key(|(hash, _)| *hash);
-    lanes.truncate(most);
+    lanes.truncate(limit);
     Ok(lanes)
 }
 

@@ -31,10 +31,10 @@ type Done = Result<(), StoreError>;
 /// Rewrites a state in place, digest included. Messages, leases, positions and tokens stay as they are.
 pub fn upgrade<S: Store>(store: &mut S) -> Done {
     let mut rows = Digested::open(store)?;
-    each(&mut rows, &key::all(Table::Held), |rows, key, value| {
+    for_each_row(&mut rows, &key::all(Table::Held), |rows, key, value| {
         rows.remove(key, &value)
     })?;
-    each(&mut rows, &key::all(Table::Queue), |rows, key, value| {
+    for_each_row(&mut rows, &key::all(Table::Queue), |rows, key, value| {
         let id = Fields::of(key).queue()?;
         let old = row::decode::<Queue>(key, value)?;
         let subscriptions = old.subs.len() as u64;
@@ -54,7 +54,7 @@ pub fn upgrade<S: Store>(store: &mut S) -> Done {
             |row: &mut Namespace| row.subscriptions += subscriptions,
         )
     })?;
-    each(&mut rows, &key::all(Table::Consumer), |rows, key, value| {
+    for_each_row(&mut rows, &key::all(Table::Consumer), |rows, key, value| {
         let old: Consumer = row::decode(key, value)?;
         change(
             rows,
@@ -72,8 +72,8 @@ pub fn upgrade<S: Store>(store: &mut S) -> Done {
             .into(),
         )
     })?;
-    each(&mut rows, &key::all(Table::Sub), subscription)?;
-    each(&mut rows, &key::all(Table::Chunk), |rows, key, value| {
+    for_each_row(&mut rows, &key::all(Table::Sub), upgrade_subscription)?;
+    for_each_row(&mut rows, &key::all(Table::Chunk), |rows, key, value| {
         let chunk = Chunk::decode(key, value)?;
         let mut fields = Fields::of(key);
         fields.u64()?;
@@ -87,7 +87,7 @@ pub fn upgrade<S: Store>(store: &mut S) -> Done {
     rows.finish()
 }
 
-fn subscription<S: Store>(rows: &mut Digested<'_, S>, key: &Key, value: Bytes) -> Done {
+fn upgrade_subscription<S: Store>(rows: &mut Digested<'_, S>, key: &Key, value: Bytes) -> Done {
     let id = Fields::of(key).sub()?;
     let now_ms = time::now_ms(rows)?;
     let old: OldCounts = row::decode(key, value.clone())?;
@@ -113,12 +113,12 @@ fn subscription<S: Store>(rows: &mut Digested<'_, S>, key: &Key, value: Bytes) -
     sub.paused_ms = if sub.paused { now_ms } else { 0 };
     sub.left_ms = if sub.consumers == 0 { now_ms } else { 0 };
     rows.put(key, sub.encode_to_vec().into())?;
-    each(rows, &key::of_sub(Table::Run, id), |rows, key, value| {
-        lease(rows, id, &Run::decode(key, value)?)
+    for_each_row(rows, &key::of_sub(Table::Run, id), |rows, key, value| {
+        upgrade_lease(rows, id, &Run::decode(key, value)?)
     })
 }
 
-fn lease<S: Store>(rows: &mut Digested<'_, S>, sub: SubId, run: &Run) -> Done {
+fn upgrade_lease<S: Store>(rows: &mut Digested<'_, S>, sub: SubId, run: &Run) -> Done {
     let State::Leased { consumer, .. } = run.state else {
         return Ok(());
     };
@@ -131,7 +131,7 @@ fn lease<S: Store>(rows: &mut Digested<'_, S>, sub: SubId, run: &Run) -> Done {
     })
 }
 
-fn each<S: Store>(
+fn for_each_row<S: Store>(
     rows: &mut Digested<'_, S>,
     all: &Key,
     mut visit: impl FnMut(&mut Digested<'_, S>, &Key, Bytes) -> Done,

@@ -72,7 +72,7 @@ impl FromIterator<(Vec<u8>, Bytes)> for MemoryStore {
     }
 }
 
-fn owned((key, value): (&Vec<u8>, &Bytes)) -> (Bytes, Bytes) {
+fn to_owned_row((key, value): (&Vec<u8>, &Bytes)) -> (Bytes, Bytes) {
     (Bytes::copy_from_slice(key), value.clone())
 }
 
@@ -82,11 +82,11 @@ impl Read for MemoryStore {
     }
 
     fn first(&self, from: &[u8], to: &[u8]) -> Result<Option<(Bytes, Bytes)>, StoreError> {
-        Ok(self.range(from, to).next().map(owned))
+        Ok(self.range(from, to).next().map(to_owned_row))
     }
 
     fn last(&self, from: &[u8], to: &[u8]) -> Result<Option<(Bytes, Bytes)>, StoreError> {
-        Ok(self.range(from, to).next_back().map(owned))
+        Ok(self.range(from, to).next_back().map(to_owned_row))
     }
 }
 

@@ -36,7 +36,7 @@ pub(crate) fn current<S: Store>(tx: &Tx<'_, S>, namespace: &str) -> Option<Owner
 }
 
 /// Like [`current`], but also keeps the earlier owners that still exist.
-pub(crate) fn joined<S: Store>(
+pub(crate) fn with_earlier_owners<S: Store>(
     tx: &Tx<'_, S>,
     namespace: &str,
     before: Option<&Owner>,

@@ -29,7 +29,7 @@ pub fn is_limited(
         Err(Stop::Refused(_)) => return Ok(None),
         Err(Stop::Store(error)) => return Err(error),
     };
-    let (row, subs) = rows(store, id)?;
+    let (row, subs) = load_queue(store, id)?;
     let quota = quotas::holds(store, id.namespace)?.quotas().bytes;
     let has_limit = row.settings.max_length != 0 || row.settings.max_bytes != 0 || quota != 0;
     Ok(Some(
@@ -47,7 +47,7 @@ pub(crate) fn sub(store: &impl Read, namespace: &str, queue: &str, sub: &str) ->
 }
 
 /// The command's producer session, if it has one. Refuses an unknown or fenced session.
-fn session(store: &impl Read, producer: u64, epoch: u64) -> Result<Option<Producer>, Stop> {
+fn current_session(store: &impl Read, producer: u64, epoch: u64) -> Result<Option<Producer>, Stop> {
     if producer == 0 && epoch == 0 {
         return Ok(None);
     }
@@ -65,16 +65,16 @@ fn session(store: &impl Read, producer: u64, epoch: u64) -> Result<Option<Produc
 
 pub(crate) fn publish(store: &impl Read, command: &Publish) -> Result<(), Stop> {
     let (queue, partitions) = lookup::whole_queue(store, &command.namespace, &command.queue)?;
-    let session = session(store, command.producer, command.epoch)?;
+    let session = current_session(store, command.producer, command.epoch)?;
     // A resent batch gets its receipts even if the queue is full.
-    if session.is_some_and(|row| command.first_seq <= row.last_seq) || may_leave(partitions) {
+    if session.is_some_and(|row| command.first_seq <= row.last_seq) || may_be_relayed(partitions) {
         return Ok(());
     }
-    room(store, queue, command.attributes, &command.lengths)
+    check_capacity(store, queue, command.attributes, &command.lengths)
 }
 
 pub(crate) fn transact(store: &impl Read, command: &Transact) -> Result<(), Stop> {
-    let row = session(store, command.producer, command.epoch)?;
+    let row = current_session(store, command.producer, command.epoch)?;
     let is_known =
         row.is_some() && receipts::stored(store, command.producer, command.seq)?.is_some();
     // Partitions other than 0 relay the messages for queues that they lack.
@@ -98,27 +98,32 @@ pub(crate) fn transact(store: &impl Read, command: &Transact) -> Result<(), Stop
     {
         let (id, partitions) = lookup::whole_queue(store, &command.namespace, queue)?;
         // The transaction's settles may free capacity for its publishes.
-        if command.settle.is_empty() && !may_leave(partitions) {
-            room(store, id, *attributes, lengths)?;
+        if command.settle.is_empty() && !may_be_relayed(partitions) {
+            check_capacity(store, id, *attributes, lengths)?;
         }
     }
     Ok(())
 }
 
 /// Whether messages may go to other partitions, and so need no capacity in this one.
-fn may_leave(partitions: u32) -> bool {
+fn may_be_relayed(partitions: u32) -> bool {
     partitions > 0
 }
 
 /// Refuses messages that exceed a quota or limit. Skips batches with ids, because duplicates need
 /// no capacity.
-fn room(store: &impl Read, id: QueueId, attributes: u32, lengths: &[u32]) -> Result<(), Stop> {
+fn check_capacity(
+    store: &impl Read,
+    id: QueueId,
+    attributes: u32,
+    lengths: &[u32],
+) -> Result<(), Stop> {
     if attributes & IDENTIFIED != 0 {
         return Ok(());
     }
     let more = lengths.iter().copied().map(u64::from).sum();
     quotas::check_bytes(&quotas::holds(store, id.namespace)?, more)?;
-    let (queue, subs) = rows(store, id)?;
+    let (queue, subs) = load_queue(store, id)?;
     if !lengths.is_empty() {
         outbox::check_pressure(&queue)?;
     }
@@ -128,7 +133,7 @@ fn room(store: &impl Read, id: QueueId, attributes: u32, lengths: &[u32]) -> Res
     }
 }
 
-fn rows(store: &impl Read, id: QueueId) -> Result<(Queue, Vec<(SubId, Sub)>), StoreError> {
+fn load_queue(store: &impl Read, id: QueueId) -> Result<(Queue, Vec<(SubId, Sub)>), StoreError> {
     let missing = |what: &str| StoreError(format!("{what} of {id:?} has no record"));
     let queue: Queue = row::get(store, &key::queue(id))?.ok_or_else(|| missing("the queue"))?;
     let mut subs = Vec::with_capacity(queue.subs.len());

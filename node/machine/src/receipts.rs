@@ -83,7 +83,7 @@ fn has_new(session: &Session) -> bool {
 
 /// Adds the receipt of a committed transaction. The producer has acknowledged the receipts up to
 /// `acked`.
-pub(crate) fn keep<S: Store>(
+pub(crate) fn add_receipt<S: Store>(
     tx: &mut Tx<'_, S>,
     producer: u64,
     seq: u64,

@@ -185,7 +185,7 @@ pub enum Refusal {
     #[error("cannot delete the last subscription of a queue")]
     LastSubscription,
     /// The position is outside what the queue stores.
-    #[error("position {position} is out of range: {}", stored(*first, *next))]
+    #[error("position {position} is out of range: {}", describe_stored_range(*first, *next))]
     OutOfRange {
         /// The position in the command.
         position: u64,
@@ -362,7 +362,7 @@ pub enum Refusal {
 }
 
 /// Describes the stored positions, for an out-of-range error.
-fn stored(first: u64, next: u64) -> String {
+fn describe_stored_range(first: u64, next: u64) -> String {
     let last = next.saturating_sub(1);
     if first > last {
         return format!("the queue stores no messages, and the next position is {next}");
@@ -395,7 +395,7 @@ impl std::fmt::Display for Part {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, thiserror::Error)]
 pub enum Found {
     /// The version of the key; 0: it is absent.
-    #[error("{}", key_with(*.0))]
+    #[error("{}", describe_version(*.0))]
     Version(u64),
     /// The last position of the queue.
     #[error("the last position of the queue is {0}")]
@@ -416,7 +416,7 @@ pub enum Found {
     NotParked(u64),
 }
 
-fn key_with(version: u64) -> String {
+fn describe_version(version: u64) -> String {
     if version == 0 {
         "the key is absent".into()
     } else {

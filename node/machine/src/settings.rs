@@ -82,21 +82,21 @@ pub(crate) fn resolve(given: &Settings) -> Result<Settings, Refusal> {
         backoff_last_ms,
         jitter_percent: Some(jitter_percent),
         max_attempts: given.max_attempts,
-        on_exhausted: exhausted(given, order)?.into(),
-        per_key_inflight: per_key(given, order)?,
+        on_exhausted: resolve_on_exhausted(given, order)?.into(),
+        per_key_inflight: resolve_per_key_inflight(given, order)?,
         auto_ack: given.auto_ack,
         max_lag: given.max_lag,
-        on_lag: full(
+        on_lag: resolve_on_full(
             "on_lag",
             given.on_lag,
             given.max_lag != 0,
             "requires max_lag",
         )?,
-        max_deaths: deaths(given.max_deaths)?,
+        max_deaths: resolve_max_deaths(given.max_deaths)?,
     })
 }
 
-fn deaths(given: u32) -> Result<u32, Refusal> {
+fn resolve_max_deaths(given: u32) -> Result<u32, Refusal> {
     let default = DEATHS_DEFAULT.into();
     let min = DEATHS_MIN.into();
     let max = DEATHS_MAX.into();
@@ -104,7 +104,7 @@ fn deaths(given: u32) -> Result<u32, Refusal> {
     in_range("max_deaths", given.into(), default, min, max).map(|deaths| deaths as u32)
 }
 
-fn exhausted(given: &Settings, order: Order) -> Result<OnExhausted, Refusal> {
+fn resolve_on_exhausted(given: &Settings, order: Order) -> Result<OnExhausted, Refusal> {
     let field = "on_exhausted";
     match (
         OnExhausted::try_from(given.on_exhausted),
@@ -127,7 +127,7 @@ fn exhausted(given: &Settings, order: Order) -> Result<OnExhausted, Refusal> {
     }
 }
 
-fn per_key(given: &Settings, order: Order) -> Result<u32, Refusal> {
+fn resolve_per_key_inflight(given: &Settings, order: Order) -> Result<u32, Refusal> {
     match (given.per_key_inflight, order) {
         (0, Order::Key) => Ok(1),
         (most, Order::Key) if most <= PER_KEY_INFLIGHT_MAX => Ok(most),
@@ -146,13 +146,13 @@ pub(crate) fn resolve_queue(given: &QueueSettings) -> Result<QueueSettings, Refu
         return invalid("ttl_ms", format!("must be at most {TTL_MS_MAX}"));
     }
     let limited = given.max_length != 0 || given.max_bytes != 0;
-    let on_full = full(
+    let on_full = resolve_on_full(
         "on_full",
         given.on_full,
         limited,
         "requires max_length or max_bytes",
     )?;
-    let retain = retain(&given.retain)?;
+    let retain = resolve_retain(&given.retain)?;
     in_range(
         "trace_bytes",
         given.trace_bytes,
@@ -173,7 +173,7 @@ pub(crate) fn resolve_queue(given: &QueueSettings) -> Result<QueueSettings, Refu
     })
 }
 
-fn retain(given: &Retain) -> Result<Retain, Refusal> {
+fn resolve_retain(given: &Retain) -> Result<Retain, Refusal> {
     if given.for_ms > TTL_MS_MAX {
         return invalid(
             "retain",
@@ -198,7 +198,12 @@ pub(crate) fn check_retain(now: &Retain, given: &Retain) -> Result<(), Refusal> 
     Ok(())
 }
 
-fn full(field: &'static str, given: i32, limited: bool, needs: &str) -> Result<i32, Refusal> {
+fn resolve_on_full(
+    field: &'static str,
+    given: i32,
+    limited: bool,
+    needs: &str,
+) -> Result<i32, Refusal> {
     let meant = match (OnFull::try_from(given), limited) {
         (Err(_), _) => return invalid(field, format!("unknown value {given}")),
         (Ok(OnFull::Unspecified), true) => OnFull::Reject,

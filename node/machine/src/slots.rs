@@ -152,12 +152,12 @@ impl<T: Header> Slots<T> {
     }
 
     /// Commits the changes since [`Slots::begin`].
-    pub(crate) fn keep(&mut self) {
+    pub(crate) fn commit(&mut self) {
         self.end(|_, _| {});
     }
 
     /// Rolls back the changes since [`Slots::begin`].
-    pub(crate) fn take_back(&mut self) {
+    pub(crate) fn roll_back(&mut self) {
         self.end(|row, before| *row = before);
     }
 

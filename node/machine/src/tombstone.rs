@@ -18,7 +18,7 @@ use crate::tables::{Key, key};
 use crate::tx::Tx;
 
 /// Stores the tombstone of a deleted queue. The caller writes the counters.
-pub(crate) fn keep<S: Store>(
+pub(crate) fn insert<S: Store>(
     tx: &mut Tx<'_, S>,
     counters: &mut Namespace,
     namespace: u32,
@@ -48,7 +48,7 @@ pub(crate) fn keep<S: Store>(
         Bytes::copy_from_slice(name.as_str().as_bytes()),
     )?;
     if counters.tombstones > TOMBSTONES_MAX {
-        forget_oldest(tx, counters, namespace)?;
+        merge_oldest(tx, counters, namespace)?;
     }
     Ok(())
 }
@@ -93,7 +93,7 @@ fn floor(counters: &Namespace) -> Tombstone {
 }
 
 /// Merges the oldest tombstone into the floor.
-fn forget_oldest<S: Store>(
+fn merge_oldest<S: Store>(
     tx: &mut Tx<'_, S>,
     counters: &mut Namespace,
     namespace: u32,

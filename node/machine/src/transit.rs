@@ -76,7 +76,7 @@ pub(crate) fn is_passing<S: Store>(tx: &Tx<'_, S>) -> bool {
 }
 
 /// Backpressure: refuses more for an outbox that is full.
-pub(crate) fn check_room<S: Store>(
+pub(crate) fn check_capacity<S: Store>(
     tx: &Tx<'_, S>,
     namespace: u32,
     to: &Transit,

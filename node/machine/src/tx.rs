@@ -164,7 +164,7 @@ impl<'a, S: Store> Tx<'a, S> {
     }
 
     /// Runs `work` atomically: if it is refused, its changes are rolled back.
-    pub(crate) fn whole<T>(
+    pub(crate) fn atomically<T>(
         &mut self,
         work: impl FnOnce(&mut Self) -> Result<T, Stop>,
     ) -> Result<T, Stop> {
@@ -182,31 +182,31 @@ impl<'a, S: Store> Tx<'a, S> {
         let span = self.sent.span;
         let done = work(self);
         if matches!(done, Err(Stop::Refused(_))) && !planted(Bug::TransactionHalf) {
-            self.rows.take_back()?;
-            self.namespaces.take_back();
-            self.queues.take_back();
-            self.subs.take_back();
-            self.consumers.take_back();
-            self.producers.take_back();
-            self.lanes.take_back();
+            self.rows.roll_back()?;
+            self.namespaces.roll_back();
+            self.queues.roll_back();
+            self.subs.roll_back();
+            self.consumers.roll_back();
+            self.producers.roll_back();
+            self.lanes.roll_back();
             self.effects.truncate(effects);
             self.undone.extend(self.steps.drain(steps..));
             self.traced.truncate(traced);
             self.unsent.truncate(unsent);
             self.sent.span = span;
         }
-        self.rows.keep()?;
-        self.namespaces.keep();
-        self.queues.keep();
-        self.subs.keep();
-        self.consumers.keep();
-        self.producers.keep();
-        self.lanes.keep();
+        self.rows.commit()?;
+        self.namespaces.commit();
+        self.queues.commit();
+        self.subs.commit();
+        self.consumers.commit();
+        self.producers.commit();
+        self.lanes.commit();
         done
     }
 
     /// Runs `work` with a budget of at most `rows` further rows.
-    pub(crate) fn within<T>(&mut self, rows: u64, work: impl FnOnce(&mut Self) -> T) -> T {
+    pub(crate) fn with_budget<T>(&mut self, rows: u64, work: impl FnOnce(&mut Self) -> T) -> T {
         let whole = self.budget.rows_max;
         self.budget.rows_max = whole.min(self.rows.touched() + rows);
         let done = work(self);
@@ -215,7 +215,7 @@ impl<'a, S: Store> Tx<'a, S> {
     }
 
     /// Runs `work` without a budget, because its rows were reserved earlier.
-    pub(crate) fn reserved<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
+    pub(crate) fn without_budget<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
         let whole = std::mem::replace(&mut self.budget.rows_max, u32::MAX.into());
         let done = work(self);
         self.budget.rows_max = whole;
@@ -223,19 +223,19 @@ impl<'a, S: Store> Tx<'a, S> {
     }
 
     /// How many more items of `rows_each` rows fit in the work budget; at least one.
-    pub(crate) fn room(&self, rows_each: u64) -> u64 {
-        self.budget.room(self.rows.touched(), rows_each)
+    pub(crate) fn budget_for(&self, rows_each: u64) -> u64 {
+        self.budget.budget_for(self.rows.touched(), rows_each)
     }
 
     /// How many messages of a subscription the remaining budget allows to process individually.
-    pub(crate) fn room_in(&mut self, sub: SubId) -> Result<u64, StoreError> {
+    pub(crate) fn message_budget(&mut self, sub: SubId) -> Result<u64, StoreError> {
         let keyed = self.sub(sub)?.is_keyed();
-        Ok(self.room(rows_per_message(keyed)))
+        Ok(self.budget_for(rows_per_message(keyed)))
     }
 
     /// How many messages of a queue the remaining budget allows to process individually in every
     /// subscription.
-    pub(crate) fn room_everywhere(&mut self, queue: QueueId) -> Result<u64, StoreError> {
+    pub(crate) fn queue_message_budget(&mut self, queue: QueueId) -> Result<u64, StoreError> {
         let mut rows = 0;
         for at in 0..self.queue(queue)?.subs.len() {
             let sub = SubId {
@@ -244,11 +244,11 @@ impl<'a, S: Store> Tx<'a, S> {
             };
             rows += rows_per_message(self.sub(sub)?.is_keyed());
         }
-        Ok(self.room(rows))
+        Ok(self.budget_for(rows))
     }
 
     /// Records a step of background work in a subscription.
-    pub(crate) fn did(&mut self, kind: Kind, id: SubId, first: u64, end: u64) {
+    pub(crate) fn record_step(&mut self, kind: Kind, id: SubId, first: u64, end: u64) {
         let SubId { queue, sub } = id;
         self.steps.push(Step {
             time_ms: self.now_ms,
@@ -447,7 +447,7 @@ impl<'a, S: Store> Tx<'a, S> {
     }
 
     /// The subscription's current internal id, given its permanent one (the seat).
-    pub(crate) fn seated(&mut self, seat: SubId) -> Result<Option<SubId>, StoreError> {
+    pub(crate) fn sub_by_seat(&mut self, seat: SubId) -> Result<Option<SubId>, StoreError> {
         let Some(queue) = self.find_queue(seat.queue)? else {
             return Ok(None);
         };
@@ -464,7 +464,7 @@ impl<'a, S: Store> Tx<'a, S> {
         let seat = row.seat_id();
         match self.find_sub(sub)? {
             Some(_) => Ok(Some(sub)),
-            None => self.seated(seat),
+            None => self.sub_by_seat(seat),
         }
     }
 

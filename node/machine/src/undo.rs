@@ -23,7 +23,7 @@ pub(crate) struct Undo {
 
 impl Undo {
     /// Saves the old value of a row that is about to be written.
-    pub(crate) fn note(&mut self, key: &[u8], old: Option<&[u8]>) {
+    pub(crate) fn save_old_value(&mut self, key: &[u8], old: Option<&[u8]>) {
         let row = (self.copy(key), old.map(|old| self.copy(old)));
         self.rows.push(row);
     }
@@ -35,7 +35,7 @@ impl Undo {
     }
 
     /// Commits the transaction.
-    pub(crate) fn keep(&mut self, store: &mut impl Store) -> Result<(), StoreError> {
+    pub(crate) fn commit(&mut self, store: &mut impl Store) -> Result<(), StoreError> {
         self.bodies
             .drain(..)
             .try_for_each(|key| store.delete(&self.bytes[key]))?;
@@ -45,7 +45,7 @@ impl Undo {
     }
 
     /// Rolls back the transaction.
-    pub(crate) fn take_back(&mut self, store: &mut impl Store) -> Result<(), StoreError> {
+    pub(crate) fn roll_back(&mut self, store: &mut impl Store) -> Result<(), StoreError> {
         for (key, old) in self.rows.drain(..).rev() {
             match old {
                 Some(old) => {

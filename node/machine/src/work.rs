@@ -157,7 +157,7 @@ pub(crate) fn rows_per_message(keyed: bool) -> u64 {
 impl Budget {
     /// How many items of `rows_each` rows fit in the remaining budget. At least one, so that
     /// started work always progresses.
-    pub(crate) fn room(self, touched: u64, rows_each: u64) -> u64 {
+    pub(crate) fn budget_for(self, touched: u64, rows_each: u64) -> u64 {
         (self.rows_max.saturating_sub(touched) / rows_each.max(1)).max(1)
     }
 }

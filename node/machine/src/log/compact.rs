@@ -98,7 +98,7 @@ fn index<S: Store>(
         return Ok(Progress::Idle);
     };
     let is_expired = tx.version >= JOINS && chunk.end() <= tx.queue(id)?.kept_from;
-    if is_expired && chunks::unneeded(tx, id, &chunk)? && !must_index(tx, id, &chunk)? {
+    if is_expired && chunks::is_deletable(tx, id, &chunk)? && !must_index(tx, id, &chunk)? {
         chunks::delete(tx, id, &chunk)?;
         return Ok(Progress::Made);
     }
@@ -120,7 +120,7 @@ fn index<S: Store>(
     } = Hidden::of(&tx.rows, id, true, &chunk)?;
     let due_ms = chunk
         .published_at_ms()
-        .saturating_add(spared_for_ms(tx, id, &chunk, &info)?);
+        .saturating_add(grace_period_ms(tx, id, &chunk, &info)?);
     if due_ms > tx.now_ms && !is_expired {
         // The namespace may fill up meanwhile. All logs check at the same time, so they share an entry.
         let recheck_ms =
@@ -253,7 +253,7 @@ fn is_sparse(chunk: &Chunk, info: &LogChunk, version: u32) -> bool {
 }
 
 /// Replaced records must not use up the byte quota, nor keep out the largest batch.
-fn spared_for_ms<S: Store>(
+fn grace_period_ms<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
     chunk: &Chunk,

@@ -85,7 +85,7 @@ impl Hidden {
 }
 
 /// Records a new chunk, if its queue is a log.
-pub(crate) fn note<S: Store>(
+pub(crate) fn record_chunk<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
     chunk: &Chunk,
@@ -134,7 +134,7 @@ pub(crate) fn note<S: Store>(
 }
 
 /// Removes the log rows of a chunk that is being deleted. Its body must still exist.
-pub(crate) fn forget<S: Store>(
+pub(crate) fn remove_chunk_rows<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
     chunk: &Chunk,

@@ -125,7 +125,7 @@ fn update(queue: &mut Queue, chunk: &Chunk, info: &LogChunk, by: fn(u64, u64) ->
 }
 
 /// The log record of a chunk, if its queue counts weights.
-pub(crate) fn counted<S: Store>(
+pub(crate) fn record_if_measured<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
     chunk: &Chunk,

@@ -39,14 +39,14 @@ pub(super) fn split<S: Store>(
     tx.rows.delete(&key::chunk(id, chunk.first))?;
     tx.rows
         .delete(&key::log_row(id, LogRow::Chunk, chunk.first))?;
-    chunks::forget_accounts(tx, id, chunk)?;
-    ids::forget_some(
+    chunks::remove_timers_and_counts(tx, id, chunk)?;
+    ids::remove_pairs(
         tx,
         id,
-        ids::pairs(chunk.ids().filter(|(position, _)| is_removed(*position))),
+        ids::encode_pairs(chunk.ids().filter(|(position, _)| is_removed(*position))),
         u64::MAX,
     )?;
-    forward::forget_body(tx, id, chunk.first)?;
+    forward::delete_body(tx, id, chunk.first)?;
     size::subtract(tx.queue(id)?, chunk, info);
     let kept = Vec::from_iter((chunk.first..chunk.end()).filter(|position| !is_removed(*position)));
     for stretch in kept.chunk_by(|one, next| one + 1 == *next) {
@@ -68,7 +68,7 @@ pub(super) fn split<S: Store>(
         let part = Chunk::decode(&key::chunk(id, first), row)?;
         for (time_ms, first, count) in chunks::expiries(&part) {
             if time_ms > tx.now_ms {
-                chunks::note_expiry(tx, id, time_ms, first, count)?;
+                chunks::schedule_expiry(tx, id, time_ms, first, count)?;
             }
         }
         // Its transaction has committed, or nothing would remain.

@@ -17,9 +17,9 @@ use crate::limits::{CHUNK_MESSAGES_WITH_ROWS_MAX, PRIORITY_MAX, PUBLISH_MESSAGES
 use crate::message::{DELAYED, EXPIRES, IDENTIFIED, KEYED, PRIORITISED};
 use crate::reply::{PositionRun, Refusal};
 use crate::store::{Store, StoreError};
-use crate::subs::capacity::{check_room, is_excepted, is_oversized, make_room};
-use crate::subs::chunks::{expiries, note_expiry};
-use crate::subs::scan::look_at_new;
+use crate::subs::capacity::{admits_oversized, check_capacity, drop_excess, is_oversized};
+use crate::subs::chunks::{expiries, schedule_expiry};
+use crate::subs::scan::scan_new_chunk;
 use crate::subs::skip::skip_lost;
 use crate::subs::{ready_limit, retain, sweep, trace};
 use crate::tables::chunk::{Chunk, Columns};
@@ -72,7 +72,7 @@ pub(super) fn plan<'a, S: Store>(
         let split = split::plan(tx, queue, messages, is_own_full)?.map(Box::new);
         let admitted = match &split {
             Some(split) if split.local.lengths.is_empty() => Ok(Vec::new()),
-            Some(split) => admit(tx, queue, messages.like(&split.local)),
+            Some(split) => admit(tx, queue, messages.with_parcel(&split.local)),
             None => admit(tx, queue, messages),
         };
         let may_rotate =
@@ -131,16 +131,16 @@ fn admit<S: Store>(
     } else {
         fresh(&lengths).into()
     };
-    check_room(tx, queue, &lengths, messages.omitted(), messages.is_copy)?;
-    if !lengths.is_empty() && !is_excepted(tx, queue, &lengths)? {
-        ready_limit::check_room(tx, queue, || fresh(&messages.body_sizes()))?;
+    check_capacity(tx, queue, &lengths, messages.omitted(), messages.is_copy)?;
+    if !lengths.is_empty() && !admits_oversized(tx, queue, &lengths)? {
+        ready_limit::check_capacity(tx, queue, || fresh(&messages.body_sizes()))?;
     }
     Ok(known)
 }
 
 impl Plan<'_> {
     /// Appends the messages. Returns the positions of all of them, including duplicates.
-    pub(super) fn carry_out<S: Store>(
+    pub(super) fn execute<S: Store>(
         self,
         tx: &mut Tx<'_, S>,
     ) -> Result<Vec<PositionRun>, StoreError> {
@@ -154,12 +154,12 @@ impl Plan<'_> {
         if let Some(split) = split {
             let local = Plan {
                 queue,
-                messages: messages.like(&split.local),
+                messages: messages.with_parcel(&split.local),
                 known,
                 is_deferred,
                 split: None,
             };
-            let positions = local.carry_out(tx)?;
+            let positions = local.execute(tx)?;
             return split.send(tx, queue, &positions);
         }
         if is_deferred {
@@ -181,8 +181,8 @@ impl Plan<'_> {
             let count = if known.is_empty() { lengths.len() } else { new };
             // Making space for an oversized message would drop everything, including that message.
             if !is_oversized(tx, queue, lengths) {
-                ready_limit::make_room(tx, queue, count as u64)?;
-                make_room(
+                ready_limit::trim_after_publish(tx, queue, count as u64)?;
+                drop_excess(
                     tx,
                     queue,
                     count as u64,
@@ -308,7 +308,7 @@ pub(super) fn write<S: Store>(
         log::size::configure(tx, id)?;
     }
     let first = tx.queue(id)?.next_position;
-    trace::note_all(
+    trace::record_for_queue(
         tx,
         id,
         first,
@@ -348,7 +348,7 @@ pub(super) fn write<S: Store>(
     if let Some(link) = messages.link {
         shared::link(tx, id, first_position, link)?;
     }
-    ready_limit::note_sizes(tx, id, first_position, || messages.body_sizes())?;
+    ready_limit::record_sizes(tx, id, first_position, || messages.body_sizes())?;
     for (position, message_id) in (first_position..).zip(&columns.ids) {
         if *message_id != 0 {
             tx.rows
@@ -356,11 +356,11 @@ pub(super) fn write<S: Store>(
         }
     }
     for (time_ms, first, count) in expiries(&chunk) {
-        note_expiry(tx, id, time_ms, first, count)?;
+        schedule_expiry(tx, id, time_ms, first, count)?;
     }
-    let superseded = retain::note_latest(tx, id, &chunk)?;
-    log::note(tx, id, &chunk)?;
-    look_at_new(tx, id, &chunk, &Body::new(bytes.clone()))?;
+    let superseded = retain::index_latest(tx, id, &chunk)?;
+    log::record_chunk(tx, id, &chunk)?;
+    scan_new_chunk(tx, id, &chunk, &Body::new(bytes.clone()))?;
     Ok((first_position, superseded))
 }
 

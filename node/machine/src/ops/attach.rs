@@ -36,7 +36,7 @@ pub(crate) fn attach<S: Store>(tx: &mut Tx<'_, S>, command: Attach) -> Done {
         && command.namespace.contains('@')
         && tx.queue(queue)?.partitions() > 0
     {
-        return Err(super::partition_queue::exclusive().into());
+        return Err(super::partition_queue::exclusive_unsupported().into());
     }
     let consumer = match (known, its) {
         (Some(consumer), Some(its)) if its == sub => consumer,
@@ -48,13 +48,13 @@ pub(crate) fn attach<S: Store>(tx: &mut Tx<'_, S>, command: Attach) -> Done {
             }
             .into());
         }
-        (over, _) => add(tx, sub, session, over)?,
+        (over, _) => add_session(tx, sub, session, over)?,
     };
     let row = tx.sub(sub)?;
     row.change_role(before.unwrap_or_default(), role);
     row.ranked = command.priority != 0 || row.ranked && row.consumers > 1;
     let standby = row.single_active && role != Role::Passive;
-    let credit = credit_in(tx.sub(sub)?, command.credit);
+    let credit = capped_credit(tx.sub(sub)?, command.credit);
     tx.set_consumer(consumer, |row| {
         if let Some(row) = row {
             row.generation += 1;
@@ -89,7 +89,7 @@ pub(crate) fn attach<S: Store>(tx: &mut Tx<'_, S>, command: Attach) -> Done {
             .map(|(_, lease)| lease)
             .collect(),
     };
-    super::lifetime::used(
+    super::lifetime::update_lifetime(
         tx,
         queue,
         before.is_some_and(|before| before != Role::Passive),
@@ -156,7 +156,7 @@ pub(crate) fn credit_bytes(given: u64) -> Result<u64, Refusal> {
 }
 
 /// The requested credit, capped if the subscription's ordering requires it.
-pub(super) fn credit_in(sub: &Sub, credit: u32) -> u32 {
+pub(super) fn capped_credit(sub: &Sub, credit: u32) -> u32 {
     let several_of_a_key = sub.is_keyed() && sub.settings.per_key_inflight > 1;
     if sub.is_total() || several_of_a_key {
         credit.min(TOTAL_CREDIT_MAX)
@@ -167,7 +167,7 @@ pub(super) fn credit_in(sub: &Sub, credit: u32) -> u32 {
 
 /// Adds a session without credit. `over` is an earlier consumer with the same session name, whose
 /// subscription was deleted; it is ended.
-fn add<S: Store>(
+fn add_session<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     session: SessionName<'_>,
@@ -185,7 +185,7 @@ fn add<S: Store>(
     let others = counts.consumers.saturating_sub(over.is_some().into());
     quotas::check("consumers", others + 1, counts.quotas().consumers)?;
     if let Some(consumer) = over {
-        following::forget(tx, consumer)?;
+        following::remove_consumer(tx, consumer)?;
         tx.effects.push(Effect::Ended { consumer });
     }
     tx.namespace(sub.queue.namespace)?.consumers += 1;

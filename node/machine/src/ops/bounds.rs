@@ -49,7 +49,7 @@ impl Bounds {
     }
 
     /// Whether a queue can get its routed messages in this entry.
-    pub(super) fn has_room<S: Store>(
+    pub(super) fn has_capacity<S: Store>(
         &self,
         tx: &mut Tx<'_, S>,
         queue: QueueId,

@@ -3,13 +3,13 @@
 use quorate_terms::joins::EVENT_PREFIX;
 use quorate_terms::partitions::bind;
 
-use super::reschedule::delayed;
+use super::reschedule::delayed_runs;
 use crate::command::Cancel;
 use crate::effect::Effect;
 use crate::error::Stop;
 use crate::reply::Refusal;
 use crate::store::{Store, StoreError};
-use crate::subs::complete::{Why, let_go};
+use crate::subs::complete::{Why, remove_and_complete};
 use crate::subs::runs::{self, Run, State};
 use crate::subs::scan::end_tail;
 use crate::subs::{lanes, trace};
@@ -34,13 +34,13 @@ pub(super) fn cancel<S: Store>(
     }
     let queue = lookup::queue(&tx.rows, namespace, &command.queue)?;
     let found = match command.in_any_state {
-        true => unfinished(tx, queue, &command.queue, command.position, &command.id),
-        false => delayed(tx, queue, command.position, &command.id),
+        true => unfinished_runs(tx, queue, &command.queue, command.position, &command.id),
+        false => delayed_runs(tx, queue, command.position, &command.id),
     };
     match found {
         Ok((position, all)) => Ok(all
             .iter()
-            .try_for_each(|(sub, run)| take_out(tx, *sub, run, position))?),
+            .try_for_each(|(sub, run)| cancel_in_sub(tx, *sub, run, position))?),
         Err(Stop::Refused(refusal))
             if command.if_delayed && !matches!(refusal, Refusal::InUse { .. }) =>
         {
@@ -74,7 +74,7 @@ pub(super) fn position_of<S: Store>(
     Ok(position)
 }
 
-fn unfinished<S: Store>(
+fn unfinished_runs<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     name: &str,
@@ -105,7 +105,7 @@ fn unfinished<S: Store>(
 
 /// Removes a message from a subscription. Revokes its lease, if any, and unparks a key that was
 /// parked with it.
-pub(super) fn take_out<S: Store>(
+pub(super) fn cancel_in_sub<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     run: &Run,
@@ -124,8 +124,8 @@ pub(super) fn take_out<S: Store>(
         0
     };
     tx.touch(sub);
-    trace::note(tx, sub, &part, EventKind::Cancelled, "")?;
-    let_go(tx, sub, run, position, position + 1, Why::Cancelled)?;
+    trace::record(tx, sub, &part, EventKind::Cancelled, "")?;
+    remove_and_complete(tx, sub, run, position, position + 1, Why::Cancelled)?;
     if lane != 0 {
         lanes::unpark(tx, LaneId { sub, lane })?;
     }

@@ -2,7 +2,7 @@
 //!
 //! A placed namespace has no row of its own in shard 0, so no command can store anything for it there.
 
-use super::put_namespace::{bury, check_limit, unbury};
+use super::put_namespace::{check_limit, store_tombstone, take_tombstone};
 use crate::catalogue::Progress;
 use crate::command::{
     ClosePlacement, PlaceNamespace, Placement, PutLayout, PutNamespace, ShardEntry,
@@ -17,7 +17,7 @@ use crate::tx::Tx;
 use crate::{lookup, read};
 
 /// Refuses a change unless this shard owns the catalogue and is not recovering it.
-pub(super) fn owned<S: Store>(tx: &Tx<'_, S>) -> Result<Progress, Stop> {
+pub(super) fn check_writable<S: Store>(tx: &Tx<'_, S>) -> Result<Progress, Stop> {
     let progress = read::catalogue_progress(&tx.rows)?;
     if progress.shard != 0 || progress.is_recovering {
         return Err(Refusal::AccessChanged.into());
@@ -26,15 +26,18 @@ pub(super) fn owned<S: Store>(tx: &Tx<'_, S>) -> Result<Progress, Stop> {
 }
 
 /// Raises the revision after a change, if the catalogue was started.
-pub(super) fn changed<S: Store>(tx: &mut Tx<'_, S>, progress: Progress) -> Result<(), StoreError> {
+pub(super) fn bump_if_started<S: Store>(
+    tx: &mut Tx<'_, S>,
+    progress: Progress,
+) -> Result<(), StoreError> {
     if progress.begun == 0 {
         Ok(())
     } else {
-        raise(tx, progress)
+        bump_revision(tx, progress)
     }
 }
 
-fn raise<S: Store>(tx: &mut Tx<'_, S>, progress: Progress) -> Result<(), StoreError> {
+fn bump_revision<S: Store>(tx: &mut Tx<'_, S>, progress: Progress) -> Result<(), StoreError> {
     let revision = progress.begun.saturating_add(1);
     tx.put_message(
         &key::catalogue(),
@@ -84,7 +87,7 @@ pub(crate) fn put_layout<S: Store>(
     }
     layout.revision = layout.revision.saturating_add(1);
     tx.put_message(&key::layout(), &layout)?;
-    raise(tx, progress)?;
+    bump_revision(tx, progress)?;
     Ok(Reply::Updated {
         revision: layout.revision,
     })
@@ -92,7 +95,7 @@ pub(crate) fn put_layout<S: Store>(
 
 pub(crate) fn place_namespace<S: Store>(tx: &mut Tx<'_, S>, command: &PlaceNamespace) -> Done {
     let name = Name::stored_namespace("name", &command.name)?;
-    let progress = owned(tx)?;
+    let progress = check_writable(tx)?;
     if lookup::find_namespace(&tx.rows, name)?.is_some() || find(tx, name)?.is_some() {
         return Err(Refusal::NamespaceExists(command.name.clone()).into());
     }
@@ -108,7 +111,7 @@ pub(crate) fn place_namespace<S: Store>(tx: &mut Tx<'_, S>, command: &PlaceNames
     }
     let mut all: Namespaces = row::get(&tx.rows, &key::namespaces())?.unwrap_or_default();
     check_limit(&all)?;
-    let floor = unbury(tx, &mut all, name)?.into();
+    let floor = take_tombstone(tx, &mut all, name)?.into();
     all.placed += 1;
     tx.put_message(&key::namespaces(), &all)?;
     let quotas = command.quotas;
@@ -138,7 +141,7 @@ pub(super) fn put_placed<S: Store>(
     old: Placement,
 ) -> Done {
     let name = Name::stored_namespace("name", &command.name)?;
-    let progress = owned(tx)?;
+    let progress = check_writable(tx)?;
     let given = command.revision;
     if given == 0 {
         return Err(Refusal::NamespaceExists(old.name).into());
@@ -167,7 +170,7 @@ pub(super) fn put_placed<S: Store>(
 
 pub(crate) fn close_placement<S: Store>(tx: &mut Tx<'_, S>, command: &ClosePlacement) -> Done {
     let name = Name::stored_namespace("name", &command.name)?;
-    let progress = owned(tx)?;
+    let progress = check_writable(tx)?;
     let given = command.revision;
     let old = find(tx, name)?.ok_or_else(|| Refusal::UnknownNamespace(command.name.clone()))?;
     if given != old.revision || !old.is_closing {
@@ -192,7 +195,7 @@ pub(crate) fn close_placement<S: Store>(tx: &mut Tx<'_, S>, command: &ClosePlace
     };
     let mut all: Namespaces = row::get(&tx.rows, &key::namespaces())?.unwrap_or_default();
     all.placed = all.placed.saturating_sub(1);
-    bury(
+    store_tombstone(
         tx,
         &mut all,
         name,
@@ -200,7 +203,7 @@ pub(crate) fn close_placement<S: Store>(tx: &mut Tx<'_, S>, command: &ClosePlace
     )?;
     tx.put_message(&key::namespaces(), &all)?;
     tx.rows.delete(&key::placement(name))?;
-    changed(tx, progress)?;
+    bump_if_started(tx, progress)?;
     Ok(Reply::Updated { revision })
 }
 
@@ -211,7 +214,7 @@ fn store<S: Store>(
     progress: Progress,
 ) -> Done {
     tx.put_message(&key::placement(name), placement)?;
-    changed(tx, progress)?;
+    bump_if_started(tx, progress)?;
     Ok(Reply::Updated {
         revision: placement.revision,
     })

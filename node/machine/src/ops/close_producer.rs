@@ -1,6 +1,6 @@
 //! Ends a producer session. Later ticks remove its receipts.
 
-use super::producer_session::{current, forget_producer};
+use super::producer_session::{current, remove_producer};
 use crate::command::CloseProducer;
 use crate::error::Done;
 use crate::reply::Reply;
@@ -9,6 +9,6 @@ use crate::tx::Tx;
 
 pub(crate) fn close_producer<S: Store>(tx: &mut Tx<'_, S>, command: CloseProducer) -> Done {
     current(tx, command.producer, command.epoch)?;
-    forget_producer(tx, command.producer)?;
+    remove_producer(tx, command.producer)?;
     Ok(Reply::Done)
 }

@@ -22,7 +22,7 @@ use crate::{quotas, shared};
 #[derive(Default)]
 pub(super) struct Copies {
     namespace: u32,
-    all: Vec<One>,
+    all: Vec<RoutedMessage>,
     /// The batch in the entry, if they come from one.
     batch: Bytes,
     /// The lengths of its messages while it is compressed. `all` then has only their heads.
@@ -35,7 +35,7 @@ pub(super) struct Copies {
     pub(super) staged: u64,
 }
 
-struct One {
+struct RoutedMessage {
     /// Without its body, if that is shared.
     decoded: Message,
     stored: StagedMessage,
@@ -43,7 +43,7 @@ struct One {
     offset: Option<usize>,
 }
 
-impl One {
+impl RoutedMessage {
     fn of(decoded: Message, link: Option<Link>) -> Self {
         Self {
             stored: StagedMessage {
@@ -65,7 +65,7 @@ impl Copies {
             } else {
                 batch.bytes.slice(offset..end)
             };
-            One {
+            RoutedMessage {
                 decoded,
                 stored: StagedMessage {
                     encoded,
@@ -121,7 +121,7 @@ impl Copies {
         queues: usize,
     ) -> Result<Self, StoreError> {
         let link = share(tx, namespace, &mut message, queues)?;
-        let all = vec![One::of(message, link)];
+        let all = vec![RoutedMessage::of(message, link)];
         Ok(Self {
             namespace,
             all,
@@ -134,7 +134,7 @@ impl Copies {
     /// Reads the staged messages of a pending row.
     pub(super) fn load(rows: &impl Read, of: &Unsent) -> Result<Self, StoreError> {
         let staged: Staged = row::decode(b"staged", shared::read(rows, of.namespace, of.staged)?)?;
-        let one = |stored: StagedMessage| One {
+        let one = |stored: StagedMessage| RoutedMessage {
             decoded: Message::decode(stored.encoded.clone()).unwrap_or_default(),
             stored,
             offset: None,
@@ -185,13 +185,13 @@ impl Copies {
         };
         if link.is_some() || delay_ms.is_some() {
             message.delay_ms = delay_ms.unwrap_or(message.delay_ms);
-            self.all[number] = One::of(std::mem::take(message), link);
+            self.all[number] = RoutedMessage::of(std::mem::take(message), link);
         }
         Ok(())
     }
 
     /// Whether these can be appended in one call. A message with a shared body needs a chunk of its own.
-    pub(super) fn go_together(&self, some: &[u32]) -> bool {
+    pub(super) fn can_share_chunk(&self, some: &[u32]) -> bool {
         some.len() == 1
             || some
                 .iter()
@@ -229,7 +229,7 @@ impl Copies {
                 (lengths, self.batch.slice(from..to))
             }
             (None, None) => {
-                let encode = |(one, adapted): (&One, &Option<Message>)| {
+                let encode = |(one, adapted): (&RoutedMessage, &Option<Message>)| {
                     adapted.as_ref().map_or_else(
                         || one.stored.encoded.clone(),
                         |own| own.encode_to_vec().into(),
@@ -256,7 +256,7 @@ impl Copies {
             )
         };
         messages.check_attributes(tx, id)?;
-        Ok(append::plan(tx, id, messages)?.carry_out(tx)?)
+        Ok(append::plan(tx, id, messages)?.execute(tx)?)
     }
 
     /// Encoded length of a message, with its body.

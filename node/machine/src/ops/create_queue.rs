@@ -27,7 +27,7 @@ pub(crate) fn create_queue<S: Store>(tx: &mut Tx<'_, S>, command: &CreateQueue) 
         if routes::of(&tx.rows, id)? != command.routes {
             return Err(Refusal::QueueExists(command.name.clone()).into());
         }
-        return again(tx, id, command, queue_settings, resolved, filter);
+        return match_existing(tx, id, command, queue_settings, resolved, filter);
     }
     forward::find(tx, namespace, &command.forward)?;
     let mut counts = *tx.namespace(namespace)?;
@@ -92,7 +92,7 @@ pub(crate) fn create_queue<S: Store>(tx: &mut Tx<'_, S>, command: &CreateQueue) 
 }
 
 /// Handles a repeated creation, which succeeds only if the existing queue has the same settings.
-fn again<S: Store>(
+fn match_existing<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
     command: &CreateQueue,

@@ -63,7 +63,7 @@ pub(crate) fn create_sub<S: Store>(tx: &mut Tx<'_, S>, command: &CreateSub) -> D
         name,
         &command.forward,
     )?;
-    begin_to_look(tx, sub)?;
+    start_scan(tx, sub)?;
     Ok(Reply::SubCreated {
         settings: resolved,
         created: true,
@@ -118,13 +118,13 @@ pub(super) fn add_sub<S: Store>(
 }
 
 /// Starts a new subscription's scan of the stored messages. Ticks finish it.
-pub(super) fn begin_to_look<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(), StoreError> {
+pub(super) fn start_scan<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(), StoreError> {
     if tx.sub(id)?.unseen_from == 0 {
         return Ok(());
     }
     tx.rows.insert(&key::looking(id), Bytes::new())?;
     let (from, to) = scan::catch_up(tx, id)?;
-    tx.did(Kind::Begun, id, from, to);
+    tx.record_step(Kind::Begun, id, from, to);
     Ok(())
 }
 

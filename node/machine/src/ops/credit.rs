@@ -2,7 +2,7 @@
 
 use quorate_simpoint::{Bug, planted};
 
-use super::attach::credit_in;
+use super::attach::capped_credit;
 use crate::command::Credit;
 use crate::error::{Done, Stop};
 use crate::reply::{Refusal, Reply};
@@ -11,8 +11,8 @@ use crate::tables::SubId;
 use crate::tx::Tx;
 
 pub(crate) fn credit<S: Store>(tx: &mut Tx<'_, S>, command: Credit) -> Done {
-    let sub = current(tx, command.consumer, command.generation)?;
-    let credit = credit_in(tx.sub(sub)?, command.credit);
+    let sub = check_generation(tx, command.consumer, command.generation)?;
+    let credit = capped_credit(tx.sub(sub)?, command.credit);
     tx.set_consumer(command.consumer, |row| {
         if let Some(row) = row {
             row.credit = credit;
@@ -24,7 +24,7 @@ pub(crate) fn credit<S: Store>(tx: &mut Tx<'_, S>, command: Credit) -> Done {
 }
 
 /// The subscription of a consumer. Refuses a command from an earlier generation of the session.
-pub(super) fn current<S: Store>(
+pub(super) fn check_generation<S: Store>(
     tx: &mut Tx<'_, S>,
     consumer: u64,
     generation: u64,

@@ -99,11 +99,11 @@ pub(super) fn publish<S: Store>(
     let working = unvisited(working.iter().map(|(queue, _)| queue.clone()), &visited);
     let stopped = unvisited(stopped, &visited);
     let fresh = working.len() + stopped.len();
-    let like = fan_out::like(of, number);
+    let like = fan_out::template_for(of, number);
     let mut copies = Copies::of_dead_letter(tx, of.namespace, copy, fresh)?;
-    let sent = spread(tx, &mut copies, &like, &working, until)?;
+    let sent = start_fan_out(tx, &mut copies, &like, &working, until)?;
     if !stopped.is_empty() && !planted(Bug::StoppedBindingSkipped) {
-        spread(
+        start_fan_out(
             tx,
             &mut copies,
             &Unsent {
@@ -148,7 +148,7 @@ fn others_may_pass<S: Store>(
 }
 
 /// Gives the first queues their copies, and leaves the rest to later entries.
-fn spread<S: Store>(
+fn start_fan_out<S: Store>(
     tx: &mut Tx<'_, S>,
     copies: &mut Copies,
     of: &Unsent,
@@ -241,7 +241,7 @@ fn prepare<S: Store>(
     // A forward rule does not look at this history, so it may have closed a cycle.
     let parked = ForwardOn::Parked.as_word();
     let is_rejected = reason == parked || message.values("forwarded-on").any(|on| on == parked);
-    if !is_rejected && unrejected(&deaths).any(|visited| visited == queue) {
+    if !is_rejected && queues_since_rejection(&deaths).any(|visited| visited == queue) {
         return Err("it came from there");
     }
     let latest = match deaths
@@ -266,7 +266,7 @@ fn prepare<S: Store>(
             ..latest
         },
     );
-    let visited: Vec<String> = unrejected(&deaths).map(str::to_owned).collect();
+    let visited: Vec<String> = queues_since_rejection(&deaths).map(str::to_owned).collect();
     // Records before the last rejection are not needed to detect a cycle.
     if tx.version >= OUTBOXES && visited.len() <= DEATH_RECORDS_MAX {
         deaths.truncate(DEATH_RECORDS_MAX);
@@ -293,7 +293,7 @@ fn prepare<S: Store>(
 
 /// The queues that dead-lettered the message since a consumer last rejected it. Returning to one of
 /// them would loop forever.
-fn unrejected<'a>(deaths: &[Death<'a>]) -> impl Iterator<Item = &'a str> {
+fn queues_since_rejection<'a>(deaths: &[Death<'a>]) -> impl Iterator<Item = &'a str> {
     deaths
         .iter()
         .take_while(|death| death.reason != ForwardOn::Parked.as_word())

@@ -134,7 +134,7 @@ pub(super) fn adopt<S: Store>(
         let differs = row.settings.retain.latest_per_key != wanted.queue.retain.latest_per_key
             || row.log.is_some() != wanted.log.is_some();
         if !is_wanted || (differs && !has_new_messages && row.origin() < Some(wanted.origin)) {
-            run(
+            apply_in_partition(
                 tx,
                 namespace,
                 DeleteQueue {
@@ -187,7 +187,7 @@ pub(super) fn adopt<S: Store>(
     // Last, because a change of retention deletes what no subscription needs.
     let plain = plain.into();
     let queue = wanted.queue;
-    run(
+    apply_in_partition(
         tx,
         namespace,
         UpdateQueue {
@@ -272,7 +272,7 @@ fn adopt_sub<S: Store>(
     tx.caller = owner;
     let (namespace, queue, name) = names();
     match exists {
-        true => run(
+        true => apply_in_partition(
             tx,
             bound,
             UpdateSub {
@@ -285,7 +285,7 @@ fn adopt_sub<S: Store>(
                 forward,
             },
         )?,
-        false => run(
+        false => apply_in_partition(
             tx,
             bound,
             CreateSub {
@@ -301,7 +301,7 @@ fn adopt_sub<S: Store>(
         )?,
     }
     let (namespace, queue, name) = names();
-    run(
+    apply_in_partition(
         tx,
         bound,
         SetSubOptions {
@@ -312,7 +312,7 @@ fn adopt_sub<S: Store>(
         },
     )?;
     let (namespace, queue, name) = names();
-    run(
+    apply_in_partition(
         tx,
         bound,
         Pause {
@@ -325,7 +325,11 @@ fn adopt_sub<S: Store>(
 }
 
 /// Validates an operation, and applies it in the partition `bound`.
-fn run<S: Store>(tx: &mut Tx<'_, S>, bound: &str, op: impl Into<Op>) -> Result<(), Stop> {
+fn apply_in_partition<S: Store>(
+    tx: &mut Tx<'_, S>,
+    bound: &str,
+    op: impl Into<Op>,
+) -> Result<(), Stop> {
     let mut op = op.into();
     op.validate()?;
     if let Some(namespace) = op.relayed_namespace() {

@@ -60,7 +60,7 @@ pub(super) fn delete<S: Store>(
         exchanges::remove::bindings_to(tx, id.namespace, false, name.as_str())?;
     }
     if tx.version >= crate::versions::JOINS {
-        super::passed::keep_older(tx, id, name.as_str())?;
+        super::passed::migrate_markers(tx, id, name.as_str())?;
     }
     tx.rows.delete(&key::queue_name(id.namespace, name))?;
     let Queue {
@@ -114,7 +114,7 @@ pub(super) fn delete<S: Store>(
     counts.subscriptions = counts.subscriptions.saturating_sub(held);
     counts.status_bytes = counts.status_bytes.saturating_sub(status_bytes);
     counts.queues = counts.queues.saturating_sub(1);
-    tombstone::keep(
+    tombstone::insert(
         tx,
         &mut counts,
         id.namespace,
@@ -126,7 +126,7 @@ pub(super) fn delete<S: Store>(
     tx.rows
         .insert(&key::garbage_queue(id), bytes::Bytes::new())?;
     for seat in seats {
-        following::begin_to_end(tx, seat)?;
+        following::start_ending(tx, seat)?;
     }
     Ok(())
 }

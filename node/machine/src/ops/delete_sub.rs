@@ -36,17 +36,17 @@ pub(super) fn remove<S: Store>(tx: &mut Tx<'_, S>, id: SubId, name: Name<'_>) ->
     if !planted(Bug::TokensBeginAgain) {
         row.first_token = row.first_token.max(next_token);
     }
-    crate::subs::status::keep_for(tx, id, 0)?;
-    give_up(tx, id)?;
+    crate::subs::status::set_retention(tx, id, 0)?;
+    retire_id(tx, id)?;
     let counts = tx.namespace(queue.namespace)?;
     counts.subscriptions = counts.subscriptions.saturating_sub(1);
-    following::begin_to_end(tx, SubId { sub: seat, ..id })?;
-    Ok(super::lifetime::used(tx, queue, false)?)
+    following::start_ending(tx, SubId { sub: seat, ..id })?;
+    Ok(super::lifetime::update_lifetime(tx, queue, false)?)
 }
 
 /// Retires a subscription's internal id. Ticks delete its rows, and the chunks that no other
 /// subscription needs.
-pub(super) fn give_up<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(), StoreError> {
+pub(super) fn retire_id<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(), StoreError> {
     tx.queue(id.queue)?.forget(id.sub);
     *tx.find_sub(id)? = None;
     tx.forget_lanes(id);
@@ -54,11 +54,14 @@ pub(super) fn give_up<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(), Sto
     tx.rows.delete(&key::forward(id))?;
     tx.rows.delete(&key::looking(id))?;
     tx.rows.insert(&key::garbage_sub(id), Bytes::new())?;
-    sweep_chunks(tx, id.queue)
+    schedule_chunk_sweep(tx, id.queue)
 }
 
 /// Schedules a sweep for the queue's unneeded chunks.
-pub(super) fn sweep_chunks<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), StoreError> {
+pub(super) fn schedule_chunk_sweep<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+) -> Result<(), StoreError> {
     // This restarts a sweep that is already in progress.
     tx.rows.put(&key::garbage_chunks(queue), Bytes::new())
 }

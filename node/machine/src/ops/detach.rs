@@ -1,7 +1,7 @@
 //! Ends a consumer session. Its leased messages become ready again at their original positions, without
 //! counting an attempt. If the consumer died, each message records that.
 
-use super::credit::current;
+use super::credit::check_generation;
 use crate::command::Detach;
 use crate::effect::Effect;
 use crate::error::Done;
@@ -11,15 +11,15 @@ use crate::subs::{following, session_end, standby};
 use crate::tx::Tx;
 
 pub(crate) fn detach<S: Store>(tx: &mut Tx<'_, S>, command: Detach) -> Done {
-    let sub = current(tx, command.consumer, command.generation)?;
+    let sub = check_generation(tx, command.consumer, command.generation)?;
     let was_active = tx.consumer(command.consumer)?.role() != crate::command::Role::Passive;
     session_end::begin(tx, sub, command.consumer, command.died)?;
-    following::forget(tx, command.consumer)?;
+    following::remove_consumer(tx, command.consumer)?;
     standby::elect(tx, sub)?;
     tx.effects.push(Effect::Ended {
         consumer: command.consumer,
     });
     tx.touch(sub);
-    super::lifetime::used(tx, sub.queue, was_active)?;
+    super::lifetime::update_lifetime(tx, sub.queue, was_active)?;
     Ok(Reply::Done)
 }

@@ -27,14 +27,14 @@ pub(crate) fn declare_exchange<S: Store>(tx: &mut Tx<'_, S>, command: &DeclareEx
         let is_same = !row.exchange.alternate.is_empty()
             && row.exchange.alternate == command.exchange.alternate;
         if tx.version >= OUTBOXES && is_same && row.owner.is_some() {
-            row.owner = owner::joined(tx, &command.namespace, row.owner.as_ref())?;
+            row.owner = owner::with_earlier_owners(tx, &command.namespace, row.owner.as_ref())?;
             tx.put_message(
                 &key::exchange(namespace, Name::queue("name", &command.name)?),
                 &row,
             )?;
         }
     } else {
-        below(
+        check_below(
             "exchanges in a namespace",
             tx.namespace(namespace)?.exchanges,
             EXCHANGES_MAX,
@@ -64,10 +64,10 @@ fn replace<S: Store>(
     command: &DeclareExchange,
 ) -> Result<(), Stop> {
     let mut row = exchanges::get(&tx.rows, namespace, &command.name)?;
-    unless_built_in(&command.name, "changed")?;
+    refuse_built_in(&command.name, "changed")?;
     row.owner = match row.exchange.alternate == command.exchange.alternate {
         true if row.owner.is_none() => None,
-        true => owner::joined(tx, &command.namespace, row.owner.as_ref())?,
+        true => owner::with_earlier_owners(tx, &command.namespace, row.owner.as_ref())?,
         false => owner::current(tx, &command.namespace),
     };
     row.exchange.alternate = command.exchange.alternate.clone();
@@ -86,7 +86,7 @@ fn replace<S: Store>(
     )?)
 }
 
-fn unless_built_in(name: &str, verb: &str) -> Result<(), Refusal> {
+fn refuse_built_in(name: &str, verb: &str) -> Result<(), Refusal> {
     match exchanges::BUILT_IN
         .iter()
         .any(|(built_in, _)| *built_in == name)
@@ -103,7 +103,7 @@ pub(crate) fn remove_exchange<S: Store>(tx: &mut Tx<'_, S>, command: &RemoveExch
     let namespace = lookup::namespace(&tx.rows, &command.namespace)?;
     let name = &command.name;
     exchanges::get(&tx.rows, namespace, name)?;
-    unless_built_in(name, "deleted")?;
+    refuse_built_in(name, "deleted")?;
     let own = rows_under(&tx.rows, &key::bindings_from(namespace, name), BINDINGS_MAX)?;
     if command.if_unused && !own.is_empty() {
         return Err(Refusal::InUse {
@@ -178,11 +178,11 @@ pub(crate) fn bind<S: Store>(tx: &mut Tx<'_, S>, command: &Bind) -> Done {
             ),
         ] {
             let count = counts::of(tx, &prefix)?;
-            below(what, count, exchanges::limit_in(tx.version, limit))?;
+            check_below(what, count, exchanges::limit_in(tx.version, limit))?;
             counted.push((prefix, count));
         }
         if cascades {
-            below(
+            check_below(
                 "bindings to auto-delete exchanges",
                 tx.namespace(namespace)?.cascading,
                 BINDINGS_MAX,
@@ -198,7 +198,7 @@ pub(crate) fn bind<S: Store>(tx: &mut Tx<'_, S>, command: &Bind) -> Done {
             .try_for_each(|(prefix, count)| counts::added(tx, prefix, *count))?;
     }
     // Binding again adds an owner, so that an application can change its user. Earlier versions replace it.
-    let owner = owner::joined(
+    let owner = owner::with_earlier_owners(
         tx,
         &command.namespace,
         before.and_then(|before| before.owner).as_ref(),
@@ -251,7 +251,7 @@ fn charge<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, encoded: usize) -> Resul
     Ok(bytes)
 }
 
-fn below(what: &'static str, count: u64, limit: u64) -> Result<(), Stop> {
+fn check_below(what: &'static str, count: u64, limit: u64) -> Result<(), Stop> {
     if count < limit {
         Ok(())
     } else {

@@ -24,7 +24,7 @@ use crate::tx::Tx;
 const TARGETS_PER_ROW: usize = 64;
 
 /// A template that identifies the fan-out outbox for a namespace's publishes.
-pub(super) fn of_publishes(namespace: u32) -> Unsent {
+pub(super) fn publish_template(namespace: u32) -> Unsent {
     Unsent {
         namespace,
         staged: u64::MAX,
@@ -33,7 +33,7 @@ pub(super) fn of_publishes(namespace: u32) -> Unsent {
 }
 
 /// A template for the fan-out of one of these messages. It has their source, but no targets yet.
-pub(super) fn like(of: &Unsent, number: usize) -> Unsent {
+pub(super) fn template_for(of: &Unsent, number: usize) -> Unsent {
     let Unsent {
         namespace,
         queue,
@@ -62,7 +62,7 @@ pub(super) fn like(of: &Unsent, number: usize) -> Unsent {
 /// How many copies of a namespace's publishes wait for their first attempt, and the number of the oldest
 /// fan-out among them.
 pub(crate) fn backlog(rows: &impl Read, namespace: u32) -> Result<Option<(u64, u64)>, StoreError> {
-    let Some(outbox) = row::get::<Outbox>(rows, &key::outbox(&of_publishes(namespace)))? else {
+    let Some(outbox) = row::get::<Outbox>(rows, &key::outbox(&publish_template(namespace)))? else {
         return Ok(None);
     };
     let all = key::all_pending(outbox.id);
@@ -155,14 +155,14 @@ pub(super) fn first_attempt<S: Store>(
     let mut own = Unsent {
         queue,
         only: name.clone(),
-        ..like(of, 0)
+        ..template_for(of, 0)
     };
     let mut rest = &numbers[..];
     let mut sent = Sent::Blocked(Blocked::NoQueue);
     if of.stopped || outbox::exists(tx, &own)? || waiting_class(tx, copies, &own)?.is_some() {
         sent = Sent::Blocked(Blocked::Unspecified);
     } else if let Some(id) = id {
-        let together = rest.len() > 1 && copies.go_together(rest);
+        let together = rest.len() > 1 && copies.can_share_chunk(rest);
         if together && matches!(store(tx, copies, of, id, rest)?, Sent::Stored) {
             return Ok(Sent::Stored);
         }

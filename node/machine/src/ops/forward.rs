@@ -42,7 +42,7 @@ pub(super) enum Sent {
 /// handles at least one message.
 pub(crate) fn forward<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     let mut copier = Copier::default();
-    take_noted(tx, &mut copier.fresh);
+    collect_events(tx, &mut copier.fresh);
     if copier.fresh.is_empty() && tx.due_outboxes.is_empty() && !tx.has_unsent()? {
         return Ok(());
     }
@@ -61,7 +61,7 @@ pub(crate) fn forward<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
         end: 0,
     });
     while copies == 0 || tx.rows.touched() < until {
-        let stored = oldest(&tx.rows)?;
+        let stored = oldest_event(&tx.rows)?;
         let (row, next) = match stored {
             Some((number, value)) => (
                 Some((number, value.clone())),
@@ -96,20 +96,20 @@ pub(crate) fn forward<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
         Some(step) if copies > 0 => (step.first, step.end) = (postponed, copies),
         _ => tx.steps.truncate(begun), // only leftover bodies were pending
     }
-    complete(tx, copier.fresh)?;
-    forget_bodies(tx, until)
+    store_remaining(tx, copier.fresh)?;
+    delete_kept_bodies(tx, until)
 }
 
 /// Moves the recorded events to `fresh`, sorted so that their order does not depend on how they
 /// arose.
-fn take_noted<S: Store>(tx: &mut Tx<'_, S>, fresh: &mut VecDeque<Unsent>) {
+fn collect_events<S: Store>(tx: &mut Tx<'_, S>, fresh: &mut VecDeque<Unsent>) {
     let mut noted = std::mem::take(&mut tx.unsent);
     noted.sort_by_key(|one| (one.queue, one.sub, one.on, one.first_position));
     fresh.extend(noted);
 }
 
 /// The oldest stored event, with its number.
-fn oldest(rows: &impl Read) -> Result<Option<(u64, Bytes)>, StoreError> {
+fn oldest_event(rows: &impl Read) -> Result<Option<(u64, Bytes)>, StoreError> {
     let all = key::all_unsent();
     let found = rows.first(&all, &all.end())?;
     found
@@ -119,12 +119,15 @@ fn oldest(rows: &impl Read) -> Result<Option<(u64, Bytes)>, StoreError> {
 
 /// Stores the unhandled events for later entries, behind those already waiting. Entries before
 /// version 6 drop the copies beyond a limit.
-fn complete<S: Store>(tx: &mut Tx<'_, S>, fresh: VecDeque<Unsent>) -> Result<(), StoreError> {
+fn store_remaining<S: Store>(
+    tx: &mut Tx<'_, S>,
+    fresh: VecDeque<Unsent>,
+) -> Result<(), StoreError> {
     if fresh.is_empty() {
         return Ok(());
     }
     let all = key::all_unsent();
-    let first = oldest(&tx.rows)?.map_or(0, |(number, _)| number);
+    let first = oldest_event(&tx.rows)?.map_or(0, |(number, _)| number);
     let mut next = match tx.rows.last(&all, &all.end())? {
         Some((key, value)) => {
             let last: Unsent = row::decode(&key, value)?;
@@ -136,7 +139,7 @@ fn complete<S: Store>(tx: &mut Tx<'_, S>, fresh: VecDeque<Unsent>) -> Result<(),
         let count = one.lengths.len() as u64;
         if tx.version < OUTBOXES && next - first + count > FORWARDS_WAITING_MAX {
             let run = Run::fresh(one.first_position, count, State::Ready);
-            account(tx, &one, &run, Err("too many wait to be forwarded"))?;
+            record_result(tx, &one, &run, Err("too many wait to be forwarded"))?;
             continue;
         }
         tx.put_message(&key::unsent(next), &one)?;
@@ -146,8 +149,8 @@ fn complete<S: Store>(tx: &mut Tx<'_, S>, fresh: VecDeque<Unsent>) -> Result<(),
 }
 
 /// Deletes the bodies that were kept for waiting messages, once none is waiting.
-fn forget_bodies<S: Store>(tx: &mut Tx<'_, S>, until: u64) -> Result<(), StoreError> {
-    if oldest(&tx.rows)?.is_some() {
+fn delete_kept_bodies<S: Store>(tx: &mut Tx<'_, S>, until: u64) -> Result<(), StoreError> {
+    if oldest_event(&tx.rows)?.is_some() {
         return Ok(());
     }
     tx.some_unsent = Some(false);
@@ -203,7 +206,7 @@ impl Copier {
                 {
                     return outbox::push(tx, of.clone().behind(sent), why).map(|()| count);
                 }
-                done => done.account(tx, of, sent)?,
+                done => done.record_result(tx, of, sent)?,
             }
             sent += 1;
         }
@@ -225,7 +228,7 @@ impl Copier {
                 self.staged = Copies::load(&tx.rows, of)?;
             }
             let sent = fan_out::resume(tx, &mut self.staged, of, number)?;
-            take_noted(tx, &mut self.fresh);
+            collect_events(tx, &mut self.fresh);
             return Ok(sent);
         }
         let mut owners = if of.dead_letter.is_some() {
@@ -248,7 +251,7 @@ impl Copier {
             None => forward_rule::publish(tx, of, of.first_position + number as u64, message)?,
         };
         tx.quota_allowance = 0;
-        take_noted(tx, &mut self.fresh);
+        collect_events(tx, &mut self.fresh);
         Ok(sent)
     }
 
@@ -297,7 +300,7 @@ impl Sent {
     }
 
     /// Records this as the final result of a copy.
-    pub(super) fn account<S: Store>(
+    pub(super) fn record_result<S: Store>(
         self,
         tx: &mut Tx<'_, S>,
         of: &Unsent,
@@ -310,7 +313,7 @@ impl Sent {
             Self::Aside(..) => Err(Blocked::Unroutable.as_reason()),
             Self::Dropped(why) => Err(why),
         };
-        account(
+        record_result(
             tx,
             of,
             &Run::fresh(of.position(number), 1, State::Ready),
@@ -321,7 +324,7 @@ impl Sent {
 
 /// Counts and traces the result of copying, unless the subscription was deleted or has a new id
 /// after a seek or purge.
-fn account<S: Store>(
+fn record_result<S: Store>(
     tx: &mut Tx<'_, S>,
     of: &Unsent,
     run: &Run,
@@ -337,11 +340,11 @@ fn account<S: Store>(
     match done {
         Ok(()) => {
             sub.counts.forwarded += run.count;
-            trace::note(tx, id, run, EventKind::Forwarded, &of.to)
+            trace::record(tx, id, run, EventKind::Forwarded, &of.to)
         }
         Err(why) => {
             sub.counts.not_forwarded += run.count;
-            trace::note(
+            trace::record(
                 tx,
                 id,
                 run,

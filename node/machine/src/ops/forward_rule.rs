@@ -77,10 +77,10 @@ fn append<S: Store>(
             namespace: &namespace,
             partition: own,
         };
-        return split::pass_to_first(tx, from, &of.to, messages);
+        return split::relay_to_partition_zero(tx, from, &of.to, messages);
     };
     messages.check_attributes(tx, to)?;
-    append::plan(tx, to, messages)?.carry_out(tx)?;
+    append::plan(tx, to, messages)?.execute(tx)?;
     Ok(())
 }
 

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use crate::ids;
 use crate::limits::{RETAIN_ROWS_MIN, SWEEP_ROWS_MIN};
 use crate::store::{Read, Store, StoreError};
-use crate::subs::chunks::{collect, forget_with};
+use crate::subs::chunks::{collect, remove_dependents};
 use crate::subs::runs::{self, Run};
 use crate::subs::{retain, status, sweep, trace};
 use crate::tables::chunk::{self, Chunk};
@@ -14,7 +14,7 @@ use crate::tables::{Key, QueueId, SubId, Table, key};
 use crate::tx::Tx;
 
 /// The tables in which a subscription leaves rows, in the order of their keys.
-const OF_SUBS: [Table; 10] = [
+const SUB_TABLES: [Table; 10] = [
     Table::Run,
     Table::ReadyRun,
     Table::Held,
@@ -28,7 +28,7 @@ const OF_SUBS: [Table; 10] = [
 ];
 
 /// The additional tables of a subscription with options. Token buckets expire by themselves.
-const OF_OPTIONS: [Table; 5] = [
+const OPTION_TABLES: [Table; 5] = [
     Table::SubOptions,
     Table::Tenant,
     Table::Throttled,
@@ -37,12 +37,12 @@ const OF_OPTIONS: [Table; 5] = [
 ];
 
 /// The tables in which a deleted queue leaves rows, in the order of their keys. Bodies go with their chunks.
-fn of_queues() -> impl Iterator<Item = Table> {
+fn queue_tables() -> impl Iterator<Item = Table> {
     [Table::Chunk]
         .into_iter()
-        .chain(OF_SUBS)
+        .chain(SUB_TABLES)
         .chain([Table::Latest, Table::LatestIn, Table::Trace, Table::Forward])
-        .chain(OF_OPTIONS)
+        .chain(OPTION_TABLES)
         .chain([Table::Relayed, Table::Log])
 }
 
@@ -64,7 +64,7 @@ pub(super) fn sweep<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
         if row.get(1) == Some(&13) {
             let mut fields = Fields::of(&row);
             fields.u64()?; // the position of the chunk
-            let left = ids::forget_some(tx, fields.queue()?, progress.clone(), until)?;
+            let left = ids::remove_pairs(tx, fields.queue()?, progress.clone(), until)?;
             match left.is_empty() {
                 true => tx.rows.remove(&garbage, &progress)?,
                 false => tx.rows.replace(&garbage, Some(&progress), left)?,
@@ -111,9 +111,9 @@ fn sweep_one<S: Store>(
         }
         Some(3) => {
             let id = fields.sub()?;
-            OF_SUBS
+            SUB_TABLES
                 .into_iter()
-                .chain(OF_OPTIONS)
+                .chain(OPTION_TABLES)
                 .map(|table| key::of_sub(table, id))
                 .collect()
         }
@@ -139,7 +139,9 @@ fn sweep_one<S: Store>(
         Some(12) => return trace::trim(tx, fields.queue()?, until),
         _ => {
             let id = fields.queue()?;
-            of_queues().map(|table| key::of_queue(table, id)).collect()
+            queue_tables()
+                .map(|table| key::of_queue(table, id))
+                .collect()
         }
     };
     for range in ranges {
@@ -187,11 +189,11 @@ fn sweep_range<S: Store>(
         } else if row.first() == Some(&(Table::Chunk as u8)) {
             let queue = Fields::of(&row[..row.len().saturating_sub(8)]).queue()?;
             let chunk = Chunk::decode(&row, value)?;
-            forget_with(tx, queue, &chunk)?;
+            remove_dependents(tx, queue, &chunk)?;
         } else if row.first() == Some(&(Table::Failures as u8)) {
             crate::subs::failures::count(tx, &row, &value, u64::saturating_sub)?;
         } else if let Some(queue) = key::queue_of_appender(&row) {
-            super::log_append::uncount(
+            super::log_append::free_quota(
                 tx,
                 queue.namespace,
                 &crate::tables::row::decode(&row, value)?,

@@ -31,7 +31,7 @@ pub(crate) fn declare_queue<S: Store>(tx: &mut Tx<'_, S>, command: &DeclareQueue
             if *options != QueueOptions::default() {
                 let name = create.name.clone();
                 let owner = owner::current(tx, &create.namespace);
-                let default = set(
+                let default = store_options(
                     tx,
                     id,
                     &Options {
@@ -50,7 +50,7 @@ pub(crate) fn declare_queue<S: Store>(tx: &mut Tx<'_, S>, command: &DeclareQueue
         Ok(id) if tx.version >= OUTBOXES => redeclare(tx, id, command).map(|()| id)?,
         found => found?,
     };
-    used(tx, id, false)?;
+    update_lifetime(tx, id, false)?;
     Ok(Reply::Done)
 }
 
@@ -76,7 +76,8 @@ fn redeclare<S: Store>(
     if !is_same {
         row.owner = owner::current(tx, &create.namespace);
     } else if row.owner.is_some() {
-        row.owner = owner::joined(tx, &create.namespace, row.owner.as_ref())?.or(row.owner);
+        row.owner =
+            owner::with_earlier_owners(tx, &create.namespace, row.owner.as_ref())?.or(row.owner);
     }
     if *replace {
         tx.rows.delete(&key::deadline_unused(
@@ -87,14 +88,18 @@ fn redeclare<S: Store>(
             single_active: row.options.single_active,
             ..options.clone()
         };
-        return set(tx, id, &row).map(drop);
+        return store_options(tx, id, &row).map(drop);
     }
     Ok(tx.put_message(&key::options(id), &row)?)
 }
 
 /// Stores a queue's options, and copies into its other rows what they need of them. Returns its `default`
 /// subscription, unless that was deleted.
-fn set<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, row: &Options) -> Result<Option<SubId>, Stop> {
+fn store_options<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    row: &Options,
+) -> Result<Option<SubId>, Stop> {
     tx.put_message(&key::options(id), row)?;
     let queue = tx.queue(id)?;
     queue.has_options = true;
@@ -110,7 +115,7 @@ fn set<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, row: &Options) -> Result<Optio
 }
 
 pub(crate) fn renew_queue<S: Store>(tx: &mut Tx<'_, S>, command: &RenewQueue) -> Done {
-    used(
+    update_lifetime(
         tx,
         lookup::queue(&tx.rows, &command.namespace, &command.name)?,
         false,
@@ -120,7 +125,7 @@ pub(crate) fn renew_queue<S: Store>(tx: &mut Tx<'_, S>, command: &RenewQueue) ->
 
 /// Call after a queue was renewed or its consumers changed. `had_consumer`: the session that changed was not
 /// passive before.
-pub(super) fn used<S: Store>(
+pub(super) fn update_lifetime<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
     had_consumer: bool,

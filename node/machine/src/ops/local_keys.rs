@@ -12,7 +12,7 @@ use crate::versions::JOINS;
 const SEARCHED_QUEUES_MAX: usize = 4096;
 
 /// Call before a queue's partition count changes from `before` to that of the command.
-pub(super) fn on_count<S: Store>(
+pub(super) fn on_partition_count<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
     before: u32,
@@ -75,7 +75,7 @@ fn has_peer_with_workers<S: Store>(
 }
 
 /// Call after a partitioned queue gains a subscription for native workers.
-pub(super) fn on_workers<S: Store>(
+pub(super) fn on_worker_subscription<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
     partitions: u32,

@@ -51,7 +51,7 @@ fn deletes_keys<S: Store>(
 
 fn append_to<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, command: &Append) -> Done {
     let Some(sequence) = command.sequence else {
-        return Ok(stored(store(tx, id, command, 0)?));
+        return Ok(stored_reply(store(tx, id, command, 0)?));
     };
     let producer = (sequence.producer, sequence.owner);
     let mut row = load(tx, id, producer)?;
@@ -59,7 +59,7 @@ fn append_to<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, command: &Append) -> Don
         return Ok(Reply::Appended(Appended::NotInTransaction));
     }
     raise_epoch(&mut row, sequence.epoch);
-    if let Some(answer) = judge(&row, sequence, command.lengths.len() as u32) {
+    if let Some(answer) = check_sequence(&row, sequence, command.lengths.len() as u32) {
         return Ok(Reply::Appended(answer));
     }
     if row.due_ms == 0 && tx.version >= JOINS {
@@ -77,10 +77,10 @@ fn append_to<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, command: &Append) -> Don
     row.batches
         .drain(..row.batches.len().saturating_sub(APPENDER_BATCHES));
     save(tx, id, producer, row)?;
-    Ok(stored(batch))
+    Ok(stored_reply(batch))
 }
 
-fn stored(batch: AppendedBatch) -> Reply {
+fn stored_reply(batch: AppendedBatch) -> Reply {
     Reply::Appended(Appended::Stored {
         offset: batch.offset,
         time_ms: batch.time_ms,
@@ -88,7 +88,7 @@ fn stored(batch: AppendedBatch) -> Reply {
 }
 
 /// Checks a batch's epoch and sequence. Returns the reply if the batch must not be stored.
-fn judge(row: &Appender, given: Sequence, count: u32) -> Option<Appended> {
+fn check_sequence(row: &Appender, given: Sequence, count: u32) -> Option<Appended> {
     let is_next = match row.batches.last() {
         Some(last) => given.first == (last.sequence + last.count) & SEQUENCE_MASK,
         None => given.first == 0 || !row.restarts && !given.follows,
@@ -160,7 +160,7 @@ fn store<S: Store>(
         transaction,
         byte_weight,
     };
-    plan.carry_out(tx)?;
+    plan.execute(tx)?;
     tx.appending = Appending::default();
     Ok(AppendedBatch {
         sequence: 0,
@@ -307,7 +307,7 @@ pub(super) fn expire<S: Store>(tx: &mut Tx<'_, S>, timer: &[u8]) -> Result<(), S
     }
     .saturating_add(APPENDER_TTL_MS);
     if row.due_ms <= tx.now_ms || tx.find_queue(id)?.is_none() {
-        uncount(tx, id.namespace, &row)?;
+        free_quota(tx, id.namespace, &row)?;
         return tx.rows.delete(&place);
     }
     tx.rows.insert(
@@ -318,7 +318,7 @@ pub(super) fn expire<S: Store>(tx: &mut Tx<'_, S>, timer: &[u8]) -> Result<(), S
 }
 
 /// Frees the quota used by a producer that is being deleted.
-pub(super) fn uncount<S: Store>(
+pub(super) fn free_quota<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
     row: &Appender,

@@ -1,6 +1,6 @@
 //! Creates, configures and trims log queues.
 
-use super::partition_queue::set_count;
+use super::partition_queue::set_partition_count;
 use super::{create_queue, delete_sub};
 use crate::command::{CreateLog, CreateQueue, LogSettings, PartitionQueue, TrimLog, UpdateLog};
 use crate::error::{Done, Stop};
@@ -37,14 +37,14 @@ pub(crate) fn create_log<S: Store>(tx: &mut Tx<'_, S>, command: &CreateLog) -> D
         name: name.clone(),
         ..CreateQueue::default()
     };
-    tx.whole(|tx| {
+    tx.atomically(|tx| {
         create_queue(tx, &create)?;
         let id = lookup::queue(&tx.rows, namespace, name)?;
         delete_sub::remove(tx, lookup::sub(&tx.rows, id, "")?, Name::DEFAULT)?;
         configure(tx, id, settings)?;
         if *partitions > 1 {
             let partitions = *partitions;
-            set_count(
+            set_partition_count(
                 tx,
                 &PartitionQueue {
                     create,
@@ -86,7 +86,7 @@ pub(crate) fn trim_log<S: Store>(tx: &mut Tx<'_, S>, command: &TrimLog) -> Done 
     }
     log::state(tx, id)?.start = bounds.base + offset;
     let position = tx.queue(id)?.log_bounds(0).start;
-    sweep::changed(tx, id)?;
+    sweep::apply_settings(tx, id)?;
     Ok(Reply::Sought { position })
 }
 
@@ -137,7 +137,7 @@ pub(super) fn configure<S: Store>(
     log::size::configure(tx, id)?;
     // Since version 7, the other settings decide which bytes count.
     if before != settings.retain() || tx.version >= JOINS {
-        sweep::changed(tx, id)?;
+        sweep::apply_settings(tx, id)?;
     }
     compact::wake(tx, id, tx.now_ms)
 }

@@ -18,7 +18,7 @@ use crate::tx::Tx;
 use crate::{lookup, settings};
 
 /// Applies the relayed definition with this number in the partition `namespace`.
-pub(super) fn take<S: Store>(
+pub(super) fn receive<S: Store>(
     tx: &mut Tx<'_, S>,
     space: u32,
     namespace: &str,

@@ -55,7 +55,7 @@ impl<'a> Messages<'a> {
     }
 
     /// The messages of `part`, with this batch's other fields.
-    pub(super) fn like<'p>(self, part: &'p Parcel) -> Messages<'p>
+    pub(super) fn with_parcel<'p>(self, part: &'p Parcel) -> Messages<'p>
     where
         'a: 'p,
     {
@@ -146,7 +146,7 @@ impl<'a> Messages<'a> {
     /// Returns the lengths, bytes and attributes of the messages at these ascending indexes. They
     /// are copied, because a chunk must be contiguous. `plain` and `offsets` come from the methods
     /// of those names.
-    pub(super) fn some(
+    pub(super) fn select(
         &self,
         plain: &Bytes,
         numbers: &[usize],

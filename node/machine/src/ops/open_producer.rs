@@ -30,11 +30,14 @@ pub(crate) fn open_producer<S: Store>(tx: &mut Tx<'_, S>, command: &OpenProducer
     let id = match known {
         Some(id) if !resumes || id == command.resume => id,
         _ if resumes => return Err(Refusal::UnknownProducer.into()),
-        _ => add(tx, namespace, name)?,
+        _ => add_session(tx, namespace, name)?,
     };
     let used_at_ms = tx.now_ms;
     let idle_check_ms = used_at_ms.saturating_add(ttl_ms);
-    let row = tx.find_producer(id)?.as_mut().ok_or_else(|| missing(id))?;
+    let row = tx
+        .find_producer(id)?
+        .as_mut()
+        .ok_or_else(|| missing_producer(id))?;
     if resumes && row.holder != command.holder && !planted(Bug::FormerHolderResumes) {
         return Err(Refusal::ProducerTaken { epoch: row.epoch }.into());
     }
@@ -66,12 +69,16 @@ pub(crate) fn ttl_ms(given: u64) -> Result<u64, Refusal> {
     )
 }
 
-fn missing(id: u64) -> StoreError {
+fn missing_producer(id: u64) -> StoreError {
     StoreError(format!("producer {id} has a name but no record"))
 }
 
 /// Adds a session that was never opened.
-fn add<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, name: ProducerName<'_>) -> Result<u64, Stop> {
+fn add_session<S: Store>(
+    tx: &mut Tx<'_, S>,
+    namespace: u32,
+    name: ProducerName<'_>,
+) -> Result<u64, Stop> {
     let counts = tx.namespace(namespace)?;
     if counts.producers >= PRODUCERS_MAX {
         let refusal = Refusal::LimitReached {

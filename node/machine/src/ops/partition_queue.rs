@@ -28,7 +28,7 @@ pub(crate) fn partition_queue<S: Store>(tx: &mut Tx<'_, S>, command: &PartitionQ
         raises,
         ..
     } = *command;
-    tx.whole(|tx| {
+    tx.atomically(|tx| {
         let reply = if raises {
             Reply::Done
         } else {
@@ -50,13 +50,13 @@ pub(crate) fn partition_queue<S: Store>(tx: &mut Tx<'_, S>, command: &PartitionQ
             Reply::Done if before != partitions => check_raise(tx, id, before, command)?,
             _ => {}
         }
-        set_count(tx, command, id, before)?;
+        set_partition_count(tx, command, id, before)?;
         Ok(reply)
     })
 }
 
 /// Gives a queue that had `before` partitions those of the command, and sends them its definition.
-pub(super) fn set_count<S: Store>(
+pub(super) fn set_partition_count<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &PartitionQueue,
     id: QueueId,
@@ -68,7 +68,7 @@ pub(super) fn set_count<S: Store>(
         lacks_partitions,
         ..
     } = *command;
-    let targets_end = local_keys::on_count(tx, id, before, command)?;
+    let targets_end = local_keys::on_partition_count(tx, id, before, command)?;
     definitions::set_partitions(
         tx,
         id,
@@ -133,7 +133,7 @@ pub(super) fn apply<S: Store>(tx: &mut Tx<'_, S>, mut op: Op) -> Done {
     if let Some(own) = op.relayed_namespace() {
         *own = bind(own, 0);
     }
-    let reply = tx.whole(|tx| {
+    let reply = tx.atomically(|tx| {
         if !super::joins::withdraw_timers(tx, id, &name, &op)? {
             // No error, so that the next attempt continues from here.
             return Ok(None);
@@ -142,7 +142,7 @@ pub(super) fn apply<S: Store>(tx: &mut Tx<'_, S>, mut op: Op) -> Done {
         let has_workers = matches!(&op, Op::CreateSub(one) if !one.is_share_group);
         let reply = op.apply(tx)?;
         let targets_end = if has_workers {
-            local_keys::on_workers(tx, id, partitions)?
+            local_keys::on_worker_subscription(tx, id, partitions)?
         } else {
             partitions
         };
@@ -229,13 +229,13 @@ fn check<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, definition: &Definition) -> 
     }
     for sub in tx.queue(id)?.subs.clone() {
         if tx.sub(SubId { queue: id, sub })?.exclusive {
-            return Err(exclusive().into());
+            return Err(exclusive_unsupported().into());
         }
     }
     Ok(())
 }
 
-pub(super) fn exclusive() -> Refusal {
+pub(super) fn exclusive_unsupported() -> Refusal {
     unsupported(
         "role",
         "an exclusive consumer, since each partition has its own sessions",
@@ -292,7 +292,7 @@ pub(super) fn send_to<S: Store>(
         cargo: Cargo::Definitions.into(),
         ..Transit::default()
     };
-    transit::check_room(tx, id, &to)?;
+    transit::check_capacity(tx, id, &to)?;
     let encoded = definition.encode_to_vec();
     let parcel = Parcel {
         lengths: vec![encoded.len() as u32],

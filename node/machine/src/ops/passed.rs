@@ -14,11 +14,14 @@ const EXAMINED: usize = 4;
 
 /// The next number expected from the command's outbox. The partition has everything below it.
 pub(super) fn next(rows: &impl Read, namespace: u32, command: &Relay) -> Result<u64, StoreError> {
-    let marker = number(
+    let marker = read_marker(
         rows,
         &key::passed(namespace, command.source, &command.queue),
     )?;
-    Ok(marker.max(number(rows, &key::passed_floor(namespace, command.source))?))
+    Ok(marker.max(read_marker(
+        rows,
+        &key::passed_floor(namespace, command.source),
+    )?))
 }
 
 pub(super) fn advance<S: Store>(
@@ -29,11 +32,11 @@ pub(super) fn advance<S: Store>(
 ) -> Result<(), StoreError> {
     let all = key::passed_floor(namespace, command.source);
     let place = key::passed(namespace, command.source, &command.queue);
-    let before = number(&tx.rows, &place)?;
+    let before = read_marker(&tx.rows, &place)?;
     if next > before {
         tx.rows.put(&place, row::of_u64(next))?;
     }
-    let known = number(&tx.rows, &all)?;
+    let known = read_marker(&tx.rows, &all)?;
     if command.floor > known {
         tx.rows.put(&all, row::of_u64(command.floor))?;
     }
@@ -53,7 +56,7 @@ pub(super) fn advance<S: Store>(
 }
 
 /// Before a queue is deleted: takes over the markers that version 6 has stored with it.
-pub(super) fn keep_older<S: Store>(
+pub(super) fn migrate_markers<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     name: &str,
@@ -67,13 +70,13 @@ pub(super) fn keep_older<S: Store>(
         };
         let place = key::passed(queue.namespace, key::Fields::of(with_source).u32()?, name);
         let row::Relayed { next, .. } = row::decode(&found, value)?;
-        if next > number(&tx.rows, &place)? {
+        if next > read_marker(&tx.rows, &place)? {
             tx.rows.put(&place, row::of_u64(next))?;
         }
     }
     Ok(())
 }
 
-fn number(rows: &impl Read, key: &Key) -> Result<u64, StoreError> {
+fn read_marker(rows: &impl Read, key: &Key) -> Result<u64, StoreError> {
     rows.get(key)?.as_deref().map_or(Ok(0), row::to_u64)
 }

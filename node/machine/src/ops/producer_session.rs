@@ -48,7 +48,7 @@ pub(super) fn current<'t, S: Store>(
 }
 
 /// Removes a session. Its id is never reused, so its receipts can be left to garbage collection.
-pub(super) fn forget_producer<S: Store>(tx: &mut Tx<'_, S>, id: u64) -> Result<(), StoreError> {
+pub(super) fn remove_producer<S: Store>(tx: &mut Tx<'_, S>, id: u64) -> Result<(), StoreError> {
     let Some(row) = tx.find_producer(id)?.take() else {
         return Ok(());
     };

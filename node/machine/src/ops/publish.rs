@@ -37,7 +37,7 @@ pub(crate) fn publish<S: Store>(tx: &mut Tx<'_, S>, command: Publish) -> Done {
     };
     all.check_attributes(tx, id)?;
     if command.producer == 0 && command.epoch == 0 && command.first_seq == 0 {
-        let positions = append::plan_or_defer(tx, id, all)?.carry_out(tx)?;
+        let positions = append::plan_or_defer(tx, id, all)?.execute(tx)?;
         return Ok(reply(positions, tx.sent.span));
     }
     let known = check_session(tx, id.namespace, &command)?;
@@ -77,7 +77,7 @@ pub(crate) fn publish<S: Store>(tx: &mut Tx<'_, S>, command: Publish) -> Done {
         first_position,
         count,
         duplicate,
-    } in plan.carry_out(tx)?
+    } in plan.execute(tx)?
     {
         let count = u64::from(count);
         let transit = tx.sent.span.filter(|_| first_position == 0);
@@ -87,7 +87,7 @@ pub(crate) fn publish<S: Store>(tx: &mut Tx<'_, S>, command: Publish) -> Done {
             count,
             transit,
         };
-        keep_receipts(tx, command.producer, seq, run)?;
+        store_receipts(tx, command.producer, seq, run)?;
         push(&mut positions, first_position, count, duplicate);
         seq += count;
     }
@@ -167,12 +167,12 @@ fn receipts<S: Store>(
         let found = tx
             .rows
             .last(&from, &key::producer_run(command.producer, seq).next())?;
-        let (key, value) = found.ok_or_else(|| lost(seq))?;
+        let (key, value) = found.ok_or_else(|| missing_receipt(seq))?;
         let first_seq = key::last_u64(&key)?;
         let run: ProducerRun = row::decode(&key, value)?;
         let skipped = seq - first_seq;
         if skipped >= run.count {
-            return Err(lost(seq).into());
+            return Err(missing_receipt(seq).into());
         }
         if run.queue != id.queue {
             let problem = format!(
@@ -202,13 +202,13 @@ fn receipts<S: Store>(
     Ok((positions, transit))
 }
 
-fn lost(seq: u64) -> StoreError {
+fn missing_receipt(seq: u64) -> StoreError {
     StoreError(format!("the receipt of sequence number {seq} is missing"))
 }
 
 /// Stores the positions of published messages. Consecutive messages at consecutive positions share
 /// a row.
-fn keep_receipts<S: Store>(
+fn store_receipts<S: Store>(
     tx: &mut Tx<'_, S>,
     producer: u64,
     first_seq: u64,

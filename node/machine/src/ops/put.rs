@@ -123,7 +123,7 @@ pub(super) fn write<S: Store>(
             false => tx.rows.put(&key, value)?,
         }
     }
-    tx.effects.push(changed(namespace, &put.key));
+    tx.effects.push(changed_effect(namespace, &put.key));
     Ok(version)
 }
 
@@ -193,11 +193,11 @@ pub(super) fn expire<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<(), Sto
     }
     tx.rows.remove(&deadline, &[])?;
     tx.rows.delete(&key)?;
-    tx.effects.push(changed(namespace, &name));
+    tx.effects.push(changed_effect(namespace, &name));
     Ok(())
 }
 
-fn changed(namespace: u32, key: &str) -> Effect {
+fn changed_effect(namespace: u32, key: &str) -> Effect {
     Effect::KvChanged {
         namespace,
         key: crate::effect::key_hash(key),

@@ -40,14 +40,14 @@ pub(crate) fn put_namespace<S: Store>(tx: &mut Tx<'_, S>, command: &PutNamespace
                 return Err(Refusal::RevisionChanged { given, current }.into());
             }
             match quotas {
-                Some(quotas) => change(tx.namespace(id)?, given + 1, quotas),
+                Some(quotas) => set_quotas(tx.namespace(id)?, given + 1, quotas),
                 None => delete(tx, id, name)?,
             }
         }
         (None, Some(quotas)) if given == 0 => {
             check_limit(&row::get(&tx.rows, &key::namespaces())?.unwrap_or_default())?;
             let id = create(tx, name, Ends::default())?;
-            change(tx.namespace(id)?, 1, quotas);
+            set_quotas(tx.namespace(id)?, 1, quotas);
         }
         (None, _) => return Err(Refusal::UnknownNamespace(command.name.clone()).into()),
     }
@@ -56,7 +56,7 @@ pub(crate) fn put_namespace<S: Store>(tx: &mut Tx<'_, S>, command: &PutNamespace
     })
 }
 
-pub(super) fn change(row: &mut Namespace, revision: u64, quotas: Quotas) {
+pub(super) fn set_quotas(row: &mut Namespace, revision: u64, quotas: Quotas) {
     row.revision = revision;
     row.quotas = Some(quotas).filter(|quotas| *quotas != Quotas::default());
 }
@@ -72,7 +72,7 @@ pub(super) fn check_limit(all: &Namespaces) -> Result<(), Refusal> {
 }
 
 /// Removes a name's tombstone, and returns the numbers at which the name resumes.
-pub(super) fn unbury<S: Store>(
+pub(super) fn take_tombstone<S: Store>(
     tx: &mut Tx<'_, S>,
     all: &mut Namespaces,
     name: Name<'_>,
@@ -87,7 +87,7 @@ pub(super) fn unbury<S: Store>(
 }
 
 /// Leaves a tombstone, unless the common floor is high enough.
-pub(super) fn bury<S: Store>(
+pub(super) fn store_tombstone<S: Store>(
     tx: &mut Tx<'_, S>,
     all: &mut Namespaces,
     name: Name<'_>,
@@ -103,7 +103,7 @@ pub(super) fn bury<S: Store>(
         )?;
         all.tombstones += u64::from(former.is_none());
         if all.tombstones > NAMESPACES_MAX {
-            forget_one(tx, all)?;
+            merge_tombstone(tx, all)?;
         }
     }
     Ok(())
@@ -116,7 +116,7 @@ pub(super) fn create<S: Store>(
     floor: Ends,
 ) -> Result<u32, StoreError> {
     let mut all: Namespaces = row::get(&tx.rows, &key::namespaces())?.unwrap_or_default();
-    let begin = unbury(tx, &mut all, name)?.max(floor);
+    let begin = take_tombstone(tx, &mut all, name)?.max(floor);
     all.count += 1;
     let mut ids: Ids = row::get(&tx.rows, &key::ids())?.unwrap_or_default();
     ids.last_namespace = ids.last_namespace.max(NAMESPACE_DEFAULT) + 1;
@@ -185,7 +185,7 @@ pub(super) fn delete<S: Store>(tx: &mut Tx<'_, S>, id: u32, name: Name<'_>) -> R
     }
     let mut all: Namespaces = row::get(&tx.rows, &key::namespaces())?.unwrap_or_default();
     all.count = all.count.saturating_sub(1);
-    bury(tx, &mut all, name, row.ends())?;
+    store_tombstone(tx, &mut all, name, row.ends())?;
     tx.put_message(&key::namespaces(), &all)?;
     tx.rows.delete(&key::namespace_name(name))?;
     if row.tombstones > 0 || has_relayed {
@@ -213,7 +213,7 @@ pub(super) fn delete<S: Store>(tx: &mut Tx<'_, S>, id: u32, name: Name<'_>) -> R
 }
 
 /// Merges one tombstone into the common floor.
-fn forget_one<S: Store>(tx: &mut Tx<'_, S>, all: &mut Namespaces) -> Result<(), StoreError> {
+fn merge_tombstone<S: Store>(tx: &mut Tx<'_, S>, all: &mut Namespaces) -> Result<(), StoreError> {
     let tombstones = key::all(Table::NamespaceTombstone);
     let Some((key, value)) = tx.rows.first(&tombstones, &tombstones.end())? else {
         return Ok(());

@@ -23,7 +23,7 @@ pub(crate) fn put_user<S: Store>(tx: &mut Tx<'_, S>, command: PutUser) -> Done {
         user,
     } = command;
     let progress = if tx.version >= OUTBOXES {
-        catalogue::owned(tx)?
+        catalogue::check_writable(tx)?
     } else {
         Default::default()
     };
@@ -91,6 +91,6 @@ pub(crate) fn put_user<S: Store>(tx: &mut Tx<'_, S>, command: PutUser) -> Done {
         }
     }
     tx.forget_callers();
-    catalogue::changed(tx, progress)?;
+    catalogue::bump_if_started(tx, progress)?;
     Ok(Reply::Updated { revision })
 }

@@ -7,7 +7,7 @@ use crate::command::{Outcome, Settings, SettleRange};
 use crate::limits::{BACKOFF_MS_MAX, LEASE_MS_MAX, LEASE_MS_MIN, REASON_BYTES_MAX};
 use crate::reply::{NotSettled, Problem, Refusal};
 use crate::store::{Store, StoreError};
-use crate::subs::requeue::Again;
+use crate::subs::requeue::RetryTime;
 use crate::subs::runs::{self, Run, State};
 use crate::tables::SubId;
 use crate::tx::Tx;
@@ -103,7 +103,7 @@ impl Range {
     }
 
     /// Whether the outcome may revoke later leases. Such ranges are applied last.
-    pub(super) fn gives_up(&self) -> bool {
+    pub(super) fn may_revoke(&self) -> bool {
         !matches!(self.outcome, Outcome::Ack | Outcome::Extend)
     }
 
@@ -117,16 +117,16 @@ impl Range {
     }
 
     /// When the messages become ready again after attempt number `attempt` has failed.
-    pub(super) fn retried<S: Store>(
+    pub(super) fn retry_time<S: Store>(
         &self,
         tx: &Tx<'_, S>,
         attempt: u32,
         settings: &Settings,
-    ) -> Again {
+    ) -> RetryTime {
         // 0 selects the backoff, so 1 stands for no delay: later messages must not overtake these.
         match self.delay_ms == 1 && tx.version >= OUTBOXES {
-            true => Again::Now,
-            false => Again::At(
+            true => RetryTime::Now,
+            false => RetryTime::At(
                 tx.now_ms
                     .saturating_add(self.backoff_ms(attempt, settings, tx.now_ms)),
             ),
@@ -157,7 +157,7 @@ impl Range {
 
     /// Matches the range against the consumer's leases. Returns the parts with current tokens, and
     /// the refused parts.
-    pub(super) fn judge<S: Store>(
+    pub(super) fn match_leases<S: Store>(
         &self,
         tx: &mut Tx<'_, S>,
         sub: SubId,

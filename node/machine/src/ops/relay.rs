@@ -155,7 +155,7 @@ fn take_parcels<S: Store>(
         });
         tx.sent.is_behind = parcel.is_behind && command.cargo() == Cargo::Joins;
         let taken =
-            Joining::of(parcel).during(tx, |tx| take(tx, command, queue, parcel, &mut next));
+            Joining::of(parcel).during(tx, |tx| take_parcel(tx, command, queue, parcel, &mut next));
         tx.sent.via = None;
         tx.sent.is_behind = false;
         match taken {
@@ -189,7 +189,7 @@ fn without_queue(command: &Relay, taken: u64, refusal: Refusal) -> Done {
 }
 
 /// Stores the messages of a parcel from the number `next` on, and advances `next`.
-fn take<S: Store>(
+fn take_parcel<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &Relay,
     queue: QueueId,
@@ -252,8 +252,8 @@ fn store<S: Store>(
     }
     if command.cargo() == Cargo::Definitions {
         let definition = Definition::decode(messages.bytes.clone()).map_err(invalid)?;
-        return tx.whole(|tx| {
-            lost_definitions::take(
+        return tx.atomically(|tx| {
+            lost_definitions::receive(
                 tx,
                 queue.namespace,
                 &command.namespace,
@@ -308,6 +308,6 @@ fn store<S: Store>(
         messages.attributes &= !PRIORITISED;
     }
     messages.check_attributes(tx, queue)?;
-    append::plan(tx, queue, messages)?.carry_out(tx)?;
+    append::plan(tx, queue, messages)?.execute(tx)?;
     Ok(())
 }

@@ -62,7 +62,7 @@ pub(super) fn require<S: Store>(
             } = leases;
             let id = queue(tx, name)?;
             let sub = lookup::sub(&tx.rows, id, subscription)?;
-            not_held(tx, sub, leases)?.map(Found::NotHeld)
+            first_not_held(tx, sub, leases)?.map(Found::NotHeld)
         }
     };
     match found {
@@ -91,7 +91,7 @@ pub(super) fn holder<S: Store>(
 
 /// The first position of the range that is not leased under the given tokens to the holder of its
 /// first message.
-fn not_held<S: Store>(
+fn first_not_held<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     leases: &LeaseRange,

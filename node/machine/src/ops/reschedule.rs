@@ -1,12 +1,12 @@
 //! Cancels a delayed message, or changes its delivery time.
 
-use super::cancel::{position_of, take_out};
+use super::cancel::{cancel_in_sub, position_of};
 use crate::command::Reschedule;
 use crate::error::{Done, Stop};
 use crate::lookup;
 use crate::reply::{Refusal, Reply};
 use crate::store::{Read, Store, StoreError};
-use crate::subs::chunks::{expiries, expiry_counts, note_expiry};
+use crate::subs::chunks::{expiries, expiry_counts, schedule_expiry};
 use crate::subs::runs::{self, Run, State};
 use crate::subs::scan::make_ready;
 use crate::tables::chunk::{self, Chunk};
@@ -28,11 +28,11 @@ pub(crate) fn reschedule<S: Store>(tx: &mut Tx<'_, S>, command: &Reschedule) -> 
     {
         return Ok(Reply::Done);
     }
-    let (position, found) = delayed(tx, queue, command.position, &command.id)?;
+    let (position, found) = delayed_runs(tx, queue, command.position, &command.id)?;
     if command.deliver_at_ms == 0 {
         found
             .iter()
-            .try_for_each(|(sub, run)| take_out(tx, *sub, run, position))?;
+            .try_for_each(|(sub, run)| cancel_in_sub(tx, *sub, run, position))?;
         return Ok(Reply::Done);
     }
     let deliver_at_ms =
@@ -55,7 +55,7 @@ pub(crate) fn reschedule<S: Store>(tx: &mut Tx<'_, S>, command: &Reschedule) -> 
 
 /// Returns a message's position and its delayed runs. Refuses it unless it is delayed in every
 /// subscription that has not finished it.
-pub(super) fn delayed<S: Store>(
+pub(super) fn delayed_runs<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     position: u64,
@@ -111,7 +111,7 @@ fn move_times<S: Store>(
             pending.start < first + u64::from(count) && first < pending.end
         };
         if pending.iter().any(of_this) {
-            note_expiry(tx, queue, time_ms, first, count)?;
+            schedule_expiry(tx, queue, time_ms, first, count)?;
         }
     }
     tx.rows.put(&chunk_key, row)

@@ -62,26 +62,26 @@ fn drain<S: Store>(
     if outbox.blocked() == Blocked::Unroutable {
         outbox.waited_below = outbox.next;
     }
-    let goes_on = |tx: &Tx<'_, S>, blocked| {
+    let may_continue = |tx: &Tx<'_, S>, blocked| {
         blocked == Blocked::Unspecified && (tx.steps[step].end == 0 || tx.rows.touched() < until)
     };
-    while goes_on(tx, blocked)
+    while may_continue(tx, blocked)
         && let Some((place, value)) = tx.rows.first(&all, &all.end())?
     {
         let of: Unsent = row::decode(&place, value)?;
         let mut done = 0;
-        let (is_abandoned, successor) = source(tx, &of)?;
+        let (is_abandoned, successor) = source_status(tx, &of)?;
         let has_waited = of.class.is_some() || key::last_u64(&place)? < outbox.waited_below;
-        while done < of.count() && goes_on(tx, blocked) {
+        while done < of.count() && may_continue(tx, blocked) {
             tx.steps[step].end += 1;
             match copier.send(tx, &of, done, successor.as_ref(), has_waited)? {
-                sent if is_abandoned => sent.account(tx, &of, done)?,
+                sent if is_abandoned => sent.record_result(tx, &of, done)?,
                 Sent::Aside(why, class) => outbox::push(tx, of.set_aside(done, class), why)?,
                 Sent::Blocked(why @ Blocked::Unsuitable) if of.class.is_none() => {
                     outbox::push(tx, of.set_aside(done, Class::default()), why)?;
                 }
                 Sent::Blocked(why) => blocked = why,
-                sent => sent.account(tx, &of, done)?,
+                sent => sent.record_result(tx, &of, done)?,
             }
             done += usize::from(blocked == Blocked::Unspecified);
         }
@@ -92,7 +92,10 @@ fn drain<S: Store>(
 
 /// Whether the source has discarded the copies, by a purge or deletion, and who owns their rule now. A
 /// deleted user never returns, so its copies would wait forever without a successor.
-fn source<S: Store>(tx: &mut Tx<'_, S>, of: &Unsent) -> Result<(bool, Option<Owner>), StoreError> {
+fn source_status<S: Store>(
+    tx: &mut Tx<'_, S>,
+    of: &Unsent,
+) -> Result<(bool, Option<Owner>), StoreError> {
     let Some(queue) = tx.find_queue(of.source())? else {
         return Ok((true, None));
     };

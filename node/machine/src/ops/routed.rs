@@ -48,7 +48,7 @@ pub(super) fn publish<S: Store>(
             namespace: name,
             partition: source,
         };
-        return pass(tx, from, command, nth, bounds, done);
+        return relay_copies(tx, from, command, nth, bounds, done);
     }
     let PublishTo {
         lengths,
@@ -66,7 +66,7 @@ pub(super) fn publish<S: Store>(
         copies,
         rejected,
     };
-    let before = count(&command.publish[..nth as usize]);
+    let before = message_count(&command.publish[..nth as usize]);
 
     let targets = batch.route(tx, bounds, command.tolerance())?;
     let mut queues: BTreeMap<&(String, QueueId), Vec<u32>> = BTreeMap::new();
@@ -94,12 +94,12 @@ pub(super) fn publish<S: Store>(
         queues.sort_by_key(|((_, id), _)| !partitioned.contains(id));
     }
     for (at, (target @ (queue, id), some)) in queues.into_iter().enumerate() {
-        let has_room = |tx: &mut Tx<'_, S>| {
-            Ok::<_, Stop>(at < tx.copies_at_once() && bounds.has_room(tx, *id)?)
+        let has_capacity = |tx: &mut Tx<'_, S>| {
+            Ok::<_, Stop>(at < tx.copies_at_once() && bounds.has_capacity(tx, *id)?)
         };
         if tx.version >= OUTBOXES
             && !partitioned.contains(id)
-            && !(later.is_empty() && has_room(tx)?)
+            && !(later.is_empty() && has_capacity(tx)?)
         {
             later.push((target, some));
             continue;
@@ -122,7 +122,7 @@ pub(super) fn publish<S: Store>(
     Ok(batch.copies.release(tx)?)
 }
 
-fn count<'a>(batches: impl IntoIterator<Item = &'a PublishTo>) -> u32 {
+fn message_count<'a>(batches: impl IntoIterator<Item = &'a PublishTo>) -> u32 {
     batches
         .into_iter()
         .map(|batch| batch.lengths.len() as u32)
@@ -131,7 +131,7 @@ fn count<'a>(batches: impl IntoIterator<Item = &'a PublishTo>) -> u32 {
 
 /// In a partition after the first, the command has the routes. Each queue's copies go to partition 0 in an
 /// outbox of their own, so that a full queue delays no other.
-fn pass<S: Store>(
+fn relay_copies<S: Store>(
     tx: &mut Tx<'_, S>,
     from: split::Sender<'_>,
     command: &Transact,
@@ -142,7 +142,7 @@ fn pass<S: Store>(
     let earlier = &command.publish[..nth as usize];
     let own = &command.publish[nth as usize];
     let all = Messages::new(&own.lengths, &own.messages, own.attributes, 0);
-    let first = count(earlier.iter().filter(|batch| batch.queue == EXCHANGES));
+    let first = message_count(earlier.iter().filter(|batch| batch.queue == EXCHANGES));
     let offsets = all.offsets();
     let mut is_routed = vec![false; own.lengths.len()];
     let plain = all.plain(tx)?;
@@ -160,7 +160,7 @@ fn pass<S: Store>(
         }
         some.iter().for_each(|at| is_routed[*at] = true);
         let stored = parcels.entry(some.clone()).or_insert_with(|| {
-            let (lengths, messages, attributes) = all.some(&plain, &some, &offsets);
+            let (lengths, messages, attributes) = all.select(&plain, &some, &offsets);
             let parcel = Parcel {
                 lengths,
                 messages,
@@ -174,7 +174,7 @@ fn pass<S: Store>(
             }
         });
         stored.parcel.origin = *id;
-        stored.shared = split::pass_parcel(tx, from, queue, stored.clone(), false)?;
+        stored.shared = split::relay_parcel(tx, from, queue, stored.clone(), false)?;
         tx.rows.work(some.len() as u64 / 8);
         bounds.check(tx)?;
         let positions = vec![PositionRun {
@@ -188,7 +188,7 @@ fn pass<S: Store>(
             nth,
         });
     }
-    for ((at, message), _) in (count(earlier)..)
+    for ((at, message), _) in (message_count(earlier)..)
         .zip(all.heads())
         .zip(is_routed)
         .filter(|(_, is)| !is)
@@ -264,7 +264,7 @@ impl Batch {
     ) -> Result<Vec<PositionRun>, Stop> {
         let adapter = Adapter::of(tx, id)?;
         let mut positions = Vec::new();
-        if self.copies.go_together(some) {
+        if self.copies.can_share_chunk(some) {
             match self.copies.append(tx, id, &adapter, some) {
                 // The queue may still accept some of them.
                 Err(Stop::Refused(_)) if self.rejected.is_some() => {}
@@ -319,7 +319,7 @@ impl Batch {
         Ok(fan_out::defer(
             tx,
             &mut self.copies,
-            &fan_out::of_publishes(self.namespace),
+            &fan_out::publish_template(self.namespace),
             &targets,
         )?)
     }

@@ -1,8 +1,8 @@
 //! Seeks a subscription or purges a queue. The subscription restarts under a new internal id, so the cost
 //! does not depend on the size of its old delivery state. Its consumers then migrate: see [`following`].
 
-use super::create_sub::{add_sub, begin_to_look, position_of};
-use super::delete_sub::{give_up, sweep_chunks};
+use super::create_sub::{add_sub, position_of, start_scan};
+use super::delete_sub::{retire_id, schedule_chunk_sweep};
 use super::update_sub::find;
 use crate::command::{Filter, Purge, Seek};
 use crate::error::{Done, Stop};
@@ -27,10 +27,10 @@ pub(crate) fn seek<S: Store>(tx: &mut Tx<'_, S>, command: &Seek) -> Done {
     let next = tx.queue(new.queue)?.next_position;
     if position < next {
         let moved = Run::fresh(position, next - position, State::Ready);
-        trace::note(tx, new, &moved, EventKind::Sought, "")?;
+        trace::record(tx, new, &moved, EventKind::Sought, "")?;
     }
-    following::begin(tx, new)?;
-    begin_to_look(tx, new)?;
+    following::start_migration(tx, new)?;
+    start_scan(tx, new)?;
     tx.touch(new);
     Ok(Reply::Sought { position })
 }
@@ -49,14 +49,14 @@ pub(crate) fn purge<S: Store>(tx: &mut Tx<'_, S>, command: &Purge) -> Done {
     let mut subs = Vec::new();
     let mut left = PURGE_HELD_MAX;
     for (name, sub) in lookup::subs(&tx.rows, queue)? {
-        subs.push((name, sub, held_in(tx, sub, &mut left)?));
+        subs.push((name, sub, leased_runs(tx, sub, &mut left)?));
     }
     let may_have_waiters = tx.version >= crate::versions::JOINS;
     let row = tx.queue(queue)?;
     row.purges += u64::from(row.pending > 0);
     row.waiter_purges += u64::from(may_have_waiters);
     let next = row.next_position;
-    trace::note_all(tx, queue, 1, next.saturating_sub(1), EventKind::Purged, 0)?;
+    trace::record_for_queue(tx, queue, 1, next.saturating_sub(1), EventKind::Purged, 0)?;
     for (name, sub, held) in subs {
         purge_sub(
             tx,
@@ -68,16 +68,16 @@ pub(crate) fn purge<S: Store>(tx: &mut Tx<'_, S>, command: &Purge) -> Done {
     // Kafka consumers read a log without a subscription.
     if let Some(log) = &mut tx.queue(queue)?.log {
         log.start = next;
-        sweep::changed(tx, queue)?;
+        sweep::apply_settings(tx, queue)?;
     }
-    sweep_chunks(tx, queue)?;
+    schedule_chunk_sweep(tx, queue)?;
     Ok(Reply::Done)
 }
 
 /// Returns a subscription's leased runs, which a purge keeps. Subtracts their cost from `left`, and
 /// refuses the purge if that runs out: they must all move in this entry, because their holders may
 /// settle them at any time.
-fn held_in<S: Store>(tx: &mut Tx<'_, S>, id: SubId, left: &mut u64) -> Result<Vec<Run>, Stop> {
+fn leased_runs<S: Store>(tx: &mut Tx<'_, S>, id: SubId, left: &mut u64) -> Result<Vec<Run>, Stop> {
     let sub = *tx.sub(id)?;
     let mut found = Vec::new();
     if sub.leased == 0 {
@@ -122,13 +122,13 @@ fn purge_sub<S: Store>(
     let new = renumber(tx, id, name, tail)?;
     tx.sub(new)?.counts = counts;
     for run in held {
-        bring_along(tx, id, new, &run)?;
+        migrate_lease(tx, id, new, &run)?;
     }
-    following::begin(tx, new)
+    following::start_migration(tx, new)
 }
 
 /// Moves a lease and its holder from a subscription's old internal id to its new one.
-fn bring_along<S: Store>(
+fn migrate_lease<S: Store>(
     tx: &mut Tx<'_, S>,
     old: SubId,
     new: SubId,
@@ -147,7 +147,7 @@ fn bring_along<S: Store>(
     runs::write(tx, new, run)?;
     runs::count(tx, new, run)?;
     if run.noted {
-        failures::bring_along(tx, old, new, run.first, run.end())?;
+        failures::migrate(tx, old, new, run.first, run.end())?;
     }
     let bytes = bytes_of(&tx.rows, old.queue, run.first, run.end())?;
     let sub = tx.sub(new)?;
@@ -155,7 +155,7 @@ fn bring_along<S: Store>(
     if let (true, Some((consumer, _))) = (sub.is_keyed(), run.lease(new)) {
         for (position, lane) in lanes::of(&tx.rows, old.queue, run.first, run.end())? {
             if lane != 0 {
-                lanes::held(tx, LaneId { sub: new, lane }, position, consumer)?;
+                lanes::add_lease(tx, LaneId { sub: new, lane }, position, consumer)?;
             }
         }
     }
@@ -201,7 +201,7 @@ fn renumber<S: Store>(
     sub.status_set = old.status_set;
     sub.limits = old.limits;
     sub.limits_revision = old.limits_revision;
-    give_up(tx, id)?;
+    retire_id(tx, id)?;
     let Queue { subs, seats, .. } = tx.queue(id.queue)?;
     for (_, its) in subs.iter().zip(seats).filter(|(sub, _)| **sub == new.sub) {
         *its = old.seat;

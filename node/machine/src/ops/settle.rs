@@ -15,7 +15,7 @@ use crate::store::{Store, StoreError};
 use crate::subs::complete::Why;
 use crate::subs::park::Behind;
 use crate::subs::park::park;
-use crate::subs::requeue::{Failed, fail, go_back, leave_leased, revoke_behind};
+use crate::subs::requeue::{Failed, complete_leased, fail, requeue_or_expire, revoke_behind};
 use crate::subs::runs::{self, Run, State};
 use crate::subs::{failures, forward, trace};
 use crate::tables::{EventKind, SubId};
@@ -46,11 +46,11 @@ pub(crate) fn settle<S: Store>(tx: &mut Tx<'_, S>, command: &Settle) -> Done {
     let mut left = Vec::new();
     let before = tx.effects.len();
     let mut refused: Vec<Vec<NotSettled>> = vec![Vec::new(); ranges.len()];
-    for gives_up in [false, true] {
+    for may_revoke in [false, true] {
         for (range, refused) in ranges.iter().zip(&mut refused) {
             match range {
-                Ok(range) if range.gives_up() == gives_up => {
-                    *refused = carry_out(
+                Ok(range) if range.may_revoke() == may_revoke => {
+                    *refused = apply_range(
                         tx,
                         sub,
                         command.consumer,
@@ -80,7 +80,7 @@ pub(crate) fn settle<S: Store>(tx: &mut Tx<'_, S>, command: &Settle) -> Done {
 
 /// Applies one range, and returns the refused parts. Messages that were to be requeued but were
 /// parked, discarded or expired instead are added to `left`.
-pub(super) fn carry_out<S: Store>(
+pub(super) fn apply_range<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     consumer: u64,
@@ -88,7 +88,7 @@ pub(super) fn carry_out<S: Store>(
     reasons: &[String],
     left: &mut Vec<Left>,
 ) -> Result<Vec<NotSettled>, StoreError> {
-    let (parts, refused) = range.judge(tx, sub, consumer)?;
+    let (parts, refused) = range.match_leases(tx, sub, consumer)?;
     let reason = reasons
         .get((range.reason as usize).wrapping_sub(1))
         .map_or("", String::as_str);
@@ -110,7 +110,7 @@ pub(super) fn carry_out<S: Store>(
             continue;
         }
         let mut part = runs::take(tx, sub, run, *from, *to)?;
-        trace::note(
+        trace::record(
             tx,
             sub,
             &part,
@@ -120,7 +120,7 @@ pub(super) fn carry_out<S: Store>(
         match range.outcome {
             Outcome::Ack => {
                 tx.sub(sub)?.counts.acknowledged += part.count;
-                leave_leased(tx, sub, &part, Why::Acknowledged)?;
+                complete_leased(tx, sub, &part, Why::Acknowledged)?;
             }
             Outcome::Release => {
                 let attempt = part.attempt + u32::from(planted(Bug::AttemptCountedOnRelease));
@@ -130,18 +130,18 @@ pub(super) fn carry_out<S: Store>(
                         at_ms: tx.now_ms.saturating_add(delay_ms),
                     },
                 };
-                go_back(tx, sub, Run { attempt, ..part }, state, &mut behind)?;
+                requeue_or_expire(tx, sub, Run { attempt, ..part }, state, &mut behind)?;
             }
             Outcome::Retry => {
-                let again = range.retried(tx, part.attempt, &settings);
+                let again = range.retry_time(tx, part.attempt, &settings);
                 fail(tx, sub, part, Failed { again, reason }, &mut behind)?;
             }
             Outcome::Park => {
                 tx.sub(sub)?.counts.failed += part.count;
-                failures::note(tx, sub, &mut part, reason)?;
-                forward::note(tx, sub, &part, ForwardOn::Parked)?;
-                if forward::parked_leaves(tx, sub, consumer)? && !planted(Bug::DeadLetterStays) {
-                    leave_leased(tx, sub, &part, Why::Discarded)?;
+                failures::record(tx, sub, &mut part, reason)?;
+                forward::schedule_copies(tx, sub, &part, ForwardOn::Parked)?;
+                if forward::removes_parked(tx, sub, consumer)? && !planted(Bug::DeadLetterStays) {
+                    complete_leased(tx, sub, &part, Why::Discarded)?;
                     continue;
                 }
                 let whole_key = settings.on_exhausted() == OnExhausted::ParkKey;

@@ -139,7 +139,7 @@ pub(super) fn plan<S: Store>(
         let mut parcel = parcel_of(Messages { bytes, ..messages });
         if some.len() < homes.len() {
             (parcel.lengths, parcel.messages, parcel.attributes) =
-                messages.some(bytes, &some, &offsets);
+                messages.select(bytes, &some, &offsets);
         }
         if Some(target) == staying {
             split.local = parcel;
@@ -165,7 +165,7 @@ pub(super) fn plan<S: Store>(
             queue_id,
             ..Transit::default()
         };
-        transit::check_room(tx, queue.namespace, &to)?;
+        transit::check_capacity(tx, queue.namespace, &to)?;
         // A message that can never fit would hold up its outbox.
         let limit = tx.queue(queue)?.settings.max_bytes;
         let more = parcel.lengths.iter().max().map_or(0, |it| u64::from(*it));
@@ -255,7 +255,7 @@ pub(super) struct Sender<'a> {
 }
 
 /// Relays messages to partition 0, which has every queue, route and exchange.
-pub(super) fn pass_to_first<S: Store>(
+pub(super) fn relay_to_partition_zero<S: Store>(
     tx: &mut Tx<'_, S>,
     from: Sender<'_>,
     queue: &str,
@@ -269,11 +269,11 @@ pub(super) fn pass_to_first<S: Store>(
         parcel,
         ..StoredParcel::default()
     };
-    pass_parcel(tx, from, queue, stored, messages.is_copy).map(drop)
+    relay_parcel(tx, from, queue, stored, messages.is_copy).map(drop)
 }
 
-/// Like [`pass_to_first`], for a parcel. Returns the id of its shared row.
-pub(super) fn pass_parcel<S: Store>(
+/// Like [`relay_to_partition_zero`], for a parcel. Returns the id of its shared row.
+pub(super) fn relay_parcel<S: Store>(
     tx: &mut Tx<'_, S>,
     from: Sender<'_>,
     queue: &str,
@@ -292,7 +292,7 @@ pub(super) fn pass_parcel<S: Store>(
         cargo: Cargo::Unplaced.into(),
         ..Transit::default()
     };
-    transit::check_room(tx, id, &to)?;
+    transit::check_capacity(tx, id, &to)?;
     if !is_copy && stored.shared == 0 {
         quotas::check_stored(tx, id, stored.parcel.messages.len() as u64)?;
     }
@@ -300,7 +300,7 @@ pub(super) fn pass_parcel<S: Store>(
 }
 
 /// Passes a batch of a transaction to partition 0, if it runs in another that lacks the batch's queue.
-pub(super) fn pass_if_unknown<S: Store>(
+pub(super) fn relay_if_unknown<S: Store>(
     tx: &mut Tx<'_, S>,
     id: u32,
     command: &Transact,
@@ -323,7 +323,7 @@ pub(super) fn pass_if_unknown<S: Store>(
     {
         return Ok(None);
     }
-    let positions = pass(
+    let positions = relay_batch(
         tx,
         id,
         command,
@@ -338,7 +338,7 @@ pub(super) fn pass_if_unknown<S: Store>(
 }
 
 /// Passes a transaction's messages to partition 0.
-pub(super) fn pass<S: Store>(
+pub(super) fn relay_batch<S: Store>(
     tx: &mut Tx<'_, S>,
     id: u32,
     command: &Transact,
@@ -353,7 +353,7 @@ pub(super) fn pass<S: Store>(
         namespace,
         partition: source,
     };
-    pass_to_first(tx, from, queue, messages)?;
+    relay_to_partition_zero(tx, from, queue, messages)?;
     Ok(vec![PositionRun {
         first_position: 0,
         count: messages.lengths.len() as u32,

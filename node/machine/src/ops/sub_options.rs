@@ -23,7 +23,7 @@ pub(crate) fn set_sub_options<S: Store>(tx: &mut Tx<'_, S>, command: SetSubOptio
         }
         .into());
     }
-    status::keep_for(tx, id, new.keep_status_ms)?;
+    status::set_retention(tx, id, new.keep_status_ms)?;
     let sub = tx.sub(id)?;
     if (SubOptions {
         keep_status_ms: new.keep_status_ms,

@@ -2,7 +2,7 @@
 
 use quorate_simpoint::{Bug, planted};
 
-use super::put_namespace::{change, create, delete};
+use super::put_namespace::{create, delete, set_quotas};
 use crate::catalogue::Progress;
 use crate::command::{Floor, HeirCopy, Placement, SyncCatalogue, UserCopy};
 use crate::error::{Done, Stop};
@@ -157,10 +157,12 @@ fn put_placement<S: Store>(
     record(tx, name, placement)?;
     let is_wanted = placement.shards.contains(&shard) && !placement.is_closing;
     match local {
-        Some(id) if is_wanted => change(tx.namespace(id)?, placement.revision, placement.quotas),
+        Some(id) if is_wanted => {
+            set_quotas(tx.namespace(id)?, placement.revision, placement.quotas)
+        }
         None if is_wanted => {
             let id = create(tx, name, floor.max(placement.floor.into()))?;
-            change(tx.namespace(id)?, placement.revision, placement.quotas);
+            set_quotas(tx.namespace(id)?, placement.revision, placement.quotas);
         }
         // A namespace that is not empty stays, whatever the catalogue says.
         Some(id) => match delete(tx, id, name) {

@@ -9,7 +9,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_simpoint::{Bug, local_clock_ms, planted};
 
-use super::producer_session::forget_producer;
+use super::producer_session::remove_producer;
 use super::{garbage, put, unpark};
 use crate::error::Done;
 use crate::limits::TICK_ROWS;
@@ -17,7 +17,7 @@ use crate::reply::Reply;
 use crate::store::{Read, Store, StoreError};
 use crate::subs::complete::Why;
 use crate::subs::lanes;
-use crate::subs::requeue::{self, leave_leased};
+use crate::subs::requeue::{self, complete_leased};
 use crate::subs::runs::{self, Run, State};
 use crate::subs::{chunks, expire, following, limits, scan, session_end, status, sweep};
 use crate::tables::key::{Due, Fields};
@@ -27,10 +27,10 @@ use crate::versions::{self, JOINS};
 use crate::work::{Kind, Step};
 
 pub(crate) fn tick<S: Store>(tx: &mut Tx<'_, S>) -> Done {
-    tx.within(TICK_ROWS, pass_time)
+    tx.with_budget(TICK_ROWS, advance_time)
 }
 
-fn pass_time<S: Store>(tx: &mut Tx<'_, S>) -> Done {
+fn advance_time<S: Store>(tx: &mut Tx<'_, S>) -> Done {
     let all = key::all(Table::Deadline);
     let now_ms = if planted(Bug::ExpireByLocalClock) {
         local_clock_ms()
@@ -46,10 +46,10 @@ fn pass_time<S: Store>(tx: &mut Tx<'_, S>) -> Done {
         end: 0,
     });
     // Release the leases of ended sessions first, so that they are not treated as expired.
-    let through = session_end::go_on(tx)? && following::go_on(tx)?;
+    let is_complete = session_end::resume(tx)? && following::resume(tx)?;
     let before = tx.steps.len();
     // Always make some progress: a tick that did nothing would only be followed by another.
-    while through && (!tx.is_full() || tx.steps.len() == before) {
+    while is_complete && (!tx.is_full() || tx.steps.len() == before) {
         let Some((row, value)) = tx.rows.first(&all, &all.end())? else {
             break;
         };
@@ -57,7 +57,7 @@ fn pass_time<S: Store>(tx: &mut Tx<'_, S>) -> Done {
         if time_ms > now_ms {
             break;
         }
-        match carry_out(tx, &row, &value, due)? {
+        match process_deadline(tx, &row, &value, due)? {
             Some(part) if part.first < part.end => {
                 tx.steps.extend(due.map(|due| part.step(time_ms, due)))
             }
@@ -67,8 +67,8 @@ fn pass_time<S: Store>(tx: &mut Tx<'_, S>) -> Done {
             None => tx.rows.delete(&Key::read(&row)?)?,
         }
     }
-    scan::go_on(tx)?;
-    if through && !awaits_consumers(tx)? {
+    scan::resume(tx)?;
+    if is_complete && !awaits_consumers(tx)? {
         // Consumers that have not migrated yet still read the rows under a subscription's old id.
         garbage::sweep(tx)?;
     }
@@ -132,19 +132,19 @@ impl Part {
 
 /// Processes as much of a deadline as the work budget allows. Returns `None` if its subject no
 /// longer exists.
-fn carry_out<S: Store>(
+fn process_deadline<S: Store>(
     tx: &mut Tx<'_, S>,
     row: &[u8],
     value: &[u8],
     due: Option<Due>,
 ) -> Result<Option<Part>, StoreError> {
     match due {
-        Some(Due::Lease) => lease_over(tx, row),
-        Some(Due::Retry) => retry(tx, row),
+        Some(Due::Lease) => expire_leases(tx, row),
+        Some(Due::Retry) => end_backoff(tx, row),
         Some(Due::IdleProducer) => check_idle(tx, row),
-        Some(Due::Delay) => delay_over(tx, row),
-        Some(Due::Expiry) => expiry(tx, row, value),
-        Some(Due::Job) => unpark::carry_on(tx, row).map(|()| {
+        Some(Due::Delay) => end_delay(tx, row),
+        Some(Due::Expiry) => expire_messages(tx, row, value),
+        Some(Due::Job) => unpark::resume_job(tx, row).map(|()| {
             Some(Part {
                 queue: 0,
                 sub: 0,
@@ -178,7 +178,7 @@ fn carry_out<S: Store>(
         }),
         Some(Due::Retain) => {
             let queue = Fields::of(row).queue()?;
-            let (first, end) = sweep::due(tx, row)?;
+            let (first, end) = sweep::handle_age_timer(tx, row)?;
             Ok(Some(Part {
                 queue: queue.queue,
                 sub: 0,
@@ -207,7 +207,7 @@ fn run_of<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<(SubId, Run
 
 /// The end of the part of a run that the work budget allows to process message by message.
 fn end_of_part<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Result<u64, StoreError> {
-    Ok(run.first + run.count.min(tx.room_in(sub)?))
+    Ok(run.first + run.count.min(tx.message_budget(sub)?))
 }
 
 /// Like [`end_of_part`], for expiring leases, each of which may revoke the other leases of its key.
@@ -218,7 +218,7 @@ fn end_of_leases<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Result<
 }
 
 /// Expires the leases of a run.
-fn lease_over<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, StoreError> {
+fn expire_leases<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, StoreError> {
     let Some((sub, run)) = run_of(tx, row)? else {
         return Ok(None);
     };
@@ -227,7 +227,7 @@ fn lease_over<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, 
     }
     if planted(Bug::DroppedOnExpiry) {
         let part = runs::take(tx, sub, &run, run.first, run.end())?;
-        leave_leased(tx, sub, &part, Why::Acknowledged)?;
+        complete_leased(tx, sub, &part, Why::Acknowledged)?;
         return Ok(Some(Part::of_sub(sub, run.first, run.end())));
     }
     // In order `total`, all later leases are requeued with the first, whichever run they are in.
@@ -241,7 +241,7 @@ fn lease_over<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, 
 }
 
 /// Makes messages ready after their backoff.
-fn retry<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, StoreError> {
+fn end_backoff<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, StoreError> {
     let Some((sub, run)) = run_of(tx, row)? else {
         return Ok(None);
     };
@@ -264,7 +264,7 @@ fn retry<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, Store
                         ..single
                     },
                 )?,
-                lane => lanes::retried(tx, LaneId { sub, lane }, single)?,
+                lane => lanes::end_backoff(tx, LaneId { sub, lane }, single)?,
             }
         }
     } else {
@@ -281,7 +281,7 @@ fn retry<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, Store
 }
 
 /// Makes delayed messages ready.
-fn delay_over<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, StoreError> {
+fn end_delay<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, StoreError> {
     let Some((sub, run)) = run_of(tx, row)? else {
         return Ok(None);
     };
@@ -297,7 +297,7 @@ fn delay_over<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, 
 }
 
 /// Expires messages in every subscription in which they are neither leased nor parked.
-fn expiry<S: Store>(
+fn expire_messages<S: Store>(
     tx: &mut Tx<'_, S>,
     row: &[u8],
     value: &[u8],
@@ -319,7 +319,9 @@ fn expiry<S: Store>(
     if tx.find_queue(queue)?.is_none() {
         return Ok(Some(part(end)));
     }
-    let to = from.saturating_add(tx.room_everywhere(queue)?).min(end);
+    let to = from
+        .saturating_add(tx.queue_message_budget(queue)?)
+        .min(end);
     for at in 0..tx.queue(queue)?.subs.len() {
         let sub = SubId {
             queue,
@@ -348,7 +350,7 @@ fn check_idle<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, 
     };
     let idle_at_ms = producer.used_at_ms.saturating_add(producer.ttl_ms);
     if idle_at_ms <= now_ms {
-        forget_producer(tx, id)?;
+        remove_producer(tx, id)?;
         return Ok(Some(Part::single(id)));
     }
     producer.idle_check_ms = idle_at_ms;

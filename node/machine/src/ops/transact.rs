@@ -32,7 +32,7 @@ use crate::{lookup, quotas, receipts};
 pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done {
     let namespace = lookup::namespace(&tx.rows, &command.namespace)?;
     let acked_seq = check_session(tx, namespace, command)?;
-    if let Some(receipt) = receipt(tx, command)? {
+    if let Some(receipt) = find_receipt(tx, command)? {
         return Ok(Reply::Transacted(receipt));
     }
     split::check_keys(tx, namespace, command)?;
@@ -48,7 +48,7 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
     {
         return Err(Refusal::Postponed.into());
     }
-    let done = tx.whole(|tx| {
+    let done = tx.atomically(|tx| {
         let mut bounds = Bounds::new(begun);
         for (nth, condition) in (0..).zip(&command.require) {
             require::require(tx, command, nth, condition)?;
@@ -66,7 +66,7 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
         }
         let mut done = Transacted::default();
         for (nth, publish) in (0..).zip(&command.publish) {
-            if let Some(passed) = split::pass_if_unknown(tx, namespace, command, nth)? {
+            if let Some(passed) = split::relay_if_unknown(tx, namespace, command, nth)? {
                 done.published.push(passed);
                 continue;
             }
@@ -103,7 +103,7 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
     if is_routed {
         *tx.routed.entry(namespace).or_default() += tx.rows.touched() - begun;
     }
-    committed(tx, command, acked_seq, done?)
+    finish_commit(tx, command, acked_seq, done?)
 }
 
 fn write_key<S: Store>(
@@ -144,10 +144,10 @@ fn settle_all<S: Store>(
             Range::check(range, &command.reasons)?,
         ));
     }
-    for gives_up in [false, true] {
+    for may_revoke in [false, true] {
         for (nth, (sub, range)) in (0..)
             .zip(&ranges)
-            .filter(|(_, (_, range))| range.gives_up() == gives_up)
+            .filter(|(_, (_, range))| range.may_revoke() == may_revoke)
         {
             let unmet = |position| Refusal::PreconditionFailed {
                 part: Part::Settle,
@@ -162,7 +162,7 @@ fn settle_all<S: Store>(
                 None => None,
             };
             let refused =
-                settle::carry_out(tx, *sub, consumer, range, &command.reasons, &mut Vec::new())?;
+                settle::apply_range(tx, *sub, consumer, range, &command.reasons, &mut Vec::new())?;
             if let Some(position) = refused.iter().map(|part| part.first_position).min() {
                 return Err(unmet(position).into());
             }
@@ -190,7 +190,7 @@ fn take_parked<S: Store>(
 ) -> Result<(), Stop> {
     let queue = lookup::queue(&tx.rows, &command.namespace, &one.queue)?;
     let sub = lookup::sub(&tx.rows, queue, &one.subscription)?;
-    if !park::take_one(tx, sub, one.position)? {
+    if !park::discard_one(tx, sub, one.position)? {
         let found = Found::NotParked(one.position);
         return Err(Refusal::PreconditionFailed {
             part: Part::TakeParked,
@@ -240,7 +240,7 @@ fn append<S: Store>(
 ) -> Result<Vec<PositionRun>, Stop> {
     bounds.reach(tx, id)?;
     messages.check_attributes(tx, id)?;
-    let positions = append::plan(tx, id, messages)?.carry_out(tx)?;
+    let positions = append::plan(tx, id, messages)?.execute(tx)?;
     bounds.check(tx)?;
     Ok(positions)
 }
@@ -292,7 +292,7 @@ fn route<S: Store>(
         let part = plain
             .as_ref()
             .filter(|_| some.len() < messages.lengths.len());
-        let part = part.map(|plain| messages.some(plain, &some, &offsets));
+        let part = part.map(|plain| messages.select(plain, &some, &offsets));
         let some = match &part {
             Some((lengths, bytes, attributes)) => Messages {
                 lengths,
@@ -304,7 +304,7 @@ fn route<S: Store>(
         };
         let positions = match id {
             Some(id) => append(tx, id, some, bounds)?,
-            None => split::pass(tx, namespace, command, &queue, some)?,
+            None => split::relay_batch(tx, namespace, command, &queue, some)?,
         };
         bounds.check(tx)?;
         published.push(Placed {
@@ -344,7 +344,7 @@ pub(super) fn check_session<S: Store>(
 }
 
 /// The stored receipt, if the transaction has already been committed.
-pub(super) fn receipt<S: Store>(
+pub(super) fn find_receipt<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &Transact,
 ) -> Result<Option<Transacted>, StoreError> {
@@ -359,14 +359,14 @@ pub(super) fn receipt<S: Store>(
 }
 
 /// Keeps the receipt if there is a session, and replies.
-pub(super) fn committed<S: Store>(
+pub(super) fn finish_commit<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &Transact,
     acked_seq: Option<u64>,
     done: Transacted,
 ) -> Done {
     if let Some(acked_seq) = acked_seq {
-        receipts::keep(tx, command.producer, command.seq, acked_seq, &done)?;
+        receipts::add_receipt(tx, command.producer, command.seq, acked_seq, &done)?;
     }
     Ok(Reply::Transacted(done))
 }

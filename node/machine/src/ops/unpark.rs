@@ -56,7 +56,7 @@ pub(crate) fn unpark<S: Store>(tx: &mut Tx<'_, S>, command: &Unpark) -> Done {
         due_ms: 0,
         lane: None,
     };
-    tx.did(Kind::Unpark, id, 0, 0);
+    tx.record_step(Kind::Unpark, id, 0, 0);
     if step(tx, &mut job)? {
         return Ok(Reply::Unparked {
             messages: job.done,
@@ -66,7 +66,7 @@ pub(crate) fn unpark<S: Store>(tx: &mut Tx<'_, S>, command: &Unpark) -> Done {
     let mut ids: Ids = row::get(&tx.rows, &key::ids())?.unwrap_or_default();
     ids.last_job += 1;
     tx.put_message(&key::ids(), &ids)?;
-    put(tx, ids.last_job, &job)?;
+    store_job(tx, ids.last_job, &job)?;
     Ok(Reply::Unparked {
         messages: job.done,
         job: ids.last_job,
@@ -74,7 +74,7 @@ pub(crate) fn unpark<S: Store>(tx: &mut Tx<'_, S>, command: &Unpark) -> Done {
 }
 
 /// Continues a job that is due.
-pub(super) fn carry_on<S: Store>(tx: &mut Tx<'_, S>, deadline: &[u8]) -> Result<(), StoreError> {
+pub(super) fn resume_job<S: Store>(tx: &mut Tx<'_, S>, deadline: &[u8]) -> Result<(), StoreError> {
     let id = key::last_u64(deadline)?;
     let (time_ms, _) = key::deadline(deadline)?;
     tx.steps.push(Step {
@@ -94,7 +94,7 @@ pub(super) fn carry_on<S: Store>(tx: &mut Tx<'_, S>, deadline: &[u8]) -> Result<
     if tx.find_sub(sub)?.is_none() || step(tx, &mut job)? {
         tx.rows.delete(&job_key)?;
     } else {
-        put(tx, id, &job)?;
+        store_job(tx, id, &job)?;
     }
     tx.touch(sub);
     Ok(())
@@ -111,7 +111,7 @@ fn sub_of(job: &Job) -> SubId {
 }
 
 /// How many messages a job may have redriven or discarded by now.
-fn allowed(job: &Job, now_ms: u64) -> u64 {
+fn rate_allowance(job: &Job, now_ms: u64) -> u64 {
     if job.per_second == 0 {
         return u64::MAX;
     }
@@ -122,7 +122,7 @@ fn allowed(job: &Job, now_ms: u64) -> u64 {
         + 1
 }
 
-fn put<S: Store>(tx: &mut Tx<'_, S>, id: u64, job: &Job) -> Result<(), StoreError> {
+fn store_job<S: Store>(tx: &mut Tx<'_, S>, id: u64, job: &Job) -> Result<(), StoreError> {
     let due_ms = match u64::from(job.per_second) {
         0 => tx.now_ms,
         per_second => job
@@ -153,19 +153,19 @@ fn step<S: Store>(tx: &mut Tx<'_, S>, job: &mut Job) -> Result<bool, StoreError>
     tx.touch(id);
     let mut begun = false;
     while job.lane.is_none() {
-        let most = most(tx, job, begun)?;
-        if most == 0 {
+        let limit = step_limit(tx, job, begun)?;
+        if limit == 0 {
             return Ok(false);
         }
-        step_runs(tx, id, job, most)?;
+        step_runs(tx, id, job, limit)?;
         begun = true;
     }
     while let Some(lane) = next_key(&tx.rows, id, job)? {
-        let most = most(tx, job, begun)?;
-        if most == 0 {
+        let limit = step_limit(tx, job, begun)?;
+        if limit == 0 {
             return Ok(false);
         }
-        step_key(tx, LaneId { sub: id, lane }, job, most)?;
+        step_key(tx, LaneId { sub: id, lane }, job, limit)?;
         begun = true;
         // A key with messages left is still parked, so the next iteration finds it again.
         let parked = tx.lane(LaneId { sub: id, lane })?.parked;
@@ -175,13 +175,13 @@ fn step<S: Store>(tx: &mut Tx<'_, S>, job: &mut Job) -> Result<bool, StoreError>
 }
 
 /// How many messages the next step may redrive or discard; 0: wait for a later entry.
-fn most<S: Store>(tx: &mut Tx<'_, S>, job: &Job, begun: bool) -> Result<u64, StoreError> {
+fn step_limit<S: Store>(tx: &mut Tx<'_, S>, job: &Job, begun: bool) -> Result<u64, StoreError> {
     if begun && tx.is_full() {
         return Ok(0);
     }
     Ok(tx
-        .room_in(sub_of(job))?
-        .min(allowed(job, tx.now_ms).saturating_sub(job.done)))
+        .message_budget(sub_of(job))?
+        .min(rate_allowance(job, tx.now_ms).saturating_sub(job.done)))
 }
 
 /// Processes the next stretch of parked runs. After the last one, switches the job to the keys.
@@ -189,7 +189,7 @@ fn step_runs<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
     job: &mut Job,
-    most: u64,
+    limit: u64,
 ) -> Result<(), StoreError> {
     let next = job.next_position;
     let begins_before = runs::at(&tx.rows, id, next)?
@@ -209,12 +209,12 @@ fn step_runs<S: Store>(
         job.lane = Some(0);
         // The job ignores messages that are parked in this range later.
         if next < job.end {
-            tx.did(Kind::Unparked, id, next, job.end);
+            tx.record_step(Kind::Unparked, id, next, job.end);
         }
         return Ok(());
     };
     let from = run.first.max(next);
-    let mut stop = run.end().min(job.end).min(from.saturating_add(most));
+    let mut stop = run.end().min(job.end).min(from.saturating_add(limit));
     // Find the longest stretch whose messages are all selected, or all unselected.
     let selected = selects(tx, id.queue, &job.selector, from)?;
     for position in from + 1..stop {
@@ -233,7 +233,7 @@ fn step_runs<S: Store>(
         };
     }
     job.next_position = stop;
-    tx.did(Kind::Unparked, id, from, stop);
+    tx.record_step(Kind::Unparked, id, from, stop);
     Ok(())
 }
 
@@ -242,18 +242,18 @@ fn step_key<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,
     job: &mut Job,
-    most: u64,
+    limit: u64,
 ) -> Result<(), StoreError> {
     let done = match job.action() {
         Action::Redrive => lanes::unpark(tx, id)?,
-        _ => discard_key(tx, id, job.end, most)?,
+        _ => discard_key(tx, id, job.end, limit)?,
     };
     job.done += done;
     if job.action() != Action::Redrive && done > 0 {
-        tx.did(Kind::DiscardedInKey, id.sub, id.lane, done);
+        tx.record_step(Kind::DiscardedInKey, id.sub, id.lane, done);
     }
     if !tx.lane(id)?.parked {
-        tx.did(Kind::UnparkedKey, id.sub, id.lane, 0);
+        tx.record_step(Kind::UnparkedKey, id.sub, id.lane, 0);
     }
     Ok(())
 }

@@ -51,7 +51,7 @@ pub(crate) fn update_queue<S: Store>(tx: &mut Tx<'_, S>, command: &UpdateQueue) 
         tx.rows.put(&key::garbage_trace(id), Bytes::new())?;
     }
     if before.retain != queue.retain {
-        sweep::changed(tx, id)?;
+        sweep::apply_settings(tx, id)?;
     }
     Ok(Reply::Updated { revision })
 }

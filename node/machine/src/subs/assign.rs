@@ -33,7 +33,7 @@ use crate::versions::BATCHED;
 use crate::work::{Kind, rows_per_message};
 
 /// How many consumers are searched for an idle one to deliver a suspect message to.
-pub(super) const IDLE_LOOKED_FOR: u64 = 16;
+pub(super) const IDLE_SEARCH_MAX: u64 = 16;
 /// The minimum rows touched to lease messages to one more consumer.
 const ROWS_PER_LEASE: u64 = 8;
 
@@ -43,14 +43,14 @@ const ROWS_PER_LEASE: u64 = 8;
 pub(crate) fn assign_all<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     limits::refresh(tx)?;
     let all = key::all_unassigned();
-    let mut room = Allowance {
+    let mut budget = Allowance {
         until: tx.until_at_least(ASSIGN_ROWS_MIN),
         none_yet: true,
     };
     let mut done = BTreeSet::new();
     // Usually earlier entries left nothing, which saves a lookup per subscription.
     let mut some_left = true;
-    while room.is_left(tx) {
+    while budget.has_remaining(tx) {
         // Subscriptions that were not reached sort first.
         let Some((row, _)) = tx.rows.first(&all, &all.end())? else {
             some_left = false;
@@ -63,19 +63,19 @@ pub(crate) fn assign_all<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError>
         tx.rows.delete(&Key::read(&row)?)?;
         if tx.find_sub(id)?.is_some() {
             done.insert(id);
-            assign(tx, id, &mut room, true)?;
+            assign(tx, id, &mut budget, true)?;
         }
     }
     for id in tx.take_dirty().difference(&done) {
-        if !some_left || !was_left(tx, *id)? {
-            assign(tx, *id, &mut room, false)?;
+        if !some_left || !is_unfinished(tx, *id)? {
+            assign(tx, *id, &mut budget, false)?;
         }
     }
     Ok(())
 }
 
 /// Whether an earlier entry left the subscription unfinished, and it is still waiting for its turn.
-fn was_left<S: Store>(tx: &Tx<'_, S>, id: SubId) -> Result<bool, StoreError> {
+fn is_unfinished<S: Store>(tx: &Tx<'_, S>, id: SubId) -> Result<bool, StoreError> {
     let left = |reached| Ok::<_, StoreError>(tx.rows.get(&key::unassigned(reached, id))?.is_some());
     Ok(left(true)? || left(false)?)
 }
@@ -88,7 +88,7 @@ pub(super) struct Allowance {
 }
 
 impl Allowance {
-    pub(super) fn is_left<S: Store>(&self, tx: &Tx<'_, S>) -> bool {
+    pub(super) fn has_remaining<S: Store>(&self, tx: &Tx<'_, S>) -> bool {
         self.none_yet || tx.rows.touched() < self.until
     }
 
@@ -103,21 +103,21 @@ impl Allowance {
 fn assign<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
-    room: &mut Allowance,
+    budget: &mut Allowance,
     was_left: bool,
 ) -> Result<(), StoreError> {
     let Some(sub) = *tx.find_sub(id)? else {
         return Ok(());
     };
     let tail = sub.seen_end(tx.queue(id.queue)?.next_position);
-    let reached = room.is_left(tx);
+    let reached = budget.has_remaining(tx);
     let is_over = sub.waiting == 0 || sub.paused;
     let stopped = !is_over
         && match reached {
-            true if sub.is_rethrottling && throttle::reset(tx, id, room)? => true,
-            true if sub.limits.is_some() => throttle::deal(tx, id, tail, room)?,
-            true if sub.is_total() => in_order(tx, id, tail, room)?,
-            true => deal(tx, id, tail, room)?,
+            true if sub.is_rethrottling && throttle::reset(tx, id, budget)? => true,
+            true if sub.limits.is_some() => throttle::assign_within_limits(tx, id, tail, budget)?,
+            true if sub.is_total() => assign_in_total_order(tx, id, tail, budget)?,
+            true => assign_round_robin(tx, id, tail, budget)?,
             false => true,
         };
     let first_token = sub.next_token.max(tx.numbers_from()?);
@@ -127,7 +127,7 @@ fn assign<S: Store>(
         tx.rows.put(&key::unassigned(given > 0, id), Bytes::new())?;
     }
     if more || was_left {
-        tx.did(Kind::Assigned, id, u64::from(more), given);
+        tx.record_step(Kind::Assigned, id, u64::from(more), given);
     }
     Ok(())
 }
@@ -141,18 +141,18 @@ fn has_more<S: Store>(tx: &mut Tx<'_, S>, id: SubId, tail: u64) -> Result<bool, 
 
 /// Assigns messages round-robin, for the orders `none` and `key`. Returns whether the budget ran
 /// out.
-fn deal<S: Store>(
+fn assign_round_robin<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
     tail: u64,
-    room: &mut Allowance,
+    budget: &mut Allowance,
 ) -> Result<bool, StoreError> {
-    if deal_suspects(tx, id, room)? {
+    if assign_suspects(tx, id, budget)? {
         return Ok(true);
     }
-    let set_aside = set_aside(tx, id)?;
+    let set_aside = reserved_for_suspects(tx, id)?;
     loop {
-        if continue_keys(tx, id, set_aside, room)? {
+        if continue_keys(tx, id, set_aside, budget)? {
             return Ok(true);
         }
         let sub = *tx.sub(id)?;
@@ -161,7 +161,7 @@ fn deal<S: Store>(
         if left == 0 || waiting == 0 {
             return Ok(false);
         }
-        if !room.is_left(tx) {
+        if !budget.has_remaining(tx) {
             return Ok(true);
         }
         let preferred = if sub.ranked {
@@ -175,19 +175,19 @@ fn deal<S: Store>(
         let share = left.div_ceil(waiting);
         // A round serves each waiting consumer at most once, and only as many as the budget allows.
         let wanted = left.min(waiting);
-        let some = room.count(tx, ROWS_PER_LEASE).min(wanted);
+        let some = budget.count(tx, ROWS_PER_LEASE).min(wanted);
         let served = preferred.map_or_else(
             || next_waiting(&tx.rows, id, sub.last_served, set_aside, some),
             Ok,
         )?;
         for consumer in served.into_iter().take(some as usize) {
             let take = tx.consumer(consumer)?.free().min(share).min(left);
-            let given = hand_out(tx, id, consumer, take, tail, &mut *room)?;
+            let given = lease_available(tx, id, consumer, take, tail, &mut *budget)?;
             if given > 0 {
                 tx.sub(id)?.last_served = consumer;
             }
             left -= given;
-            if given < take && !room.is_left(tx) {
+            if given < take && !budget.has_remaining(tx) {
                 return Ok(true);
             }
             if left == 0 {
@@ -220,10 +220,10 @@ pub(super) fn of_highest_priority<S: Store>(
 }
 
 /// Leases suspect messages, one to each idle consumer. Returns whether the budget ran out.
-fn deal_suspects<S: Store>(
+fn assign_suspects<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
-    room: &mut Allowance,
+    budget: &mut Allowance,
 ) -> Result<bool, StoreError> {
     while let Some(run) = if tx.sub(id)?.suspects > 0 {
         runs::first_suspect(&tx.rows, id)?
@@ -231,11 +231,11 @@ fn deal_suspects<S: Store>(
         None
     } {
         let sub = *tx.sub(id)?;
-        let first = set_aside(tx, id)?;
+        let first = reserved_for_suspects(tx, id)?;
         let mut idle = None;
         let others = match sub.waiting {
             0 => Vec::new(),
-            _ => next_waiting(&tx.rows, id, sub.last_served, None, IDLE_LOOKED_FOR)?,
+            _ => next_waiting(&tx.rows, id, sub.last_served, None, IDLE_SEARCH_MAX)?,
         };
         for consumer in first.into_iter().chain(others) {
             if tx.consumer(consumer)?.outstanding == 0 {
@@ -246,10 +246,10 @@ fn deal_suspects<S: Store>(
         let Some(consumer) = idle else {
             return Ok(false);
         };
-        if !room.is_left(tx) {
+        if !budget.has_remaining(tx) {
             return Ok(true);
         }
-        lease_ready(tx, id, consumer, &run, 1, room)?;
+        lease_ready(tx, id, consumer, &run, 1, budget)?;
         tx.sub(id)?.last_served = consumer;
     }
     Ok(false)
@@ -257,7 +257,10 @@ fn deal_suspects<S: Store>(
 
 /// The consumer that is reserved for suspect messages while there are any: the oldest one with
 /// credit. `None` if all of its credit is in use.
-fn set_aside<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<Option<u64>, StoreError> {
+fn reserved_for_suspects<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: SubId,
+) -> Result<Option<u64>, StoreError> {
     if tx.sub(id)?.suspects == 0 {
         return Ok(None);
     }
@@ -269,7 +272,7 @@ fn set_aside<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<Option<u64>, Sto
         },
     );
     let mut from = attached.clone();
-    for _ in 0..IDLE_LOOKED_FOR {
+    for _ in 0..IDLE_SEARCH_MAX {
         let Some((row, _)) = tx.rows.first(&from, &attached.end())? else {
             break;
         };
@@ -289,7 +292,7 @@ fn continue_keys<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
     set_aside: Option<u64>,
-    room: &mut Allowance,
+    budget: &mut Allowance,
 ) -> Result<bool, StoreError> {
     if tx.sub(id)?.settings.per_key_inflight <= 1 {
         return Ok(false);
@@ -309,7 +312,7 @@ fn continue_keys<S: Store>(
             from = key::next_of(id, consumer).end();
             continue;
         }
-        if !room.is_left(tx) {
+        if !budget.has_remaining(tx) {
             return Ok(true);
         }
         let lane = u64::from_be_bytes(
@@ -318,32 +321,32 @@ fn continue_keys<S: Store>(
                 .map_err(|_| StoreError("a key hash is not 8 bytes".into()))?,
         );
         let run = runs::at(&tx.rows, id, position)?
-            .ok_or_else(|| lanes::lost(LaneId { sub: id, lane }, position))?;
+            .ok_or_else(|| lanes::missing_run(LaneId { sub: id, lane }, position))?;
         if run.goes_alone() {
             from = Key::read(&row)?.next(); // a suspect waits until its key has no holder
             continue;
         }
         let part = runs::take(tx, id, &run, position, position + 1)?;
-        lease(tx, id, consumer, part, room)?;
+        lease(tx, id, consumer, part, budget)?;
     }
     Ok(false)
 }
 
-/// Returns up to `most` waiting consumers in round-robin order, starting after `last` and skipping
+/// Returns up to `limit` waiting consumers in round-robin order, starting after `last` and skipping
 /// `except`.
 pub(super) fn next_waiting(
     rows: &impl Read,
     id: SubId,
     last: u64,
     except: Option<u64>,
-    most: u64,
+    limit: u64,
 ) -> Result<Vec<u64>, StoreError> {
     let all = key::of_sub(Table::Waiting, id);
     let split = key::waiting(id, last).next();
     let mut found = Vec::new();
     for (start, to) in [(split.clone(), all.end()), (all, split)] {
         let mut from = start;
-        while (found.len() as u64) < most {
+        while (found.len() as u64) < limit {
             let Some((key, _)) = rows.first(&from, &to)? else {
                 break;
             };
@@ -361,16 +364,16 @@ pub(super) fn next_waiting(
 
 /// Leases up to `take` available messages, lowest first, within the budget and the consumer's byte
 /// credit. Returns how many.
-fn hand_out<S: Store>(
+fn lease_available<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
     consumer: u64,
     mut take: u64,
     tail: u64,
-    room: &mut Allowance,
+    budget: &mut Allowance,
 ) -> Result<u64, StoreError> {
     let wanted = take;
-    while take > 0 && room.is_left(tx) && tx.consumer(consumer)?.free() > 0 {
+    while take > 0 && budget.has_remaining(tx) && tx.consumer(consumer)?.free() > 0 {
         let sub = *tx.sub(id)?;
         let run = match sub.in_company() {
             0 => None,
@@ -379,12 +382,12 @@ fn hand_out<S: Store>(
         take -= match run {
             // In order `key` each message of a run is leased on its own.
             Some(run) => {
-                let most = if sub.is_keyed() {
-                    take.min(room.count(tx, rows_per_message(true)))
+                let limit = if sub.is_keyed() {
+                    take.min(budget.count(tx, rows_per_message(true)))
                 } else {
                     take
                 };
-                lease_ready(tx, id, consumer, &run, most, room)?.count
+                lease_ready(tx, id, consumer, &run, limit, budget)?.count
             }
             None => {
                 lease_new(
@@ -392,7 +395,7 @@ fn hand_out<S: Store>(
                     id,
                     consumer,
                     take.min(tail.saturating_sub(sub.cursor)),
-                    room,
+                    budget,
                 )?
                 .count
             }
@@ -402,11 +405,11 @@ fn hand_out<S: Store>(
 }
 
 /// Assigns messages for order `total`. Returns whether the budget ran out.
-fn in_order<S: Store>(
+fn assign_in_total_order<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
     tail: u64,
-    room: &mut Allowance,
+    budget: &mut Allowance,
 ) -> Result<bool, StoreError> {
     let attached = key::of_sub(
         Table::SubConsumer,
@@ -425,7 +428,7 @@ fn in_order<S: Store>(
     let mut free = if row.sub_id() == id { row.free() } else { 0 };
     let mut next = 0;
     while free > 0 {
-        if !room.is_left(tx) {
+        if !budget.has_remaining(tx) {
             return Ok(true);
         }
         let sub = *tx.sub(id)?;
@@ -438,10 +441,10 @@ fn in_order<S: Store>(
                 if tx.consumer(active)?.outstanding > 0 {
                     break;
                 }
-                lease_ready(tx, id, active, &run, 1, room)?
+                lease_ready(tx, id, active, &run, 1, budget)?
             }
             Some(run) if run.state == State::Ready => {
-                lease_ready(tx, id, active, &run, free, room)?
+                lease_ready(tx, id, active, &run, free, budget)?
             }
             Some(Run {
                 state: State::Retrying { .. },
@@ -452,7 +455,7 @@ fn in_order<S: Store>(
             }
             Some(_) => break,
             None if sub.cursor < tail => {
-                lease_new(tx, id, active, free.min(tail - sub.cursor), room)?
+                lease_new(tx, id, active, free.min(tail - sub.cursor), budget)?
             }
             None => break,
         };
@@ -479,18 +482,18 @@ fn within_bytes<S: Store>(
     }
 }
 
-/// Leases up to `most` messages from the front of a ready run.
+/// Leases up to `limit` messages from the front of a ready run.
 fn lease_ready<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
     consumer: u64,
     run: &Run,
-    most: u64,
-    room: &mut Allowance,
+    limit: u64,
+    budget: &mut Allowance,
 ) -> Result<Run, StoreError> {
-    let end = run.first + within_bytes(tx, id, consumer, run.first, run.count.min(most))?;
+    let end = run.first + within_bytes(tx, id, consumer, run.first, run.count.min(limit))?;
     let part = runs::take(tx, id, run, run.first, end)?;
-    lease(tx, id, consumer, part, room)
+    lease(tx, id, consumer, part, budget)
 }
 
 /// Leases `count` messages of the tail.
@@ -499,7 +502,7 @@ fn lease_new<S: Store>(
     id: SubId,
     consumer: u64,
     count: u64,
-    room: &mut Allowance,
+    budget: &mut Allowance,
 ) -> Result<Run, StoreError> {
     if count == 0 {
         return Err(StoreError(format!(
@@ -510,7 +513,7 @@ fn lease_new<S: Store>(
     let count = within_bytes(tx, id, consumer, first, count)?;
     tx.sub(id)?.cursor += count;
     // No lane to update: a message in the tail has no key, or the order ignores keys.
-    room.none_yet = false;
+    budget.none_yet = false;
     lease_run(tx, id, consumer, Run::fresh(first, count, State::Ready))
 }
 
@@ -520,9 +523,9 @@ pub(super) fn lease<S: Store>(
     id: SubId,
     consumer: u64,
     part: Run,
-    room: &mut Allowance,
+    budget: &mut Allowance,
 ) -> Result<Run, StoreError> {
-    room.none_yet = false;
+    budget.none_yet = false;
     let run = lease_run(tx, id, consumer, part)?;
     let sub = tx.sub(id)?;
     let is_keyed = sub.is_keyed();
@@ -530,7 +533,7 @@ pub(super) fn lease<S: Store>(
     if is_keyed && (has_several || tx.version < BATCHED) {
         for (position, lane) in lanes::of(&tx.rows, id.queue, run.first, run.end())? {
             if lane != 0 {
-                lanes::leased(tx, LaneId { sub: id, lane }, position, consumer)?;
+                lanes::record_lease(tx, LaneId { sub: id, lane }, position, consumer)?;
             }
         }
     }
@@ -567,6 +570,6 @@ fn lease_run<S: Store>(
     if let Some((consumer, lease)) = run.lease(id) {
         tx.effects.push(Effect::Assigned { consumer, lease });
     }
-    trace::note(tx, id, &run, EventKind::Leased, "")?;
+    trace::record(tx, id, &run, EventKind::Leased, "")?;
     Ok(run)
 }

@@ -20,7 +20,7 @@ use crate::{lookup, outbox, quotas};
 /// Refuses messages of these lengths if they exceed a limit of the namespace, the queue or a
 /// subscription, and dropping older messages would not help. `shared` is how many of their bytes
 /// are already stored.
-pub(crate) fn check_room<S: Store>(
+pub(crate) fn check_capacity<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     lengths: &[u32],
@@ -45,7 +45,7 @@ pub(crate) fn check_room<S: Store>(
         counts.pinned_bytes = 0;
     }
     quotas::check_bytes_beyond(&counts, more, tx.quota_allowance)?;
-    if lengths.is_empty() || !is_limited(tx, queue)? || is_excepted(tx, queue, lengths)? {
+    if lengths.is_empty() || !is_limited(tx, queue)? || admits_oversized(tx, queue, lengths)? {
         return Ok(());
     }
     let mut sizes = sizes(tx, queue)?;
@@ -53,7 +53,7 @@ pub(crate) fn check_room<S: Store>(
         sizes.iter_mut().for_each(|size| size.messages = 0);
     }
     let settings = own_limits(tx.queue(queue)?);
-    match judge(&settings, &sizes, lengths, || lookup::subs(&tx.rows, queue))? {
+    match check_limits(&settings, &sizes, lengths, || lookup::subs(&tx.rows, queue))? {
         Some(refusal) => Err(refusal.into()),
         None => Ok(()),
     }
@@ -95,7 +95,7 @@ pub(crate) fn is_oversized<S: Store>(tx: &Tx<'_, S>, queue: QueueId, lengths: &[
 
 /// Whether an oversized message is admitted anyway, because the queue is empty or drops its oldest
 /// messages.
-pub(crate) fn is_excepted<S: Store>(
+pub(crate) fn admits_oversized<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     lengths: &[u32],
@@ -105,7 +105,7 @@ pub(crate) fn is_excepted<S: Store>(
             || sizes(tx, queue)?.iter().all(|size| size.messages == 0)))
 }
 
-/// The limit checks of [`check_room`], on rows that are already loaded. The refusal names the first
+/// The limit checks of [`check_capacity`], on rows that are already loaded. The refusal names the first
 /// subscription in `names` that lags too far.
 pub(crate) fn refusal_of(
     queue: &Queue,
@@ -115,7 +115,7 @@ pub(crate) fn refusal_of(
 ) -> Result<Option<Refusal>, StoreError> {
     let size = |(id, sub): &(SubId, Sub)| Size::of(*id, sub, queue);
     let sizes: Vec<Size> = subs.iter().map(size).collect();
-    judge(&own_limits(queue), &sizes, lengths, names)
+    check_limits(&own_limits(queue), &sizes, lengths, names)
 }
 
 /// A queue's settings without the limits that [`super::ready_limit`] enforces.
@@ -130,7 +130,7 @@ fn own_limits(queue: &Queue) -> QueueSettings {
     }
 }
 
-fn judge(
+fn check_limits(
     settings: &QueueSettings,
     sizes: &[Size],
     lengths: &[u32],
@@ -184,7 +184,7 @@ fn judge(
 }
 
 /// After a publish, drops the oldest messages of each subscription that exceeds a limit.
-pub(crate) fn make_room<S: Store>(
+pub(crate) fn drop_excess<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     published: u64,
@@ -281,14 +281,14 @@ fn drop_oldest<S: Store>(
     while messages > 0 || bytes > 0 {
         if dropped >= published && dropped_bytes >= published_bytes && tx.is_full() {
             let tail = tx.queue(id.queue)?.next_position;
-            tx.did(Kind::Dropped, id, tail, dropped);
+            tx.record_step(Kind::Dropped, id, tail, dropped);
             return Ok(());
         }
         let before = tx.sub(id)?.bytes_done;
         let most = if bytes > 0 {
             1
         } else {
-            messages.min(tx.room_in(id)?.max(published))
+            messages.min(tx.message_budget(id)?.max(published))
         };
         let run = match runs::from(&tx.rows, id, 0)? {
             Some(run) => run,

@@ -52,7 +52,7 @@ pub(crate) fn collect<S: Store>(
     queue: QueueId,
     chunk: &Chunk,
 ) -> Result<(), StoreError> {
-    if unneeded(tx, queue, chunk)? {
+    if is_deletable(tx, queue, chunk)? {
         expire(tx, queue, chunk)
     } else {
         compact::resume(tx, queue, chunk)
@@ -72,7 +72,7 @@ pub(crate) fn expire<S: Store>(
 }
 
 /// Whether every subscription has finished the chunk, and retention does not keep it.
-pub(crate) fn unneeded<S: Store>(
+pub(crate) fn is_deletable<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     chunk: &Chunk,
@@ -129,24 +129,24 @@ pub(crate) fn delete<S: Store>(
         return Ok(());
     };
     tx.rows.remove(&key, &row)?;
-    retain::forget_latest(tx, queue, chunk)?;
-    crate::log::forget(tx, queue, chunk)?;
-    forget_with(tx, queue, chunk)
+    retain::unindex_latest(tx, queue, chunk)?;
+    crate::log::remove_chunk_rows(tx, queue, chunk)?;
+    remove_dependents(tx, queue, chunk)
 }
 
 /// Removes a chunk's dependent rows, except those in the latest-per-key index.
-pub(crate) fn forget_with<S: Store>(
+pub(crate) fn remove_dependents<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     chunk: &Chunk,
 ) -> Result<(), StoreError> {
-    forget_accounts(tx, queue, chunk)?;
-    ids::forget(tx, queue, chunk)?;
-    forward::forget_body(tx, queue, chunk.first)
+    remove_timers_and_counts(tx, queue, chunk)?;
+    ids::remove_chunk_ids(tx, queue, chunk)?;
+    forward::delete_body(tx, queue, chunk.first)
 }
 
 /// Removes a chunk's expiry timers, and its share of the byte counts.
-pub(crate) fn forget_accounts<S: Store>(
+pub(crate) fn remove_timers_and_counts<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     chunk: &Chunk,
@@ -159,7 +159,7 @@ pub(crate) fn forget_accounts<S: Store>(
     let omitted = shared::link_of(tx, queue, chunk.first)?.map_or(0, |link| link.omitted().into());
     let counts = tx.namespace(queue.namespace)?;
     counts.bytes = (counts.bytes + omitted).saturating_sub(chunk.bytes(chunk.first, chunk.end()));
-    ready_limit::forget_sizes(tx, queue, chunk.first)
+    ready_limit::remove_sizes(tx, queue, chunk.first)
 }
 
 /// The expiries of a chunk: time, first position and number of messages, for each stretch of messages that
@@ -185,7 +185,7 @@ pub(crate) fn expiries(chunk: &Chunk) -> Vec<(u64, u64, u32)> {
 }
 
 /// Sets the timer at which a tick expires these messages.
-pub(crate) fn note_expiry<S: Store>(
+pub(crate) fn schedule_expiry<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     time_ms: u64,

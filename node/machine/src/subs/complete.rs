@@ -29,7 +29,7 @@ pub(crate) fn complete<S: Store>(
     run: &Run,
     why: Why,
 ) -> Result<(), StoreError> {
-    leave_all(tx, sub, &[(*run, why)])
+    complete_all(tx, sub, &[(*run, why)])
 }
 
 /// Drops the part `from..to` of a run in any state, and notifies its holder, if any.
@@ -43,13 +43,13 @@ pub(crate) fn drop_part<S: Store>(
     if let Some((consumer, lease)) = run.part(from, to).lease(sub) {
         tx.effects.push(Effect::Revoked { consumer, lease });
     }
-    let_go(tx, sub, run, from, to, Why::Dropped)?;
+    remove_and_complete(tx, sub, run, from, to, Why::Dropped)?;
     tx.touch(sub);
     Ok(())
 }
 
 /// Removes and completes the part `from..to` of a run in any state, without notifying its holder.
-pub(crate) fn let_go<S: Store>(
+pub(crate) fn remove_and_complete<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     run: &Run,
@@ -57,12 +57,12 @@ pub(crate) fn let_go<S: Store>(
     to: u64,
     why: Why,
 ) -> Result<(), StoreError> {
-    take_out(tx, sub, run, from, to)?;
+    remove_part(tx, sub, run, from, to)?;
     complete(tx, sub, &run.part(from, to), why)
 }
 
 /// Removes the part `from..to` of a run in any state from the rows, counters and lanes.
-pub(crate) fn take_out<S: Store>(
+pub(crate) fn remove_part<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     run: &Run,
@@ -76,13 +76,13 @@ pub(crate) fn take_out<S: Store>(
     for (position, lane) in lanes::of(&tx.rows, sub.queue, from, to)? {
         // Removing an earlier message may have changed this one's run.
         let run = runs::at(&tx.rows, sub, position)?
-            .ok_or_else(|| lanes::lost(LaneId { sub, lane }, position))?;
+            .ok_or_else(|| lanes::missing_run(LaneId { sub, lane }, position))?;
         runs::take(tx, sub, &run, position, position + 1)?;
         if lane != 0 {
             let id = LaneId { sub, lane };
             match run.state {
                 State::Leased { .. } => {
-                    lanes::unleased(tx, id, position)?;
+                    lanes::remove_lease(tx, id, position)?;
                     lanes::advance(tx, id)?;
                 }
                 state => lanes::remove(tx, id, position, state)?,
@@ -94,13 +94,13 @@ pub(crate) fn take_out<S: Store>(
 
 /// Completes several runs at once. Chunks are released only after all runs are counted: these runs
 /// have no rows, so a chunk that one of them still needs would look unneeded.
-pub(crate) fn leave_all<S: Store>(
+pub(crate) fn complete_all<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     runs: &[(Run, Why)],
 ) -> Result<(), StoreError> {
     for (run, why) in runs {
-        count_out(tx, sub, run, *why)?;
+        record_completion(tx, sub, run, *why)?;
     }
     for (run, _) in runs {
         release(tx, sub.queue, run.first, run.end())?;
@@ -110,7 +110,7 @@ pub(crate) fn leave_all<S: Store>(
 
 /// Records the completion of a run that has been removed from the rows. The caller must release its
 /// chunks.
-pub(crate) fn count_out<S: Store>(
+pub(crate) fn record_completion<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     run: &Run,
@@ -121,18 +121,16 @@ pub(crate) fn count_out<S: Store>(
         Why::Acknowledged => EventKind::Acknowledged,
         Why::Cancelled => EventKind::Cancelled,
         Why::Discarded => EventKind::Discarded,
-        Why::Expired => {
-            forward::note(tx, sub, run, ForwardOn::Expired).map(|()| EventKind::Expired)?
-        }
-        Why::Dropped => {
-            forward::note(tx, sub, run, ForwardOn::Dropped).map(|()| EventKind::Dropped)?
-        }
+        Why::Expired => forward::schedule_copies(tx, sub, run, ForwardOn::Expired)
+            .map(|()| EventKind::Expired)?,
+        Why::Dropped => forward::schedule_copies(tx, sub, run, ForwardOn::Dropped)
+            .map(|()| EventKind::Dropped)?,
     };
     if why != Why::Skipped {
         status::finish(tx, sub, run, kind)?;
     }
     if run.noted {
-        failures::forget(tx, sub, run.first, run.end())?;
+        failures::remove(tx, sub, run.first, run.end())?;
     }
     let bytes = bytes_of(&tx.rows, sub.queue, run.first, run.end())?;
     let row = tx.sub(sub)?;
@@ -144,5 +142,5 @@ pub(crate) fn count_out<S: Store>(
         Why::Discarded => row.counts.discarded += run.count,
         Why::Dropped => row.counts.dropped += run.count,
     }
-    trace::note(tx, sub, run, kind, "")
+    trace::record(tx, sub, run, kind, "")
 }

@@ -1,6 +1,6 @@
 //! Expires messages whose time to live has elapsed.
 
-use super::complete::{Why, count_out, take_out};
+use super::complete::{Why, record_completion, remove_part};
 use super::lanes;
 use super::runs::{self, Run, State};
 use super::scan::end_tail;
@@ -34,7 +34,7 @@ pub(crate) fn expire<S: Store>(
     if at < to {
         end_tail(tx, sub, at)?;
         tx.sub(sub)?.cursor = to;
-        count_out(
+        record_completion(
             tx,
             sub,
             &Run::fresh(at, to - at, State::Ready),
@@ -59,8 +59,8 @@ fn expire_part<S: Store>(
         // A waiting message counts as parked if its key is parked.
         State::Waiting if keyed => expire_waiting(tx, sub, run, from, to),
         _ => {
-            take_out(tx, sub, run, from, to)?;
-            count_out(tx, sub, &run.part(from, to), Why::Expired)
+            remove_part(tx, sub, run, from, to)?;
+            record_completion(tx, sub, &run.part(from, to), Why::Expired)
         }
     }
 }
@@ -102,12 +102,12 @@ fn expire_stretch<S: Store>(
     parked: bool,
 ) -> Result<(), StoreError> {
     if !parked {
-        take_out(tx, sub, run, from, to)?;
-        return count_out(tx, sub, &run.part(from, to), Why::Expired);
+        remove_part(tx, sub, run, from, to)?;
+        return record_completion(tx, sub, &run.part(from, to), Why::Expired);
     }
     // Removing earlier messages may have split the run.
-    let run =
-        runs::at(&tx.rows, sub, from)?.ok_or_else(|| lanes::lost(LaneId { sub, lane: 0 }, from))?;
+    let run = runs::at(&tx.rows, sub, from)?
+        .ok_or_else(|| lanes::missing_run(LaneId { sub, lane: 0 }, from))?;
     let part = runs::take(tx, sub, &run, from, to)?;
     runs::place(tx, sub, Run { kept: true, ..part })
 }

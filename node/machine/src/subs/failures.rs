@@ -24,7 +24,7 @@ pub(crate) fn split(version: u32, failure: &str) -> (&str, &str) {
 }
 
 /// Records a failure reason for every message of a run that is about to be written.
-pub(crate) fn note<S: Store>(
+pub(crate) fn record<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     run: &mut Run,
@@ -101,7 +101,7 @@ pub(crate) fn count<S: Store>(
 }
 
 /// Deletes the failure reasons of `from..to`.
-pub(crate) fn forget<S: Store>(
+pub(crate) fn remove<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     from: u64,
@@ -116,7 +116,7 @@ pub(crate) fn forget<S: Store>(
 }
 
 /// Copies the failure reasons of `from..to` to a subscription's new internal id.
-pub(crate) fn bring_along<S: Store>(
+pub(crate) fn migrate<S: Store>(
     tx: &mut Tx<'_, S>,
     old: SubId,
     new: SubId,

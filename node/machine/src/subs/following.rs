@@ -19,7 +19,7 @@ use crate::tx::Tx;
 use crate::work::Kind;
 
 /// Starts migrating a subscription's consumers to its new internal id.
-pub(crate) fn begin<S: Store>(tx: &mut Tx<'_, S>, sub: SubId) -> Result<(), StoreError> {
+pub(crate) fn start_migration<S: Store>(tx: &mut Tx<'_, S>, sub: SubId) -> Result<(), StoreError> {
     let row = tx.sub(sub)?;
     let seat = SubId {
         sub: row.seat,
@@ -27,11 +27,11 @@ pub(crate) fn begin<S: Store>(tx: &mut Tx<'_, S>, sub: SubId) -> Result<(), Stor
     };
     let some = row.consumers > 0;
     let left = if some {
-        follow(tx, sub, seat, 0, false)?
+        migrate_consumers(tx, sub, seat, 0, false)?
     } else {
         None
     };
-    leave_rest(
+    save_progress(
         tx,
         seat,
         left.filter(|_| !planted(Bug::RestOfSessionForgotten)),
@@ -39,9 +39,9 @@ pub(crate) fn begin<S: Store>(tx: &mut Tx<'_, S>, sub: SubId) -> Result<(), Stor
 }
 
 /// Starts ending the consumers of a subscription whose row has been deleted.
-pub(crate) fn begin_to_end<S: Store>(tx: &mut Tx<'_, S>, seat: SubId) -> Result<(), StoreError> {
+pub(crate) fn start_ending<S: Store>(tx: &mut Tx<'_, S>, seat: SubId) -> Result<(), StoreError> {
     tx.rows.delete(&key::following(seat))?;
-    if !end(tx, seat, false)? {
+    if !end_consumers(tx, seat, false)? {
         tx.rows.insert(&key::ending(seat), Bytes::new())?;
     }
     Ok(())
@@ -49,13 +49,13 @@ pub(crate) fn begin_to_end<S: Store>(tx: &mut Tx<'_, S>, seat: SubId) -> Result<
 
 /// Continues ending and migrating consumers within the work budget, always at least one. Returns
 /// true if none is left.
-pub(crate) fn go_on<S: Store>(tx: &mut Tx<'_, S>) -> Result<bool, StoreError> {
+pub(crate) fn resume<S: Store>(tx: &mut Tx<'_, S>) -> Result<bool, StoreError> {
     let all = key::all_ending();
     let before = tx.steps.len();
     while let Some((row, _)) = tx.rows.first(&all, &all.end())? {
         let seat = Fields::of(&row).sub()?;
         let nothing_yet = tx.steps.len() == before;
-        if !end(tx, seat, nothing_yet)? {
+        if !end_consumers(tx, seat, nothing_yet)? {
             return Ok(false);
         }
         tx.rows.delete(&Key::read(&row)?)?;
@@ -65,12 +65,12 @@ pub(crate) fn go_on<S: Store>(tx: &mut Tx<'_, S>) -> Result<bool, StoreError> {
         let seat = Fields::of(&row).sub()?;
         let from = get_u64(&tx.rows, &key::following(seat))?.unwrap_or(0);
         let nothing_yet = tx.steps.len() == before;
-        let left = match tx.seated(seat)? {
-            Some(sub) => follow(tx, sub, seat, from, nothing_yet)?,
+        let left = match tx.sub_by_seat(seat)? {
+            Some(sub) => migrate_consumers(tx, sub, seat, from, nothing_yet)?,
             None => None,
         };
         if left.is_some() {
-            leave_rest(tx, seat, left)?;
+            save_progress(tx, seat, left)?;
             return Ok(false);
         }
         tx.rows.delete(&Key::read(&row)?)?;
@@ -85,7 +85,7 @@ pub(crate) fn is_ending<S: Store>(tx: &Tx<'_, S>) -> Result<bool, StoreError> {
 }
 
 /// Stores the consumer at which the migration resumes, or clears the marker if it is complete.
-fn leave_rest<S: Store>(
+fn save_progress<S: Store>(
     tx: &mut Tx<'_, S>,
     seat: SubId,
     left: Option<u64>,
@@ -96,14 +96,14 @@ fn leave_rest<S: Store>(
     }
 }
 
-/// Migrates the consumers from `from` on within the work budget. `in_any_case` guarantees some
+/// Migrates the consumers from `from` on within the work budget. `must_progress` guarantees some
 /// progress. Returns the consumer at which it stopped.
-fn follow<S: Store>(
+fn migrate_consumers<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     seat: SubId,
     from: u64,
-    mut in_any_case: bool,
+    mut must_progress: bool,
 ) -> Result<Option<u64>, StoreError> {
     tx.touch(sub);
     let mut at = key::sub_consumer(seat, from);
@@ -111,11 +111,11 @@ fn follow<S: Store>(
     while let Some((row, _)) = tx.rows.first(&at, &end)? {
         let consumer = last_u64(&row)?;
         if tx.consumer(consumer)?.sub_id() != sub {
-            if tx.is_full() && !in_any_case {
+            if tx.is_full() && !must_progress {
                 return Ok(Some(consumer));
             }
-            let left = lose(tx, consumer, std::mem::take(&mut in_any_case))?;
-            tx.did(Kind::Followed, sub, consumer, left.unwrap_or(u64::MAX));
+            let left = revoke_old_leases(tx, consumer, std::mem::take(&mut must_progress))?;
+            tx.record_step(Kind::Followed, sub, consumer, left.unwrap_or(u64::MAX));
             if left.is_some() {
                 return Ok(Some(consumer));
             }
@@ -132,16 +132,16 @@ fn follow<S: Store>(
 
 /// Revokes a consumer's leases under the subscription's old id, within the work budget. Returns the
 /// first position that it still holds.
-fn lose<S: Store>(
+fn revoke_old_leases<S: Store>(
     tx: &mut Tx<'_, S>,
     consumer: u64,
-    mut in_any_case: bool,
+    mut must_progress: bool,
 ) -> Result<Option<u64>, StoreError> {
     let former = tx.consumer(consumer)?.sub_id();
     let held = key::held_by(former, consumer);
     while let Some((row, _)) = tx.rows.first(&held, &held.end())? {
         let first = last_u64(&row)?;
-        if tx.is_full() && !std::mem::take(&mut in_any_case) {
+        if tx.is_full() && !std::mem::take(&mut must_progress) {
             return Ok(Some(first));
         }
         let run = runs::get(&tx.rows, former, first)?.ok_or_else(|| {
@@ -163,14 +163,14 @@ fn lose<S: Store>(
 
 /// Ends the consumers of a deleted subscription within the work budget. Returns true if none is
 /// left.
-fn end<S: Store>(
+fn end_consumers<S: Store>(
     tx: &mut Tx<'_, S>,
     seat: SubId,
-    mut in_any_case: bool,
+    mut must_progress: bool,
 ) -> Result<bool, StoreError> {
     let attached = key::of_sub(Table::SubConsumer, seat);
     while let Some((row, _)) = tx.rows.first(&attached, &attached.end())? {
-        if tx.is_full() && !std::mem::take(&mut in_any_case) {
+        if tx.is_full() && !std::mem::take(&mut must_progress) {
             return Ok(false);
         }
         let consumer = last_u64(&row)?;
@@ -179,15 +179,18 @@ fn end<S: Store>(
                 "consumer {consumer} is indexed under the wrong subscription"
             )));
         }
-        forget(tx, consumer)?;
+        remove_consumer(tx, consumer)?;
         tx.effects.push(Effect::Ended { consumer });
-        tx.did(Kind::Ended, seat, consumer, consumer.saturating_add(1));
+        tx.record_step(Kind::Ended, seat, consumer, consumer.saturating_add(1));
     }
     Ok(true)
 }
 
 /// Removes a consumer's rows, except its leases.
-pub(crate) fn forget<S: Store>(tx: &mut Tx<'_, S>, consumer: u64) -> Result<(), StoreError> {
+pub(crate) fn remove_consumer<S: Store>(
+    tx: &mut Tx<'_, S>,
+    consumer: u64,
+) -> Result<(), StoreError> {
     let row = tx.consumer(consumer)?;
     let session = row.session.clone();
     let seat = row.seat_id();
@@ -199,7 +202,7 @@ pub(crate) fn forget<S: Store>(tx: &mut Tx<'_, S>, consumer: u64) -> Result<(), 
     tx.rows.remove(&key::sub_consumer(seat, consumer), &[])?;
     let counts = tx.namespace(seat.queue.namespace)?;
     counts.consumers = counts.consumers.saturating_sub(1);
-    if let Some(sub) = tx.seated(seat)? {
+    if let Some(sub) = tx.sub_by_seat(seat)? {
         let now_ms = tx.now_ms;
         let row = tx.sub(sub)?;
         row.consumers = row.consumers.saturating_sub(1);

@@ -75,7 +75,7 @@ pub(crate) fn set<S: Store>(
 
 /// Schedules copies of a run's messages if a rule matches the event `on`. The messages and their
 /// failure reasons must still be stored.
-pub(crate) fn note<S: Store>(
+pub(crate) fn schedule_copies<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     run: &Run,
@@ -124,7 +124,7 @@ pub(crate) fn note<S: Store>(
 /// Whether a message that a consumer parks is removed instead, because the queue has a dead-letter
 /// exchange or the consumer discards such messages. The queue's labels take precedence, since the
 /// consumer may not know a new policy.
-pub(crate) fn parked_leaves<S: Store>(
+pub(crate) fn removes_parked<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     consumer: u64,
@@ -188,7 +188,7 @@ fn last_reason<S: Store>(tx: &Tx<'_, S>, sub: SubId, position: u64) -> Result<St
 
 /// Deletes the body of a deleted chunk. That is postponed while messages wait to be forwarded,
 /// because they may be stored in it.
-pub(crate) fn forget_body<S: Store>(
+pub(crate) fn delete_body<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     first_position: u64,

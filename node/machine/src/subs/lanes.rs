@@ -49,7 +49,7 @@ pub(crate) fn lane_at(rows: &impl Read, queue: QueueId, position: u64) -> Result
 
 /// Offers a message if its lane is empty, and returns whether it was. The caller must then place
 /// its ready run.
-pub(crate) fn begin<S: Store>(
+pub(crate) fn offer_if_empty<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,
     position: u64,
@@ -64,7 +64,7 @@ pub(crate) fn begin<S: Store>(
 
 /// Adds a ready message to its lane: offered if the lane is empty, otherwise queued.
 pub(crate) fn join<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, run: Run) -> Result<(), StoreError> {
-    if begin(tx, id, run.first)? {
+    if offer_if_empty(tx, id, run.first)? {
         return runs::place(
             tx,
             id.sub,
@@ -140,7 +140,7 @@ pub(crate) fn remove<S: Store>(
 
 /// Moves a queued message from retrying to waiting after its backoff. `run` has already been
 /// removed from the rows and counters.
-pub(crate) fn retried<S: Store>(
+pub(crate) fn end_backoff<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,
     run: Run,
@@ -158,7 +158,7 @@ pub(crate) fn retried<S: Store>(
 }
 
 /// Records the lease of the offered message, or of the holder's next one.
-pub(crate) fn leased<S: Store>(
+pub(crate) fn record_lease<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,
     position: u64,
@@ -170,13 +170,13 @@ pub(crate) fn leased<S: Store>(
     } else {
         unqueue(tx, id, position, State::Waiting)?;
     }
-    held(tx, id, position, consumer)?;
+    add_lease(tx, id, position, consumer)?;
     set_next(tx, id)
 }
 
 /// Removes a message from the lane's leases. The caller must handle the message and advance the
 /// lane.
-pub(crate) fn unleased<S: Store>(
+pub(crate) fn remove_lease<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,
     position: u64,
@@ -190,7 +190,7 @@ pub(crate) fn unleased<S: Store>(
 }
 
 /// Removes a finished leased message, and advances its lane.
-pub(crate) fn finished<S: Store>(
+pub(crate) fn finish<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,
     position: u64,
@@ -201,7 +201,7 @@ pub(crate) fn finished<S: Store>(
         lane.offered = 0;
         return Ok(());
     }
-    unleased(tx, id, position)?;
+    remove_lease(tx, id, position)?;
     advance(tx, id)
 }
 
@@ -216,7 +216,7 @@ pub(crate) fn advance<S: Store>(tx: &mut Tx<'_, S>, id: LaneId) -> Result<(), St
         _ => lowest(&tx.rows, id)?,
     };
     if offered != 0 && (closed || low.is_some_and(|low| low < offered)) {
-        withdraw(tx, id, offered)?;
+        withdraw_offer(tx, id, offered)?;
     }
     let lane = tx.lane(id)?;
     if !closed
@@ -240,8 +240,12 @@ pub(crate) fn advance<S: Store>(tx: &mut Tx<'_, S>, id: LaneId) -> Result<(), St
     set_next(tx, id)
 }
 
-fn withdraw<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, offered: u64) -> Result<(), StoreError> {
-    let run = runs::at(&tx.rows, id.sub, offered)?.ok_or_else(|| lost(id, offered))?;
+fn withdraw_offer<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: LaneId,
+    offered: u64,
+) -> Result<(), StoreError> {
+    let run = runs::at(&tx.rows, id.sub, offered)?.ok_or_else(|| missing_run(id, offered))?;
     if list_lease(tx.lane(id)?, run.state) {
         return Ok(());
     }
@@ -267,12 +271,12 @@ pub(crate) fn list_lease(lane: &mut row::Lane, state: State) -> bool {
     true
 }
 
-/// Lists the first `most` lanes in hash order, for queries. Leases that the stored lanes omit are
+/// Lists the first `limit` lanes in hash order, for queries. Leases that the stored lanes omit are
 /// filled in.
 pub(crate) fn list(
     rows: &impl Read,
     sub: SubId,
-    most: usize,
+    limit: usize,
 ) -> Result<Vec<(u64, row::Lane)>, StoreError> {
     let decode = |(hash, value)| {
         let mut lane: row::Lane = row::decode(&key::lane(sub, hash), value)?;
@@ -281,7 +285,7 @@ pub(crate) fn list(
         }
         Ok((hash, lane))
     };
-    lane_store::list(rows, sub, most)?
+    lane_store::list(rows, sub, limit)?
         .into_iter()
         .map(decode)
         .collect()
@@ -306,11 +310,11 @@ fn waiting(rows: &impl Read, sub: SubId, position: u64) -> Result<Option<Run>, S
 
 /// Updates the index row of the message that the key's holder may get next.
 fn set_next<S: Store>(tx: &mut Tx<'_, S>, id: LaneId) -> Result<(), StoreError> {
-    let most = tx.sub(id.sub)?.settings.per_key_inflight as usize;
+    let limit = tx.sub(id.sub)?.settings.per_key_inflight as usize;
     let lane = tx.lane(id)?;
     let holder = lane.holder;
     let old = lane.next;
-    let open = lane.queued > 0 && !lane.parked && (1..most).contains(&lane.leased.len());
+    let open = lane.queued > 0 && !lane.parked && (1..limit).contains(&lane.leased.len());
     let next = match if open { lowest(&tx.rows, id)? } else { None } {
         Some(low) if waiting(&tx.rows, id.sub, low)?.is_some() => low,
         _ => 0,
@@ -376,14 +380,14 @@ pub(crate) fn waiting_from(
     Ok(None)
 }
 
-pub(crate) fn lost(id: LaneId, position: u64) -> StoreError {
+pub(crate) fn missing_run(id: LaneId, position: u64) -> StoreError {
     StoreError(format!(
         "ordering group {id:?} lists message {position}, which has no delivery state"
     ))
 }
 
 /// Adds a lease to the lane, and sets the lane's holder.
-pub(crate) fn held<S: Store>(
+pub(crate) fn add_lease<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,
     position: u64,

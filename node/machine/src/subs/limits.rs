@@ -143,7 +143,7 @@ pub(crate) fn refill<S: Store>(
             },
         )?;
     }
-    let Some(id) = tx.seated(seat)? else {
+    let Some(id) = tx.sub_by_seat(seat)? else {
         return Ok((SubId { sub: 0, ..seat }, tenant));
     };
     tx.tenants.insert((id, tenant));

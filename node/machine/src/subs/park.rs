@@ -63,7 +63,7 @@ pub(crate) fn park<S: Store>(
             ..part
         },
     )?;
-    status::changed(tx, sub, &part)?;
+    status::notify_watchers(tx, sub, &part)?;
     if !tx.sub(sub)?.is_keyed() {
         return Ok(());
     }
@@ -72,7 +72,7 @@ pub(crate) fn park<S: Store>(
             continue;
         }
         let id = LaneId { sub, lane };
-        lanes::unleased(tx, id, position)?;
+        lanes::remove_lease(tx, id, position)?;
         if whole_key {
             behind.note(lane, position);
             lanes::park(tx, id)?;
@@ -111,7 +111,7 @@ pub(crate) fn redrive<S: Store>(
     to: u64,
 ) -> Result<u64, StoreError> {
     let part = take(tx, sub, run, from, to)?;
-    trace::note(tx, sub, &part, EventKind::Redriven, "")?;
+    trace::record(tx, sub, &part, EventKind::Redriven, "")?;
     let mut freed = part.count;
     let mut keys = BTreeSet::new();
     if tx.sub(sub)?.is_keyed() {
@@ -151,7 +151,7 @@ pub(crate) fn discard<S: Store>(
 
 /// Discards one parked message and unparks its key. Returns false unless the message itself is
 /// parked.
-pub(crate) fn take_one<S: Store>(
+pub(crate) fn discard_one<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     position: u64,
@@ -173,23 +173,24 @@ pub(crate) fn take_one<S: Store>(
     Ok(true)
 }
 
-/// Discards up to `most` waiting messages of a parked key below `end`, and unparks the key once
+/// Discards up to `limit` waiting messages of a parked key below `end`, and unparks the key once
 /// none is left. Returns how many it discarded.
 pub(crate) fn discard_key<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,
     end: u64,
-    most: u64,
+    limit: u64,
 ) -> Result<u64, StoreError> {
     let mut discarded = 0;
     let mut from = 0;
-    while discarded < most {
+    while discarded < limit {
         let next = lanes::waiting_from(&tx.rows, id, from)?.filter(|position| *position < end);
         let Some(position) = next else {
             lanes::unpark(tx, id)?;
             break;
         };
-        let run = runs::at(&tx.rows, id.sub, position)?.ok_or_else(|| lanes::lost(id, position))?;
+        let run = runs::at(&tx.rows, id.sub, position)?
+            .ok_or_else(|| lanes::missing_run(id, position))?;
         let part = runs::take(tx, id.sub, &run, position, position + 1)?;
         lanes::remove(tx, id, position, State::Waiting)?;
         complete(tx, id.sub, &part, Why::Discarded)?;

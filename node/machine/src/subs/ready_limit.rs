@@ -41,7 +41,7 @@ fn limits(queue: &Queue, on_full: OnFull) -> Option<(u64, u64)> {
 }
 
 /// Records the sizes of a new chunk's bodies, if the queue limits them.
-pub(crate) fn note_sizes<S: Store>(
+pub(crate) fn record_sizes<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
     first: u64,
@@ -65,7 +65,7 @@ pub(crate) fn note_sizes<S: Store>(
 
 // The next two do not count their reads of other queues, because entries of earlier versions made none.
 
-pub(crate) fn forget_sizes<S: Store>(
+pub(crate) fn remove_sizes<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
     first: u64,
@@ -130,7 +130,7 @@ fn free_credit<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<u64, StoreErro
 }
 
 /// Refuses messages with bodies of these sizes, if one of them would find a rejecting queue full.
-pub(crate) fn check_room<S: Store>(
+pub(crate) fn check_capacity<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     sizes: impl FnOnce() -> Vec<u32>,
@@ -180,7 +180,7 @@ pub(crate) fn check_room<S: Store>(
 }
 
 /// After a publish of `published` messages, trims the subscriptions that have no waiting consumer.
-pub(crate) fn make_room<S: Store>(
+pub(crate) fn trim_after_publish<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     published: u64,
@@ -196,7 +196,7 @@ pub(crate) fn make_room<S: Store>(
         let until = tx.until(0);
         if let (dropped, false) = trim(tx, id, published, until)? {
             let tail = tx.queue(queue)?.next_position;
-            tx.did(Kind::Trimmed, id, tail, dropped);
+            tx.record_step(Kind::Trimmed, id, tail, dropped);
         }
     }
     Ok(())
@@ -241,7 +241,7 @@ fn is_handing_over<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<bool, Stor
 /// At the start of an entry: trims the marked subscriptions, within the work budget.
 pub(crate) fn trim_marked<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     let all = key::all_over_limit();
-    let until = tx.rows.touched() + tx.room(1).min(FORWARD_ROWS_MIN);
+    let until = tx.rows.touched() + tx.budget_for(1).min(FORWARD_ROWS_MIN);
     while tx.rows.touched() < until
         && let Some((row, value)) = tx.rows.uncounted().first(&all, &all.end())?
     {
@@ -249,7 +249,7 @@ pub(crate) fn trim_marked<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError
         let id = key::Fields::of(&row).sub()?;
         if tx.find_sub(id)?.is_some() {
             let (dropped, _) = trim(tx, id, 1, until)?;
-            tx.did(Kind::Trimmed, id, 0, dropped);
+            tx.record_step(Kind::Trimmed, id, 0, dropped);
         }
     }
     Ok(())
@@ -269,7 +269,7 @@ fn trim<S: Store>(
         if dropped >= at_least && tx.rows.touched() >= until {
             return Ok((dropped, false));
         }
-        let end = head.first + count.min(head.count).min(tx.room_in(id)?);
+        let end = head.first + count.min(head.count).min(tx.message_budget(id)?);
         end_tail(tx, id, end)?;
         let run = runs::at(&tx.rows, id, head.first)?.ok_or_else(|| {
             StoreError(format!(

@@ -3,7 +3,7 @@
 
 use quorate_simpoint::{Bug, planted};
 
-use super::complete::{Why, complete, leave_all};
+use super::complete::{Why, complete, complete_all};
 use super::park::{self, Behind};
 use super::runs::{self, Run, State};
 use super::{failures, forward, lanes, status, trace};
@@ -17,7 +17,7 @@ use crate::tx::Tx;
 
 /// When failed messages are ready again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Again {
+pub(crate) enum RetryTime {
     At(u64),
     Now,
     /// Immediately, because their lease expired.
@@ -27,7 +27,7 @@ pub(crate) enum Again {
 /// How leased messages failed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Failed<'a> {
-    pub(crate) again: Again,
+    pub(crate) again: RetryTime,
     /// May be empty.
     pub(crate) reason: &'a str,
 }
@@ -44,16 +44,16 @@ pub(crate) fn fail<S: Store>(
     let row = tx.sub(sub)?;
     row.counts.failed += part.count;
     let settings = row.settings;
-    let is_told = row.forwards || row.keep_status_ms != 0;
-    failures::note(tx, sub, &mut part, failed.reason)?;
+    let is_reported = row.forwards || row.keep_status_ms != 0;
+    failures::record(tx, sub, &mut part, failed.reason)?;
     if settings.max_attempts == 0 || part.attempt < settings.max_attempts {
         let state = match failed.again {
-            Again::At(at_ms) => State::Retrying { at_ms },
-            Again::Now | Again::Expired => State::Ready,
+            RetryTime::At(at_ms) => State::Retrying { at_ms },
+            RetryTime::Now | RetryTime::Expired => State::Ready,
         };
         let attempt = part.attempt.saturating_add(1);
         // The consumer was alive when the message failed, so reset the count of deaths.
-        return go_back(
+        return requeue_or_expire(
             tx,
             sub,
             Run {
@@ -67,10 +67,10 @@ pub(crate) fn fail<S: Store>(
     }
     // Record the reason only if it can be seen later. For a discarded message, that takes a
     // forwarded copy or a status.
-    if failed.again == Again::Expired
-        && (settings.on_exhausted() != OnExhausted::Discard || is_told)
+    if failed.again == RetryTime::Expired
+        && (settings.on_exhausted() != OnExhausted::Discard || is_reported)
     {
-        failures::note(tx, sub, &mut part, "lease expired")?;
+        failures::record(tx, sub, &mut part, "lease expired")?;
     }
     exhaust(tx, sub, part, behind)
 }
@@ -78,18 +78,18 @@ pub(crate) fn fail<S: Store>(
 /// Requeues the messages of a consumer that died or was cut off, without counting an attempt. A
 /// message whose consumers keep dying is soon delivered in isolation, and is exhausted if they
 /// still die.
-pub(crate) fn died<S: Store>(
+pub(crate) fn handle_death<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     mut part: Run,
     behind: &mut Behind,
 ) -> Result<(), StoreError> {
     if part.goes_alone() {
-        failures::note(tx, sub, &mut part, "its consumer died")?;
+        failures::record(tx, sub, &mut part, "its consumer died")?;
     }
     part.deaths = part.deaths.saturating_add(1);
     match part.deaths < tx.sub(sub)?.settings.max_deaths {
-        true => go_back(tx, sub, part, State::Ready, behind),
+        true => requeue_or_expire(tx, sub, part, State::Ready, behind),
         false => exhaust(tx, sub, part, behind),
     }
 }
@@ -102,16 +102,16 @@ fn exhaust<S: Store>(
 ) -> Result<(), StoreError> {
     let on_exhausted = tx.sub(sub)?.settings.on_exhausted();
     match on_exhausted {
-        OnExhausted::Block => go_back(tx, sub, part, State::Blocked, behind),
+        OnExhausted::Block => requeue_or_expire(tx, sub, part, State::Blocked, behind),
         OnExhausted::Discard => {
-            forward::note(tx, sub, &part, ForwardOn::Exhausted)?;
+            forward::schedule_copies(tx, sub, &part, ForwardOn::Exhausted)?;
             behind.left(&part, LeftHow::Discarded);
-            leave_leased(tx, sub, &part, Why::Discarded)
+            complete_leased(tx, sub, &part, Why::Discarded)
         }
         OnExhausted::ParkKey | OnExhausted::Park | OnExhausted::Unspecified => {
-            forward::note(tx, sub, &part, ForwardOn::Exhausted)?;
+            forward::schedule_copies(tx, sub, &part, ForwardOn::Exhausted)?;
             behind.left(&part, LeftHow::Parked);
-            trace::note(tx, sub, &part, EventKind::Parked, "")?;
+            trace::record(tx, sub, &part, EventKind::Parked, "")?;
             park::park(tx, sub, part, on_exhausted == OnExhausted::ParkKey, behind)
         }
     }
@@ -119,7 +119,7 @@ fn exhaust<S: Store>(
 
 /// Requeues leased messages at their original place in the order. Those past their time to live
 /// expire instead.
-pub(crate) fn go_back<S: Store>(
+pub(crate) fn requeue_or_expire<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     part: Run,
@@ -148,21 +148,21 @@ pub(crate) fn go_back<S: Store>(
             } else {
                 if state == State::Blocked {
                     behind.left(&piece, LeftHow::Blocked);
-                    forward::note(tx, sub, &piece, ForwardOn::Exhausted)?;
-                    trace::note(tx, sub, &piece, EventKind::Parked, "")?;
-                    status::changed(tx, sub, &piece)?;
+                    forward::schedule_copies(tx, sub, &piece, ForwardOn::Exhausted)?;
+                    trace::record(tx, sub, &piece, EventKind::Parked, "")?;
+                    status::notify_watchers(tx, sub, &piece)?;
                 }
                 // Blocked messages no longer expire; a user decides what happens to them.
                 let kept = piece.kept || state == State::Blocked;
-                put_back(tx, sub, Run { kept, ..piece }, state, behind)?;
+                requeue_part(tx, sub, Run { kept, ..piece }, state, behind)?;
             }
             at = to;
         }
     }
-    leave_all(tx, sub, &gone)
+    complete_all(tx, sub, &gone)
 }
 
-fn put_back<S: Store>(
+fn requeue_part<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     piece: Run,
@@ -189,7 +189,7 @@ fn put_back<S: Store>(
         }
         let id = LaneId { sub, lane };
         behind.note(lane, position);
-        lanes::unleased(tx, id, position)?;
+        lanes::remove_lease(tx, id, position)?;
         let state = if state == State::Ready {
             State::Waiting
         } else {
@@ -202,7 +202,7 @@ fn put_back<S: Store>(
 }
 
 /// Completes leased messages. `part` has been removed from the rows and counters.
-pub(crate) fn leave_leased<S: Store>(
+pub(crate) fn complete_leased<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     part: &Run,
@@ -219,7 +219,7 @@ fn unlease<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, part: &Run) -> Result<(), S
     }
     for (position, lane) in lanes::of(&tx.rows, sub.queue, part.first, part.end())? {
         if lane != 0 {
-            lanes::finished(tx, LaneId { sub, lane }, position)?;
+            lanes::finish(tx, LaneId { sub, lane }, position)?;
         }
     }
     Ok(())
@@ -240,7 +240,7 @@ pub(crate) fn revoke_behind<S: Store>(
         let lowest = *lowest;
         let held = match lane {
             0 => runs::held(&tx.rows, sub, consumer, lowest, u64::MAX)?,
-            lane => singles(tx, LaneId { sub, lane }, lowest)?,
+            lane => leases_after(tx, LaneId { sub, lane }, lowest)?,
         };
         for run in held {
             let over = expiring
@@ -254,11 +254,16 @@ pub(crate) fn revoke_behind<S: Store>(
 }
 
 /// The leased messages of a lane after the position `lowest`, each as its own run.
-fn singles<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, lowest: u64) -> Result<Vec<Run>, StoreError> {
+fn leases_after<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: LaneId,
+    lowest: u64,
+) -> Result<Vec<Run>, StoreError> {
     let leased = tx.lane(id)?.leased.clone();
     let mut found = Vec::new();
     for position in leased.into_iter().filter(|position| *position > lowest) {
-        let run = runs::at(&tx.rows, id.sub, position)?.ok_or_else(|| lanes::lost(id, position))?;
+        let run = runs::at(&tx.rows, id.sub, position)?
+            .ok_or_else(|| lanes::missing_run(id, position))?;
         found.push(run.part(position, position + 1));
     }
     Ok(found)
@@ -289,15 +294,15 @@ fn revoke<S: Store>(
     } else {
         EventKind::Revoked
     };
-    trace::note(tx, sub, &taken, kind, "")?;
+    trace::record(tx, sub, &taken, kind, "")?;
     match over {
-        true => ended(tx, sub, consumer, taken, &mut behind),
-        false => go_back(tx, sub, taken, State::Ready, &mut behind),
+        true => handle_expired(tx, sub, consumer, taken, &mut behind),
+        false => requeue_or_expire(tx, sub, taken, State::Ready, &mut behind),
     }
 }
 
 /// Handles expired leases. They count as a failed attempt only if the consumer is connected.
-fn ended<S: Store>(
+fn handle_expired<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     consumer: u64,
@@ -306,15 +311,15 @@ fn ended<S: Store>(
 ) -> Result<(), StoreError> {
     match tx.find_consumer(consumer)?.map(|row| row.away()) {
         Some(Away::No) => fail(tx, sub, taken, EXPIRED, behind),
-        Some(Away::Lost) => died(tx, sub, taken, behind),
+        Some(Away::Lost) => handle_death(tx, sub, taken, behind),
         // Count nothing. The consumer's fate is unknown, or its session has ended, which was
         // recorded only for the leases released so far.
-        Some(Away::Unheard) | None => go_back(tx, sub, taken, State::Ready, behind),
+        Some(Away::Unheard) | None => requeue_or_expire(tx, sub, taken, State::Ready, behind),
     }
 }
 
 const EXPIRED: Failed<'_> = Failed {
-    again: Again::Expired,
+    again: RetryTime::Expired,
     reason: "",
 };
 
@@ -331,7 +336,7 @@ pub(crate) fn expire<S: Store>(
     let taken = runs::take(tx, sub, run, run.first, to)?;
     tx.effects.push(Effect::Revoked { consumer, lease });
     let mut behind = Behind::default();
-    trace::note(tx, sub, &taken, EventKind::LeaseExpired, "")?;
-    ended(tx, sub, consumer, taken, &mut behind)?;
+    trace::record(tx, sub, &taken, EventKind::LeaseExpired, "")?;
+    handle_expired(tx, sub, consumer, taken, &mut behind)?;
     revoke_behind(tx, sub, consumer, &behind, true)
 }

@@ -69,7 +69,7 @@ pub(crate) fn too_old_ms(queue: &Queue, chunk: &Chunk, info: Option<&LogChunk>) 
 
 /// Indexes the messages of a new chunk as the latest of their keys. Returns the superseded
 /// positions in ascending order, except those that it leaves to ticks.
-pub(crate) fn note_latest<S: Store>(
+pub(crate) fn index_latest<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     chunk: &Chunk,
@@ -127,7 +127,7 @@ pub(crate) fn listed(list: &[u8]) -> impl Iterator<Item = u64> {
     list.as_chunks().0.iter().copied().map(u64::from_be_bytes)
 }
 
-/// Finishes what [`note_latest`] has deferred. Returns the positions that are still stored.
+/// Finishes what [`index_latest`] has deferred. Returns the positions that are still stored.
 pub(crate) fn uncount_superseded<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -169,7 +169,7 @@ fn count_latest<S: Store>(
 
 /// Removes a deleted chunk's messages from the latest-per-key index, so that the next message of
 /// such a key supersedes nothing.
-pub(crate) fn forget_latest<S: Store>(
+pub(crate) fn unindex_latest<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     chunk: &Chunk,

@@ -468,7 +468,7 @@ pub(crate) fn index(sub: SubId, run: &Run, total: bool) -> [Option<Key>; 2] {
 
 /// Adds a run to the counters.
 pub(crate) fn count<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Result<(), StoreError> {
-    shift(tx, sub, run, u64::saturating_add)
+    update_counters(tx, sub, run, u64::saturating_add)
 }
 
 /// Subtracts a run from the counters.
@@ -477,10 +477,10 @@ pub(crate) fn uncount<S: Store>(
     sub: SubId,
     run: &Run,
 ) -> Result<(), StoreError> {
-    shift(tx, sub, run, u64::saturating_sub)
+    update_counters(tx, sub, run, u64::saturating_sub)
 }
 
-fn shift<S: Store>(
+fn update_counters<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     run: &Run,

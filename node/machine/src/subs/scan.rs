@@ -8,7 +8,7 @@
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::complete::{Why, leave_all};
+use super::complete::{Why, complete_all};
 use super::filter::takes;
 use super::lanes;
 use super::retain;
@@ -30,7 +30,7 @@ use crate::work::Kind;
 const LANE_ROWS: u64 = 3;
 
 /// How a scan classifies a message.
-enum Fate {
+enum Classification {
     Ready(u8),
     Delayed(u64, u8),
     Expired,
@@ -38,7 +38,7 @@ enum Fate {
 }
 
 /// Scans a newly published chunk for every subscription of the queue.
-pub(crate) fn look_at_new<S: Store>(
+pub(crate) fn scan_new_chunk<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     chunk: &Chunk,
@@ -59,8 +59,8 @@ pub(crate) fn look_at_new<S: Store>(
         if sub.unseen_from != 0 {
             // The scan will reach these messages later. Until then they count towards no backlog.
             sub.bytes_done += chunk.bytes(chunk.first, chunk.end());
-        } else if is_seen(sub, chunk, true) {
-            look_as_far_as_there_is_room(tx, id, chunk, body)?;
+        } else if needs_scan(sub, chunk, true) {
+            scan_within_budget(tx, id, chunk, body)?;
         }
     }
     Ok(())
@@ -68,7 +68,7 @@ pub(crate) fn look_at_new<S: Store>(
 
 /// Scans a new chunk within the work budget. Ticks scan the rest, as they do for a new
 /// subscription.
-fn look_as_far_as_there_is_room<S: Store>(
+fn scan_within_budget<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
     chunk: &Chunk,
@@ -80,11 +80,11 @@ fn look_as_far_as_there_is_room<S: Store>(
             let sub = tx.sub(id)?;
             sub.unseen_from = at;
             sub.bytes_done += chunk.bytes(at, chunk.end());
-            tx.did(Kind::Unseen, id, at, chunk.end());
+            tx.record_step(Kind::Unseen, id, at, chunk.end());
             return tx.rows.insert(&key::looking(id), Bytes::new());
         }
-        let to = chunk.end().min(at + tx.room_in(id)?);
-        look(tx, id, chunk, body, at, to, &[])?;
+        let to = chunk.end().min(at + tx.message_budget(id)?);
+        scan_range(tx, id, chunk, body, at, to, &[])?;
         at = to;
     }
     Ok(())
@@ -92,7 +92,7 @@ fn look_as_far_as_there_is_room<S: Store>(
 
 /// Whether the subscription must examine the chunk's messages individually. Those of a new chunk
 /// cannot have expired yet.
-fn is_seen(sub: &Sub, chunk: &Chunk, new: bool) -> bool {
+fn needs_scan(sub: &Sub, chunk: &Chunk, new: bool) -> bool {
     let of_order = match sub.settings.order() {
         Order::None | Order::Unspecified => PRIORITISED,
         Order::Key => KEYED,
@@ -103,7 +103,7 @@ fn is_seen(sub: &Sub, chunk: &Chunk, new: bool) -> bool {
 
 /// Scans the messages `from..to` of a chunk, skipping the `superseded` ones. All earlier messages
 /// must have been scanned.
-fn look<S: Store>(
+fn scan_range<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
     chunk: &Chunk,
@@ -125,7 +125,7 @@ fn look<S: Store>(
     if filter.is_some() {
         tx.rows.work(to - from); // each is decoded
     }
-    let fate = |position| -> Result<Fate, StoreError> {
+    let classify = |position| -> Result<Classification, StoreError> {
         if let Some(filter) = &filter {
             // Filters do not look at a message's body, so a shared one is not read.
             let encoded = if chunk.is_linked(body.stored()) {
@@ -136,11 +136,11 @@ fn look<S: Store>(
             let message = Message::decode(encoded);
             // Admission rejects undecodable messages, so the filter need not handle them.
             if message.is_ok_and(|message| !takes(filter, &message)) {
-                return Ok(Fate::NotTaken);
+                return Ok(Classification::NotTaken);
             }
         }
         if superseded.binary_search(&position).is_ok() {
-            return Ok(Fate::NotTaken);
+            return Ok(Classification::NotTaken);
         }
         let priority = if order == Order::None {
             chunk.priority(position)
@@ -148,47 +148,51 @@ fn look<S: Store>(
             0
         };
         Ok(match (chunk.expires_ms(position), chunk.due_ms(position)) {
-            (expires_ms, _) if (1..=now_ms).contains(&expires_ms) => Fate::Expired,
-            (_, due_ms) if due_ms > now_ms => Fate::Delayed(due_ms, priority),
-            _ => Fate::Ready(priority),
+            (expires_ms, _) if (1..=now_ms).contains(&expires_ms) => Classification::Expired,
+            (_, due_ms) if due_ms > now_ms => Classification::Delayed(due_ms, priority),
+            _ => Classification::Ready(priority),
         })
     };
     // Write all runs before completing any message; otherwise the chunk would look unneeded.
     let mut gone = Vec::new();
     let mut next: Option<Run> = None;
     for position in from..to {
-        let run = match fate(position)? {
-            Fate::Ready(priority) => Run {
+        let run = match classify(position)? {
+            Classification::Ready(priority) => Run {
                 priority,
                 ..Run::fresh(position, 1, State::Ready)
             },
-            Fate::Delayed(at_ms, priority) => Run {
+            Classification::Delayed(at_ms, priority) => Run {
                 priority,
                 ..Run::fresh(position, 1, State::Delayed { at_ms })
             },
-            Fate::Expired => {
+            Classification::Expired => {
                 gone.push((position, Why::Expired));
                 continue;
             }
-            Fate::NotTaken => {
+            Classification::NotTaken => {
                 gone.push((position, Why::Skipped));
                 continue;
             }
         };
         match &mut next {
             Some(last) if last.is_like(&run) && last.end() == position => last.count += 1,
-            _ => take_in(tx, id, next.replace(run))?,
+            _ => place_scanned(tx, id, next.replace(run))?,
         }
     }
-    take_in(tx, id, next)?;
+    place_scanned(tx, id, next)?;
     let gone: Vec<(Run, Why)> = gone
         .into_iter()
         .map(|(position, why)| (Run::fresh(position, 1, State::Ready), why))
         .collect();
-    leave_all(tx, id, &gone)
+    complete_all(tx, id, &gone)
 }
 
-fn take_in<S: Store>(tx: &mut Tx<'_, S>, id: SubId, run: Option<Run>) -> Result<(), StoreError> {
+fn place_scanned<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: SubId,
+    run: Option<Run>,
+) -> Result<(), StoreError> {
     match run {
         Some(run) if run.state == State::Ready => make_ready(tx, id, run),
         Some(run) => runs::place(tx, id, run),
@@ -232,7 +236,7 @@ pub(crate) fn make_ready<S: Store>(
     let mut from = run.first;
     for (position, lane) in lanes::of(&tx.rows, id.queue, run.first, run.end())? {
         if tx.version >= BATCHED
-            && (lane == 0 || lanes::begin(tx, LaneId { sub: id, lane }, position)?)
+            && (lane == 0 || lanes::offer_if_empty(tx, LaneId { sub: id, lane }, position)?)
         {
             tx.rows.work(LANE_ROWS);
             continue;
@@ -250,7 +254,7 @@ pub(crate) fn make_ready<S: Store>(
 /// Continues the scans of subscriptions that are behind, within the work budget and for at least
 /// one. They take turns, because one with a long backlog would otherwise stall deliveries for all
 /// after it.
-pub(crate) fn go_on<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
+pub(crate) fn resume<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     let all = key::all_looking();
     let turn = key::looking_turn();
     let mut next = None;
@@ -258,16 +262,16 @@ pub(crate) fn go_on<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
         tx.rows.delete(&turn)?;
         next = tx.rows.first(&from, &all.end())?;
     }
-    let mut one_has = false;
-    while !one_has || !tx.is_full() {
+    let mut has_progressed = false;
+    while !has_progressed || !tx.is_full() {
         if next.is_none() {
             next = tx.rows.first(&all, &all.end())?;
         }
         let Some((row, _)) = next else { return Ok(()) };
         let id = key::Fields::of(&row).sub()?;
         let (from, to) = catch_up(tx, id)?;
-        tx.did(Kind::Seen, id, from, to);
-        one_has = true;
+        tx.record_step(Kind::Seen, id, from, to);
+        has_progressed = true;
         next = tx.rows.first(&key::looking(id).end(), &all.end())?;
     }
     next.map_or(Ok(()), |(row, _)| tx.rows.insert(&turn, row))
@@ -299,7 +303,7 @@ pub(crate) fn catch_up<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(u64, 
             break;
         }
         skip(tx, id, from, chunk.first)?;
-        from = look_at_part(tx, id, &chunk, from.max(chunk.first))?;
+        from = scan_old_chunk(tx, id, &chunk, from.max(chunk.first))?;
         if from == tx.queue(id.queue)?.next_position {
             tx.sub(id)?.unseen_from = 0;
             tx.rows.delete(&key::looking(id))?;
@@ -310,19 +314,19 @@ pub(crate) fn catch_up<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(u64, 
 }
 
 /// Scans an older chunk from the position `from`, within the work budget. Returns where it stopped.
-fn look_at_part<S: Store>(
+fn scan_old_chunk<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
     chunk: &Chunk,
     from: u64,
 ) -> Result<u64, StoreError> {
-    let seen = is_seen(tx.sub(id)?, chunk, false);
+    let seen = needs_scan(tx.sub(id)?, chunk, false);
     let is_log = tx
         .loaded_queue(id.queue)
         .is_some_and(|queue| queue.log.is_some());
     let hidden = Hidden::of(&tx.rows, id.queue, is_log, chunk)?;
     let room = if seen || chunk.has_key_hashes() || !hidden.is_empty() {
-        tx.room_in(id)?
+        tx.message_budget(id)?
     } else {
         chunk.count()
     };
@@ -344,7 +348,7 @@ fn look_at_part<S: Store>(
         } else {
             Body::default()
         };
-        look(tx, id, chunk, &body, from, to, &superseded)?;
+        scan_range(tx, id, chunk, &body, from, to, &superseded)?;
     }
     Ok(to)
 }

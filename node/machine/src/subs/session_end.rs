@@ -8,7 +8,7 @@
 use quorate_simpoint::{Bug, planted};
 
 use super::park::Behind;
-use super::requeue::{self, go_back};
+use super::requeue::{self, requeue_or_expire};
 use super::runs::{self, State};
 use super::trace;
 use crate::store::{Read, Store, StoreError};
@@ -34,21 +34,21 @@ pub(crate) fn begin<S: Store>(
         let how: &[u8] = if died { DIED } else { &[] };
         tx.rows
             .insert(&key::leaving(sub, consumer), bytes::Bytes::from_static(how))?;
-        tx.did(Kind::Leaving, sub, consumer, next);
+        tx.record_step(Kind::Leaving, sub, consumer, next);
     }
     Ok(())
 }
 
 /// Continues releasing the leases of ended sessions, within the work budget and for at least one.
 /// Returns true if none is left.
-pub(crate) fn go_on<S: Store>(tx: &mut Tx<'_, S>) -> Result<bool, StoreError> {
+pub(crate) fn resume<S: Store>(tx: &mut Tx<'_, S>) -> Result<bool, StoreError> {
     let all = key::all_leaving();
-    let mut one_did = false;
+    let mut has_progressed = false;
     while let Some((row, how)) = tx.rows.first(&all, &all.end())? {
-        if one_did && tx.is_full() {
+        if has_progressed && tx.is_full() {
             return Ok(false);
         }
-        one_did = true;
+        has_progressed = true;
         let mut fields = Fields::of(&row);
         let consumer = fields.u64()?;
         let sub = fields.sub()?;
@@ -60,7 +60,7 @@ pub(crate) fn go_on<S: Store>(tx: &mut Tx<'_, S>) -> Result<bool, StoreError> {
         if next.is_none() {
             tx.rows.delete(&Key::read(&row)?)?;
         }
-        tx.did(Kind::Released, sub, consumer, next.unwrap_or(u64::MAX));
+        tx.record_step(Kind::Released, sub, consumer, next.unwrap_or(u64::MAX));
     }
     Ok(true)
 }
@@ -92,15 +92,15 @@ fn release<S: Store>(
         let to = if whole {
             run.end()
         } else {
-            run.first + run.count.min(tx.room_in(sub)?)
+            run.first + run.count.min(tx.message_budget(sub)?)
         };
         let part = runs::take(tx, sub, &run, run.first, to)?;
-        trace::note(tx, sub, &part, EventKind::Released, "")?;
+        trace::record(tx, sub, &part, EventKind::Released, "")?;
         // No other consumer holds later messages of the same ordering scope, so there is nothing to
         // revoke.
         match died {
-            true => requeue::died(tx, sub, part, &mut Behind::default())?,
-            false => go_back(tx, sub, part, State::Ready, &mut Behind::default())?,
+            true => requeue::handle_death(tx, sub, part, &mut Behind::default())?,
+            false => requeue_or_expire(tx, sub, part, State::Ready, &mut Behind::default())?,
         }
     }
     Ok(None)

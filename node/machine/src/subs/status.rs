@@ -22,7 +22,11 @@ use crate::tx::Tx;
 pub(crate) const OVERHEAD_BYTES: u64 = 80;
 
 /// Sets how long a subscription keeps statuses. Zero also discards those that it has.
-pub(crate) fn keep_for<S: Store>(tx: &mut Tx<'_, S>, id: SubId, keep_ms: u64) -> Result<(), Stop> {
+pub(crate) fn set_retention<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: SubId,
+    keep_ms: u64,
+) -> Result<(), Stop> {
     let mut set = tx.sub(id)?.status_set;
     let queue = tx.queue(id.queue)?;
     if set == 0 && keep_ms != 0 {
@@ -90,14 +94,14 @@ pub(super) fn finish<S: Store>(
     outcome: EventKind,
 ) -> Result<(), StoreError> {
     for (position, id, published_at_ms) in tracked(tx, sub, run.first, run.end())? {
-        let said = if run.noted {
+        let recorded = if run.noted {
             row::get(&tx.rows, &key::failures(sub, position))?
         } else {
             None
         };
         let Failures {
             failures, progress, ..
-        } = said.unwrap_or_default();
+        } = recorded.unwrap_or_default();
         let outcome = if planted(Bug::CancelledShownAsDone) {
             EventKind::Acknowledged
         } else {
@@ -115,7 +119,7 @@ pub(super) fn finish<S: Store>(
             progress,
             result: Bytes::new(),
         };
-        let place = place(tx, sub, id)?;
+        let place = status_key(tx, sub, id)?;
         put(tx, &place, &status)?;
         tx.effects.push(Effect::StatusChanged { id: id as u64 });
     }
@@ -123,7 +127,7 @@ pub(super) fn finish<S: Store>(
 }
 
 /// Wakes the clients that watch these messages' statuses.
-pub(super) fn changed<S: Store>(
+pub(super) fn notify_watchers<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     run: &Run,
@@ -144,7 +148,7 @@ pub(crate) fn set_result<S: Store>(
     result: &Bytes,
 ) -> Result<(), Stop> {
     quotas::check_bytes(tx.namespace(sub.queue.namespace)?, result.len() as u64)?;
-    let place = place(tx, sub, id)?;
+    let place = status_key(tx, sub, id)?;
     let status = row::get(&tx.rows, &place)?.unwrap_or_default();
     Ok(put(
         tx,
@@ -163,7 +167,7 @@ pub(crate) fn set_relayed<S: Store>(
     id: u128,
     relayed_as: u64,
 ) -> Result<(), StoreError> {
-    let place = place(tx, sub, id)?;
+    let place = status_key(tx, sub, id)?;
     match row::get(&tx.rows, &place)? {
         Some(status) => put(
             tx,
@@ -198,18 +202,18 @@ pub(crate) fn set_progress<S: Store>(
             ..part
         },
     )?;
-    let said = row::get(&tx.rows, &key::failures(sub, position))?.unwrap_or_default();
+    let recorded = row::get(&tx.rows, &key::failures(sub, position))?.unwrap_or_default();
     let mut row = Failures {
         progress: progress.clone(),
-        ..said
+        ..recorded
     };
     if super::failures::recount(tx, sub, &mut row)? {
         tx.put_message(&key::failures(sub, position), &row)?;
     }
-    changed(tx, sub, &part)
+    notify_watchers(tx, sub, &part)
 }
 
-fn place<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, id: u128) -> Result<Key, StoreError> {
+fn status_key<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, id: u128) -> Result<Key, StoreError> {
     Ok(key::status(
         SubId {
             sub: tx.sub(sub)?.status_set,

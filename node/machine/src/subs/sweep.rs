@@ -30,21 +30,21 @@ pub(crate) fn after_publish<S: Store>(
     let retain = row.settings.retain;
     let due_ms = row.retain_due_ms;
     if retain.for_ms != 0 && due_ms == 0 {
-        set_due(tx, queue)?;
+        set_age_timer(tx, queue)?;
     }
-    if let Some(left) = let_go_of_superseded(tx, queue, superseded)? {
-        leave_to_sweep(tx, queue, left)?;
+    if let Some(left) = evict_superseded(tx, queue, superseded)? {
+        schedule_sweep(tx, queue, left)?;
     }
     if (retain.count != 0 || retain.bytes != 0) && !advance(tx, queue, 0)? {
         let from = tx.queue(queue)?.kept_from;
-        leave_to_sweep(tx, queue, from)?;
+        schedule_sweep(tx, queue, from)?;
     }
     Ok(())
 }
 
 /// Drops superseded messages, unless `until_done` is set, and deletes the chunks left without a
 /// latest message. Returns the position at which the work budget ran out, if it did.
-fn let_go_of_superseded<S: Store>(
+fn evict_superseded<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     superseded: &[u64],
@@ -72,7 +72,7 @@ fn let_go_of_superseded<S: Store>(
         if let Some(chunk) = chunk::at(&tx.rows, queue, position)? {
             at = chunk.end();
             if !retain::keeps(tx, queue, &chunk)?
-                && let Some(left) = pass_kept_for_key(tx, queue, &chunk, until)?
+                && let Some(left) = evict_superseded_chunk(tx, queue, &chunk, until)?
             {
                 return Ok(Some(left));
             }
@@ -83,7 +83,7 @@ fn let_go_of_superseded<S: Store>(
 
 /// Schedules a retention sweep from the position `from`, unless one is already pending at an
 /// earlier position.
-fn leave_to_sweep<S: Store>(
+fn schedule_sweep<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     from: u64,
@@ -98,31 +98,34 @@ fn leave_to_sweep<S: Store>(
 
 /// Evicts a chunk that has no latest message of any key. With `until_done`, it stays until it is
 /// finished. Returns the position at which the work budget ran out, if it did.
-fn pass_kept_for_key<S: Store>(
+fn evict_superseded_chunk<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     chunk: &Chunk,
     until: u64,
 ) -> Result<Option<u64>, StoreError> {
     if !tx.queue(queue)?.settings.retain.until_done {
-        let mut from = first_open(tx, queue, chunk)?;
+        let mut from = first_unfinished(tx, queue, chunk)?;
         while from < chunk.end() {
             if tx.rows.touched() >= until {
                 return Ok(Some(from));
             }
             let to = from
-                .saturating_add(tx.room_everywhere(queue)?)
+                .saturating_add(tx.queue_message_budget(queue)?)
                 .min(chunk.end());
             drop_everywhere(tx, queue, from, to)?;
             from = to;
         }
     }
-    pass(tx, queue, chunk).map(|()| None)
+    evict(tx, queue, chunk).map(|()| None)
 }
 
 /// Handles the timer for the oldest chunk's age limit. Returns the range of positions that it
 /// evicted.
-pub(crate) fn due<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<(u64, u64), StoreError> {
+pub(crate) fn handle_age_timer<S: Store>(
+    tx: &mut Tx<'_, S>,
+    row: &[u8],
+) -> Result<(u64, u64), StoreError> {
     let queue = Fields::of(row).queue()?;
     let (time_ms, _) = key::deadline(row)?;
     tx.rows.delete(&Key::read(row)?)?;
@@ -132,10 +135,10 @@ pub(crate) fn due<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<(u64, u64)
     found.retain_due_ms = 0;
     let from = found.kept_from;
     let to = match chunk::from(&tx.rows, queue, from)? {
-        Some(chunk) if is_beyond(tx, queue, &chunk, time_ms)? => pass_part(tx, queue, &chunk)?,
+        Some(chunk) if is_beyond(tx, queue, &chunk, time_ms)? => evict_part(tx, queue, &chunk)?,
         _ => from,
     };
-    set_due(tx, queue)?;
+    set_age_timer(tx, queue)?;
     Ok((from, to))
 }
 
@@ -147,7 +150,7 @@ fn is_beyond<S: Store>(
 ) -> Result<bool, StoreError> {
     let has_limit = tx.queue(queue)?.settings.retain.bytes != 0 || time_ms != 0;
     let info = if has_limit {
-        size::counted(tx, queue, oldest)?
+        size::record_if_measured(tx, queue, oldest)?
     } else {
         None
     };
@@ -161,15 +164,15 @@ fn is_beyond<S: Store>(
 
 /// Evicts a chunk that is outside the limits, or as much of it as the work budget allows. Returns
 /// where it stopped.
-fn pass_part<S: Store>(
+fn evict_part<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     chunk: &Chunk,
 ) -> Result<u64, StoreError> {
     if !tx.queue(queue)?.settings.retain.until_done {
-        let from = first_open(tx, queue, chunk)?;
+        let from = first_unfinished(tx, queue, chunk)?;
         let to = from
-            .saturating_add(tx.room_everywhere(queue)?)
+            .saturating_add(tx.queue_message_budget(queue)?)
             .min(chunk.end());
         if to < chunk.end() {
             // The queue moves past the chunk only once all of its messages are dropped.
@@ -177,16 +180,16 @@ fn pass_part<S: Store>(
             return Ok(to);
         }
     }
-    if let Some(info) = size::counted(tx, queue, chunk)? {
+    if let Some(info) = size::record_if_measured(tx, queue, chunk)? {
         size::subtract(tx.queue(queue)?, chunk, &info);
     }
     tx.queue(queue)?.pass(chunk.end());
-    pass(tx, queue, chunk)?;
+    evict(tx, queue, chunk)?;
     Ok(chunk.end())
 }
 
 /// The first message of a chunk that some subscription has not finished, or else the chunk's end.
-fn first_open<S: Store>(
+fn first_unfinished<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     chunk: &Chunk,
@@ -219,28 +222,31 @@ pub(crate) fn after_split<S: Store>(
     whole: &Chunk,
 ) -> Result<(), StoreError> {
     if tx.version < JOINS {
-        return changed(tx, queue);
+        return apply_settings(tx, queue);
     }
     if whole.end() <= tx.queue(queue)?.kept_from {
         return chunks::release(tx, queue, whole.first, whole.end());
     }
     if !advance(tx, queue, 0)? {
         let from = tx.queue(queue)?.kept_from;
-        leave_to_sweep(tx, queue, from)?;
+        schedule_sweep(tx, queue, from)?;
     }
     Ok(())
 }
 
 /// Applies changed retention settings immediately, to everything that is stored.
-pub(crate) fn changed<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), StoreError> {
+pub(crate) fn apply_settings<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+) -> Result<(), StoreError> {
     tx.queue(queue)?.kept_from = 0;
     let mut at = None;
     let until = tx.until(RETAIN_ROWS_MIN);
-    let through = sweep(tx, queue, &mut at, until)?;
-    set_due(tx, queue)?;
+    let is_complete = sweep(tx, queue, &mut at, until)?;
+    set_age_timer(tx, queue)?;
     let garbage = key::garbage_retain(queue);
     match at {
-        Some(at) if !through => tx.rows.put(&garbage, Bytes::copy_from_slice(&at)),
+        Some(at) if !is_complete => tx.rows.put(&garbage, Bytes::copy_from_slice(&at)),
         _ => tx.rows.delete(&garbage), // cancels the sweep of an earlier change
     }
 }
@@ -267,7 +273,7 @@ pub(crate) fn sweep<S: Store>(
         let next = key::chunk(queue, chunk.end());
         let retain = tx.queue(queue)?.settings.retain;
         if retain.has_front() && is_beyond(tx, queue, &chunk, now_ms)? {
-            if !pass_all(tx, queue, &chunk, until)? {
+            if !evict_whole(tx, queue, &chunk, until)? {
                 return Ok(false);
             }
             *at = Some(next);
@@ -275,7 +281,7 @@ pub(crate) fn sweep<S: Store>(
         }
         let mut left = None;
         if !retain::keeps(tx, queue, &chunk)? {
-            left = pass_kept_for_key(tx, queue, &chunk, until)?;
+            left = evict_superseded_chunk(tx, queue, &chunk, until)?;
         } else if !retain.latest_per_key {
             return Ok(true); // this chunk and all later ones are retained
         } else if !retain.until_done {
@@ -306,7 +312,7 @@ fn advance<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, time_ms: u64) -> Result
         if !is_beyond(tx, queue, &chunk, time_ms)? {
             return Ok(true);
         }
-        if !pass_all(tx, queue, &chunk, until)? {
+        if !evict_whole(tx, queue, &chunk, until)? {
             return Ok(false);
         }
     }
@@ -314,13 +320,13 @@ fn advance<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, time_ms: u64) -> Result
 }
 
 /// Evicts a chunk that is outside the limits. Returns false if the work budget ran out first.
-fn pass_all<S: Store>(
+fn evict_whole<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     chunk: &Chunk,
     until: u64,
 ) -> Result<bool, StoreError> {
-    while pass_part(tx, queue, chunk)? < chunk.end() {
+    while evict_part(tx, queue, chunk)? < chunk.end() {
         if tx.rows.touched() >= until {
             return Ok(false);
         }
@@ -329,7 +335,7 @@ fn pass_all<S: Store>(
 }
 
 /// Sets the timer for when the oldest retained chunk exceeds the age limit.
-fn set_due<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), StoreError> {
+fn set_age_timer<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), StoreError> {
     let row = tx.queue(queue)?;
     let old = row.retain_due_ms;
     let has_age = row.settings.retain.for_ms != 0;
@@ -341,7 +347,7 @@ fn set_due<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), StoreErro
     };
     let info = oldest
         .as_ref()
-        .map(|chunk| size::counted(tx, queue, chunk))
+        .map(|chunk| size::record_if_measured(tx, queue, chunk))
         .transpose()?
         .flatten();
     // A chunk with an event time far in the future may be deleted for another reason, and must not
@@ -368,10 +374,10 @@ fn set_due<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), StoreErro
 
 /// Deletes a chunk that is outside the limits, unless `until_done` is set and it has unfinished
 /// messages.
-fn pass<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, chunk: &Chunk) -> Result<(), StoreError> {
+fn evict<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, chunk: &Chunk) -> Result<(), StoreError> {
     if !tx.queue(queue)?.settings.retain.until_done {
         drop_everywhere(tx, queue, chunk.first, chunk.end())?;
-    } else if !chunks::unneeded(tx, queue, chunk)? {
+    } else if !chunks::is_deletable(tx, queue, chunk)? {
         return Ok(());
     }
     // A subscription that has not scanned the chunk yet will skip the gap.
@@ -396,7 +402,7 @@ fn drop_superseded<S: Store>(
                 return Ok(Some(from));
             }
             let to = from
-                .saturating_add(tx.room_everywhere(queue)?)
+                .saturating_add(tx.queue_message_budget(queue)?)
                 .min(last + 1);
             drop_everywhere(tx, queue, from, to)?;
             from = to;

@@ -8,7 +8,7 @@
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::assign::{Allowance, IDLE_LOOKED_FOR, lease, next_waiting, of_highest_priority};
+use super::assign::{Allowance, IDLE_SEARCH_MAX, lease, next_waiting, of_highest_priority};
 use super::limits;
 use super::runs::{self, Run, State};
 use crate::command::SubOptions;
@@ -22,11 +22,11 @@ use crate::tx::Tx;
 use crate::work::{WHOLE_SUBSCRIPTION, number_of_tenant};
 
 /// Leases messages within the subscription's limits. Returns whether the work budget ran out.
-pub(super) fn deal<S: Store>(
+pub(super) fn assign_within_limits<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
     tail: u64,
-    room: &mut Allowance,
+    budget: &mut Allowance,
 ) -> Result<bool, StoreError> {
     let mut tenants = Tenants::of(&tx.rows, id)?;
     loop {
@@ -40,7 +40,7 @@ pub(super) fn deal<S: Store>(
         let Some(run) = next(&tx.rows, id, &sub, tail)? else {
             return Ok(false);
         };
-        if !room.is_left(tx) {
+        if !budget.has_remaining(tx) {
             return Ok(true);
         }
         let tenant = if run.tenant == 0 {
@@ -50,16 +50,16 @@ pub(super) fn deal<S: Store>(
         };
         if !is_whole && limits::reached(&tx.rows, id, &sub, tenant)?.is_some() {
             let mut end = run.first + 1;
-            let most = run.end().min(run.first + room.count(tx, 1));
-            while end < most && room.is_left(tx) && tenants.at(&tx.rows, end)? == tenant {
+            let limit = run.end().min(run.first + budget.count(tx, 1));
+            while end < limit && budget.has_remaining(tx) && tenants.at(&tx.rows, end)? == tenant {
                 tx.rows.work(1);
                 end += 1;
             }
             let part = take(tx, id, &run, end)?;
             runs::place(tx, id, Run { tenant, ..part })?;
-            room.none_yet = false;
+            budget.none_yet = false;
         } else {
-            let Some(consumer) = taker(tx, id, &sub, &run)? else {
+            let Some(consumer) = next_consumer(tx, id, &sub, &run)? else {
                 return Ok(false);
             };
             let part = take(tx, id, &run, run.first + 1)?;
@@ -72,7 +72,7 @@ pub(super) fn deal<S: Store>(
                     tenant: if is_whole { 0 } else { tenant },
                     ..part
                 },
-                room,
+                budget,
             )?;
             tx.sub(id)?.last_served = consumer;
         }
@@ -85,19 +85,19 @@ pub(super) fn deal<S: Store>(
 pub(super) fn reset<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
-    room: &mut Allowance,
+    budget: &mut Allowance,
 ) -> Result<bool, StoreError> {
     let all = key::of_sub(Table::Throttled, id);
-    while tx.sub(id)?.is_rethrottling && room.is_left(tx) {
+    while tx.sub(id)?.is_rethrottling && budget.has_remaining(tx) {
         let first = tx
             .rows
             .first(&all, &all.end())?
             .map_or(Ok(0), |(row, _)| key::last_u64(&row))?;
-        let run = stored(&tx.rows, id, first)?;
+        let run = load_run(&tx.rows, id, first)?;
         let part = runs::take(tx, id, &run, run.first, run.end())?;
         runs::place(tx, id, part)?;
         limits::refresh(tx)?;
-        room.none_yet = false;
+        budget.none_yet = false;
     }
     Ok(tx.sub(id)?.is_rethrottling)
 }
@@ -122,7 +122,7 @@ pub(crate) fn next(
     match both.min_by(|one, other| key::turn_of(one).cmp(key::turn_of(other))) {
         // In order `total`, it may be retrying or blocked.
         Some(row) => {
-            Ok(Some(stored(rows, id, key::last_u64(&row)?)?)
+            Ok(Some(load_run(rows, id, key::last_u64(&row)?)?)
                 .filter(|run| run.state == State::Ready))
         }
         None => Ok(
@@ -131,7 +131,7 @@ pub(crate) fn next(
     }
 }
 
-fn stored(rows: &impl Read, id: SubId, first: u64) -> Result<Run, StoreError> {
+fn load_run(rows: &impl Read, id: SubId, first: u64) -> Result<Run, StoreError> {
     runs::get(rows, id, first)?
         .ok_or_else(|| StoreError(format!("missing record for the ready messages at {first}")))
 }
@@ -146,7 +146,7 @@ fn take<S: Store>(tx: &mut Tx<'_, S>, id: SubId, run: &Run, end: u64) -> Result<
 }
 
 /// The consumer whose turn it is, if it can have this message.
-fn taker<S: Store>(
+fn next_consumer<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
     sub: &Sub,
@@ -174,7 +174,7 @@ fn taker<S: Store>(
             id,
             sub.last_served,
             None,
-            if run.goes_alone() { IDLE_LOOKED_FOR } else { 1 },
+            if run.goes_alone() { IDLE_SEARCH_MAX } else { 1 },
         )?
     };
     for consumer in candidates {

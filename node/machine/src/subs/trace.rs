@@ -15,7 +15,7 @@ use crate::tables::row::{Event, Traced};
 use crate::tables::{EventKind, Key, QueueId, SubId, Table, key};
 use crate::tx::Tx;
 
-fn is_on<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<bool, StoreError> {
+fn is_enabled<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<bool, StoreError> {
     Ok(tx
         .find_queue(queue)?
         .as_ref()
@@ -23,14 +23,14 @@ fn is_on<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<bool, StoreErro
 }
 
 /// Records an event for the messages of a run. `run` is in its state from before the event.
-pub(crate) fn note<S: Store>(
+pub(crate) fn record<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     run: &Run,
     kind: EventKind,
     reason: &str,
 ) -> Result<(), StoreError> {
-    if !is_on(tx, sub.queue)? {
+    if !is_enabled(tx, sub.queue)? {
         return Ok(());
     }
     let mut event = Event {
@@ -61,7 +61,7 @@ pub(crate) fn note<S: Store>(
 
 /// Records a queue-wide event for `count` messages from `first_position` on. `producer` is the
 /// publishing session; 0: none.
-pub(crate) fn note_all<S: Store>(
+pub(crate) fn record_for_queue<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     first_position: u64,
@@ -69,7 +69,7 @@ pub(crate) fn note_all<S: Store>(
     kind: EventKind,
     producer: u64,
 ) -> Result<(), StoreError> {
-    if count == 0 || !is_on(tx, queue)? {
+    if count == 0 || !is_enabled(tx, queue)? {
         return Ok(());
     }
     let name = match producer {
@@ -105,7 +105,7 @@ pub(crate) fn write<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     let until = tx.until(TRACE_ROWS_MIN);
     for (queue, events) in of_queues {
         // The queue may have been deleted, or its tracing turned off.
-        if !is_on(tx, queue)? {
+        if !is_enabled(tx, queue)? {
             continue;
         }
         let mut part = Vec::new();

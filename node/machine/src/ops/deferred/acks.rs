@@ -9,7 +9,7 @@ use crate::command::Outcome;
 use crate::ops::Range;
 use crate::store::{Store, StoreError};
 use crate::subs::complete::Why;
-use crate::subs::requeue::leave_leased;
+use crate::subs::requeue::complete_leased;
 use crate::subs::runs::{self, Run, State};
 use crate::tables::SubId;
 use crate::tx::Tx;
@@ -113,7 +113,7 @@ pub(super) fn write<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
             }
             let part = runs::take(tx, sub, &run, from, to)?;
             tx.sub(sub)?.counts.acknowledged += part.count;
-            leave_leased(tx, sub, &part, Why::Acknowledged)?;
+            complete_leased(tx, sub, &part, Why::Acknowledged)?;
             tx.touch(sub);
             run = run.part(to, run.end());
         }

@@ -88,7 +88,7 @@ pub(in crate::ops) fn admits<S: Store>(
         }
     }
     // Bytes freed by deferred acknowledgements are not counted, so this errs towards not deferring.
-    Ok(rows < tx.room(1) && quotas::check_bytes(tx.namespace(namespace)?, bytes).is_ok())
+    Ok(rows < tx.budget_for(1) && quotas::check_bytes(tx.namespace(namespace)?, bytes).is_ok())
 }
 
 fn target<'t, S: Store>(
@@ -96,7 +96,7 @@ fn target<'t, S: Store>(
     id: QueueId,
 ) -> Result<Option<&'t mut Target>, StoreError> {
     if !tx.deferred.appends.queues.contains_key(&id) {
-        let target = look_at(tx, id)?;
+        let target = plain_target(tx, id)?;
         tx.deferred.appends.queues.insert(id, target);
     }
     Ok(tx
@@ -107,7 +107,10 @@ fn target<'t, S: Store>(
         .and_then(Option::as_mut))
 }
 
-fn look_at<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<Option<Target>, StoreError> {
+fn plain_target<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+) -> Result<Option<Target>, StoreError> {
     let row = tx.queue(queue)?;
     let settings = row.settings;
     let subs = row.subs.len();
@@ -154,18 +157,18 @@ pub(in crate::ops) fn push<S: Store>(
     let rows = target.rows(messages);
     target.next_position += lengths.len() as u64;
     let end = target.next_position;
-    let has_room = |last: &&mut Pending| {
+    let has_capacity = |last: &&mut Pending| {
         last.attributes == attributes
             && !messages.is_compressed()
             && !last.parts.first().is_some_and(|part| is_compressed(part))
             && last.lengths.len() + lengths.len() <= JOINED_MESSAGES_MAX
             && last.bytes + bytes.len() <= JOINED_BYTES_MAX
     };
-    if let Some(last) = target.chunks.last_mut().filter(has_room) {
+    if let Some(last) = target.chunks.last_mut().filter(has_capacity) {
         last.lengths.extend_from_slice(lengths);
         last.parts.push(bytes.clone());
         last.bytes += bytes.len();
-        tx.did(Kind::Joined, SubId { queue, sub: 0 }, first, end);
+        tx.record_step(Kind::Joined, SubId { queue, sub: 0 }, first, end);
     } else {
         let lengths = lengths.to_vec();
         let parts = vec![bytes.clone()];
@@ -196,7 +199,7 @@ pub(super) fn write<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
         {
             let bytes = &concatenated(&tx.deferred.entry, &parts);
             let messages = Messages::new(&lengths, bytes, attributes, 0);
-            tx.reserved(|tx| append::write(tx, queue, messages))?;
+            tx.without_budget(|tx| append::write(tx, queue, messages))?;
         }
     }
     Ok(())

@@ -8,7 +8,7 @@ use crate::command::{Condition, PublishTo, Require, Settle, SettleLease, Transac
 use crate::error::Stop;
 use crate::limits::TRANSACTION_REACH_MAX;
 use crate::ops::messages::Messages;
-use crate::ops::transact::{check_session, committed, receipt};
+use crate::ops::transact::{check_session, find_receipt, finish_commit};
 use crate::ops::{Range, joins, put, require, split};
 use crate::reply::{Placed, Reply, Settled, Transacted};
 use crate::store::Store;
@@ -63,7 +63,7 @@ pub(super) fn transact<S: Store>(
     }
     let namespace = names::namespace(tx, &command.namespace)?;
     let acked_seq = check_session(tx, namespace, command)?;
-    if let Some(receipt) = receipt(tx, command)? {
+    if let Some(receipt) = find_receipt(tx, command)? {
         return Ok(Some(Reply::Transacted(receipt)));
     }
     split::check_keys(tx, namespace, command)?;
@@ -108,7 +108,7 @@ pub(super) fn transact<S: Store>(
             nth,
         });
     }
-    committed(
+    finish_commit(
         tx,
         command,
         acked_seq,
@@ -147,7 +147,7 @@ fn check_and_put<S: Store>(
             _ => return Ok(None),
         }
     }
-    let versions = tx.whole(|tx| {
+    let versions = tx.atomically(|tx| {
         command
             .put
             .iter()

@@ -242,14 +242,14 @@ pub(super) fn take_timer<S: Store>(
             return Err(Refusal::Postponed.into());
         }
     }
-    let runs = match reschedule::delayed(tx, queue, position, "") {
+    let runs = match reschedule::delayed_runs(tx, queue, position, "") {
         Ok((_, runs)) => runs,
         Err(Stop::Refused(_)) => return Ok(None),
         Err(failed) => return Err(failed),
     };
-    let message = stored(tx, queue, position)?;
+    let message = stored_message(tx, queue, position)?;
     runs.iter()
-        .try_for_each(|(sub, run)| cancel::take_out(tx, *sub, run, position))?;
+        .try_for_each(|(sub, run)| cancel::cancel_in_sub(tx, *sub, run, position))?;
     Ok(Some(Message {
         delay_ms: 0,
         deliver_at_ms: 0,
@@ -257,7 +257,11 @@ pub(super) fn take_timer<S: Store>(
     }))
 }
 
-fn stored<S: Store>(tx: &Tx<'_, S>, queue: QueueId, position: u64) -> Result<Message, StoreError> {
+fn stored_message<S: Store>(
+    tx: &Tx<'_, S>,
+    queue: QueueId,
+    position: u64,
+) -> Result<Message, StoreError> {
     let chunk = chunk::holding(&tx.rows, queue, position)?;
     let body = chunk::body(&tx.rows, queue, &chunk)?;
     Ok(decode(chunk.stretch(&body, position, position + 1)?))
@@ -368,7 +372,7 @@ pub(in crate::ops) fn reschedule_timer<S: Store>(
     if tx.version < JOINS {
         return Ok(due_ms);
     }
-    let id = stored(tx, queue, position)?.id;
+    let id = stored_message(tx, queue, position)?.id;
     let Ok(key) = KvKey::of(&id) else {
         return Ok(due_ms);
     };

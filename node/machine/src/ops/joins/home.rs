@@ -110,7 +110,7 @@ impl Home {
                 end: 0,
             });
         }
-        Ok(plan?.carry_out(tx)?)
+        Ok(plan?.execute(tx)?)
     }
 
     /// [`Self::publish`] without the byte quota.
@@ -145,7 +145,8 @@ impl Home {
                     namespace: self.namespace.as_str(),
                     partition: self.partition,
                 };
-                split::pass_to_first(tx, from, queue, encoded.messages()).map(|()| in_transit())
+                split::relay_to_partition_zero(tx, from, queue, encoded.messages())
+                    .map(|()| in_transit())
             }
             _ => Err(Refusal::UnknownQueue(queue.into()).into()),
         };

@@ -145,7 +145,7 @@ fn relay<S: Store>(tx: &mut Tx<'_, S>, here: &Home, join: &Join) -> Result<u64, 
         cargo: Cargo::Joins.into(),
         ..here.outbox()
     };
-    transit::check_room(tx, here.id, &to)?;
+    transit::check_capacity(tx, here.id, &to)?;
     let placed = with_own_partition(tx, here, join)?;
     // The leader has checked the quota for a new name.
     if join.kind() != JoinKind::Child || !is_small(join) {
@@ -236,7 +236,7 @@ pub(super) fn take_relayed<S: Store>(
     join: &Join,
 ) -> Result<(), Stop> {
     if join.removes {
-        return removal::take(tx, namespace, join);
+        return removal::apply_relayed(tx, namespace, join);
     }
     // Its source has validated it, but the partition that it added may have made its message longer.
     let is_too_long = |refusal: &Refusal| {
@@ -257,14 +257,15 @@ pub(super) fn take_relayed<S: Store>(
     })?;
     let mut home = Home::new(id, namespace, true);
     let found = joins::read(&tx.rows, id, KvKey::of(&join.key)?)?;
-    let reason =
-        match tx.whole(|tx| Joining::Yes.during(tx, |tx| decide(tx, &mut home, join, found))) {
-            Err(Stop::Refused(Refusal::Invalid {
-                field: STEP_FIELD,
-                problem,
-            })) => problem.to_string(),
-            decided => return decided.map(drop),
-        };
+    let reason = match tx
+        .atomically(|tx| Joining::Yes.during(tx, |tx| decide(tx, &mut home, join, found)))
+    {
+        Err(Stop::Refused(Refusal::Invalid {
+            field: STEP_FIELD,
+            problem,
+        })) => problem.to_string(),
+        decided => return decided.map(drop),
+    };
     if join.kind() == JoinKind::Wait {
         events::time_out_surplus_waiter(tx, &mut home, join, &reason)?;
     }

@@ -82,7 +82,11 @@ pub(in crate::ops) fn cancel_waiter<S: Store>(
 }
 
 /// Applies a relayed deletion or cancel.
-pub(super) fn take<S: Store>(tx: &mut Tx<'_, S>, namespace: &str, join: &Join) -> Result<(), Stop> {
+pub(super) fn apply_relayed<S: Store>(
+    tx: &mut Tx<'_, S>,
+    namespace: &str,
+    join: &Join,
+) -> Result<(), Stop> {
     let key = join.key.clone();
     let id = lookup::namespace(&tx.rows, namespace)?;
     // The name may be that of an ordinary key or message here.
@@ -130,7 +134,7 @@ fn relay<S: Store>(
         cargo: Cargo::Joins.into(),
         ..here.outbox()
     };
-    transit::check_room(tx, id, &to)?;
+    transit::check_capacity(tx, id, &to)?;
     Ok(send(
         tx,
         id,
