@@ -44,7 +44,7 @@ const FILES: [File; 4] = [
     ),
 ];
 
-/// One tag for all files: they change together.
+/// One ETag for all files, since they change together.
 static TAG: LazyLock<String> = LazyLock::new(|| {
     let hash = FILES.iter().fold(Sha256::new(), |hash, (_, _, content)| {
         hash.chain_update(content)

@@ -60,7 +60,7 @@ const ERRORS: [(&str, &str); 14] = [
     ("507", "Disk space is low. Nothing happened."),
 ];
 
-/// The description as `/v1/openapi.json` serves it.
+/// The document that `/v1/openapi.json` serves.
 fn generated() -> String {
     let mut document = completed();
     if let Some(paths) = document["paths"].as_object_mut() {
@@ -172,7 +172,7 @@ mod released;
 mod tests {
     use super::*;
 
-    /// The router and the console's types come from the file.
+    /// The router and the console's types are built from the checked-in file.
     #[test]
     fn checked_in_openapi_spec_is_up_to_date() {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/openapi.json");
@@ -185,7 +185,7 @@ mod tests {
         );
     }
 
-    /// Properties with their types, and the values of enums.
+    /// Lists a schema's properties with their types, and its enum values.
     fn list_schema(name: &str, schema: &Value, found: &mut Vec<String>) {
         for (key, property) in schema["properties"].as_object().into_iter().flatten() {
             let kind = ["/$ref", "/oneOf/0/$ref", "/items/$ref", "/type/0", "/type"]

@@ -1,8 +1,6 @@
 //! The HTTP/JSON API under `/v1`, the web console at `/`, and a part of RabbitMQ's API under `/api`.
 //!
-//! A request passes the [`gate`], which checks its origin and forwards it to the leader. A handler in
-//! [`routes`] then takes it apart with [`extract`], calls the node's service layer, and answers with the
-//! types in [`json`] or a [`problem`]. A test generates the OpenAPI description from the handlers.
+//! A request passes the [`gate`], which checks its origin and forwards it to the leader. A handler in [`routes`] then parses it with [`extract`], calls the node's service layer, and responds with the types in [`json`] or a [`problem`]. A test generates the OpenAPI description from the handlers.
 
 mod console;
 mod extract;
@@ -50,7 +48,7 @@ pub fn routes(port: Port) -> Router {
             .action("use a method from the response's Allow header")
     };
     let not_found = async |headers: axum::http::HeaderMap| {
-        // A gRPC client at the wrong port would take a body for a broken message, and retry.
+        // A gRPC client at the wrong port would treat a body as a corrupt message, and retry.
         if headers
             .get("content-type")
             .is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))

@@ -54,7 +54,7 @@ impl<D: Describe> From<D> for Problem {
 
 impl Problem {
     fn of(mut description: Description) -> Self {
-        // The shared hints name sessions and flags that HTTP callers do not have.
+        // The shared hints refer to sessions and flags that HTTP callers do not have.
         description.action = match description.reason {
             Reason::Unauthenticated => {
                 "send `Authorization: Bearer TOKEN`, or a user and password (Basic)"
@@ -98,7 +98,7 @@ impl Problem {
             detail: message,
             reason: reason.name().into(),
             action: action.into(),
-            // HTTP has no session in which a repeat of a committed request would only wait.
+            // HTTP has no session to deduplicate a retry of a request that is already committed.
             retry: reason.retry() && reason != Reason::InTransit,
             details: details
                 .into_iter()
@@ -145,7 +145,7 @@ impl Problem {
         self.reason
     }
 
-    /// What another handler has answered.
+    /// Wraps the error response of a subrequest.
     pub fn relayed(status: StatusCode, body: ProblemBody) -> Self {
         let reason = Reason::ALL
             .iter()
@@ -166,7 +166,7 @@ impl Problem {
         self
     }
 
-    /// Some partitions were changed, so the status must not say that nothing happened.
+    /// Marks a partial failure. Some partitions were changed, so the status must not imply that nothing happened.
     pub fn after_changing(self, partitions: usize) -> Self {
         let detail = format!(
             "done in only {partitions} of the partitions; {}",
@@ -182,7 +182,7 @@ impl Problem {
         problem
     }
 
-    /// The number of the queue's partitions, if the request had to name one.
+    /// The queue's partition count, if the request failed because it named no partition.
     pub fn partitions(&self) -> Option<u32> {
         self.body
             .details
@@ -217,7 +217,7 @@ impl IntoResponse for Problem {
                 .insert(RETRY_AFTER, HeaderValue::from_static("1"));
         }
         if reason == Reason::Unauthenticated {
-            // Not Basic, for which browsers would show a dialog of their own.
+            // Not `Basic`, which makes browsers show their own login dialog.
             response
                 .headers_mut()
                 .insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));

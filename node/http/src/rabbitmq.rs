@@ -20,7 +20,7 @@ use crate::problem::{Problem, Result};
 use crate::route::Node;
 
 const PAGE_SIZE_DEFAULT: usize = 100;
-/// Queues in a response. More need pagination.
+/// The most queues in a response. Longer lists need pagination.
 const QUEUES_MAX: usize = 10_000;
 const REGEX_BYTES_MAX: usize = 64 * 1024;
 
@@ -39,7 +39,7 @@ pub fn routes() -> Router<Node> {
         .route("/api/queues/{vhost}/{name}", get(show_queue))
 }
 
-/// Other parameters, such as `columns`, only make RabbitMQ's responses smaller.
+/// Other parameters, such as `columns`, are ignored. They only make RabbitMQ's responses smaller.
 #[derive(Deserialize)]
 struct Listing {
     page: Option<usize>,
@@ -63,8 +63,7 @@ async fn enter(caller: &Caller, vhost: &str) -> Result<Context> {
         .await?)
 }
 
-/// Calls `each` for the visible queues of one virtual host, or of all. Returns false without a
-/// call if those are in several shards.
+/// Calls `each` for the visible queues of one virtual host, or of all. Returns false without calling it if the virtual hosts span several shards.
 async fn walk(
     caller: &Caller,
     vhost: Option<&str>,
@@ -103,7 +102,7 @@ async fn walk(
     Ok(true)
 }
 
-/// As the gateway counts them: delayed and parked messages wait for no consumer.
+/// Counts ready messages like the AMQP gateway, which excludes delayed and parked ones.
 fn ready(stats: &Stats, unseen: u64) -> u64 {
     stats.ready + stats.retrying + unseen
 }
@@ -239,7 +238,7 @@ async fn show_queue(caller: Caller, path: RawPathParams) -> Result<Response> {
                 found = queue.subs.into_iter().find(|sub| sub.name == "default");
                 false
             };
-            // A prefix of the name comes shortly before it.
+            // Starts the listing at a prefix of the name, which sorts shortly before it.
             let after = name[..name.floor_char_boundary(name.len().saturating_sub(1))].to_owned();
             let wanted = Selection {
                 after,

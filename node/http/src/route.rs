@@ -13,7 +13,7 @@ pub type Node = Arc<Api>;
 
 pub struct Api {
     port: Arc<Port>,
-    /// Serves the requests that handlers send to partitions. `None` for the handlers of those.
+    /// Serves the subrequests that handlers send to partitions. `None` inside a subrequest.
     pub inner: Option<Router>,
     pub polls: Polls,
 }

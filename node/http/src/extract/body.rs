@@ -22,14 +22,13 @@ use crate::problem::{Problem, Result};
 use crate::route::Node;
 
 const SETTINGS_BYTES_MAX: usize = 1024 * 1024;
-/// Holds the largest message in Base64.
+/// Large enough for the largest message in Base64.
 const MESSAGES_BYTES_MAX: usize = 24 * 1024 * 1024;
 
-/// A body of unknown length reserves memory as it arrives, up to this. A longer one reserves its maximum at
-/// once, so that large uploads cannot each hold a part of the budget and wait for the rest.
+/// A body of unknown length reserves memory as it arrives, up to this size. Beyond it, the maximum is reserved at once, so that large uploads cannot deadlock by each holding part of the budget.
 const GROWING_BYTES_MAX: usize = 1024 * 1024;
 
-/// Bounds the work of parsing a body again after each number that is rewritten.
+/// Bounds the total bytes parsed, since each rewritten number causes another pass.
 const REPARSED_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// A body of at most `MAX` bytes, with its request's headers.
@@ -39,7 +38,7 @@ pub struct RawBody<const MAX: usize> {
     _memory: Option<quorate_budget::Permit>,
 }
 
-/// The body of a request without messages.
+/// The body of a request that publishes no messages.
 pub type SettingsBody = RawBody<SETTINGS_BYTES_MAX>;
 /// The body of a request that publishes.
 pub type MessagesBody = RawBody<MESSAGES_BYTES_MAX>;
@@ -105,7 +104,7 @@ impl<const MAX: usize> FromRequest<Node> for RawBody<MAX> {
         let mut chunks = body.into_data_stream();
         let begun = Instant::now();
         loop {
-            // Only bytes that have arrived earn time, so a stalled sender is cut off early.
+            // Only bytes received extend the deadline, so a stalled sender times out early.
             let deadline = begun
                 + MESSAGE_TIMEOUT
                 + Duration::from_secs((bytes.len() / BYTES_PER_SECOND_MIN) as u64);
@@ -144,7 +143,7 @@ fn too_slow(received: usize) -> Problem {
     problem.action("send smaller requests, or use a faster connection")
 }
 
-/// A JSON object, whatever its content type says: `curl -d` calls everything a form. No body means `{}`.
+/// A JSON object. The content type is ignored, because `curl -d` labels every body as a form. An empty body means `{}`.
 pub struct JsonBody<T>(pub T);
 
 impl<T: DeserializeOwned> FromRequest<Node> for JsonBody<T> {
@@ -152,7 +151,7 @@ impl<T: DeserializeOwned> FromRequest<Node> for JsonBody<T> {
 
     async fn from_request(request: Request, node: &Node) -> Result<Self> {
         let body = SettingsBody::from_request(request, node).await?;
-        // serde would take an array for a struct's fields, so `[]` would mean "no conditions".
+        // serde accepts an array in place of a struct, so `[]` would mean "no conditions".
         if text::without_bom(&body.bytes)
             .is_ok_and(|bytes| bytes.trim_ascii_start().starts_with(b"["))
         {
@@ -162,12 +161,12 @@ impl<T: DeserializeOwned> FromRequest<Node> for JsonBody<T> {
     }
 }
 
-/// For large bodies: tracking the path is slower, so it is left to a second pass.
+/// Parses a large body. Tracking the field path is slower, so it is done in a second pass, and only after an error.
 pub fn parse_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
     serde_json::from_slice(bytes).or_else(|_| parse_naming_fields(bytes))
 }
 
-/// For types that borrow from the body, and have no integers.
+/// Parses a type that borrows from the body. It must have no integers, since `1.0` is not rewritten to `1`.
 pub fn parse_borrowed<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T> {
     let bytes = text::without_bom(bytes).map_err(|error| Problem::field("body", error))?;
     let mut json = serde_json::Deserializer::from_slice(if bytes.trim_ascii().is_empty() {
@@ -201,8 +200,7 @@ fn parse_naming_fields<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
     }
 }
 
-/// Where the `.0` is, if the error is about a whole number written as `600000.0`. Only numbers that the
-/// parser rejects are rewritten, so that a JSON body stays as it was sent.
+/// The byte range of the `.0`, if the error is about an integer written as `600000.0`. Only numbers that the parser rejects are rewritten, so JSON message bodies stay unchanged.
 fn zero_fraction(bytes: &[u8], error: &serde_json::Error) -> Option<Range<usize>> {
     let lines = bytes
         .split_inclusive(|byte| *byte == b'\n')

@@ -20,10 +20,10 @@ use crate::problem::{Problem, Result};
 use crate::route::Node;
 
 pub const SESSION_COOKIE: &str = "quorate_session";
-/// The cookie counts only with this header, which a page of another origin cannot send.
+/// The session cookie is accepted only with this header, which a cross-origin page cannot send.
 pub const CSRF_HEADER: &str = "x-requested-with";
 
-/// An authenticated request in its namespace. It is extracted before the body is read.
+/// An authenticated request and its namespace. It is extracted before the body is read.
 pub struct Caller {
     pub node: Node,
     pub context: Context,
@@ -32,7 +32,7 @@ pub struct Caller {
     connection: Option<ConnectionId>,
 }
 
-/// Tells the extractor of the body whose share of the memory it uses.
+/// The owner whose memory budget is charged for the request body.
 #[derive(Clone)]
 pub(super) struct Owner(pub(super) String);
 
@@ -85,13 +85,13 @@ impl Caller {
         split(self.context.namespace()).1
     }
 
-    /// Counts a waiting request against the connection quotas, while the result is held.
+    /// Counts a waiting request against the connection quotas until the result is dropped.
     pub fn count_connection(&self) -> Result<Vec<Share>> {
         let count = |connection| self.service().count_connection(&self.context, connection);
         Ok(self.connection.map_or(Ok(Vec::new()), count)?)
     }
 
-    /// A JSON response that may be large.
+    /// Builds a JSON response, which counts against the send budget if it is large.
     pub fn large(&self, value: &impl Serialize) -> Result<Response> {
         respond::large_json(self.service(), &self.context, value)
     }

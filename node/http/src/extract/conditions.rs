@@ -1,4 +1,4 @@
-//! Headers that make a write conditional or repeatable.
+//! Headers that make a write conditional or idempotent.
 
 use axum::http::header::ETAG;
 use axum::http::{HeaderMap, HeaderName};
@@ -11,7 +11,7 @@ use crate::problem::{Problem, Result};
 
 const TAGS_MAX: usize = 16;
 
-/// A header that may be given once.
+/// Reads a header that must not appear twice.
 pub fn single<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a [u8]>> {
     let mut values = headers.get_all(name).iter();
     match (values.next(), values.next()) {
@@ -40,7 +40,7 @@ pub fn tags<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<Vec<&'a str
         let line = line
             .to_str()
             .map_err(|_| Problem::field(name, "is not ASCII"))?;
-        // A proxy that compresses responses weakens their tags.
+        // A proxy that compresses responses turns their ETags into weak ones.
         all.extend(
             line.split(',')
                 .map(|tag| unquoted(tag.trim().trim_start_matches("W/"))),
@@ -61,7 +61,7 @@ pub fn tags<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<Vec<&'a str
 pub struct Tag {
     /// The revision or version; 0 for `*`.
     pub number: u64,
-    /// A queue's tag also has this, because revisions start again in a new queue of the same name.
+    /// Part of a queue's ETag, because revisions restart when a queue is recreated.
     pub created_at_ms: Option<u64>,
 }
 
@@ -94,7 +94,7 @@ pub fn if_match(headers: &HeaderMap) -> Result<Option<Vec<Tag>>> {
     tags(headers, "If-Match")?.map(parse_all).transpose()
 }
 
-/// Tries a conditional write with each tag, until one is current.
+/// Tries a conditional write with each tag until one matches.
 pub async fn with_any<T, F: Future<Output = Result<T>>>(
     tags: Vec<Tag>,
     write: impl Fn(Tag) -> F,
@@ -119,7 +119,7 @@ pub fn etag(tag: impl std::fmt::Display) -> [(HeaderName, String); 1] {
     [(ETAG, format!("\"{tag}\""))]
 }
 
-/// The request's `Idempotency-Key`. A repeat has to have the same `parts`.
+/// The request's `Idempotency-Key`, with a fingerprint of `parts` that a retry must match.
 pub fn idempotency<'a>(
     caller: &Caller,
     headers: &HeaderMap,
@@ -139,7 +139,7 @@ pub fn idempotency<'a>(
     }))
 }
 
-/// Marks a response that repeats an earlier one.
+/// The header that marks a replayed response.
 pub fn replayed(is_replayed: bool) -> Option<[(&'static str, &'static str); 1]> {
     is_replayed.then_some([("idempotency-replayed", "true")])
 }

@@ -1,4 +1,4 @@
-//! Extractors whose rejections are problems.
+//! Request extractors that reject with a [`Problem`].
 
 mod body;
 mod caller;
@@ -27,7 +27,7 @@ impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Path<T>
     }
 }
 
-/// Query parameters. The gate has rejected unknown ones.
+/// Query parameters. The gate has already rejected unknown ones.
 pub struct Query<T>(pub T);
 
 impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Query<T> {

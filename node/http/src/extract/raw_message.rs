@@ -81,7 +81,7 @@ pub fn read(headers: &HeaderMap, body: Bytes) -> Result<Message> {
             value: value.to_owned().into(),
         });
     }
-    // A proxy may reorder headers, which must not turn a repeated request into a different one.
+    // A proxy may reorder headers, which must not change the request's idempotency fingerprint.
     own.sort_by(|one, other| one.name.cmp(&other.name));
     let key = match (
         single(headers, "Quorate-Key")?,
@@ -114,7 +114,7 @@ pub fn read(headers: &HeaderMap, body: Bytes) -> Result<Message> {
     })
 }
 
-/// Python and Node.js send Latin-1, which would make one key or tenant into two.
+/// Python and Node.js send headers as Latin-1. Accepting that would give one key or tenant two encodings.
 fn not_utf8(header: &str) -> Problem {
     let action = "send UTF-8 bytes, a key as Quorate-Key-Base64, or the message in a JSON batch";
     Problem::field(header, "is not valid UTF-8").action(action)
@@ -141,7 +141,7 @@ pub fn add_trace_context(headers: &HeaderMap, message: &mut Message) -> bool {
     true
 }
 
-/// Where the body describes the messages, such headers would be ignored.
+/// Rejects `Quorate-…` headers in a request that would otherwise ignore them.
 pub fn reject_headers(headers: &HeaderMap) -> Result<()> {
     match headers
         .keys()

@@ -11,7 +11,7 @@ use crate::problem::{Problem, Result};
 /// Headers that change what a write does.
 const CONDITIONS: [&str; 3] = ["If-Match", "If-None-Match", "Idempotency-Key"];
 
-/// What a route's description lists.
+/// The inputs that a route's OpenAPI description lists.
 pub struct Accepts {
     pub query: Vec<String>,
     pub headers: Vec<String>,

@@ -1,5 +1,4 @@
-//! What happens to every `/v1` request before its handler: access checks, connection limits, and forwarding
-//! to the leader.
+//! Middleware for every `/v1` request: access checks, connection limits, and forwarding to the leader.
 
 mod accepts;
 mod origin;
@@ -61,7 +60,7 @@ pub async fn pass(State(gate): State<Gate>, mut request: Request, next: Next) ->
     if wants_events && response.status().is_server_error() {
         response = Box::pin(as_event(response)).await;
     }
-    // Responses hold users' data, which no browser may run or keep.
+    // Responses contain user data, which browsers must not execute or cache.
     let headers = response.headers_mut();
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
@@ -75,7 +74,7 @@ pub async fn pass(State(gate): State<Gate>, mut request: Request, next: Next) ->
     }
 }
 
-/// For what a handler asks of a partition, after its own request has passed.
+/// Middleware for a handler's subrequests to partitions. The original request has already passed the access checks.
 pub async fn pass_inner(State(gate): State<Gate>, request: Request, next: Next) -> Response {
     gate.serve(request, next)
         .await
@@ -118,13 +117,13 @@ impl Gate {
                 .clone()
                 .run(Request::from_parts(head.clone(), Body::empty()))
                 .await;
-            // Only the leader can say that credentials are invalid.
+            // Only the leader can reject credentials as invalid.
             if response.extensions().get() != Some(&Reason::NotLeader) {
                 return Ok(response);
             }
             request = Request::from_parts(head, Body::empty());
         }
-        // This node answers the expectation when it reads the body.
+        // This node sends the `100 Continue` itself when it reads the body.
         request.headers_mut().remove(EXPECT);
         match Box::pin(self.node.forward(request, shard)).await {
             Forwarded::Answered(response) => relay(response.map(Body::new)).await,
@@ -133,7 +132,7 @@ impl Gate {
         }
     }
 
-    /// The follower that forwarded a request has made these checks, with the client's own connection.
+    /// Skipped for a forwarded request, which the follower has checked against the client's own connection.
     fn check_access(&self, request: &Request) -> Result<()> {
         let connection = request.extensions().get::<Connection>();
         if connection.is_some_and(|connection| connection.is_forwarded) {
@@ -150,7 +149,7 @@ impl Gate {
     }
 }
 
-/// `EventSource` reconnects after the end of a stream, but never after an error status.
+/// Turns an error into a server-sent event, because `EventSource` reconnects when a stream ends, but never after an error status.
 async fn as_event(problem: Response) -> Response {
     let data = axum::body::to_bytes(problem.into_body(), SHORT_BYTES_MAX)
         .await
@@ -164,7 +163,7 @@ async fn as_event(problem: Response) -> Response {
     ([(CONTENT_TYPE, EVENT_STREAM)], event).into_response()
 }
 
-/// A short response is read whole, so that a leader that dies halfway gives a problem and not half a body.
+/// Buffers a short response, so that the client gets an error instead of a truncated body if the leader dies.
 async fn relay(response: Response) -> Result<Response> {
     let length = response
         .headers()

@@ -29,9 +29,7 @@ pub fn cors(origins: &[String]) -> Option<CorsLayer> {
     (!origins.is_empty()).then_some(layer)
 }
 
-/// Stops DNS rebinding: a site that points its own name at this node is same-origin to the browser. It has no
-/// credentials, so only an open cluster is at risk. The names of a node that is not on loopback are unknown
-/// unless they are configured.
+/// Prevents DNS rebinding, where a site points its own name at this node and becomes same-origin. The site has no credentials, so only a cluster without users is at risk. A node that is not on loopback is checked only if its host names are configured.
 pub(super) fn check_host(port: &Port, headers: &HeaderMap) -> Result<()> {
     let hosts = &port.settings.hosts;
     let Some(host) = headers
@@ -49,7 +47,7 @@ pub(super) fn check_host(port: &Port, headers: &HeaderMap) -> Result<()> {
         .action("use localhost, or add the name to --http-hosts"))
 }
 
-/// An address or a name under `localhost` does not come from anybody's DNS.
+/// IP addresses and names under `localhost` are safe, because they involve no DNS lookup.
 fn is_known(host: &str, hosts: &[String]) -> bool {
     let name = host
         .rsplit_once(':')
@@ -62,7 +60,7 @@ fn is_known(host: &str, hosts: &[String]) -> bool {
         || hosts.iter().any(|known| known.eq_ignore_ascii_case(&name))
 }
 
-/// Browsers say where a request comes from; other clients send neither header.
+/// Rejects cross-origin requests. Only browsers send `Origin` and `Sec-Fetch-Site`.
 pub(super) fn check_origin(allowed: &[String], headers: &HeaderMap) -> Result<()> {
     let text = |name: &str| {
         headers
@@ -78,7 +76,7 @@ pub(super) fn check_origin(allowed: &[String], headers: &HeaderMap) -> Result<()
         host.is_some_and(|(one, other)| one.eq_ignore_ascii_case(other))
     };
     let is_own = match text("sec-fetch-site") {
-        // This holds behind a proxy that rewrites Host, too.
+        // Also correct behind a proxy that rewrites `Host`.
         Some("same-origin") => true,
         Some("none") | None => origin.is_none_or(is_own_host),
         Some(_) => false,

@@ -8,9 +8,9 @@ use quorate_terms::partitions::{PARTITIONS_MAX, bind};
 
 use crate::problem::{Problem, Result};
 
-/// Every node serves these itself, so they work without a leader.
+/// Routes that every node serves itself, so they work without a leader.
 const OF_NODE: [&str; 3] = ["/v1/cluster", "/v1/shards", "/v1/openapi.json"];
-/// These change or read the catalogue, whichever namespace they name.
+/// Route prefixes that read or change the catalogue, whichever namespace they name.
 const OF_CATALOGUE: [&str; 6] = [
     "/v1/cluster/",
     "/v1/shards/",
@@ -19,10 +19,10 @@ const OF_CATALOGUE: [&str; 6] = [
     "/v1/session",
     "/api/",
 ];
-/// These concern the shard in the parameter `shard`.
+/// Routes for the shard in the `shard` query parameter.
 const OF_SHARD: [&str; 2] = ["/v1/audit", "/v1/cluster/leader"];
 
-/// `route` is the pattern that the path has matched.
+/// The request's target. `route` is the pattern that its path matched.
 pub fn of(route: &str, uri: &Uri) -> Result<Target> {
     let parameter = |wanted: &str| {
         let mut query = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
@@ -33,7 +33,7 @@ pub fn of(route: &str, uri: &Uri) -> Result<Target> {
     Ok(if OF_NODE.contains(&route) {
         Target::Node
     } else if OF_SHARD.contains(&route) {
-        // The handler rejects a value that is no number.
+        // The handler rejects a value that is not a number.
         Target::Shard(
             parameter("shard")
                 .and_then(|id| id.parse().ok())

@@ -1,5 +1,4 @@
-//! Collections that stop parsing at a limit. A body full of `{}` would otherwise take a hundred times its
-//! size.
+//! Collections that stop parsing at a limit. A body full of `{}` would otherwise use a hundred times its size in memory.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -14,7 +13,7 @@ pub fn list<'de, D: Deserializer<'de>, T: Deserialize<'de>, const MAX: usize>(
     input.deserialize_seq(Items::<T, MAX>(PhantomData))
 }
 
-/// For `deserialize_with`: the at most `MAX` members of an object, in their order.
+/// For `deserialize_with`: an object of at most `MAX` members, in input order.
 pub fn members<'de, D: Deserializer<'de>, T: Deserialize<'de>, const MAX: usize>(
     input: D,
 ) -> Result<Vec<(String, T)>, D::Error> {

@@ -1,4 +1,4 @@
-//! Message headers in JSON, in the same form as the command line has them.
+//! Message headers in JSON, in the same format that the CLI uses.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,7 +15,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::bounded;
 
 const BASE64: &str = "_base64";
-/// More than a message may have; the exact limit is checked when it is published.
+/// A loose bound for parsing. The exact limit is checked when the message is published.
 pub const HEADERS_PARSED_MAX: usize = 96;
 
 /// Headers by name. Several with one name are an array. Values that are not UTF-8 are in Base64, under the
@@ -37,7 +37,7 @@ impl Serialize for Headers {
     fn serialize<S: Serializer>(&self, output: S) -> Result<S::Ok, S::Error> {
         let mut by_name: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for Header { name, value } in &self.0 {
-            // A name that has the suffix itself could not be told from an encoded one.
+            // A name that already ends in the suffix is encoded too, or it would be ambiguous.
             let (name, value) = match std::str::from_utf8(value) {
                 Ok(text) if !name.ends_with(BASE64) => (name.clone(), text.to_owned()),
                 _ => (format!("{name}{BASE64}"), STANDARD.encode(value)),
@@ -65,7 +65,7 @@ impl<'de> Deserialize<'de> for Headers {
                 if headers.len() == HEADERS_PARSED_MAX {
                     return Err(D::Error::custom("has too many values"));
                 }
-                // Each value gets a copy of the name. The exact limit is checked when it is published.
+                // Each value gets a copy of the name. The exact limit is checked on publish.
                 name_bytes += name.len();
                 if name_bytes > HEADER_BYTES_MAX + OWN_HEADER_BYTES_MAX {
                     return Err(D::Error::custom(format!(
@@ -82,7 +82,7 @@ impl<'de> Deserialize<'de> for Headers {
     }
 }
 
-/// Parses [`HeaderValues`] without buffering the input, as an untagged enum would.
+/// Parses [`HeaderValues`] directly, because an untagged enum would buffer the input.
 struct Values(Vec<String>);
 
 impl<'de> Deserialize<'de> for Values {

@@ -1,4 +1,4 @@
-//! Lease handles, and what becomes of a lease.
+//! Lease handles and settlements in JSON.
 
 use std::fmt;
 
@@ -16,7 +16,7 @@ use super::message::json_body;
 use crate::partitions::cross_partition;
 use crate::problem::{Problem, Result};
 
-/// Names a lease: `QUEUE/SUBSCRIPTION[@PARTITION]:POSITION:TOKEN`.
+/// Identifies a lease: `QUEUE/SUBSCRIPTION[@PARTITION]:POSITION:TOKEN`.
 #[derive(Clone)]
 pub struct Lease {
     pub queue: String,
@@ -27,7 +27,7 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// Positions and tokens repeat between partitions, so a lease must not be settled in another.
+    /// Rejects a lease from another partition, since positions and tokens are unique only within one.
     pub fn check_in(&self, partition: u32) -> Result<()> {
         if self.partition.unwrap_or(0) == partition {
             return Ok(());

@@ -11,7 +11,7 @@ use super::headers::Headers;
 use super::values::{Time, bytes_in, key_out, text_or_base64, unless_default};
 use crate::problem::{Problem, Result};
 
-/// The same limit as `serde_json` has.
+/// Matches the limit of `serde_json`.
 const NESTING_MAX: usize = 128;
 
 /// A message to publish. It has exactly one of `body`, `json` and `body_base64`.
@@ -87,7 +87,7 @@ impl NewMessage {
     }
 }
 
-/// A JSON value as a body. `RawValue` has no limit on nesting, and consumers' parsers do.
+/// Converts a JSON value to a body. Nesting is limited, because `RawValue` accepts depths that consumers' parsers reject.
 pub fn json_body(field: &str, json: &RawValue) -> Result<Bytes> {
     let mut depth = 0;
     let mut in_string = false;
@@ -194,7 +194,7 @@ impl Message {
     }
 }
 
-/// Cuts a body to at most `bytes_max`, and text between two characters.
+/// Truncates a body to at most `bytes_max` bytes, at a character boundary if it is UTF-8.
 pub fn shorten(body: &mut Bytes, bytes_max: usize) {
     if body.len() > bytes_max {
         let end =

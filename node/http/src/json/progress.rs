@@ -1,4 +1,4 @@
-//! Where a message stands in a subscription, in JSON.
+//! A message's delivery state in a subscription, in JSON.
 
 use quorate_machine::read::{self, Peeked};
 use serde::{Deserialize, Serialize};

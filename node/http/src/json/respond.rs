@@ -34,13 +34,13 @@ pub fn large(
     Ok(reserved(content_type, bytes, permit))
 }
 
-/// Takes the budget for so many bytes of a response. Short responses need none.
+/// Reserves send budget for a response of this size. Short responses need none.
 pub fn reserve(service: &Service, context: &Context, bytes: usize) -> Result<Option<Permit>> {
     let acquire = || service.send_budget().try_acquire(context.owner(), bytes);
     Ok((bytes > SHORT_BYTES_MAX).then(acquire).transpose()?)
 }
 
-/// Holds the budget as long as the memory, which even the last piece keeps whole.
+/// Holds the permit until the buffer is freed. Even the last chunk keeps the whole buffer alive.
 struct Reserved {
     bytes: Bytes,
     _permit: Option<Permit>,
@@ -52,7 +52,7 @@ impl AsRef<[u8]> for Reserved {
     }
 }
 
-/// A response that already has its share of the budget.
+/// Builds a response whose send budget is already reserved.
 pub fn reserved(content_type: &'static str, bytes: Bytes, permit: Option<Permit>) -> Response {
     let head = [
         (CONTENT_TYPE, content_type.to_owned()),
@@ -61,7 +61,7 @@ pub fn reserved(content_type: &'static str, bytes: Bytes, permit: Option<Permit>
     if bytes.len() <= SHORT_BYTES_MAX {
         return (head, bytes).into_response();
     }
-    // In pieces, because the server takes the next one only when the client keeps up.
+    // Streamed in chunks, because the server takes the next one only when the client keeps up.
     let bytes = Bytes::from_owner(Reserved {
         bytes,
         _permit: permit,

@@ -91,7 +91,7 @@ pub struct Retain {
     latest_per_key: bool,
 }
 
-/// A subscription's settings as the state machine has them.
+/// A subscription's settings in the state machine's types.
 pub type Delivery = (Settings, Option<command::Filter>, command::Forward);
 
 /// Declares a struct with a subscription's settings. `serde(flatten)` would accept unknown fields.

@@ -67,7 +67,7 @@ impl Stats {
         }
     }
 
-    /// The sum with those of another queue or partition.
+    /// Adds the statistics of another queue or partition.
     pub fn plus(self, other: Self) -> Self {
         Self {
             length: self.length + other.length,
@@ -96,7 +96,7 @@ impl Stats {
         }
     }
 
-    /// The sum over a queue's subscriptions, which share what is published.
+    /// Sums a queue's subscriptions. They share the publish counts, which are not added up.
     pub fn of_queue(subscriptions: impl Iterator<Item = Self>) -> Self {
         subscriptions.fold(Self::default(), |sum, one| Self {
             published: one.published,

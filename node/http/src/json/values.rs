@@ -21,7 +21,7 @@ use crate::problem::{Problem, Result};
 pub struct Time(pub u64);
 
 impl Time {
-    /// The state machine has 0 for "no time".
+    /// The state machine uses 0 for "no time".
     pub fn unless_zero(ms: u64) -> Option<Self> {
         (ms != 0).then_some(Self(ms))
     }
@@ -117,7 +117,7 @@ impl Visitor<'_> for Start {
     }
 }
 
-/// Bytes as the values of a field and its `_base64` twin; one of them is set.
+/// Encodes bytes for a text field and its `_base64` counterpart. Exactly one is set.
 pub fn text_or_base64(bytes: &[u8]) -> (Option<String>, Option<String>) {
     match std::str::from_utf8(bytes) {
         Ok(text) => (Some(text.to_owned()), None),
@@ -125,7 +125,7 @@ pub fn text_or_base64(bytes: &[u8]) -> (Option<String>, Option<String>) {
     }
 }
 
-/// Like [`text_or_base64`], but neither is set for no bytes.
+/// Like [`text_or_base64`], but neither is set for an empty key.
 pub fn key_out(key: &[u8]) -> (Option<String>, Option<String>) {
     if key.is_empty() {
         (None, None)
@@ -134,7 +134,7 @@ pub fn key_out(key: &[u8]) -> (Option<String>, Option<String>) {
     }
 }
 
-/// Bytes as a JSON value, or else in Base64. Neither is set for no bytes.
+/// Encodes bytes as a JSON value, or else in Base64. Neither is set for empty input.
 pub fn json_or_base64(bytes: &[u8]) -> (Option<Box<RawValue>>, Option<String>) {
     match serde_json::from_slice(bytes) {
         Ok(json) => (Some(json), None),
@@ -142,7 +142,7 @@ pub fn json_or_base64(bytes: &[u8]) -> (Option<Box<RawValue>>, Option<String>) {
     }
 }
 
-/// The bytes in a field or its `_base64` twin.
+/// Decodes the bytes in a text field or its `_base64` counterpart.
 pub fn bytes_in(
     field: &str,
     text: Option<String>,
@@ -163,12 +163,12 @@ pub fn from_base64(field: &str, encoded: &str) -> Result<Bytes> {
     decoded.map_err(|error| Problem::field(field, format!("is not valid Base64: {error}")))
 }
 
-/// `None` for 0, an empty text and so on, which the state machine has for "not set".
+/// `None` for the default value, which the state machine uses for "not set".
 pub fn unless_default<T: Default + PartialEq>(value: T) -> Option<T> {
     (value != T::default()).then_some(value)
 }
 
-/// A variant's name as users read it: `CreateQueue` as `create-queue`.
+/// A variant's user-facing name: `CreateQueue` becomes `create-queue`.
 pub fn kebab_case(variant: impl fmt::Debug) -> String {
     let mut name = String::new();
     for letter in format!("{variant:?}").chars() {

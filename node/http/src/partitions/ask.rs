@@ -1,5 +1,4 @@
-//! Sends a request to a partition in the caller's name. It passes the gate like the caller's own, so it
-//! reaches the partition's leader, which authenticates and authorizes it.
+//! Sends subrequests to partitions with the caller's credentials. Each passes through the gate and reaches the partition's leader, which authenticates and authorizes it.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -27,12 +26,12 @@ use tower::ServiceExt as _;
 use crate::extract::{CSRF_HEADER, Caller};
 use crate::problem::{MEDIA_TYPE, Problem, Result};
 
-/// For all partitions together.
+/// The total for all partitions.
 const TIMEOUT: Duration = Duration::from_secs(20);
 const CONCURRENCY: usize = 16;
 const ANSWER_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// What is kept of a request in order to repeat it.
+/// The parts of a request that are needed to repeat it.
 pub struct Origin {
     method: Method,
     uri: Uri,
@@ -48,8 +47,7 @@ impl Origin {
                 credentials.append(&name, value.clone());
             }
         }
-        // The request may have used its one hop to get here. What it asks of a partition has a hop of its
-        // own, which forms no loop because it names that partition, and so is not spread again.
+        // The request may already have been forwarded once. Its subrequests may be forwarded again. That cannot loop, because each names its partition and so never fans out.
         let connection = parts.extensions.get().cloned().map(|it| Connection {
             is_forwarded: false,
             ..it
@@ -82,13 +80,13 @@ pub struct Ask {
     deadline: Instant,
 }
 
-/// A name as a segment of a path.
+/// Percent-encodes a name for use as a path segment.
 pub fn escape(name: &str) -> impl std::fmt::Display {
     utf8_percent_encode(name, NON_ALPHANUMERIC)
 }
 
 impl Caller {
-    /// Another request in the caller's namespace.
+    /// Builds a subrequest in the caller's namespace.
     pub fn ask(&self, method: Method, path: String) -> Ask {
         Ask {
             router: self.node.inner.clone(),
@@ -102,7 +100,7 @@ impl Caller {
         }
     }
 
-    /// The caller's own request, without its body.
+    /// Builds a copy of the caller's request, without its body.
     pub fn again(&self) -> Ask {
         let Origin { method, uri, .. } = &self.origin;
         let query = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes())
@@ -131,7 +129,7 @@ impl Ask {
         Ok(self.body(serde_json::to_vec(body).map_err(Problem::internal)?.into()))
     }
 
-    /// Passes on a header of the caller's request.
+    /// Copies a header from the caller's request.
     pub fn header(mut self, name: &'static str, of: &HeaderMap) -> Self {
         self.headers.extend(
             of.get(name)
@@ -140,7 +138,7 @@ impl Ask {
         self
     }
 
-    /// Sets the deadline to so long from now.
+    /// Sets the deadline relative to now.
     pub fn within(self, time: Duration) -> Self {
         Self {
             deadline: Instant::now() + time,
@@ -148,12 +146,12 @@ impl Ask {
         }
     }
 
-    /// Extends the deadline of a request that waits.
+    /// Sets the deadline to allow for a wait of `time`, plus the usual timeout.
     pub fn waiting(self, time: Duration) -> Self {
         self.within(time.saturating_add(TIMEOUT))
     }
 
-    /// Sends it to a route outside of the namespaces.
+    /// Sends the request to a route that belongs to no namespace.
     pub async fn send_global(self) -> Result<Response> {
         Self {
             query: Vec::new(),
@@ -163,7 +161,7 @@ impl Ask {
         .await
     }
 
-    /// A partition's response, whose body may still be on its way.
+    /// Sends the request to a partition. The response body may still be streaming.
     pub fn send(&self, partition: u32) -> BoxFuture<'static, Result<Response>> {
         let ask = self.clone().with("partition", partition);
         Box::pin(async move {
@@ -173,14 +171,14 @@ impl Ask {
         })
     }
 
-    /// A partition's answer. No content is `null`.
+    /// Sends the request to a partition and parses the response. An empty body parses as `null`.
     pub fn get<T: DeserializeOwned>(&self, partition: u32) -> BoxFuture<'static, Result<T>> {
         let sent = self.send(partition);
         let deadline = self.deadline;
         Box::pin(async move { read(sent.await?, deadline).await })
     }
 
-    /// The answers of several partitions, in their order.
+    /// The parsed responses of several partitions, in partition order.
     pub fn each<T>(self, partitions: Range<u32>) -> BoxStream<'static, (u32, Result<T>)>
     where
         T: DeserializeOwned + Send + 'static,

@@ -1,8 +1,6 @@
 //! Makes a partitioned queue look like one queue.
 //!
-//! A request without `?partition=` arrives at the leader of partition 0, where the service refuses it with
-//! `PARTITION_REQUIRED`. Its handler then [asks](Ask) the partitions, and merges their answers. So an
-//! unpartitioned queue costs nothing extra.
+//! A request without `?partition=` arrives at the leader of partition 0, where the service rejects it with `PARTITION_REQUIRED`. Its handler then sends a [subrequest](Ask) to each partition and merges the responses. An unpartitioned queue therefore has no overhead.
 
 mod ask;
 pub mod poll;
@@ -23,7 +21,7 @@ use crate::problem::{Problem, Result};
 use crate::route::Node;
 pub use ask::{Ask, Origin, escape};
 
-/// What nodes ask each other with a caller's credentials. These are not part of the API.
+/// Internal routes that nodes call with a caller's credentials. They are not part of the API.
 pub fn routes() -> Router<Node> {
     Router::new()
         .route("/internal/ready/{queue}/{subscription}", get(poll::ready))
@@ -33,7 +31,7 @@ pub fn routes() -> Router<Node> {
 /// The result of an operation on a queue that may be partitioned.
 pub enum Outcome<T> {
     Done(T),
-    /// Nothing was done, because the queue has so many partitions and the request names none.
+    /// Nothing was done, because the request names no partition. Holds the queue's partition count.
     Partitioned(u32),
 }
 
@@ -63,7 +61,7 @@ impl Partial {
     };
     pub const NO: Self = Self { partial: None };
 
-    /// `None` for an unavailable partition, if the caller accepts that.
+    /// Maps a temporary error to `None`, if the caller accepts partial results.
     pub fn accept<T>(self, answer: Result<T>) -> Result<Option<T>> {
         match answer {
             Err(problem) if problem.is_temporary() && self.partial == Some(true) => Ok(None),
@@ -72,7 +70,7 @@ impl Partial {
     }
 }
 
-/// The results of a change in every partition. If one fails, the others are still changed.
+/// Collects the results of a change in every partition. A failure in one does not stop the others.
 pub async fn changed<T>(mut answers: BoxStream<'_, (u32, Result<T>)>) -> Result<Vec<T>> {
     let mut done = Vec::new();
     let mut failed = None;

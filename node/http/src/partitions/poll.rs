@@ -26,24 +26,22 @@ use super::{Ask, Partial, escape};
 use crate::extract::{Caller, Path, Query};
 use crate::problem::{Problem, Result};
 
-/// Partitions that are looked at in advance.
+/// How many partitions are probed ahead of their turn.
 const LOOK_AHEAD: usize = 8;
-/// A partition that is slower than this loses its turn.
+/// A partition whose probe takes longer than this loses its turn.
 const PATIENCE: Duration = Duration::from_millis(250);
 const LOOK_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often a partition's leader looks for ready messages. With more partitions than this, it is one
-/// millisecond for each, which bounds the reads for an idle queue.
+/// How often a partition's leader checks for ready messages. With more partitions than this, the interval is 1 ms per partition, which bounds the reads for an idle queue.
 const INTERVAL_MS_MIN: u32 = 25;
-/// Before a partition is asked again that had nothing after all, or that failed.
+/// The delays before a partition is probed again after an empty receive, or after a failure.
 const PAUSE_EMPTY: Duration = Duration::from_millis(25);
 const PAUSE_FAILED: Duration = Duration::from_millis(500);
-/// A message can become deliverable without a change of the counts.
+/// When to retry with unchanged counts, since a message can become deliverable without changing them.
 const RETRY_UNCHANGED: Duration = Duration::from_secs(2);
 const STOPPING: CommandError = CommandError::Unavailable(Unavailable::ShuttingDown);
 const NO_MESSAGES: &str = r#"{"messages":[]}"#;
 
-/// A digest of a subscription's counts. Messages that wait behind their key count as ready, so a receive may
-/// get nothing. It writes to the log, so it is not tried again until the counts change.
+/// A digest of a subscription's counts. Messages that wait behind their key count as ready, so a receive may return nothing. Since a receive writes to the log, it is not repeated until the counts change.
 type Mark = u64;
 type Line = tokio::sync::Mutex<()>;
 
@@ -51,8 +49,7 @@ type Line = tokio::sync::Mutex<()>;
 #[derive(Default)]
 pub struct Polls {
     count: AtomicU64,
-    /// Of the polls that wait for a subscription, only the first watches its partitions. Otherwise one
-    /// message would make each of them write to the log.
+    /// Only the first poll that waits for a subscription watches its partitions. Otherwise one message would make every poll write to the log.
     lines: Mutex<BTreeMap<[String; 3], Weak<Line>>>,
 }
 
@@ -70,7 +67,7 @@ impl Polls {
 
 struct Poll {
     look: Ask,
-    /// Receives without waiting.
+    /// The receive request, with no wait.
     take: Ask,
     partitions: u32,
     deadline: Instant,
@@ -78,7 +75,7 @@ struct Poll {
     unavailable: BTreeSet<u32>,
 }
 
-/// The response of the first partition that has messages, or else the partitions that did not answer.
+/// Returns the response of the first partition that has messages, or else the partitions that did not respond.
 pub async fn receive(
     caller: &Caller,
     queue: String,
@@ -104,7 +101,7 @@ pub async fn receive(
         tried: BTreeMap::new(),
         unavailable: BTreeSet::new(),
     };
-    // Hashed, because callers that take turns between queues would keep meeting the same partition.
+    // Hashed, because a caller that alternates between queues would otherwise always start at the same partition.
     let first = of_key(
         &caller
             .node
@@ -142,7 +139,7 @@ impl Poll {
         let look = self.look.clone();
         let partitions = self.partitions;
         let mut slow = Vec::new();
-        // Tasks, because a look that is not polled could hold up the link that the receive needs.
+        // Probes are spawned, because one that is not polled could block the link that the receive needs.
         let start = move |step| {
             let partition = (first + step) % partitions;
             let task = tokio::spawn(
@@ -165,7 +162,7 @@ impl Poll {
                 Err(_) => slow.push(async move { (partition, task.await.unwrap_or(Ok(None))) }),
             }
         }
-        // A poll that goes on to watch will hear from the slow ones then.
+        // If there is time to watch afterwards, the slow partitions are covered then.
         if Instant::now() + PATIENCE >= self.deadline {
             let mut slow: stream::FuturesUnordered<_> = slow.into_iter().collect();
             while let Some((partition, looked)) = slow.next().await {
@@ -177,7 +174,7 @@ impl Poll {
         Ok(None)
     }
 
-    /// Waits at all partitions, until the deadline.
+    /// Long-polls all partitions until the deadline.
     async fn watch(&mut self) -> Result<Option<Response>> {
         let look = self.look.clone();
         let deadline = self.deadline;
@@ -243,9 +240,9 @@ impl Poll {
             )
         };
         let taken = match taken {
-            // A limit of the caller's is no fault of the partition.
+            // The caller has hit a limit, which does not make the partition unavailable.
             Err(problem) if problem.reason() == Reason::Overloaded => return Err(problem),
-            // Partition 0 has a new definition before the others do.
+            // Partition 0 gets a new queue or subscription before the others do.
             Err(problem) if partition > 0 && is_missing(&problem) => None,
             taken => Partial::YES.accept(taken)?,
         };
@@ -267,11 +264,11 @@ pub(super) struct Waiting {
     #[serde(default)]
     wait_ms: u64,
     interval_ms: u32,
-    /// A receive has got nothing in this state.
+    /// The digest of the counts at which a receive last returned nothing.
     tried: Option<Mark>,
 }
 
-/// Waits until a receive in one partition may get a message, and returns the state's mark then.
+/// Waits until a receive in this partition may get a message, and returns the digest of the counts.
 pub(super) async fn ready(
     caller: Caller,
     Path((queue, name)): Path<(String, String)>,

@@ -38,7 +38,7 @@ pub struct Sub {
     pub order: Option<Order>,
     pub paused: bool,
     pub stats: Stats,
-    /// Positions that it has not looked at yet.
+    /// The number of positions that it has not scanned yet.
     pub unseen: u64,
 }
 
@@ -46,7 +46,7 @@ pub struct Sub {
 pub struct Selection<'a> {
     pub after: String,
     pub names: &'a (dyn Fn(&str) -> bool + Sync),
-    /// How many are read at once at most, for a caller that needs only so many.
+    /// The most queues to read per page, for a caller that needs only a few.
     pub at_once: usize,
 }
 
@@ -81,8 +81,7 @@ pub async fn walk(
     }
 }
 
-/// The visible partitioned queues in a range of names, with their numbers of partitions. None if the request
-/// names a partition.
+/// The visible partitioned queues in a range of names, with their partition counts. Empty if the request names a partition.
 pub async fn partitioned(
     caller: &Caller,
     after: &str,
@@ -105,7 +104,7 @@ pub async fn partitioned(
     Ok(found)
 }
 
-/// With the statistics of the context's partition. Also returns whether there may be more.
+/// Reads a page of queues with the statistics of the context's partition. Also returns whether there may be more.
 async fn page(
     caller: &Caller,
     context: &Context,

@@ -120,7 +120,7 @@ fn binary(body: &MessagesBody) -> Result<Message> {
     message(attributes, content_type.into(), body.bytes.clone())
 }
 
-/// The content of a quoted string (RFC 9110), or any other value as it is.
+/// Unescapes a quoted string (RFC 9110). Any other value is returned unchanged.
 fn unquoted(value: &[u8]) -> Vec<u8> {
     let [b'"', inner @ .., b'"'] = value else {
         return value.into();
@@ -208,7 +208,7 @@ fn message(
     if required("specversion")? != "1.0" {
         return Err(Problem::field("specversion", "must be 1.0"));
     }
-    // With its spaces escaped, as a URI reference has them, the source ends at the first space.
+    // Spaces in the source are escaped, as in a URI reference, so the first space separates it from the id.
     let mut id = format!(
         "{} {}",
         required("source")?.replace(' ', "%20"),

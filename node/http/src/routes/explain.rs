@@ -14,7 +14,7 @@ use crate::route::{Route, routes};
 
 pub const ROUTES: &[Route] = routes![explain];
 
-/// Of all partitions together.
+/// The limit for all partitions together.
 const OBSTACLES_MAX: usize = 1000;
 
 /// - `paused`: the subscription is paused.
@@ -267,9 +267,9 @@ async fn explain(caller: Caller, Path((queue, subscription)): Source) -> Result<
 
 async fn of_all_partitions(caller: &Caller, partitions: u32) -> Result<Vec<Obstacle>> {
     use ObstacleKind as Kind;
-    // With their ranks in their partitions, the most serious first.
+    // Each obstacle with its rank in its partition, the most serious first.
     let mut ranked = Vec::new();
-    // What may hold for the queue as a whole, and in how many partitions it does.
+    // Obstacles that may apply to the whole queue, and how many partitions report each.
     let mut common = [(Kind::Paused, 0), (Kind::NoConsumer, 0), (Kind::Empty, 0)];
     let mut answers = caller.again().each::<Explanation>(0..partitions);
     let mut answered = 0;

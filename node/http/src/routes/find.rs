@@ -126,13 +126,13 @@ async fn find_messages(
         ))
     };
     let mut found = found.into_iter().map(shown).collect::<Result<Vec<_>>>()?;
-    // No partition has a queue that partition 0 lacks, so their pages reach at least as far.
+    // Partition 0 has every queue, so the other partitions' pages reach at least as far as its page.
     let mut answers = caller
         .again()
         .each::<AllMatches>(1..queues.values().copied().max().unwrap_or(0));
     let mut bytes = found.iter().map(|(_, one)| one.get().len()).sum();
     loop {
-        // Many requests can wait here at once, each with the earlier partitions' matches.
+        // Many requests can wait here at once, so the matches collected so far count against the send budget.
         let _earlier = respond::reserve(service, &caller.context, bytes)?;
         let Some((_, answer)) = answers.next().await else {
             break;

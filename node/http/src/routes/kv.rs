@@ -299,7 +299,7 @@ async fn write_if_match(
         .service()
         .keys(&caller.context, std::slice::from_ref(&put.key))
         .await?;
-    // No key has the highest version. A repeat with an idempotency key still gets its first result.
+    // An absent key requires `u64::MAX`, which never matches. A retry with an idempotency key still gets its first result.
     write_at(
         caller,
         headers,
@@ -310,7 +310,7 @@ async fn write_if_match(
     .await
 }
 
-/// `condition` stands for the request's condition in the fingerprint of its idempotency key.
+/// `condition` represents the request's precondition in the idempotency fingerprint.
 async fn write_at(
     caller: &Caller,
     headers: &HeaderMap,

@@ -241,7 +241,7 @@ async fn position_at(caller: &Caller, queue: &str, time: Option<Time>) -> Result
         .read_page(&caller.context, queue, &start, 1)
         .await
     {
-        // It is in the future.
+        // The time is in the future.
         Err(QueryError::Refused(Refusal::Invalid { field: "start", .. })) => Ok(Some(u64::MAX)),
         page => Ok(Some(page?.from.max(1))),
     }
@@ -316,7 +316,7 @@ async fn show_message(
             )
         }));
     }
-    // Last, so that no request waits while it holds a message outside the send budget.
+    // Read last, so that the request never waits while holding a message outside the send budget.
     let stored = stored(&caller, &queue, position).await?;
     let mut message = decode(stored.message)?;
     let body_bytes = message.body.len();

@@ -25,7 +25,7 @@ pub const ROUTES: &[Route] = routes![list_queues, overview, namespace_rates, sub
 const QUEUES_DEFAULT: usize = 1000;
 const QUEUES_MAX: usize = 10_000;
 const ATTENTION_MAX: usize = 50;
-/// A backlog needs attention if nothing is acknowledged and its oldest message is this old.
+/// A backlog needs attention if nothing is being acknowledged and its oldest message is this old.
 const UNCONSUMED_AFTER_MS: u64 = 10_000;
 const STALLED_AFTER_MS: u64 = 60_000;
 
@@ -146,7 +146,7 @@ async fn list_queues(
     let text = query.contains.unwrap_or_default().to_lowercase();
     let sort = query.sort.unwrap_or_default();
     let mut queues = Vec::new();
-    // The sort is stable, so equal queues stay in order of name. One more shows that there are more.
+    // The sort is stable, so ties stay in name order. One extra row shows whether there are more.
     let keep_best = |queues: &mut Vec<QueueRow>| {
         queues.sort_by_key(|queue| Reverse(sort.value(&queue.stats)));
         queues.truncate(limit + 1);
@@ -400,7 +400,7 @@ async fn history(
 }
 
 impl RatePoint {
-    /// Each shard's leader samples at its own times.
+    /// Adds the nearest point in time, since each shard's leader samples on its own schedule.
     fn add_nearest(&mut self, others: &[Self], step_ms: u64) {
         let distance = |other: &&Self| other.at.0.abs_diff(self.at.0);
         let around = others.iter().skip(

@@ -95,7 +95,7 @@ async fn parked_reasons(
     })
 }
 
-/// A condition that is `null` is more likely a script's mistake than a wish to select everything.
+/// Rejects `null`, which is more likely a bug in a script than a request to select everything.
 fn not_null<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     input: D,
 ) -> Result<Option<T>, D::Error> {
@@ -224,7 +224,7 @@ async fn discard(
 }
 
 fn selector(given: &UnparkRequest) -> Result<Selector> {
-    // To the state machine these mean "no condition".
+    // The state machine would treat these values as "no condition".
     if given.from_position == Some(0) || given.to_position == Some(0) {
         return Err(Problem::field("position", "must be at least 1"));
     }
@@ -268,7 +268,7 @@ async fn unpark(
     };
     let mut answers = Ask::each_with(0..partitions, each);
     if is_dry {
-        // It changes nothing, so the first error is the answer.
+        // A dry run changes nothing, so it can stop at the first error.
         let mut sum = Unparked::default();
         while let Some((_, answer)) = answers.next().await {
             sum = sum.plus(&answer?);
@@ -281,7 +281,7 @@ async fn unpark(
         .fold(Unparked::default(), Unparked::plus))
 }
 
-/// One `next` cannot continue several partitions, so each is scanned to its end.
+/// Scans a partition to its end, because a single `next` cursor cannot resume several partitions.
 async fn unpark_to_the_end(ask: Ask, mut given: UnparkRequest, partition: u32) -> Result<Unparked> {
     let mut sum = Unparked::default();
     loop {

@@ -17,7 +17,7 @@ pub const ROUTES: &[Route] = routes![repartition_queue, add_partitions];
 
 /// New shards take a few seconds each to form.
 const ADDING_TIME_MAX: Duration = Duration::from_secs(50);
-/// A data shard learns of its namespace's new partitions a moment after they are added.
+/// How long to wait for a data shard to learn of its namespace's new partitions.
 const SPREADING_TIME_MAX: Duration = Duration::from_secs(10);
 const ADDING_PAUSE: Duration = Duration::from_millis(100);
 
@@ -81,7 +81,7 @@ async fn repartition_queue(
     Ok(Json(PartitionCount { partitions }))
 }
 
-/// Makes a change, and extends the caller's namespace if the change needs that.
+/// Applies a change, adding partitions to the caller's namespace if it has too few.
 pub async fn with_partitions<T, E, F>(
     caller: &Caller,
     partitions: u32,

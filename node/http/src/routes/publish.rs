@@ -26,7 +26,7 @@ use crate::route::{Route, routes};
 
 pub const ROUTES: &[Route] = routes![publish, publish_routed];
 
-/// A media type, because a raw JSON body may have any keys.
+/// Batches have their own media type, because a raw JSON body may have any keys.
 const BATCH: &str = "application/vnd.quorate.batch+json";
 
 /// Up to 1024 messages that are stored together or not at all.
@@ -80,7 +80,7 @@ pub struct Placement {
     duplicate: bool,
 }
 
-/// `first` is the index of the batch's first message.
+/// One placement per message. `first` is the index of the batch's first message.
 pub fn placements(
     Placed {
         queue, positions, ..
@@ -138,7 +138,7 @@ async fn store(
         .into_iter()
         .chain(encoded.iter().map(AsRef::as_ref));
     let once = idempotency(caller, headers, parts)?;
-    // After the fingerprint, because a retry has another trace context.
+    // Added after fingerprinting, because a retry has a different trace context.
     for (mut message, encoded) in messages.into_iter().zip(&mut encoded) {
         if raw_message::add_trace_context(headers, &mut message) {
             *encoded = encode(&message);
@@ -150,7 +150,7 @@ async fn store(
         .await?)
 }
 
-/// Stores messages in a queue, and answers with their receipts.
+/// Stores messages in a queue, and responds with their receipts.
 pub async fn to_queue(
     caller: &Caller,
     queue: String,
@@ -158,7 +158,7 @@ pub async fn to_queue(
     messages: Vec<Message>,
     is_batch: bool,
 ) -> Result<Response> {
-    // To the service, no name means "by subject".
+    // The service would treat an empty name as "route by subject".
     check_queue_name("queue", &queue)?;
     let done = store(caller, queue, headers, messages).await?;
     let runs = done

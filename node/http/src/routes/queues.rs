@@ -98,7 +98,7 @@ async fn of_all_partitions(
     Ok(whole)
 }
 
-/// The subscriptions of a partitioned queue, with their sums.
+/// The subscriptions of a partitioned queue, with statistics summed over its partitions.
 pub async fn summed(
     caller: &Caller,
     name: &str,

@@ -22,7 +22,7 @@ use crate::route::{Route, routes};
 pub const ROUTES: &[Route] = routes![read];
 
 const COUNT_DEFAULT: u64 = 100;
-/// A page of the state machine may be empty, if it skipped many superseded messages.
+/// Bounds the reads per request. A read may return nothing if it skipped many superseded messages.
 const READS_MAX: usize = 128;
 
 #[derive(Deserialize)]
@@ -103,7 +103,7 @@ async fn page(caller: &Caller, queue: &str, mut start: Start, count: u64) -> Res
     let mut all = MessagePage::default();
     let mut bytes = 0;
     for _ in 0..READS_MAX {
-        // Many requests can wait here at once, each with its earlier pages.
+        // Many requests can wait here at once, so the pages read so far count against the send budget.
         let _earlier = respond::reserve(caller.service(), &caller.context, bytes)?;
         let left = count - all.messages.len() as u64;
         let part = caller

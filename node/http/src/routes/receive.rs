@@ -321,7 +321,7 @@ async fn settle_in(
     }))
 }
 
-/// Sends each partition its leases, `as_given`. Fails only if all partitions do.
+/// Sends each partition its settlements as the client wrote them. Fails only if every partition fails.
 async fn settle_by_partition(
     caller: &Caller,
     all: Vec<Settlement>,

@@ -1,4 +1,4 @@
-//! Who the caller is, and browser sessions. A session is a token in a cookie, so every node accepts it.
+//! The caller's identity, and browser sessions. A session is a token in a cookie, so every node accepts it.
 
 use axum::Json;
 use axum::http::header::SET_COOKIE;
@@ -19,7 +19,7 @@ use crate::route::{Route, routes};
 pub const ROUTES: &[Route] = routes![who_am_i, log_in, log_out];
 
 const LIFETIME_SECONDS: u64 = 12 * 60 * 60;
-/// Browsers drop a larger cookie without notice.
+/// Browsers silently drop a larger cookie.
 const COOKIE_BYTES_MAX: usize = 4000;
 
 #[derive(Serialize)]
@@ -58,14 +58,14 @@ async fn who_am_i(caller: Caller) -> Result<Json<Identity>> {
     }))
 }
 
-/// Without `Path`, it applies to `/v1` under whatever prefix a proxy adds.
+/// The session cookie has no `Path`, so it applies to `/v1` under any prefix that a proxy adds.
 fn cookie(
     caller: &Caller,
     headers: &HeaderMap,
     value: &str,
     seconds: u64,
 ) -> [(HeaderName, String); 1] {
-    // Only a proxy may have TLS.
+    // A proxy may terminate TLS in front of this node.
     let says_https = |name| {
         headers
             .get(name)

@@ -158,7 +158,7 @@ async fn in_any_partition(
             .await
     };
     match ask(wait_ms).await {
-        // A waiter moves to its own partition at its signal or timeout.
+        // An event's waiter moves to its own partition when it is signalled or times out.
         Err(problem)
             if problem.reason() == Reason::UnknownMessage && id.starts_with(EVENT_PREFIX) =>
         {
@@ -168,7 +168,7 @@ async fn in_any_partition(
     }
 }
 
-/// The partition with the latest message of the request's id. A key may have sent it to any of them.
+/// Finds the partition with the latest message that has the request's id. The message's key may have placed it in any partition.
 async fn partition_of_id(caller: &Caller, partitions: u32) -> Result<u32> {
     #[derive(Deserialize)]
     struct Found {
@@ -187,7 +187,7 @@ async fn partition_of_id(caller: &Caller, partitions: u32) -> Result<u32> {
             Err(problem) => return Err(problem),
         }
     }
-    // Without a match, partition 0 says that the id is unknown.
+    // Without a match, partition 0 reports that the id is unknown.
     Ok(latest.map_or(0, |(_, partition)| partition))
 }
 
@@ -219,7 +219,7 @@ async fn cancel_by_id(
     if let Outcome::Partitioned(partitions) = Outcome::of(done)? {
         let mut answers: Vec<(u32, Result<()>)> =
             caller.again().each(0..partitions).collect().await;
-        // Most partitions do not have the id. That is the answer only if none has it.
+        // Most partitions do not have the id. That is an error only if none has it.
         let is_absent = |(_, answer): &(u32, Result<()>)| {
             answer
                 .as_ref()

@@ -75,7 +75,7 @@ struct PartitionStats {
 }
 
 impl Subscription {
-    /// Turns the subscription of partition 0 into the start of a sum.
+    /// Starts a sum over partitions from the subscription of partition 0.
     pub fn begin_sum(&mut self) {
         self.first_position = None;
         self.last_position = 0;
@@ -85,7 +85,7 @@ impl Subscription {
         }]);
     }
 
-    /// Adds its namesake among a partition's subscriptions; `None` if the partition did not answer.
+    /// Adds a partition's subscription of the same name. `found` is `None` if the partition did not respond.
     pub fn add(&mut self, partition: u32, found: Option<&[Self]>) {
         let part = found.map(|all| all.iter().find(|one| one.name == self.name));
         let stats = part.map(|part| part.map(|it| it.stats).unwrap_or_default());

@@ -224,7 +224,7 @@ async fn transact(caller: Caller, body: MessagesBody) -> Result<Response> {
 }
 
 impl TransactRequest {
-    /// The partition that its leases send it to, unless the request has `named` one.
+    /// The partition of the request's leases, to which it must be forwarded. `None` if they have none, or the request has `named` one.
     fn elsewhere(&self, named: Option<u32>) -> Result<Option<u32>> {
         let required = self.require.iter().filter_map(|one| one.lease.as_ref());
         let mut leases = self.settle.iter().map(|one| &one.lease).chain(required);
@@ -236,8 +236,7 @@ impl TransactRequest {
         if named.is_some() {
             return Ok(None);
         }
-        // A key that all workers share would silently become one key in each partition. A reply is awaited
-        // in the partition of its request.
+        // A KV key that all workers share would silently become a separate key in each partition. Reply keys are safe, because a reply is awaited in the partition of its request.
         let is_portable = self.require.iter().all(|one| one.lease.is_some())
             && self.put.iter().all(|put| put.key.starts_with(REPLY_PREFIX))
             && self.cancel.is_empty()
@@ -319,10 +318,10 @@ fn precondition(given: Precondition) -> Result<Require> {
     })
 }
 
-/// A queue, or none for routing, with its encoded messages.
+/// A queue name, empty for routing by subject, with the encoded messages.
 type Batch = (String, Vec<Bytes>);
 
-/// Adjacent messages for one queue form a batch. Also returns the index of each batch's first message.
+/// Groups adjacent messages for the same queue into batches. Also returns the index of each batch's first message.
 fn batches(all: Vec<PublishTo>) -> Result<(Vec<Batch>, Vec<usize>)> {
     let mut batches = Vec::<Batch>::new();
     let mut first_indexes = Vec::new();

@@ -262,7 +262,7 @@ async fn update_user(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// A revocation that matches no grant would leave the user's access as it is, and report success.
+/// Rejects a revocation that matches no grant, which would otherwise report success and change nothing.
 fn check_held(info: &UserInfo, revoked: &[command::Grant]) -> Result<()> {
     let is_held = |less: &&command::Grant| {
         info.user.grants.iter().any(|held| {

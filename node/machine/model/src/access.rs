@@ -7,24 +7,24 @@ use quorate_machine::reply::Refusal;
 use crate::naive::{At, Message, Queue, Row, Sub, Together};
 
 impl Message {
-    /// When it expires.
+    /// When the message expires, if it has a TTL.
     pub fn expires_ms(&self) -> Option<u64> {
         (self.ttl_ms > 0).then(|| self.due_ms.saturating_add(self.ttl_ms))
     }
 }
 
 impl Sub {
-    /// How it orders what it hands out.
+    /// The subscription's delivery order.
     pub fn order(&self) -> Order {
         Order::try_from(self.settings.order).unwrap_or(Order::None)
     }
 
-    /// The messages that may be anything but done.
+    /// The rows after the prefix that is known to be done.
     pub fn open(&self) -> impl Iterator<Item = &Row> {
         self.rows[self.done_up_to..].iter()
     }
 
-    /// Whether it has not looked at every message.
+    /// Whether it has messages that it has not scanned yet.
     pub fn is_behind(&self) -> bool {
         self.open().any(|row| row.at == At::Unseen)
     }
@@ -50,13 +50,13 @@ impl Sub {
         )
     }
 
-    /// A message, if there is one.
+    /// The row at a position, if there is one.
     pub fn find(&self, position: u64) -> Option<&Row> {
         let index = position.checked_sub(1)?.checked_sub(self.before)?;
         self.rows.get(index as usize)
     }
 
-    /// A message that was published.
+    /// The row at a position, which must exist.
     pub fn row(&self, position: u64) -> &Row {
         &self.rows[(position - 1 - self.before) as usize]
     }
@@ -65,7 +65,7 @@ impl Sub {
         &mut self.rows[(position - 1 - self.before) as usize]
     }
 
-    /// The lease of a message that is leased.
+    /// The lease at a position, which must be leased.
     pub(crate) fn lease(&self, position: u64) -> Lease {
         let row = self.row(position);
         let At::Leased {
@@ -88,12 +88,12 @@ impl Sub {
 }
 
 impl Queue {
-    /// The position of the next message.
+    /// The position after the last message.
     pub fn next_position(&self) -> u64 {
         self.before + self.messages.len() as u64 + 1
     }
 
-    /// The position that the next message gets.
+    /// The position of the next published message. It skips ahead after a data loss.
     pub fn next_given(&self) -> u64 {
         self.next_position().max(self.numbers_from)
     }
@@ -103,13 +103,13 @@ impl Queue {
         self.before + 1..self.next_position()
     }
 
-    /// A message, if there is one.
+    /// The message at a position, if there is one.
     pub fn find(&self, position: u64) -> Option<&Message> {
         let index = position.checked_sub(1)?.checked_sub(self.before)?;
         self.messages.get(index as usize)
     }
 
-    /// A message that was published.
+    /// The message at a position, which must exist.
     pub fn message(&self, position: u64) -> &Message {
         &self.messages[(position - 1 - self.before) as usize]
     }
@@ -133,7 +133,7 @@ impl Queue {
             .map_or_else(|| self.next_position(), |batch| batch.first)
     }
 
-    /// A subscription by name, where empty means `default`.
+    /// Looks up a subscription. An empty name means `default`.
     pub(crate) fn sub(&mut self, name: &str) -> Result<&mut Sub, Refusal> {
         let name = if name.is_empty() { "default" } else { name };
         self.subs
@@ -141,7 +141,7 @@ impl Queue {
             .ok_or_else(|| Refusal::UnknownSubscription(name.into()))
     }
 
-    /// What follows from a command: batches go that nobody needs and no bound keeps.
+    /// Removes the batches that no subscription needs and retention does not keep.
     pub(crate) fn tidy(&mut self) {
         for sub in self.subs.values_mut() {
             let open = sub.done_up_to;
@@ -158,9 +158,9 @@ impl Queue {
             .collect();
     }
 
-    /// Whether somebody needs a batch, or a bound keeps it.
+    /// Whether a subscription needs a batch, or retention keeps it.
     pub(crate) fn is_needed(&self, batch: &Together) -> bool {
-        // A log does not wait for who has not looked yet.
+        // Without `until_done`, unscanned messages do not keep a batch.
         let waits = self.settings.retain.until_done;
         let is_left = |at: At| at != At::Done && (waits || at != At::Unseen);
         let is_open = |position: u64| self.subs.values().any(|sub| is_left(sub.row(position).at));

@@ -7,7 +7,7 @@ use crate::naive::Naive;
 use crate::validate::validate;
 
 impl Naive {
-    /// Notes a command that somebody in particular asked for.
+    /// Adds a command to the audit log, if it names the user who requested it.
     pub(crate) fn note_act(&mut self, command: &Command, outcome: &Outcome) {
         let (Some(by), Some(op)) = (&command.by, &command.op) else {
             return;

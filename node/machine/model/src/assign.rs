@@ -26,7 +26,7 @@ impl Queue {
 }
 
 impl Naive {
-    /// Call before a publish. Limits on ready messages leave room for what consumers would take.
+    /// Call before a publish, because limits on ready messages allow for what consumers would take at once.
     pub(crate) fn note_free_credit(&mut self) {
         for queue in self
             .queues
@@ -44,11 +44,10 @@ impl Naive {
         }
     }
 
-    /// Hands out what can be handed out, in every subscription; if the machine says that it stopped before,
-    /// only so much.
+    /// Assigns ready messages in every subscription. Where the machine reports that it stopped early, the model assigns the same number.
     pub(crate) fn assign_all(&mut self) {
         let mut given: BTreeMap<(u64, u32), u64> = BTreeMap::new();
-        // Who was left before, and is not spoken of, has to wait.
+        // A subscription that was unfinished before and has no step now assigned nothing.
         given.extend(
             self.unassigned
                 .iter()
@@ -93,7 +92,7 @@ impl Naive {
 }
 
 impl Sub {
-    /// Its consumers. One that is on standby, or has not followed it yet, has no credit.
+    /// The subscription's consumers. One that is on standby, or has not migrated after a seek or purge, has no credit.
     fn credited(&self, all: &BTreeMap<u64, Consumer>) -> Vec<Credited> {
         let own = || {
             all.iter()
@@ -134,7 +133,7 @@ impl Sub {
             return;
         }
         if self.order() == Order::Total {
-            // The one that attached first has the lowest id.
+            // The consumer that attached first has the lowest id.
             let Some(active) = consumers.first() else {
                 return;
             };
@@ -176,7 +175,7 @@ impl Sub {
         }
     }
 
-    /// The first message that the limits allow, suspects before others, and the consumer whose turn it is.
+    /// The first message that the limits allow, suspects first, and the consumer whose turn it is.
     fn next_within_limits(&self, sizes: &Sizes, consumers: &[Credited]) -> Option<(u64, u64)> {
         let allowed = self
             .on_offer()
@@ -197,7 +196,7 @@ impl Sub {
         Some((position, taker.0))
     }
 
-    /// How many more messages a consumer may have, if they are not too long.
+    /// How many more messages a consumer may take, until its byte credit runs out.
     fn free(&self, sizes: &Sizes, (consumer, credit, credit_bytes, _): Credited) -> usize {
         let held = self.held(consumer);
         let bytes: u64 = held.iter().map(|position| sizes[position]).sum();
@@ -227,8 +226,7 @@ impl Sub {
         });
     }
 
-    /// Gives a holder of keys one more message of them: the first consumer that can have one, the lowest such
-    /// message.
+    /// Gives the first eligible consumer the lowest available message of a key that it already holds.
     fn continue_a_key(
         &mut self,
         sizes: &Sizes,
@@ -261,7 +259,7 @@ impl Sub {
         false
     }
 
-    /// What could be had by whoever holds nothing of its key, the first first.
+    /// The messages that any consumer could get, by priority and then position.
     fn on_offer(&self) -> Vec<u64> {
         let mut offered = self.next_ones();
         if self.order() == Order::Key {
@@ -278,8 +276,7 @@ impl Sub {
             .any(|position| self.row(*position).is_suspect())
     }
 
-    /// The next message that goes out alone, and to whom: somebody who holds nothing, whoever attached first
-    /// before others.
+    /// The next suspect message, and an idle consumer for it. The earliest attached consumer is preferred.
     fn next_suspect(&self, sizes: &Sizes, consumers: &[Credited]) -> Option<(u64, u64)> {
         let suspect = self
             .on_offer()
@@ -295,7 +292,7 @@ impl Sub {
         Some((suspect, idle.0))
     }
 
-    /// The consumers with credit left, the one after who was served last first.
+    /// The consumers with credit left, in round-robin order after the one served last.
     fn waiting(&self, sizes: &Sizes, consumers: &[Credited]) -> Vec<Credited> {
         let mut waiting: Vec<Credited> = consumers
             .iter()
@@ -310,7 +307,7 @@ impl Sub {
         waiting
     }
 
-    /// Deals what is on offer once round the consumers with credit left.
+    /// Shares the available messages among the consumers with credit left, for one round.
     fn deal_a_round(
         &mut self,
         sizes: &Sizes,
@@ -337,7 +334,7 @@ impl Sub {
                 .min(most);
             for _ in 0..take {
                 if self.free(sizes, consumer) == 0 {
-                    break; // its bytes are used up
+                    break; // its byte credit is used up
                 }
                 self.give(offered.remove(0), consumer.0, now_ms, effects);
                 self.served_last = consumer.0;

@@ -36,7 +36,7 @@ impl Naive {
         }
     }
 
-    /// Runs a change of the catalogue, which only shard 0 makes, and not while it recovers.
+    /// Applies a catalogue change. Only shard 0 accepts them, and not while it is recovering.
     pub(crate) fn change_catalogue(
         &mut self,
         change: impl FnOnce(&mut Self) -> Outcome,

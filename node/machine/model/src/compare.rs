@@ -21,7 +21,7 @@ use crate::naive::{Known, Naive, Queue, Sub};
 use crate::namespaces::{Held, parts};
 use crate::view;
 
-/// Nothing, or what differs.
+/// `Ok`, or a description of the mismatch.
 pub type Same = Result<(), String>;
 
 /// Names a queue in the machine's reads. For a partitioned queue, the namespace includes the partition.
@@ -44,7 +44,7 @@ pub(crate) fn failed(error: impl std::fmt::Display) -> String {
     format!("a read failed: {error}")
 }
 
-/// Answers and effects of an entry, against the answers of the model and the effects that it noted.
+/// Compares an entry's responses and effects with the model's.
 pub fn answers(applied: &Applied, expected: &[Outcome], naive: &Naive) -> Same {
     naive.wrong.clone().map_or(Ok(()), Err)?;
     same("number of answers", &applied.replies.len(), &expected.len())?;
@@ -62,8 +62,7 @@ pub fn answers(applied: &Applied, expected: &[Outcome], naive: &Naive) -> Same {
     )
 }
 
-/// Takes note of what the machine has not swept yet: until then nothing should ask where storage begins. What
-/// a deleted queue left behind may be of any kind, and is the same to all: a tick comes for it at once.
+/// Records in the model which garbage the machine has not swept yet. Until the sweep, the first stored position must not be compared. Any garbage of a deleted queue makes a tick due at once, whatever its kind.
 pub fn note_sweeps(store: &impl Read, naive: &mut Naive) -> Same {
     let table = Table::Garbage as u8;
     let mut from = vec![table];
@@ -80,11 +79,10 @@ pub fn note_sweeps(store: &impl Read, naive: &mut Naive) -> Same {
             .map(u64::from_be_bytes);
         let queue = naive.queues.values_mut().find(|queue| Some(queue.id) == id);
         match (key[1], queue) {
-            // Who had not followed, not ended, or not got everything, may have left by itself.
+            // A consumer that still had to migrate, end or be assigned messages may have detached meanwhile.
             (1 | 2 | 8 | 9 | 10 | 14..=16, _) | (_, None) => naive.unswept = true,
             (3..=6 | 12 | 13, Some(queue)) => queue.is_unswept = true,
-            // A subscription that is behind, a consumer that leaves, and what is not handed out yet the model
-            // knows of itself.
+            // The model itself tracks unfinished scans, detaches and assignments.
             (_, Some(_)) => {}
         }
         from = [&key[..], &[0]].concat();
@@ -92,7 +90,7 @@ pub fn note_sweeps(store: &impl Read, naive: &mut Naive) -> Same {
     Ok(())
 }
 
-/// When the next tick is due.
+/// Compares when the next tick is due.
 pub fn deadline(applied: &Applied, naive: &Naive) -> Same {
     let given = applied.next_deadline_ms;
     let expected = view::next_deadline(naive);
@@ -123,8 +121,7 @@ pub fn deadline(applied: &Applied, naive: &Naive) -> Same {
             )),
         };
     }
-    // What is stored for longer than it is needed may be swept at once, and may have to expire until then.
-    // And a tick may look for what is too old when that has left for another reason.
+    // The machine's deadline may be earlier. Unswept messages can be due for a sweep or for expiry, and a retention timer can outlive a batch that was removed for another reason.
     let has_other_bounds = |queue: &Queue| {
         let Retain {
             for_ms,
@@ -147,7 +144,7 @@ pub fn deadline(applied: &Applied, naive: &Naive) -> Same {
     same("next deadline", &given, &expected)
 }
 
-/// What is sent out for a lease is what was published.
+/// Checks that each new lease delivers the messages that were published.
 pub fn sent(store: &impl Read, applied: &Applied, naive: &Naive) -> Same {
     for effect in &applied.effects {
         let Effect::Assigned { lease, .. } = effect else {
@@ -178,7 +175,7 @@ pub fn sent(store: &impl Read, applied: &Applied, naive: &Naive) -> Same {
     Ok(())
 }
 
-/// Every read there is, over the whole state.
+/// Compares the results of every read, over the whole state.
 pub fn reads(store: &impl Read, naive: &Naive) -> Same {
     same("time", &read::now_ms(store).map_err(failed)?, &naive.now_ms)?;
     same(
@@ -259,7 +256,7 @@ pub fn reads(store: &impl Read, naive: &Naive) -> Same {
     same("consumers", &listed, &expected)
 }
 
-/// A subscription's options, and the status of each id that it has met.
+/// Compares a subscription's options, and the status of each of its message ids.
 fn statuses(
     store: &impl Read,
     naive: &Naive,
@@ -279,7 +276,7 @@ fn statuses(
         .map(|row| &*row.id)
         .filter(|id| !id.is_empty())
         .collect();
-    // What is not scanned yet may turn out to be gone.
+    // An unscanned message may turn out to be deleted.
     for id in ids.into_iter().filter(|_| !sub.is_behind()) {
         let found = read::status(store, namespace, (name, sub_name), id).map_err(failed)?;
         same(
@@ -291,7 +288,7 @@ fn statuses(
     Ok(())
 }
 
-/// The record of acts, in pages, and from a time on.
+/// Compares the audit log, read in pages and from a start time.
 fn acts(store: &impl Read, naive: &Naive) -> Same {
     let since_ms = naive
         .acts
@@ -319,7 +316,7 @@ fn acts(store: &impl Read, naive: &Naive) -> Same {
     Ok(())
 }
 
-/// The users, in pages and by what commands are held against.
+/// Compares the users, the revisions that commands are checked against, and the catalogue.
 fn users(store: &impl Read, naive: &Naive) -> Same {
     let mut found: Vec<UserInfo> = Vec::new();
     let mut after: String = String::new();
@@ -365,7 +362,7 @@ fn users(store: &impl Read, naive: &Naive) -> Same {
     )
 }
 
-/// The namespaces in pages, each with what is in it.
+/// Compares the namespaces and their contents.
 fn namespaces(store: &impl Read, naive: &Naive) -> Same {
     let mut found: Vec<NamespaceInfo> = Vec::new();
     let mut after: String = String::new();
@@ -423,7 +420,7 @@ fn namespaces(store: &impl Read, naive: &Naive) -> Same {
     Ok(())
 }
 
-/// The KV of a namespace, in pages and key by key.
+/// Compares a namespace's KV, read in pages and key by key.
 fn state(store: &impl Read, naive: &Naive, namespace: &str) -> Same {
     let expected: Vec<KvEntry> = naive
         .kv
@@ -461,7 +458,7 @@ fn state(store: &impl Read, naive: &Naive, namespace: &str) -> Same {
     )
 }
 
-/// What each consumer of a subscription holds, in the order in which it got it.
+/// Compares the leases of each consumer of a subscription, in token order.
 fn held(store: &impl Read, naive: &Naive, sub: &Sub) -> Same {
     for consumer in naive
         .consumers
@@ -486,7 +483,7 @@ fn held(store: &impl Read, naive: &Naive, sub: &Sub) -> Same {
     Ok(())
 }
 
-/// Who takes messages from a subscription, and how many each holds.
+/// Compares a subscription's consumers, and how many messages each holds.
 fn attached(
     store: &impl Read,
     naive: &Naive,
@@ -595,7 +592,7 @@ fn subs(
     same(&format!("subscriptions of {name}"), &listed, &expected)
 }
 
-/// What the trace says of some messages, in each subscription that is still there.
+/// Compares the traces of a sample of messages, in each existing subscription.
 fn traces(store: &impl Read, QueueName { namespace, name }: QueueName<'_>, queue: &Queue) -> Same {
     let trace_bytes = queue.settings.trace_bytes;
     let step = queue.messages.len() / 5 + 1;
@@ -635,7 +632,7 @@ fn traces(store: &impl Read, QueueName { namespace, name }: QueueName<'_>, queue
                 .iter()
                 .filter(|one| one.position == position && trace_bytes > 0);
             let mut expected: Vec<Event> = all.cloned().collect();
-            // The oldest went if there was not enough room.
+            // A small trace may have dropped its oldest events.
             if trace_bytes < TRACE_BYTES_MAX {
                 expected.drain(..expected.len().saturating_sub(found.len()));
             }
@@ -649,7 +646,7 @@ fn traces(store: &impl Read, QueueName { namespace, name }: QueueName<'_>, queue
     Ok(())
 }
 
-/// What a queue stores, and what is missing of it, from the first position on.
+/// Compares a queue's stored and missing messages, from the first position on.
 fn log(store: &impl Read, QueueName { namespace, name }: QueueName<'_>, queue: &Queue) -> Same {
     if queue.is_unswept {
         return Ok(());
@@ -688,7 +685,7 @@ fn log(store: &impl Read, QueueName { namespace, name }: QueueName<'_>, queue: &
         .map(|(position, row)| (position, row.published_at_ms, row.due_ms, row.bytes.clone()))
         .collect();
     same(&format!("what {name} stores"), &found, &expected)?;
-    // Of what was superseded it is not said why it left: with others for their age, or before that.
+    // A superseded message may or may not be reported as missing, depending on whether its batch aged out first.
     let is_superseded =
         |position: &u64| queue.positions().contains(position) && queue.is_superseded(*position);
     missing.retain(|position| !is_superseded(position));
@@ -706,7 +703,7 @@ fn peeks(
     sub: &Sub,
     state: Option<State>,
 ) -> Same {
-    // In pages, to try their seams too.
+    // Small pages also test the page boundaries.
     let mut found: Vec<Peeked> = Vec::new();
     let mut from: u64 = 0;
     loop {

@@ -18,7 +18,7 @@ const KEY: &str = "quorate-routing-key";
 const EXCHANGE: &str = "quorate-exchange";
 
 impl naive::Message {
-    /// Only a history that the cluster wrote counts.
+    /// The message's content, without any death history that the cluster did not write.
     pub(crate) fn with_history(&self) -> Message {
         let mut content = self.content.clone();
         content
@@ -28,7 +28,7 @@ impl naive::Message {
     }
 }
 
-/// Removes the headers of a name, and returns their values.
+/// Removes the headers with this name, and returns their values.
 fn take(message: &mut Message, name: &str) -> Vec<String> {
     let taken = message.headers.extract_if(.., |header| header.name == name);
     taken
@@ -36,7 +36,7 @@ fn take(message: &mut Message, name: &str) -> Vec<String> {
         .collect()
 }
 
-/// The queues of the deaths since the last rejection.
+/// The queues in which the message was dead-lettered since its last rejection.
 fn unrejected(deaths: &[String]) -> Vec<&str> {
     let recent = deaths
         .iter()
@@ -44,7 +44,7 @@ fn unrejected(deaths: &[String]) -> Vec<&str> {
     recent.filter_map(|death| death.lines().next()).collect()
 }
 
-/// The routing keys of a dead letter, and the values of these headers.
+/// A dead letter's routing class: its routing keys, and the values of these headers.
 pub(crate) fn class_of(copy: &Message, names: &[String]) -> String {
     let values = |name: &String| {
         let own = Vec::from_iter(
@@ -65,7 +65,7 @@ pub(crate) fn class_of(copy: &Message, names: &[String]) -> String {
 }
 
 impl Naive {
-    /// The copy with its history, and the queues that it must not return to.
+    /// Builds the dead letter with its updated history. Also returns the queues that it must not return to.
     fn dead_copy(
         &self,
         one: &Unsent,
@@ -229,7 +229,7 @@ impl Naive {
         result
     }
 
-    /// The coarsest class, after its own, in which dead letters like this one wait.
+    /// The coarsest class that is finer than the dead letter's own and already has an outbox.
     pub(crate) fn waiting_class(&self, one: &Unsent, copy: &Message) -> Option<String> {
         let names = &self
             .queues
@@ -251,7 +251,7 @@ impl Naive {
         finer.pop()
     }
 
-    /// A dead letter waits with its class, unless the cause blocks every class.
+    /// Decides whether a dead letter must wait. It waits with its class, unless the cause blocks every class.
     fn must_wait(&mut self, one: &Unsent, copy: &Message, why: Blocked) -> Option<Sent> {
         let namespace = parts(&one.to).0;
         let name = copy.exchange().to_string();

@@ -2,25 +2,25 @@
 
 use quorate_machine::tables::EventKind;
 
-/// Something that became of a message.
+/// An event in a message's trace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// Of the message.
+    /// The message's position.
     pub position: u64,
-    /// What.
+    /// What happened.
     pub kind: EventKind,
-    /// Who held it then; 0: nobody.
+    /// The consumer that held the message; 0 if none.
     pub consumer: u64,
-    /// Of that lease.
+    /// The lease's token.
     pub token: u64,
-    /// The number of that attempt.
+    /// The attempt number.
     pub attempt: u32,
-    /// Why it failed, if that was said.
+    /// The failure reason, if one was given.
     pub reason: String,
 }
 
 impl Event {
-    /// One that is about no lease.
+    /// An event that involves no lease.
     pub(crate) fn of_nobody(position: u64, kind: EventKind) -> Self {
         Self {
             position,

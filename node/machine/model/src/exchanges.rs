@@ -282,7 +282,7 @@ impl Naive {
         )
     }
 
-    /// The same for a dead-letter or alternate exchange.
+    /// Like `may_pass`, for a dead-letter or alternate exchange.
     pub(crate) fn topology_may_pass(
         &self,
         owner: u64,
@@ -298,7 +298,7 @@ impl Naive {
         ) && self.topology_may(owner, namespace, &[Permission::Publish], to)
     }
 
-    /// A message with the delay that its exchange gives it.
+    /// Applies the `x-delay` header, if the message's exchange supports delays.
     pub(crate) fn delayed(&mut self, namespace: &str, message: Message) -> Message {
         let delays = self
             .topology(namespace)
@@ -325,7 +325,7 @@ impl Naive {
         }
     }
 
-    /// The headers that the bindings on the way of a message look at.
+    /// The header names that the bindings on a message's path match on.
     pub(crate) fn named_headers(&self, namespace: &str, message: &Message) -> BTreeSet<String> {
         self.walk(namespace, message, false).1
     }
@@ -340,7 +340,7 @@ impl Naive {
         self.walk(namespace, message, checks_owners).0
     }
 
-    /// The same, and the headers that the bindings of the exchanges on the way look at.
+    /// Routes a message. Returns the queues reached, and the header names that bindings on the path match on.
     fn walk(
         &self,
         namespace: &str,
@@ -359,7 +359,7 @@ impl Naive {
         if message.exchange().is_empty() {
             queues.extend(message.routing_keys().iter().map(ToString::to_string));
         }
-        // No path is longer than there are exchanges.
+        // A path has at most as many hops as there are exchanges.
         for (name, (exchange, owners)) in topology
             .exchanges
             .iter()
@@ -409,7 +409,7 @@ impl Naive {
         (queues, named)
     }
 
-    /// Fits messages to a queue, and publishes them.
+    /// Adapts messages to a queue's settings, and publishes them.
     pub(crate) fn deliver(
         &mut self,
         namespace: &str,
@@ -446,7 +446,7 @@ impl Naive {
         self.publish_to(namespace, name, &messages, 0)
     }
 
-    /// The indexes, from `first` on, of the messages that a stopped binding would miss, if that is tolerated.
+    /// The indexes, counted from `first`, of the messages that a stopped binding would have routed. Fails unless the command tolerates rejections.
     fn missed(
         &self,
         command: &Transact,
@@ -519,7 +519,7 @@ impl Naive {
             }
         }
         let tolerates = command.tolerance() == Tolerance::Rejected;
-        // Partitioned queues go first and are never deferred: the reply has to name what is in transit.
+        // Partitioned queues go first and are never deferred, because the response must report what is in transit.
         let is_plain =
             |own: &Self, queue: &str| own.queues[&path(namespace, queue)].partitioning.is_none();
         let mut queues = Vec::from_iter(queues);

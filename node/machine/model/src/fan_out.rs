@@ -15,12 +15,12 @@ use crate::namespaces::{parts, path};
 use crate::partitions::Source;
 
 impl Unsent {
-    /// Whether it is of a client's publish, and no dead letter.
+    /// Whether it comes from a client's publish rather than a dead letter.
     pub(crate) fn is_published(&self) -> bool {
         self.routed.is_some() && self.dead_letter.is_none()
     }
 
-    /// The same source, with routed messages for a queue.
+    /// A pending copy from the same source, with messages already routed to a queue.
     pub(crate) fn routed_to(&self, queue: &str, messages: &[Message]) -> Self {
         Self {
             routed: Some((messages.to_vec(), queue.into())),
@@ -42,12 +42,12 @@ impl Naive {
         }
     }
 
-    /// Whether a message that reaches so many queues is stored apart from the others of its batch.
+    /// Whether a message that reaches this many queues is stored separately from the rest of its batch.
     pub(crate) fn is_shared(&self, message: &Message, queues: usize) -> bool {
         self.has_outboxes && queues > 1 && message.body.len() >= SHARED_BYTES_MIN
     }
 
-    /// Leaves published messages for a queue to later entries.
+    /// Defers a publish to a queue until later entries.
     pub(crate) fn defer(
         &mut self,
         namespace: &str,
@@ -87,7 +87,7 @@ impl Naive {
         Ok(())
     }
 
-    /// A later batch of a transaction must not overtake what it has deferred.
+    /// Rejects a later batch of a transaction that would overtake a deferred one.
     pub(crate) fn unless_deferred(&self, namespace: &str, queue: &str) -> Result<(), Refusal> {
         let what = "subscriptions that the publishes of a transaction reach";
         match self.deferred.contains(&path(namespace, queue)) {
@@ -99,7 +99,7 @@ impl Naive {
         }
     }
 
-    /// Tries a pending copy that is routed already.
+    /// Retries a pending copy that is already routed.
     pub(crate) fn resume(&mut self, one: &Unsent) -> Sent {
         let (messages, name) = one.routed.clone().expect("it is routed");
         let found = self
@@ -200,7 +200,7 @@ impl Naive {
         }
     }
 
-    /// Gives a dead letter to a queue, in an entry before version 6.
+    /// Stores a dead letter in a queue, in an entry before version 6.
     pub(crate) fn store_or_drop(&mut self, one: &Unsent, name: &str, copy: &Message) -> Sent {
         self.store(one, 0, name, std::slice::from_ref(copy))
     }

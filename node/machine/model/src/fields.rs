@@ -62,7 +62,7 @@ pub(crate) fn settings(given: &Settings) -> Result<Settings, Refusal> {
     )?;
     let first = given.backoff_first_ms;
     let last = given.backoff_last_ms;
-    // A default gives way to the bound that was given.
+    // The default is adjusted so that it never conflicts with an explicit bound.
     let first_default = match last {
         0 => BACKOFF_FIRST_MS_DEFAULT,
         last => BACKOFF_FIRST_MS_DEFAULT.min(last),
@@ -170,7 +170,7 @@ fn when_full(field: &'static str, given: i32, has_limit: bool) -> Result<OnFull,
     Ok(if is_default { OnFull::Reject } else { given })
 }
 
-/// The filter that is meant: one without a condition is none.
+/// Validates a filter. One without conditions becomes `None`.
 pub(crate) fn filter(given: Option<&Filter>) -> Result<Option<Filter>, Refusal> {
     let Some(filter) = given else { return Ok(None) };
     let is_fine = filter.subject.len() <= SUBJECT_BYTES_MAX
@@ -183,7 +183,7 @@ pub(crate) fn filter(given: Option<&Filter>) -> Result<Option<Filter>, Refusal> 
     Ok(has_a_condition.then(|| filter.clone()))
 }
 
-/// The revision that a command changes, against the one that there is.
+/// Checks a command's expected revision. 0 matches any.
 pub(crate) fn revision(given: u64, current: u64) -> Result<(), Refusal> {
     if given == 0 || given == current {
         Ok(())
@@ -209,7 +209,7 @@ pub(crate) fn selector(given: &Selector) -> Result<Selector, Refusal> {
     })
 }
 
-/// The session's time to live.
+/// Validates the command, and returns the session's TTL.
 pub(crate) fn open(command: &OpenProducer) -> Result<u64, Refusal> {
     require(
         (1..=PRODUCER_NAME_BYTES_MAX).contains(&command.session.len()),
@@ -237,7 +237,7 @@ pub(crate) fn routes(routes: &[String]) -> Result<(), Refusal> {
     )
 }
 
-/// A transaction's number in its session.
+/// Validates a transaction's sequence number in its session.
 pub(crate) fn seq(given: u64, acked: u64) -> Result<(), Refusal> {
     if given <= acked {
         return Err(Refusal::ReceiptForgotten { given, acked });
@@ -251,7 +251,7 @@ pub(crate) fn seq(given: u64, acked: u64) -> Result<(), Refusal> {
     }
 }
 
-/// How much there is in a transaction.
+/// Validates a transaction's size.
 pub(crate) fn transaction(given: &Transact) -> Result<(), Refusal> {
     let most = TRANSACTION_PARTS_MAX;
     let held = given.require.iter().map(|one| match &one.condition {
@@ -298,7 +298,7 @@ pub(crate) fn put(put: &Put) -> Result<(), Refusal> {
     )
 }
 
-/// Messages back to back, with their lengths.
+/// Validates concatenated messages against their lengths.
 pub(crate) fn messages(lengths: &[u32], messages: &[u8]) -> Result<(), Refusal> {
     require(!lengths.is_empty(), "messages")?;
     require(
@@ -311,7 +311,7 @@ pub(crate) fn credit(credit: u32) -> Result<(), Refusal> {
     require(credit <= CREDIT_MAX, "credit")
 }
 
-/// The session's timeout, and the bytes that it may hold.
+/// Validates the command, and returns the session timeout and the byte credit.
 pub(crate) fn attach(command: &Attach) -> Result<(u64, u64), Refusal> {
     require(command.session.len() == SESSION_NAME_BYTES, "session")?;
     require(command.name.len() <= CONSUMER_LABEL_BYTES_MAX, "name")?;
@@ -333,7 +333,7 @@ pub(crate) fn attach(command: &Attach) -> Result<(u64, u64), Refusal> {
     Ok((timeout_ms, bytes))
 }
 
-/// A range of a settle that gave these reasons.
+/// Validates a settle range against the command's list of reasons.
 pub(crate) fn range(range: &SettleRange, reasons: &[String]) -> Result<(), Refusal> {
     let outcome = Outcome::try_from(range.outcome).unwrap_or(Outcome::Unspecified);
     let count = u64::from(range.count);
@@ -355,7 +355,7 @@ pub(crate) fn range(range: &SettleRange, reasons: &[String]) -> Result<(), Refus
     let too_short = outcome == Outcome::Extend && (1..LEASE_MS_MIN).contains(&range.delay_ms);
     require(range.delay_ms <= longest_ms && !too_short, "delay_ms")?;
     if range.reason == 0 || !matches!(outcome, Outcome::Retry | Outcome::Park) {
-        return Ok(()); // it means nothing
+        return Ok(()); // the reason is absent or ignored
     }
     let reason = reasons.get(range.reason as usize - 1);
     require(reason.is_some(), "reason")

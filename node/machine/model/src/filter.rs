@@ -11,7 +11,7 @@ fn tokens(text: &str) -> Vec<&str> {
     }
 }
 
-/// Whether a subject's pattern is made as it should be.
+/// Whether a subject pattern is well formed.
 pub(crate) fn is_pattern(pattern: &str) -> bool {
     let tokens = tokens(pattern);
     let is_token = |at: usize| match tokens[at] {
@@ -35,7 +35,7 @@ fn matches(pattern: &[&str], subject: &[&str]) -> bool {
     }
 }
 
-/// Whether a route takes a subject.
+/// Whether a route's pattern matches a subject.
 pub(crate) fn is_route(pattern: &str, subject: &str) -> bool {
     matches(&tokens(pattern), &tokens(subject))
 }

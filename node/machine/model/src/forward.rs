@@ -15,14 +15,14 @@ use crate::naive::{Message, Naive, Queue, Sub, take_first};
 use crate::namespaces::{parts, path};
 use crate::partitions::{Placing, Source};
 
-/// From so many queues a message is forwarded, one after the other.
+/// The most queues that a message is forwarded through.
 const THROUGH_MAX: usize = 8;
 
 /// The result of one attempt to copy a message.
 #[derive(Clone, PartialEq)]
 pub(crate) enum Sent {
     Stored,
-    /// Each of its queues gets it from an outbox.
+    /// The copy was moved to the outboxes of its target queues.
     HandedOn,
     Blocked(Blocked),
     /// It has to wait with the other copies of this class.
@@ -41,7 +41,7 @@ impl Sent {
     }
 }
 
-/// Whether a subscription of a queue can have such rules.
+/// Validates the forward rules of one of this queue's subscriptions.
 pub(crate) fn check(rules: &Forward, queue: &str) -> Result<(), Refusal> {
     require(
         rules.queues().all(|to| is_queue_name(to) && to != queue),
@@ -50,7 +50,7 @@ pub(crate) fn check(rules: &Forward, queue: &str) -> Result<(), Refusal> {
 }
 
 impl Sub {
-    /// A message is given up, and is as it was when that happened.
+    /// Records that a message triggered a forward rule or dead-lettering, with its state at that moment.
     pub(crate) fn give_up(&mut self, position: u64, on: ForwardOn) {
         if self.forward.to(on).is_empty() && !self.dead_letters {
             return;
@@ -81,7 +81,7 @@ impl Sub {
     }
 }
 
-/// The copy of a message for another queue; none if it came from there.
+/// Builds the forwarded copy of a message. `None` if it would loop, or has passed through too many queues.
 fn copy(
     stored: &Message,
     mut said: Vec<Header>,
@@ -141,9 +141,9 @@ fn copy(
 }
 
 impl Naive {
-    /// Refuses rules that name a queue which is not there.
+    /// Rejects rules that name a missing queue.
     pub(crate) fn find_forward(&self, namespace: &str, rules: &Forward) -> Result<(), Refusal> {
-        // Only partition 0 has all queues, so the others take its word.
+        // Only partition 0 has all queues, so the others trust its check.
         let mut targets = rules
             .queues()
             .filter(|_| self.transit.placing != Placing::Arrived);
@@ -153,7 +153,7 @@ impl Naive {
         }
     }
 
-    /// After a command, or a copy: what was given up because of it is to be forwarded.
+    /// Turns the messages that a command or a forward just gave up on into pending copies.
     pub(crate) fn note_given_up(&mut self) {
         for (place, queue) in &mut self.queues {
             let namespace = parts(place).0;
@@ -205,7 +205,7 @@ impl Naive {
         }
     }
 
-    /// After the commands of an entry: as many copies are published as the machine says, or all.
+    /// After an entry's commands, forwards as many copies as the machine reports, or all without a report.
     pub(crate) fn forward_all(&mut self) {
         self.line_up();
         self.forwarded.clear();
@@ -246,7 +246,7 @@ impl Naive {
         self.apply_pressure(true);
     }
 
-    /// What was given up together is forwarded in an order of its own, behind what waits.
+    /// Sorts the new pending copies, and appends them to the forwarding queue.
     fn line_up(&mut self) {
         let mut given_up = std::mem::take(&mut self.given_up);
         given_up.sort_by_key(|one| (one.from, one.position));

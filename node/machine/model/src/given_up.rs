@@ -3,40 +3,40 @@
 use quorate_machine::command::ForwardOn;
 use quorate_machine::message::{self, Header};
 
-/// What a subscription gave up.
+/// A message that triggered a forward rule or dead-lettering.
 #[derive(Clone, Debug)]
 pub struct GivenUp {
     pub(crate) position: u64,
     pub(crate) on: ForwardOn,
-    /// What the headers of a copy say about that.
+    /// The `forwarded-*` headers for its copy.
     pub(crate) said: Vec<Header>,
 }
 
-/// A message of which a copy is to be published.
+/// A pending copy of a message.
 #[derive(Clone, Debug)]
 pub struct Unsent {
-    /// Of the subscription, and why.
+    /// The source's queue id and subscription number, and the trigger.
     pub(crate) from: (u64, u32, ForwardOn),
     pub(crate) position: u64,
-    /// Name of the queue that gets it, with its namespace.
+    /// The path of the target queue.
     pub(crate) to: String,
     /// Id of that namespace.
     pub(crate) namespace: u32,
     /// The owners of the rule.
     pub(crate) owners: Vec<u64>,
-    /// Name of the queue that it comes from.
+    /// The name of the source queue.
     pub(crate) source: String,
-    /// Name of the subscription whose rule it is; empty for a dead-letter exchange.
+    /// The name of the subscription with the rule; empty for a dead-letter exchange.
     pub(crate) subscription: String,
     /// Size of the original.
     pub(crate) bytes: u64,
-    /// What an exchange has routed already, and a queue that lacks it.
+    /// Messages that an exchange has already routed, and the queue that still needs them.
     pub(crate) routed: Option<(Vec<message::Message>, String)>,
-    /// That queue could not accept it at the first attempt.
+    /// The target queue, if it could not accept the copy at the first attempt.
     pub(crate) only: Option<String>,
     /// Some of the routed messages have a shared body.
     pub(crate) singly: bool,
-    /// It was set aside with the copies that route alike, or with those that a queue finds unsuitable.
+    /// Its class, if it was set aside with copies that route alike, or that a queue finds unsuitable.
     pub(crate) class: Option<String>,
     /// It has been pending for lack of a route.
     pub(crate) has_waited: bool,
@@ -44,10 +44,10 @@ pub struct Unsent {
     pub(crate) is_stopped: bool,
     /// Its source was purged while it was pending.
     pub(crate) is_purged: bool,
-    /// What it gets, unless the message came from there.
+    /// The message to publish; `None` if forwarding would loop.
     pub(crate) copy: Option<message::Message>,
-    /// What it gets instead from an entry of format version 1.
+    /// Replaces `copy` in an entry of format version 1.
     pub(crate) first_version_copy: Option<message::Message>,
-    /// It goes to this exchange instead, and `copy` is the message with its history.
+    /// The dead-letter exchange, if that is the target. `copy` is then the message with its history.
     pub(crate) dead_letter: Option<quorate_machine::command::DeadLetter>,
 }

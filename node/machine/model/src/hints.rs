@@ -1,4 +1,4 @@
-//! What the model takes from the machine's answers, because it counts neither rows nor stored bytes.
+//! Facts that the model takes from the machine's responses, because it counts neither rows nor stored bytes.
 
 use quorate_machine::Applied;
 use quorate_machine::command::{Batch, Op};
@@ -7,12 +7,12 @@ use quorate_machine::work::Step;
 
 use crate::naive::Naive;
 
-/// Why the machine did less of a command than it could have.
+/// Why the machine applied only part of a command, or none of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Hint {
-    /// The namespace's quota on bytes refused it.
+    /// The namespace's byte quota rejected the command.
     OverQuota,
-    /// That quota refused the relayed message with this number.
+    /// The byte quota rejected the relayed message with this number.
     OverQuotaAt(u64),
     /// The entry had no budget for relayed messages from this number on, if there were any.
     RelayedUpTo(u64),
@@ -22,12 +22,12 @@ pub(crate) enum Hint {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Hints {
     steps: Vec<Step>,
-    /// By command, with its rolled-back steps. Empty if none has either.
+    /// Each command's hint and rolled-back steps. Empty if no command has either.
     commands: Vec<(Option<Hint>, Vec<Step>)>,
 }
 
 impl Hints {
-    /// Those of an entry that the machine has applied.
+    /// Extracts the hints from an entry that the machine has applied.
     pub fn of(applied: &Applied) -> Self {
         let is_quota =
             |refusal: &Refusal| matches!(refusal, Refusal::QuotaReached { what: "bytes", .. });
@@ -58,13 +58,13 @@ impl Hints {
 }
 
 impl Naive {
-    /// [`Naive::follow`], for an entry that may have relays or reach a quota on bytes.
+    /// Like [`Naive::follow`], for an entry that may have relays or reach a byte quota.
     pub fn follow_with(&mut self, entry: &Batch, hints: &Hints) -> Vec<Outcome> {
         self.hints = hints.commands.iter().cloned().collect();
         self.follow(entry, &hints.steps)
     }
 
-    /// Believes that a command has reached the quota on bytes, if it stores any and there is such a quota.
+    /// Accepts the machine's report of a reached byte quota, provided that the command stores data and the namespace has such a quota.
     pub(crate) fn check_bytes(&self, op: &Op) -> Result<(), Refusal> {
         match op {
             _ if self.hint != Some(Hint::OverQuota) => Ok(()),

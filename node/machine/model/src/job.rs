@@ -3,24 +3,23 @@
 use bytes::Bytes;
 use quorate_machine::command::{Action, Selector};
 
-/// A redrive or discard that is not through.
+/// An unfinished redrive or discard.
 #[derive(Clone, Debug)]
 pub struct Job {
     /// Id of its queue.
     pub queue: u64,
     /// Number of its subscription.
     pub sub: u32,
-    /// What becomes of the messages.
+    /// Whether it redrives or discards.
     pub action: Action,
-    /// Which they are.
+    /// Selects the messages.
     pub selector: Selector,
-    /// It concerns nothing from there on.
+    /// The position after the last one that the job covers.
     pub end: u64,
-    /// It has been through everything before that which was parked by itself.
+    /// All individually parked messages before this position have been processed.
     pub next: u64,
-    /// When it goes on.
+    /// When the job continues.
     pub due_ms: u64,
-    /// Of the keys that were parked when it began, those that it has not been through. It may have passed by
-    /// others before they were.
+    /// The unprocessed keys among those that were parked when the job began. Keys that were parked later may have been skipped.
     pub keys: Vec<Bytes>,
 }

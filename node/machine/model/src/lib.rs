@@ -9,7 +9,7 @@
 //! Limits that only bound the machine's work are not modelled: deadlines, rows and parcels per entry; the
 //! number of queues, producers and consumers; messages scanned and batches removed per entry; dropped
 //! forwards before version 6; and the conversion of a large or rate-limited unpark into a job. Stored bytes
-//! are not counted, so the model believes a refusal for that quota ([`hints`]).
+//! are not counted, so the model trusts the machine's rejections for that quota ([`hints`]).
 //!
 //! [`naive::Naive`] models one shard, with its [`partitions`]. It does not know how partition 0 regains lost
 //! definitions. Log queues have their own model, in the machine's `tests/suite/logs/model.rs`.

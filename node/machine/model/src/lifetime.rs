@@ -16,7 +16,7 @@ pub struct Declared {
     pub options: QueueOptions,
     /// The users who declared it, the latest first.
     pub owners: Vec<u64>,
-    /// When it expires, unless it is used before.
+    /// When the queue expires unless it is used again.
     pub expires_at_ms: Option<u64>,
 }
 
@@ -31,7 +31,7 @@ impl Declared {
             && strategies.all(|label| label.value == "at-most-once")
     }
 
-    /// Whether its argument, or else its policy, says to park rejected messages.
+    /// Whether the queue's argument, or else its policy, says to park rejected messages.
     pub(crate) fn parks_rejects(&self) -> bool {
         let find = |name| self.options.labels.iter().find(|label| label.name == name);
         let said = find("x-quorate-on-reject").or_else(|| find("amqp.policy.x-quorate-on-reject"));

@@ -122,7 +122,7 @@ impl Naive {
         Ok(Reply::Done)
     }
 
-    /// Ends the wait of the empty buckets that are due: of the one that a step names, or of all.
+    /// Refills the empty buckets that are due: the one that a step names, or all of them.
     pub(crate) fn refill(&mut self, step: Option<Step>) {
         for sub in self
             .queues

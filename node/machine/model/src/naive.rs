@@ -19,7 +19,7 @@ use crate::given_up::{GivenUp, Unsent};
 use crate::job::Job;
 pub use crate::producer::Producer;
 
-/// Where a message stands in a subscription.
+/// A message's state in a subscription.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum At {
     /// It is not due yet.
@@ -28,7 +28,7 @@ pub enum At {
     Ready,
     /// A consumer holds it.
     Leased {
-        /// Which.
+        /// The consumer's id.
         consumer: u64,
         /// The lease's token.
         token: u64,
@@ -40,59 +40,59 @@ pub enum At {
         /// When it is ready again.
         at_ms: u64,
     },
-    /// It was parked itself, not with its key.
+    /// It was parked individually, not because of its key.
     Parked {
-        /// It keeps its place, and what is behind it in its domain waits.
+        /// It keeps its place, and blocks the later messages of its ordering domain.
         blocks: bool,
     },
-    /// It is gone.
+    /// It needs no further delivery.
     Done,
-    /// It was not looked at yet; neither was what comes after it.
+    /// Neither it nor any later message has been scanned yet.
     Unseen,
 }
 
-/// A message, until its queue is deleted.
+/// A message. The model keeps it until its queue is deleted.
 #[derive(Clone, Debug)]
 pub struct Message {
     /// When it was published.
     pub published_at_ms: u64,
-    /// As it was encoded by the publisher.
+    /// The message as the publisher encoded it.
     pub bytes: Bytes,
-    /// What the bytes say.
+    /// The decoded message.
     pub content: message::Message,
     /// When it is due.
     pub due_ms: u64,
-    /// How long after that it expires: its own word, or the queue's when it was published. 0: never.
+    /// The TTL, counted from `due_ms`: the message's own, or else the queue's at the time of the publish. 0 means none.
     pub ttl_ms: u64,
-    /// No tick has passed over its expiry yet.
+    /// No tick has processed its expiry yet.
     pub expiry_is_ahead: bool,
-    /// It was never published: its position may have been that of a message which was lost.
+    /// A placeholder for a position that a lost message may have had.
     pub is_lost: bool,
     /// A forward rule published it, in an entry of version 2 or later.
     pub was_forwarded: bool,
-    /// What it counts against a limit on ready bytes: its body, if the queue had that limit when it came.
+    /// What it counts against a limit on ready bytes: its body size, if the queue had that limit at the time of the publish.
     pub limited_bytes: u64,
 }
 
-/// What positions and tokens of a name go on from.
+/// The last position and token used under a queue name. A new queue with that name continues from them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Ends {
-    /// The last position that there was.
+    /// The last position used.
     pub position: u64,
-    /// The last token that there was.
+    /// The last token issued.
     pub token: u64,
 }
 
-/// Messages that were published together, and are stored together.
+/// A batch of messages that were published and stored together.
 #[derive(Clone, Debug)]
 pub struct Together {
-    /// Position of the first.
+    /// The first position.
     pub first: u64,
     /// Position after the last.
     pub end: u64,
     /// When they were published.
     pub published_at_ms: u64,
-    /// They were found to be beyond the queue's bounds of age, size or number.
+    /// The batch was found to exceed the queue's retention limits on age, size or count.
     pub is_past: bool,
 }
 
@@ -109,25 +109,25 @@ pub struct Row {
     pub due_ms: u64,
     /// When it expires.
     pub expires_ms: Option<u64>,
-    /// Where it stands.
+    /// Its delivery state.
     pub at: At,
     /// Failures so far, plus one.
     pub attempt: u32,
-    /// Consumers that died with it in hand, one after the other.
+    /// How many consecutive consumers died while holding it.
     pub deaths: u32,
     /// How often it was leased since version 5.
     pub leases: u32,
-    /// Its last failures that left a reason.
+    /// Its most recent failures that had a reason.
     pub failures: Vec<Failure>,
     /// Its id; may be empty.
     pub id: String,
     /// Its headers.
     pub headers: Vec<message::Header>,
-    /// For whom its latest lease counted; 0: nobody.
+    /// The tenant that its latest lease counted against; 0 if none.
     pub tenant: u64,
-    /// What a consumer reported last.
+    /// The progress that a consumer last reported.
     pub progress: Bytes,
-    /// It was parked itself, or its time came while its key was parked: it does not expire any more.
+    /// It no longer expires, because it was parked individually, or its TTL ran out while its key was parked.
     pub is_kept: bool,
 }
 
@@ -140,58 +140,57 @@ pub struct Sub {
     pub queue: u64,
     /// Subscriptions of a queue are numbered as they are created.
     pub id: u32,
-    /// Defaults filled in.
+    /// Its settings, with the defaults filled in.
     pub settings: Settings,
-    /// What it takes; none: everything.
+    /// Selects its messages; `None` selects all.
     pub filter: Option<Filter>,
-    /// What it forwards.
+    /// Its forward rules.
     pub forward: Forward,
-    /// Id of the user who set that; 0: it has no owner.
+    /// The id of the user who set the forward rules; 0 if they have no owner.
     pub owner: u64,
-    /// Of its queue and its own.
+    /// The queue's name and the subscription's name.
     pub names: (String, String),
-    /// What it gave up because of the command under way, and has a rule for.
+    /// The messages that triggered a forward rule or dead-lettering during the current command.
     pub given_up: Vec<GivenUp>,
     /// Whether the queue's dead-letter exchange applies.
     pub dead_letters: bool,
     /// Only its oldest consumer that is not passive gets messages.
     pub single_active: bool,
-    /// How many more messages its consumers would take, as of the publish under way.
+    /// How many more messages its consumers would take, as of the current publish.
     pub free_credit: u64,
     /// Whether the current entry counts leases.
     pub counts_leases: bool,
-    /// Of settings and filter.
+    /// The revision of its settings, filter and forward rules.
     pub revision: u64,
-    /// Whether it leases nothing.
+    /// Whether delivery is paused.
     pub is_paused: bool,
-    /// As of its queue.
+    /// A copy of [`Queue::before`].
     pub before: u64,
-    /// The message at position p is at index p - 1 - before.
+    /// The message at position `p` is at index `p - 1 - before`.
     pub rows: Vec<Row>,
-    /// So many messages from the front are done: nothing below asks for them one by one.
+    /// The number of leading rows that are known to be done. Scans skip them.
     pub done_up_to: usize,
     /// The keys that are parked.
     pub parked_keys: BTreeSet<Bytes>,
-    /// Of the last lease.
+    /// The token of the latest lease.
     pub last_token: u64,
-    /// Tokens go on from here, if they have not come that far.
+    /// The lowest value for new tokens, raised after a data loss.
     pub numbers_from: u64,
-    /// The consumer that got something last in a round.
+    /// The consumer that the round-robin served last.
     pub served_last: u64,
-    /// Consumers that have not followed since it was moved, with the leases that they have not lost yet, in
-    /// order of position.
+    /// Consumers that have not migrated since a seek or purge, with their unrevoked leases in position order.
     pub following: BTreeMap<u64, Vec<Lease>>,
-    /// What became of its messages since it began or was moved last.
+    /// Counters since it was created or last moved by a seek.
     pub counts: Counts,
     /// Its options, with the defaults filled in.
     pub options: SubOptions,
     /// It has or had a rate or concurrency limit.
     pub had_limits: bool,
-    /// By tenant: when its bucket is full again in nanoseconds, and until when it counts as empty.
+    /// By tenant: when its token bucket is full again, in nanoseconds, and until when it counts as empty.
     pub buckets: BTreeMap<u64, (u128, Option<u64>)>,
     /// The finished messages, by id.
     pub statuses: BTreeMap<String, crate::status::Record>,
-    /// What became of its messages.
+    /// The trace events of its messages.
     pub traced: Vec<Event>,
 }
 
@@ -206,38 +205,37 @@ pub struct Queue {
     pub settings: QueueSettings,
     /// Patterns of the subjects that are routed to it.
     pub routes: Vec<String>,
-    /// Id of the user who set them; 0: they have no owner.
+    /// The id of the user who set the routes; 0 if they have no owner.
     pub owner: u64,
-    /// Of the settings.
+    /// The revision of its settings and routes.
     pub revision: u64,
     /// When it was created.
     pub created_at_ms: u64,
-    /// The last position that there was under its name when it was created.
+    /// The last position used under its name before it was created.
     pub before: u64,
-    /// The last token that a subscription which is deleted gave out, here or before under the name.
+    /// The last token issued by a deleted subscription of this queue, or of an earlier queue with its name.
     pub last_token: u64,
-    /// The message at position p is at index p - 1 - before.
+    /// The message at position `p` is at index `p - 1 - before`.
     pub messages: Vec<Message>,
-    /// Positions and tokens go on from here, if they have not come that far.
+    /// The lowest value for new positions and tokens, raised after a data loss.
     pub numbers_from: u64,
-    /// Those that are stored.
+    /// The stored batches.
     pub batches: Vec<Together>,
     /// By name.
     pub subs: BTreeMap<String, Sub>,
-    /// The highest number that a subscription ever had.
+    /// The highest subscription number used so far.
     pub last_sub: u32,
-    /// The machine may still store what is not needed any more, until a tick: until then nothing should ask
-    /// where storage begins.
+    /// The machine may store unneeded messages until the next tick, so the first stored position must not be compared.
     pub is_unswept: bool,
-    /// What became of its messages for all subscriptions.
+    /// The trace events that apply to all subscriptions.
     pub traced: Vec<Event>,
-    /// How much its trace may have was changed: the machine may have less of it, or more.
+    /// The trace's size limit was changed, so the machine may have fewer or more events.
     pub is_trace_cut: bool,
     /// Its options.
     pub declared: crate::lifetime::Declared,
-    /// Why it refuses publishes, if it has too many pending copies.
+    /// Why it rejects publishes, if it has too many pending copies.
     pub pressure: Option<Refusal>,
-    /// The headers that tell its waiting dead letters apart.
+    /// The headers that divide its waiting dead letters into classes.
     pub class_headers: Vec<String>,
     /// How often it was purged since version 7.
     pub purges: u64,
@@ -256,23 +254,23 @@ pub struct Consumer {
     pub queue: u64,
     /// Number of its subscription.
     pub sub: u32,
-    /// Counts its attaches.
+    /// How many times it has attached.
     pub generation: u64,
     /// How many messages it may hold.
     pub credit: u32,
-    /// It gets no more while it holds so many bytes.
+    /// It gets no more messages while it holds this many bytes.
     pub credit_bytes: u64,
     /// How long it outlives its stream.
     pub session_timeout_ms: u64,
-    /// Where it is if it has no stream.
+    /// Whether it is disconnected, and why.
     pub away: Away,
-    /// For people.
+    /// Its display name.
     pub label: String,
-    /// How it counts.
+    /// Whether it is shared, exclusive or passive.
     pub role: quorate_machine::command::Role,
-    /// Consumers of a higher one are served first.
+    /// Consumers with a higher priority are served first.
     pub priority: i32,
-    /// What it parks is discarded.
+    /// Messages that it parks are discarded instead.
     pub discards: bool,
 }
 
@@ -281,82 +279,82 @@ pub struct Consumer {
 pub struct Known {
     /// Users are numbered as they are created.
     pub id: u64,
-    /// Of the user.
+    /// Grows with each change of the user.
     pub revision: u64,
-    /// What it was last set to.
+    /// The user's credentials and grants.
     pub user: User,
 }
 
-/// What is kept under a key of the KV.
+/// A KV entry.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Kept {
-    /// Of the write.
+    /// The version of the last write.
     pub version: u64,
-    /// What was written.
+    /// The value.
     pub value: Bytes,
-    /// When it is gone.
+    /// When it expires.
     pub expires_ms: Option<u64>,
     /// It counts as an idempotency key.
     pub is_record: bool,
-    /// A step of a fan-in or an event wrote it, and no client.
+    /// A fan-in or event step wrote it, rather than a client.
     pub is_join: bool,
 }
 
 /// A namespace.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Space {
-    /// Namespaces are numbered as they are created, from 2 on; `default` has 1.
+    /// Namespaces are numbered in creation order from 2; `default` is 1.
     pub id: u32,
-    /// Of the quotas.
+    /// The revision of its quotas.
     pub revision: u64,
-    /// What it may have.
+    /// Its quotas.
     pub quotas: Quotas,
-    /// What names that no queue has or had go on from.
+    /// Where positions and tokens start for a queue name without a tombstone.
     pub floor: Ends,
-    /// The highest that a former name went on from.
+    /// The highest position and token of any deleted queue.
     pub top: Ends,
-    /// Of the last write of the KV.
+    /// The version of the last KV write.
     pub last_version: u64,
-    /// Its KV may be used beside the leases of queues with this many partitions.
+    /// A transaction may combine its KV with leases of queues that have this many partitions.
     pub key_partitions: u32,
 }
 
-/// The whole state. What has a name of its own in a namespace is found by [`crate::namespaces::path`].
+/// The model's whole state. Named items of a namespace are keyed by [`crate::namespaces::path`].
 #[derive(Clone, Default)]
 pub struct Naive {
     /// Replicated time.
     pub now_ms: u64,
-    /// The entry under way is of version 1.
+    /// Whether the current entry has version 1.
     pub is_first_version: bool,
     /// Whether the current entry is older than version 5.
     pub is_before_exchanges: bool,
     /// Whether the current entry has version 6 or later.
     pub has_outboxes: bool,
-    /// The current entry is of version 7 or later.
+    /// Whether the current entry has version 7 or later.
     pub has_joins: bool,
-    /// Id of the user who owns what the command under way sets up; 0: none.
+    /// The id of the user who owns what the current command creates; 0 if none.
     pub(crate) owner: u64,
     /// By name.
     pub queues: BTreeMap<String, Queue>,
-    /// What deleted queues left, by their names, with the number of the deletion.
+    /// The tombstones of deleted queues, by name, each with the number of its deletion.
     pub former: BTreeMap<String, (u64, Ends)>,
-    /// Namespaces by name; `default` only if it is not as it was.
+    /// Namespaces by name. `default` is present only once it has changed.
     pub spaces: BTreeMap<String, Space>,
-    /// What deleted namespaces left, by name: their ends, and the last version of the KV.
+    /// The tombstones of deleted namespaces, by name: last position and token, and last KV version.
     pub former_spaces: BTreeMap<String, (Ends, u64)>,
-    /// How many names were given up.
+    /// How many queue tombstones were ever created.
     pub(crate) deletions: u64,
     /// By name.
     pub users: BTreeMap<String, Known>,
     /// Whether there has ever been a user.
     pub had_users: bool,
-    /// How far the catalogue is.
+    /// The catalogue's revision and sync state.
     pub progress: quorate_machine::catalogue::Progress,
     /// Nodes and shards.
     pub(crate) layout: quorate_machine::command::Layout,
     /// The namespaces in data shards, by name.
     pub(crate) placements: BTreeMap<String, quorate_machine::command::Placement>,
-    /// Administrative acts.
+    /// The audit log.
     pub acts: Vec<Recorded>,
     /// By id.
     pub consumers: BTreeMap<u64, Consumer>,
@@ -366,53 +364,50 @@ pub struct Naive {
     pub kv: BTreeMap<String, Kept>,
     /// Exchanges and bindings, by the id of their namespace.
     pub topologies: BTreeMap<u32, crate::exchanges::Topology>,
-    /// Consumers that ended and whose leases are not released yet, with their queue and the number of their
-    /// subscription, and whether they died.
+    /// Ended consumers whose leases are not released yet, with their queue id, their subscription number, and whether they died.
     pub leaving: BTreeMap<u64, (u64, u32, bool)>,
-    /// Consumers that were leaving a subscription which is gone, or has another number.
+    /// Ended consumers whose subscription was deleted or renumbered before their leases were released.
     pub left_behind: BTreeSet<u64>,
     /// Consumers of deleted subscriptions that have not ended yet.
     pub ending: BTreeMap<u64, Consumer>,
-    /// Subscriptions that have more to hand out, by their queue and number.
+    /// Subscriptions with more messages to assign, as queue id and subscription number.
     pub unassigned: BTreeSet<(u64, u32)>,
-    /// Redrives and discards that are not through, by their ids. The machine says which.
+    /// Unfinished redrives and discards, by id, as the machine reports them.
     pub jobs: BTreeMap<u64, Job>,
-    /// What the entry under way gave up.
+    /// The pending copies that the current entry created.
     pub given_up: Vec<Unsent>,
-    /// What waits to be forwarded.
+    /// The copies that wait to be forwarded.
     pub unsent: VecDeque<Unsent>,
     /// By id.
     pub outboxes: BTreeMap<u64, crate::outbox::Outbox>,
-    /// Those that a tick of the current entry found due.
+    /// The outboxes that a tick in the current entry found due.
     pub(crate) due_outboxes: Vec<u64>,
     pub(crate) last_outbox: u64,
-    /// The machine's work budget per entry, if it is not the usual one. It determines how many queues get a
-    /// routed message at once.
+    /// The machine's work budget per entry, if it is not the default. It determines how many queues get a routed message at once.
     pub entry_rows: Option<u64>,
-    /// The queues whose copies the transaction under way has left to later entries.
+    /// The queues whose copies the current transaction has deferred to later entries.
     pub(crate) deferred: BTreeSet<String>,
     /// By the id of a deleted user: who deleted it, and its last grants.
     pub(crate) heirs: BTreeMap<u64, (u64, Vec<Grant>)>,
     /// The bindings from before version 6, with the id of their namespace.
     pub(crate) old_bindings: Vec<(u32, Binding)>,
-    /// The attempts of the last entry to forward, and why they failed.
+    /// The last entry's attempts to forward, each with its failure reason if it failed.
     pub forwarded: Vec<(ForwardOn, Option<&'static str>)>,
-    /// Of the entry under way.
+    /// The effects of the current entry.
     pub effects: Vec<Effect>,
-    /// The consumers that attached once in it.
+    /// The consumers that attached with `once` in the current entry.
     pub attached_once: Vec<u64>,
-    /// What the machine says that it got done of what was due, and the model has not done yet; none: the
-    /// model does all of it.
+    /// The steps that the machine reported and the model has not replayed yet. With `None`, the model does all work that is due.
     pub told: Option<Vec<Step>>,
     /// The steps that the machine rolled back for the current command.
     pub undone: Vec<Step>,
-    /// Those of the entry's remaining commands.
+    /// The hints and rolled-back steps of the entry's remaining commands.
     pub(crate) hints: VecDeque<(Option<crate::hints::Hint>, Vec<Step>)>,
-    /// That of the current command.
+    /// The hint for the current command.
     pub(crate) hint: Option<crate::hints::Hint>,
     /// Messages between partitions.
     pub transit: crate::partitions::Transit,
-    /// What the machine got done that was not to be done yet.
+    /// The first mismatch between the machine's reported steps and the model.
     pub wrong: Option<String>,
     /// A subscription has had options, so the machine may have timers that only delete rows.
     pub had_options: bool,
@@ -424,13 +419,13 @@ pub struct Naive {
     pub(crate) last_node: u64,
     pub(crate) last_user: u64,
     pub(crate) last_space: u32,
-    /// The highest version that was asked for.
+    /// The highest format version that was requested.
     pub(crate) raised_to: u32,
-    /// How often the cluster went on without most of its members.
+    /// How many times the cluster recovered from losing a majority of its members.
     pub(crate) data_loss_epoch: u64,
-    /// No position, token or version below this is given out any more.
+    /// No position, token or version below this is issued any more.
     pub(crate) numbers_from: u64,
-    /// For each subscription that waits to examine messages: the first other one that had a turn meanwhile.
+    /// For each subscription that waits to scan: the first other one that had a turn in the meantime.
     pub(crate) passed_over: BTreeMap<(u64, u32), (u64, u32)>,
 }
 
@@ -441,7 +436,7 @@ pub(crate) fn invalid(field: &'static str) -> Refusal {
     }
 }
 
-/// The next that the machine says that it did, if it is of a kind.
+/// Removes and returns the machine's next reported step, if it satisfies the predicate.
 pub(crate) fn take_first(
     told: &mut Option<Vec<Step>>,
     is_one: impl Fn(&Step) -> bool,

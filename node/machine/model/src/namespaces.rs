@@ -7,7 +7,7 @@ use quorate_machine::reply::{Outcome, Refusal, Reply};
 
 use crate::naive::{Ends, Naive, Space};
 
-/// The name under which a namespace or partition is kept. Partition 0 is the namespace itself.
+/// The name under which a namespace or partition is stored. Partition 0 is the namespace itself.
 pub fn stored(namespace: &str) -> &str {
     if namespace.is_empty() {
         "default"
@@ -16,7 +16,7 @@ pub fn stored(namespace: &str) -> &str {
     }
 }
 
-/// What the name of a namespace and a name in it are kept as together. In `default` a name stands alone.
+/// The map key for a name in a namespace. In `default`, it is the name alone.
 pub fn path(namespace: &str, name: &str) -> String {
     match stored(namespace) {
         "default" => name.into(),
@@ -24,12 +24,12 @@ pub fn path(namespace: &str, name: &str) -> String {
     }
 }
 
-/// The namespace and the name that a [`path`] is made of.
+/// Splits a [`path`] into its namespace and name.
 pub fn parts(path: &str) -> (&str, &str) {
     path.split_once('\0').unwrap_or(("default", path))
 }
 
-/// What there is in a namespace.
+/// A namespace's resource counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Held {
     /// Queues.
@@ -65,12 +65,12 @@ impl Naive {
         }
     }
 
-    /// Changes a namespace that is there.
+    /// Stores a namespace's state.
     pub(crate) fn set_space(&mut self, name: &str, space: Space) {
         self.spaces.insert(stored(name).into(), space);
     }
 
-    /// What there is in a namespace.
+    /// Counts a namespace's resources.
     pub fn held_in(&self, name: &str, id: u32) -> Held {
         let name = stored(name);
         let queues = || {

@@ -10,8 +10,7 @@ use crate::partitions::Placing;
 use crate::validate::validate;
 
 impl Naive {
-    /// Applies an entry of the log, which the caller could read. Returns an answer for each of its commands;
-    /// the effects are in [`Naive::effects`].
+    /// Applies a log entry whose format the caller has checked. Returns a response for each command; the effects are in [`Naive::effects`].
     pub fn apply(&mut self, entry: &Batch) -> Vec<Outcome> {
         self.begin(entry.format_version, entry.time_ms);
         let answers = entry
@@ -45,7 +44,7 @@ impl Naive {
         self.date_statuses();
     }
 
-    /// Applies an entry of the log, of what is due as much as the machine says that it did.
+    /// Applies a log entry, doing only the background work that the machine reports in `steps`.
     pub fn follow(&mut self, entry: &Batch, steps: &[Step]) -> Vec<Outcome> {
         self.told = Some(steps.to_vec());
         let answers = self.apply(entry);
@@ -56,7 +55,7 @@ impl Naive {
         answers
     }
 
-    /// Carries out one command. After the last one of an entry comes [`Naive::end`].
+    /// Applies one command. Call [`Naive::end`] after an entry's last command.
     pub fn carry_out(&mut self, op: &Op) -> Outcome {
         validate(op)?;
         self.check_bytes(op)?;
@@ -132,7 +131,7 @@ impl Naive {
         }
     }
 
-    /// Undoes all of `work` if it is refused.
+    /// Rolls back all of `work` if it is rejected.
     pub(crate) fn atomically<T>(
         &mut self,
         work: impl FnOnce(&mut Self) -> Result<T, Refusal>,
@@ -141,12 +140,12 @@ impl Naive {
         work(self).inspect_err(|_| *self = before)
     }
 
-    /// The version that is active.
+    /// The active format version.
     pub fn version(&self) -> u32 {
         self.raised_to.max(1)
     }
 
-    /// A queue by name. A partitioned one needs a request that names the partition.
+    /// Looks up a queue. If it is partitioned, the request must name a partition.
     pub(crate) fn queue(&mut self, namespace: &str, name: &str) -> Result<&mut Queue, Refusal> {
         let queue = self.whole_queue(namespace, name)?;
         match queue.partitioning.filter(|_| !namespace.contains('@')) {
@@ -158,7 +157,7 @@ impl Naive {
         }
     }
 
-    /// A queue by name, for a request that any partition can serve.
+    /// Looks up a queue for a request that any partition can serve.
     pub(crate) fn whole_queue(
         &mut self,
         namespace: &str,
@@ -177,7 +176,7 @@ impl Naive {
         sub.expect("consumers end with their subscription")
     }
 
-    /// Data was lost: what may have been given out is not given out again.
+    /// After a data loss, skips all numbers that may already have been issued.
     fn begin_epoch(&mut self, from: u64) {
         self.data_loss_epoch += 1;
         self.progress.is_recovering = self.progress.begun > 0 && self.progress.shard == 0;

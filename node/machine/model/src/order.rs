@@ -10,26 +10,26 @@ use quorate_machine::tables::EventKind;
 
 use crate::naive::{At, Row, Sub};
 
-/// What became of a message that was leased.
+/// The state of a message after its lease ended.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Went {
-    /// It went back, and stands before what is behind it.
+    /// It was requeued ahead of the later messages.
     Back,
-    /// The same, and it is parked there.
+    /// It was parked in place, and blocks the later messages.
     Blocked,
-    /// It left.
+    /// It left the delivery order.
     Left(LeftHow),
-    /// It left, but its key was parked with it: nothing behind it stays leased.
+    /// It was parked along with its key, so no later message of the key stays leased.
     LeftWithKey,
 }
 
 impl Went {
-    /// Whether the leases behind it are to be revoked.
+    /// Whether the leases of later messages in its domain must be revoked.
     pub(crate) fn revokes(self) -> bool {
         matches!(self, Went::Back | Went::Blocked | Went::LeftWithKey)
     }
 
-    /// How it left.
+    /// How it left the delivery order, unless it was requeued.
     pub(crate) fn left(self) -> Option<LeftHow> {
         match self {
             Went::Back => None,
@@ -41,12 +41,12 @@ impl Went {
 }
 
 impl Row {
-    /// Whether it is given only to who holds nothing else.
+    /// Whether it may have crashed consumers, and so goes only to one that holds nothing else.
     pub(crate) fn is_suspect(&self) -> bool {
         self.deaths >= 2
     }
 
-    /// Whether its time has come.
+    /// Whether its TTL has run out.
     pub(crate) fn is_expired(&self, now_ms: u64) -> bool {
         !self.is_kept
             && self
@@ -65,8 +65,7 @@ impl Sub {
         }
     }
 
-    /// The next messages of the domains, those of them that are ready and not in a parked key, in order of
-    /// position.
+    /// The next message of each ordering domain, if it is ready and its key is not parked, in position order.
     pub(crate) fn next_ones(&self) -> Vec<u64> {
         let mut next_ones = Vec::new();
         let mut keys: BTreeSet<&Bytes> = BTreeSet::new();
@@ -79,7 +78,7 @@ impl Sub {
                     | At::Parked { blocks: false }
                     | At::Leased { .. }
             ) {
-                continue; // it is not the next of its domain, nor in anybody's way
+                continue; // it is not next in its domain, and blocks nothing
             }
             let is_first = match self.order() {
                 Order::Key => row.key.is_empty() || keys.insert(&row.key),
@@ -95,7 +94,7 @@ impl Sub {
         next_ones
     }
 
-    /// For each key of which somebody holds messages: who, and how many.
+    /// For each key with leased messages: the consumer, and how many it holds.
     pub(crate) fn holders(&self) -> BTreeMap<Bytes, (u64, usize)> {
         let mut holders = BTreeMap::new();
         for row in self.open() {
@@ -108,7 +107,7 @@ impl Sub {
         holders
     }
 
-    /// A message goes back. It is done instead if its time is over.
+    /// Requeues a message, or expires it if its TTL has run out.
     pub(crate) fn go_back(&mut self, position: u64, to: At, now_ms: u64) -> Went {
         if self.row(position).is_expired(now_ms) {
             self.trace(position, EventKind::Expired, "");
@@ -128,7 +127,7 @@ impl Sub {
         positions.iter().any(is_behind)
     }
 
-    /// Revokes the leases behind messages that went back, or that parked their key.
+    /// Revokes the leases behind messages that were requeued, or that parked their key.
     pub(crate) fn revoke_behind(&mut self, back: &[u64], now_ms: u64, effects: &mut Vec<Effect>) {
         let mut revoked = Vec::new();
         for row in self.open() {

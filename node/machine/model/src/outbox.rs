@@ -47,7 +47,7 @@ impl Naive {
             .fold((0, 0), |sum, one| (sum.0 + 1, sum.1 + one.bytes))
     }
 
-    /// How many copies of publishes wait for space in a queue.
+    /// How many published copies wait for capacity in a queue.
     pub(crate) fn inbound(&self, queue: u64) -> u64 {
         let all = self.outboxes.values().flat_map(|outbox| &outbox.copies);
         all.filter(|one| one.from.0 == queue && one.is_published() && one.class.is_none())
@@ -134,7 +134,7 @@ impl Naive {
             .for_each(|one| one.is_purged = true);
     }
 
-    /// Tries as many copies of the due outboxes as the machine says, or all.
+    /// Retries the due outboxes: as many copies as the machine reports, or all without a report.
     pub(crate) fn retry_outboxes(&mut self) {
         for (nth, id) in std::mem::take(&mut self.due_outboxes)
             .into_iter()
@@ -218,7 +218,7 @@ impl Naive {
         }
     }
 
-    /// Sets which queues refuse publishes. Copies are never refused for that reason.
+    /// Sets which queues reject publishes for backpressure. It never applies to pending copies.
     pub(crate) fn apply_pressure(&mut self, applies: bool) {
         let of = |id| {
             (
@@ -233,7 +233,7 @@ impl Naive {
         }
     }
 
-    /// The caller, and the earlier owners of the same topology that still exist.
+    /// The caller, followed by the earlier owners that still exist.
     pub(crate) fn with_owners(&self, before: &[u64]) -> Vec<u64> {
         let exists = |user: &u64| self.users.values().any(|known| known.id == *user);
         let others = before

@@ -11,7 +11,7 @@ use crate::naive::{At, Message, Naive, Row, Sub, take_first};
 use crate::order::Went;
 use crate::{fields, filter};
 
-/// Failures of a message that are remembered.
+/// How many failures are kept per message.
 const FAILURES_MAX: usize = 8;
 
 impl Sub {
@@ -20,7 +20,7 @@ impl Sub {
         self.parked_keys.contains(&row.key)
     }
 
-    /// Whether a message is ready but for its key, which is parked.
+    /// Whether a message would be ready if its key were not parked.
     fn is_parked_with_key(&self, row: &Row) -> bool {
         row.at == At::Ready && self.is_in_parked_key(row)
     }
@@ -30,12 +30,12 @@ impl Sub {
         matches!(row.at, At::Parked { .. }) || self.is_parked_with_key(row)
     }
 
-    /// Remembers why a message failed, if that was said.
+    /// Records why a message failed, if a reason was given.
     pub(crate) fn note(&mut self, position: u64, reason: &str, now_ms: u64) {
         self.note_failure(position, reason, "", now_ms);
     }
 
-    /// The same with a stack trace, which replaces the earlier one.
+    /// Records a failure. A stack trace replaces any earlier one.
     pub(crate) fn note_failure(&mut self, position: u64, reason: &str, stack: &str, now_ms: u64) {
         if reason.is_empty() && stack.is_empty() {
             return;
@@ -61,7 +61,7 @@ impl Sub {
         self.settings.max_attempts > 0 && self.row(position).attempt >= self.settings.max_attempts
     }
 
-    /// A message failed.
+    /// Counts a failed attempt, and requeues or exhausts the message.
     pub(crate) fn fail(&mut self, position: u64, to: At, now_ms: u64) -> Went {
         self.counts.failed += 1;
         if !self.is_exhausted(position) {
@@ -73,7 +73,7 @@ impl Sub {
         self.exhaust(position, now_ms)
     }
 
-    /// Who held a message died.
+    /// Counts the death of the consumer that held a message, and requeues or exhausts the message.
     pub(crate) fn die_of(&mut self, position: u64, now_ms: u64) -> Went {
         if self.row(position).is_suspect() {
             self.note(position, "its consumer died", now_ms);
@@ -113,7 +113,7 @@ impl Sub {
         }
     }
 
-    /// A consumer asks for a message to be parked.
+    /// Parks a message at a consumer's request.
     pub(crate) fn park_on_demand(&mut self, position: u64, discards: bool) -> Went {
         self.counts.failed += 1;
         self.give_up(position, ForwardOn::Parked);
@@ -145,7 +145,7 @@ impl Sub {
         self.counts.discarded += 1;
     }
 
-    /// The parked messages that a selector speaks of, and the parked keys.
+    /// The parked messages and parked keys that a selector matches.
     fn selected(&self, selector: &Selector, messages: &[Message]) -> (Vec<u64>, Vec<Bytes>) {
         let from = selector.from_position;
         let to = selector.to_position;
@@ -182,8 +182,7 @@ impl Sub {
             .collect()
     }
 
-    /// Returns how many messages are ready again: those, and those that were parked with their keys, which
-    /// were never told to be anything but ready.
+    /// Returns how many messages are ready again, including those that were parked only with their keys, whose rows stayed `Ready`.
     fn redrive(&mut self, positions: &[u64], mut keys: Vec<Bytes>) -> usize {
         keys.extend(
             positions
@@ -202,7 +201,7 @@ impl Sub {
         freed
     }
 
-    /// A message that is parked by itself is done, and its key is not parked. False if it is not.
+    /// Discards an individually parked message, and unparks its key. Returns false if there is no such message.
     pub(crate) fn take_parked(&mut self, position: u64) -> bool {
         let found = self
             .find(position)
@@ -215,7 +214,7 @@ impl Sub {
         true
     }
 
-    /// Returns how many messages are done. Only a discard of whole keys ends their parking.
+    /// Returns how many messages were discarded. Only discarding a whole key unparks it.
     fn discard_parked(&mut self, mut positions: Vec<u64>, keys: &[Bytes], end: u64) -> usize {
         positions.extend(
             self.parked_with(keys)
@@ -263,7 +262,7 @@ impl Naive {
         Ok(Reply::Unparked { messages, job })
     }
 
-    /// A tick goes on with a job.
+    /// Continues a job in a tick.
     pub(crate) fn carry_on(&mut self, id: u64) {
         let Some(mut job) = self.jobs.remove(&id) else {
             return self.complain(format!("there is no job {id}"));
@@ -275,7 +274,7 @@ impl Naive {
         }
     }
 
-    /// Does what the machine says that it did. Returns of how many messages that was.
+    /// Replays the job's steps that the machine reported. Returns how many messages they affected.
     fn go_on_with(&mut self, job: &mut Job) -> u64 {
         let mut messages = 0;
         let is_of_job = |step: &Step| {
@@ -312,7 +311,7 @@ impl Naive {
         messages
     }
 
-    /// What is left of a job is left to a tick, if the machine says so. Returns its id.
+    /// Saves the rest of a job for a later tick, if the machine reports one. Returns the job's id, or 0.
     fn put_aside(&mut self, job: Job) -> u64 {
         match take_first(&mut self.told, |step| step.kind == Kind::JobLeft) {
             Some(step) => {
@@ -336,7 +335,7 @@ impl Naive {
         }
     }
 
-    /// The parked messages that a job still concerns, and the keys.
+    /// The parked messages and keys that a job still has to process.
     fn selected_by(&mut self, job: &Job) -> (Vec<u64>, Vec<Bytes>) {
         let Some(queue) = self.queues.values().find(|queue| queue.id == job.queue) else {
             return (Vec::new(), Vec::new());
@@ -357,7 +356,7 @@ impl Naive {
         }
     }
 
-    /// Discards the lowest of what is parked with keys.
+    /// Discards the first `count` messages that are parked with these keys.
     fn discard_in(&mut self, job: &Job, keys: &[Bytes], count: u64) -> u64 {
         let sub = self.sub_of(job.queue, job.sub);
         let mut positions = sub.parked_with(keys);

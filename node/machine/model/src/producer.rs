@@ -12,26 +12,26 @@ pub struct Producer {
     pub namespace: u32,
     /// Its name.
     pub name: String,
-    /// Who opened it last.
+    /// The holder that opened it last.
     pub holder: Bytes,
-    /// Counts its openings.
+    /// How many times it was opened.
     pub epoch: u64,
     /// The last sequence number.
     pub last_seq: u64,
-    /// Receipts up to here are with the producer.
+    /// The producer has acknowledged the receipts up to this sequence number.
     pub acked_seq: u64,
     /// How long it is remembered without use.
     pub ttl_ms: u64,
     /// When it was used last.
     pub used_at_ms: u64,
-    /// When a tick looks whether it is idle.
+    /// When a tick next checks whether it is idle.
     pub look_at_ms: u64,
-    /// Sequence number to queue and position, of everything it ever published.
+    /// The queue id and position of every message that it published, by sequence number.
     pub receipts: BTreeMap<u64, (u64, u64)>,
     /// For each sequence number whose message was relayed: what its command sent.
     pub relayed: BTreeMap<u64, Span>,
-    /// Receipts of transactions up to here are with the producer.
+    /// The producer has acknowledged the transaction receipts up to this sequence number.
     pub transactions_acked: u64,
-    /// By their numbers, all that it ever carried out.
+    /// The result of every transaction that it committed, by sequence number.
     pub transactions: BTreeMap<u64, Transacted>,
 }

@@ -158,8 +158,7 @@ impl Naive {
 }
 
 impl Queue {
-    /// Messages are published together, but for those that the queue has by their ids. Returns where they
-    /// are.
+    /// Stores messages together, skipping those whose id the queue already has. Returns their positions.
     pub(crate) fn take_in(
         &mut self,
         messages: &[Bytes],
@@ -221,13 +220,13 @@ impl Queue {
             self.make_room(told, effects);
         }
         if !fresh.is_empty() {
-            // Nothing gets too old but in a tick.
+            // Only ticks apply retention by age.
             self.retain(0, effects);
         }
         Ok(positions)
     }
 
-    /// What the machine says that subscriptions have not looked at.
+    /// Marks as unscanned the messages that the machine reports as such.
     fn leave_unseen(&mut self, told: &mut Option<Vec<Step>>) {
         let id = self.id;
         let next = self.next_position();
@@ -241,7 +240,7 @@ impl Queue {
         }
     }
 
-    /// What the settings ask of messages.
+    /// Validates messages against the queue's settings.
     pub(crate) fn check_messages(
         &self,
         messages: &[Bytes],
@@ -256,7 +255,7 @@ impl Queue {
         Ok(())
     }
 
-    /// How many messages a subscription has, and of how many bytes.
+    /// A subscription's backlog, in messages and bytes.
     fn size(messages: &[Message], sub: &Sub) -> (u64, u64) {
         let left = || sub.open().filter(|row| row.at != At::Done);
         let bytes = |row: &Row| {
@@ -270,7 +269,7 @@ impl Queue {
         )
     }
 
-    /// The limits: refuses what does not fit, or could not stay.
+    /// Rejects messages that exceed the queue's limits, or that would be dropped at once.
     fn check_room(&self, fresh: &[u64], replaces_timer: bool) -> Result<(), Refusal> {
         let (max_length, max_bytes) = self.limits_on_all();
         if fresh.is_empty() {
@@ -329,7 +328,7 @@ impl Queue {
         Ok(())
     }
 
-    /// Drops the oldest of each subscription that has too much.
+    /// Drops the oldest messages of each subscription that exceeds a limit.
     fn make_room(&mut self, told: &mut Option<Vec<Step>>, effects: &mut Vec<Effect>) {
         let mut dropped: BTreeMap<u32, u64> = BTreeMap::new();
         let queue = self.id;
@@ -361,7 +360,7 @@ impl Queue {
         }
     }
 
-    /// An unscanned message leaves with its batch, which retention may delete without waiting.
+    /// Whether an unscanned message is still kept. Retention may delete its batch without waiting for the scan.
     pub(crate) fn keeps_unseen(&self, position: u64) -> bool {
         let mut batches = self
             .batches
@@ -384,8 +383,7 @@ impl Queue {
             .then_some(last)
     }
 
-    /// Where the queue has these messages already by their ids, if they are published now, one after the
-    /// other.
+    /// For each message, the position of an earlier one with the same id, in the queue or in this publish.
     fn known_by_id(&self, messages: &[Bytes], is_joining: bool) -> Vec<Option<u64>> {
         let mut known: Vec<Option<u64>> = Vec::new();
         let mut new: Vec<String> = Vec::new();
@@ -414,8 +412,7 @@ impl Queue {
         known
     }
 
-    /// Notes which messages were stored together: those that follow each other without another between them
-    /// in the publish. With `open`, they continue the batch before them.
+    /// Records the batches of a publish. A duplicate ends a batch. With `open`, the first messages extend the previous batch.
     fn batch(&mut self, positions: &[PositionRun], published_at_ms: u64, mut open: bool) {
         for run in positions {
             let first = run.first_position;
@@ -436,7 +433,7 @@ impl Queue {
         }
     }
 
-    /// Positions that may have been given out before data was lost have no message.
+    /// Adds placeholders for positions that may have been issued before a data loss.
     fn skip_lost(&mut self) {
         while self.next_position() < self.next_given() {
             let published_at_ms = 0;
@@ -462,7 +459,7 @@ impl Queue {
         }
     }
 
-    /// A message is published, and every subscription looks at it. Returns its position.
+    /// Appends a message, which every subscription scans unless it is behind. Returns its position.
     fn append(&mut self, bytes: Bytes, now_ms: u64) -> u64 {
         let content = message::Message::decode(bytes.clone()).unwrap_or_default();
         let due_ms = now_ms
@@ -508,7 +505,7 @@ impl Queue {
     }
 }
 
-/// The messages of a publish.
+/// Splits a publish's concatenated messages.
 pub(crate) fn cut(lengths: &[u32], messages: &Bytes) -> Vec<Bytes> {
     let mut rest = messages.clone();
     lengths

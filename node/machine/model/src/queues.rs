@@ -15,7 +15,7 @@ use crate::naive::{At, Consumer, Ends, Naive, Queue, Sub, invalid, take_first};
 use crate::namespaces::{check, path};
 use crate::subs::NewSub;
 
-/// Names of deleted queues that are remembered one by one.
+/// The most tombstones of deleted queues that are kept.
 const TOMBSTONES_MAX: usize = 100_000;
 
 impl Naive {
@@ -125,7 +125,7 @@ impl Naive {
         let is_new = queue.settings != settings || queue.routes != command.routes;
         let bounds_are_new = queue.settings.retain != settings.retain;
         if settings.trace_bytes != queue.settings.trace_bytes {
-            // A tick may be due to remove what is too much.
+            // A tick may be due to trim the trace.
             queue.is_trace_cut = true;
             queue.is_unswept = true;
         }
@@ -160,7 +160,7 @@ impl Naive {
         Ok(Reply::Done)
     }
 
-    /// A name is given up. If that is one too many, the oldest raises the floor.
+    /// Adds a tombstone for a deleted queue. If there are too many, the oldest is merged into the namespace's floor.
     fn remember(&mut self, namespace: &str, name: &str, ends: Ends) -> Result<(), Refusal> {
         let mut space = self.space(namespace)?;
         if ends.position <= space.floor.position && ends.token <= space.floor.token {
@@ -188,8 +188,7 @@ impl Naive {
         Ok(())
     }
 
-    /// Ends the consumers of a queue, or of one of its subscriptions: as many as the machine says, and ticks
-    /// go on.
+    /// Ends the consumers of a queue, or of one of its subscriptions: as many as the machine reports. Ticks end the rest.
     pub(crate) fn end_consumers(&mut self, queue: u64, sub: Option<u32>) {
         self.forget_leaving(|place| place.0 == queue && sub.is_none_or(|sub| sub == place.1));
         let is_over = |row: &Consumer| row.queue == queue && sub.is_none_or(|sub| row.sub == sub);
@@ -213,8 +212,7 @@ impl Naive {
         }
     }
 
-    /// Ends the consumers of deleted subscriptions that the machine says, those that are to end: the next may
-    /// be of another command in the same entry. Returns how many.
+    /// Ends the reported consumers of deleted subscriptions. Stops at one that is not ending yet, since its step may belong to a later command of the entry. Returns how many ended.
     pub(crate) fn end_told(&mut self) -> usize {
         let mut steps = 0;
         let Self {
@@ -249,7 +247,7 @@ impl Naive {
             .collect();
         for sub in queue.subs.values_mut() {
             for row in sub.open_mut() {
-                // What a consumer holds that has ended is as good as ready.
+                // A message held by an ended consumer counts as ready.
                 if !matches!(row.at, At::Leased { consumer, .. } if live.contains(&consumer)) {
                     row.at = At::Done;
                 }
@@ -259,7 +257,7 @@ impl Naive {
         queue.is_unswept = true;
         self.purge_pending(id);
         for (name, before) in subs {
-            // Who holds something goes along with it, and the others follow.
+            // Consumers that hold messages move to the new number at once, and the others migrate.
             let consumers = self.consumers_of(id, before);
             let Some(queue) = self
                 .queues

@@ -9,7 +9,7 @@ use quorate_machine::work::{Kind, Step};
 use crate::naive::{At, Naive, Queue, Row, Sub, take_first};
 
 impl Queue {
-    /// The limits that count every message; 0: none.
+    /// The length and byte limits that count every message; 0 means none.
     pub(crate) fn limits_on_all(&self) -> (u64, u64) {
         if self.declared.options.ready_limit.is_some() {
             (0, 0)
@@ -18,7 +18,7 @@ impl Queue {
         }
     }
 
-    /// The limits on ready messages, if that is their effect.
+    /// The length and byte limits on ready messages, if the queue has this overflow policy.
     fn limits_on_ready(&self, on_full: OnFull) -> Option<(u64, u64)> {
         let ready = self
             .declared
@@ -58,7 +58,7 @@ impl Queue {
                 .values()
                 .map(|sub| (self.ready(sub), sub.free_credit))
         };
-        // Consumers with free credit take what is in front of the last message.
+        // Consumers with free credit take the messages ahead of the last one.
         let in_front = |length: u64, free| (length + count - 1).saturating_sub(free);
         if all().any(|((length, _), free)| in_front(length, free) + 1 > max_length) {
             let holds = all().map(|((length, _), _)| length).max().unwrap_or(0);
@@ -106,7 +106,7 @@ impl Queue {
         (length > max_length || bytes > max_bytes).then_some(next.position)
     }
 
-    /// Drops at most so many. Returns how many that were.
+    /// Drops excess messages, up to a limit. Returns how many were dropped.
     fn trim(&mut self, name: &str, most: u64) -> u64 {
         let mut dropped = 0;
         while let Some(position) = self.surplus(name).filter(|_| dropped < most) {
@@ -164,7 +164,7 @@ impl Naive {
         .collect()
     }
 
-    /// At the start of an entry: drops as much as the machine says, or all that is too much.
+    /// At the start of an entry, drops as many excess messages as the machine reports, or all without a report.
     pub(crate) fn trim_all(&mut self) {
         let mut steps = Vec::new();
         while let Some(step) = take_first(&mut self.told, |step| {

@@ -7,7 +7,7 @@ use quorate_machine::tables::EventKind;
 use crate::naive::{At, Queue, Sub, Together};
 
 impl Sub {
-    /// A message leaves, whatever state it is in.
+    /// Drops a message, even if it is leased or parked.
     pub(crate) fn drop_one(&mut self, position: u64, effects: &mut Vec<Effect>) {
         if matches!(self.row(position).at, At::Done | At::Unseen) {
             return;
@@ -33,7 +33,7 @@ impl Queue {
         self.settings.retain.latest_per_key && later.any(|message| message.content.key == *key)
     }
 
-    /// Whether every bound that is set keeps a batch; without any, nothing is kept.
+    /// Whether every configured retention limit keeps a batch. Without any limit, nothing is kept.
     pub fn is_within_bounds(&self, batch: &Together) -> bool {
         let Retain {
             for_ms,
@@ -49,13 +49,13 @@ impl Queue {
             && (is_latest || !latest_per_key)
     }
 
-    /// When a batch gets too old, if there is a bound of age.
+    /// When a batch exceeds the age limit, if there is one.
     pub fn too_old_ms(&self, batch: &Together) -> Option<u64> {
         let for_ms = self.settings.retain.for_ms;
         (for_ms > 0).then(|| batch.published_at_ms.saturating_add(for_ms))
     }
 
-    /// Whether a batch is beyond the bounds of age, as it is at a time, of size or of number.
+    /// Whether a batch exceeds a retention limit on size or count, or on age at the given time.
     pub(crate) fn is_beyond(&self, batch: &Together, time_ms: u64) -> bool {
         let Retain { bytes, count, .. } = self.settings.retain;
         let after = self.messages_from(batch.end);
@@ -73,7 +73,7 @@ impl Queue {
                 .is_some_and(|too_old_ms| too_old_ms <= time_ms)
     }
 
-    /// Finds what is beyond the bounds, and without `until_done` drops what is not done of it.
+    /// Marks the batches that exceed the retention limits. Without `until_done`, also drops their unfinished messages.
     pub(crate) fn retain(&mut self, time_ms: u64, effects: &mut Vec<Effect>) {
         for at in 0..self.batches.len() {
             if self.is_beyond(&self.batches[at], time_ms) {
@@ -100,7 +100,7 @@ impl Queue {
         }
     }
 
-    /// The bounds were changed.
+    /// Re-evaluates all batches after the retention limits changed.
     pub(crate) fn apply_bounds_anew(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
         for batch in &mut self.batches {
             batch.is_past = false;

@@ -10,11 +10,11 @@ use crate::fields;
 use crate::naive::{At, Consumer, Naive, Sub, invalid, take_first};
 use crate::namespaces::check;
 
-/// Largest credit of a consumer whose leases go back together.
+/// The credit limit for a consumer whose leases can be revoked together.
 const TOTAL_CREDIT_MAX: u32 = 768;
 
 impl Sub {
-    /// The credit of a consumer that asks for so much.
+    /// The credit granted to a consumer that requests this much.
     fn credit(&self, credit: u32) -> u32 {
         let go_back_together = match self.order() {
             Order::Total => true,
@@ -30,7 +30,7 @@ impl Sub {
 }
 
 impl Sub {
-    /// The session ended of who held a message.
+    /// Releases a message whose consumer's session has ended.
     fn let_go_of(&mut self, position: u64, died: bool, now_ms: u64) {
         self.trace(position, EventKind::Released, "");
         match died {
@@ -133,7 +133,7 @@ impl Naive {
         }))
     }
 
-    /// Ends the credit of those who attached once in this entry and got messages by the effects `from` on.
+    /// Zeroes the credit of consumers that attached with `once` in this entry and got messages in the effects from index `from` on.
     pub(crate) fn end_credit_once(&mut self, from: usize) {
         for id in std::mem::take(&mut self.attached_once) {
             let is_own =
@@ -195,8 +195,7 @@ impl Naive {
         let number = row.sub;
         let now_ms = self.now_ms;
         let sub = self.sub_of(queue, number);
-        // Nobody else holds anything in the order domains of these messages: nothing behind them is left to
-        // revoke.
+        // No other consumer holds messages in these ordering domains, so there are no later leases to revoke.
         let held = sub.held(consumer);
         let is_left = |step: &Step| step.kind == Kind::Leaving && step.first == consumer;
         let left = take_first(&mut self.told, is_left).map(|step| step.end);
@@ -220,8 +219,7 @@ impl Naive {
         Ok(Reply::Done)
     }
 
-    /// A tick releases what consumers hold that ended, as far as the machine says. True if nothing of it is
-    /// left.
+    /// In a tick, releases the leases of ended consumers, as far as the machine reports. Returns true if none remain.
     pub(crate) fn release(&mut self) -> bool {
         let some = !self.leaving.is_empty();
         let mut steps = 0;
@@ -247,15 +245,14 @@ impl Naive {
         if some && steps == 0 {
             self.complain("nothing was released of what ended consumers hold".into());
         }
-        // A tick looks at those whose subscription is gone, too, and at one in any case: if it saw none,
-        // there is none. It may have had no room for more.
+        // A tick also visits consumers whose subscription was deleted. It may run out of budget, but always visits at least one, so no step means that none is left.
         if steps == 0 {
             self.left_behind.clear();
         }
         self.leaving.is_empty() && self.left_behind.is_empty()
     }
 
-    /// What a subscription's former number had is given up, and who was leaving it has left.
+    /// Stops waiting to release the leases of ended consumers whose subscription was deleted or renumbered.
     pub(crate) fn forget_leaving(&mut self, is_gone: impl Fn((u64, u32)) -> bool) {
         let gone = self
             .leaving

@@ -92,7 +92,7 @@ impl Naive {
 }
 
 fn continues(last: &SettleRange, next: &SettleRange) -> bool {
-    // To others a reason means nothing.
+    // Other outcomes ignore the reason.
     let has_a_reason = matches!(next.outcome(), To::Retry | To::Park);
     last.first_position + u64::from(last.count) == next.first_position
         && last.first_token + u64::from(last.count) == next.first_token
@@ -102,7 +102,7 @@ fn continues(last: &SettleRange, next: &SettleRange) -> bool {
 }
 
 impl Sub {
-    /// The messages of a range that the consumer holds under the tokens it names.
+    /// The positions of a range that the consumer holds under the given tokens. The others are added to `refused`.
     fn judge(&self, consumer: u64, range: &SettleRange, refused: &mut Vec<NotSettled>) -> Vec<u64> {
         let mut held = Vec::new();
         for (position, token) in (range.first_position..)
@@ -128,13 +128,13 @@ impl Sub {
         held
     }
 
-    /// Whether there may have been such a lease: exactly that is not remembered.
+    /// Whether such a lease may have existed. Past leases are not recorded exactly.
     fn was_leased(&self, position: u64, token: u64) -> bool {
         (1..=self.before + self.rows.len() as u64).contains(&position)
             && (1..=self.last_token).contains(&token)
     }
 
-    /// Carries out a range for what is held of it. Returns what was to go back, and left.
+    /// Settles the held messages of a range. Returns those that were retried or released but not requeued.
     pub(crate) fn carry_out(
         &mut self,
         range: &SettleRange,

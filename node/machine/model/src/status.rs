@@ -13,15 +13,15 @@ use crate::view;
 /// A finished message.
 #[derive(Clone, Debug)]
 pub struct Record {
-    /// As it was when it left.
+    /// Its row at the moment it finished.
     pub row: Row,
-    /// How it left.
+    /// How it finished.
     pub outcome: EventKind,
-    /// Set at the end of its entry.
+    /// When it finished. Set at the end of its entry.
     pub at_ms: Option<u64>,
     /// For how long it is kept.
     pub keep_ms: u64,
-    /// What came with the acknowledgement.
+    /// The result sent with the acknowledgement.
     pub result: Bytes,
 }
 
@@ -52,7 +52,7 @@ impl Sub {
         }
     }
 
-    /// Call after the range was carried out.
+    /// Stores a result or a progress report. Call after the range was settled.
     pub(crate) fn report(&mut self, range: &SettleRange, value: &Bytes) {
         let position = range.first_position;
         if !self.tracks(position) {
@@ -67,7 +67,7 @@ impl Sub {
 }
 
 impl Naive {
-    /// At the end of an entry: dates the new records, and forgets the expired ones.
+    /// At the end of an entry, timestamps the new records and removes the expired ones.
     pub(crate) fn date_statuses(&mut self) {
         let now_ms = self.now_ms;
         for sub in self

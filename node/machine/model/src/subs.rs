@@ -17,7 +17,7 @@ use crate::naive::{At, Consumer, Message, Naive, Queue, Row, Sub, invalid, take_
 use crate::namespaces::check;
 use crate::{fields, filter};
 
-/// Most subscriptions of a queue.
+/// The most subscriptions per queue.
 const SUBSCRIPTIONS_MAX: usize = 256;
 /// How far ahead of the cluster's clock a start may be.
 const START_AHEAD_MS_MAX: u64 = 60_000;
@@ -33,7 +33,7 @@ pub(crate) struct NewSub<'a> {
 }
 
 impl Sub {
-    /// A message is there, and not looked at.
+    /// Adds an unscanned row for a new message.
     pub(crate) fn note_new(&mut self, message: &Message) {
         self.rows.push(Row {
             position: self.before + self.rows.len() as u64 + 1,
@@ -62,7 +62,7 @@ impl Sub {
         });
     }
 
-    /// Looks at a message; those before it were looked at.
+    /// Scans a message. All earlier ones must be scanned already.
     pub(crate) fn look(&mut self, message: &Message, position: u64, is_wanted: bool, now_ms: u64) {
         let expires_ms = message.expires_ms();
         let at = if !is_wanted || !filter::takes(self.filter.as_ref(), &message.content) {
@@ -85,7 +85,7 @@ impl Sub {
 }
 
 impl Queue {
-    /// The first position that a subscription beginning there is not done with.
+    /// Resolves a start to the first position to deliver.
     fn resolve(&self, start: &Start, now_ms: u64) -> Result<u64, Refusal> {
         let first = self.first_stored();
         let next = self.next_position();
@@ -111,8 +111,7 @@ impl Queue {
         }
     }
 
-    /// Begins to look anew, at what is there from a position on; if the machine says how far it got, up to
-    /// there.
+    /// Rebuilds a subscription's rows, and scans from `start` as far as the machine reports, or to the end without a report.
     fn look_from(&self, sub: &mut Sub, start: u64, now_ms: u64, told: &mut Option<Vec<Step>>) {
         self.messages
             .iter()
@@ -132,7 +131,7 @@ impl Queue {
         self.look_up_to(sub, to, now_ms);
     }
 
-    /// A subscription looks at what comes next, up to a position.
+    /// Scans a subscription's unscanned messages up to a position.
     pub(crate) fn look_up_to(&self, sub: &mut Sub, to: u64, now_ms: u64) {
         let is_next = |row: &&Row| row.at == At::Unseen && row.position < to;
         let positions: Vec<u64> = sub.open().filter(is_next).map(|row| row.position).collect();
@@ -189,8 +188,7 @@ impl Queue {
 }
 
 impl Sub {
-    /// Consumers follow as far as the machine says, or all of them: they lose what they held. Returns how
-    /// many steps that were.
+    /// Migrates consumers after a seek or purge, revoking their leases: as far as the machine reports, or all without a report. Returns the number of steps.
     pub(crate) fn follow(
         &mut self,
         told: &mut Option<Vec<Step>>,
@@ -239,8 +237,7 @@ impl Naive {
             .collect()
     }
 
-    /// As many of the consumers of a subscription follow as the machine says, or all. Returns how many steps
-    /// that were.
+    /// Migrates as many of a subscription's consumers as the machine reports, or all without a report. Returns the number of steps.
     pub(crate) fn follow_at_once(&mut self, queue: u64, sub: u32) -> usize {
         let mut told = self.told.take();
         let mut effects = Vec::new();
@@ -250,8 +247,7 @@ impl Naive {
         steps
     }
 
-    /// A tick goes on with those who have not followed, and with those who are to end. True if nothing of it
-    /// is left.
+    /// In a tick, continues to migrate and end consumers. Returns true if none remain.
     pub(crate) fn follow_on(&mut self) -> bool {
         let is_left = |naive: &Self| {
             let mut subs = naive.queues.values().flat_map(|queue| queue.subs.values());
@@ -259,7 +255,7 @@ impl Naive {
         };
         let some = is_left(self);
         let mut steps = self.end_told();
-        // A subscription that is not there yet gets its number from a later command of the same entry.
+        // A step for an unknown subscription number belongs to a later command of the same entry.
         while let Some(Step {
             queue,
             sub,
@@ -282,7 +278,7 @@ impl Naive {
         !is_left(self)
     }
 
-    /// A subscription has another number: so have its consumers.
+    /// Moves a subscription's consumers to its new number.
     pub(crate) fn renumber(&mut self, queue: u64, before: u32, after: u32) {
         let is_here = |row: &&mut Consumer| (row.queue, row.sub) == (queue, before);
         self.consumers
@@ -415,7 +411,7 @@ impl Naive {
         let consumers = self.consumers_of(old.queue, old.id);
         let queue = self.queue(&command.namespace, &command.queue)?;
         let position = queue.resolve(&command.to, now_ms)?;
-        // Who has not followed since the move before has lost nothing of what it holds now: that is nothing.
+        // A consumer that has not migrated since the previous seek has no new leases, so it keeps its entry.
         let mut following = old.following.clone();
         for consumer in &consumers {
             let held = || {
@@ -426,7 +422,7 @@ impl Naive {
             };
             following.entry(*consumer).or_insert_with(held);
         }
-        // What is not begun anew: who is attached, what was said about it, and what leases were given.
+        // A seek keeps the consumers, the settings, the trace and the token counter.
         let mut sub = Sub {
             rows: Vec::new(),
             done_up_to: 0,

@@ -12,21 +12,21 @@ use quorate_machine::work::{Kind, Step};
 use crate::naive::{At, Naive, Queue, Row, Sub, invalid, take_first};
 use crate::order::Went;
 
-/// Why a message is parked whose last lease ended by time.
-/// No message is put off for longer.
+/// The longest delay of a message.
 const TEN_YEARS_MS: u64 = 10 * 365 * 24 * 60 * 60 * 1000;
+/// The failure reason of a message whose last attempt ended with an expired lease.
 const LEASE_EXPIRED: &str = "lease expired";
 
-/// Something that is due: in the order in which it is carried out.
+/// A timer that is due. Sorts in execution order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Due {
     time_ms: u64,
     kind: Kind,
-    /// 0 for what is in no queue.
+    /// 0 if the timer belongs to no queue.
     namespace: u32,
     queue: u64,
     sub: u32,
-    /// Position of a message, id of a producer, number of a key.
+    /// A message's position, the id of a producer, job or outbox, or a key's index.
     first: u64,
 }
 
@@ -52,7 +52,7 @@ impl Naive {
         Ok(Reply::Done)
     }
 
-    /// Everything that is due by now.
+    /// All timers that are due by now, in order.
     fn due(&self) -> Vec<Due> {
         let now_ms = self.now_ms;
         let mut due: Vec<Due> = Vec::new();
@@ -143,7 +143,7 @@ impl Naive {
         due
     }
 
-    /// Does what the machine says that its tick did, if that is what comes first.
+    /// Replays the steps that the machine reports for its tick, and checks that they skip no earlier timer.
     fn carry_out_told(&mut self, due: Vec<Due>) {
         if take_first(&mut self.told, |step| step.kind == Kind::Tick).is_none() {
             self.complain("a tick does not say that it began".into());
@@ -193,7 +193,7 @@ impl Naive {
         {
             self.complain(format!("a tick did nothing, and {left:?} was due"));
         }
-        // What has left is not there any more to be looked at.
+        // Removed messages can no longer be scanned.
         self.queues.values_mut().for_each(Queue::tidy);
         let mut looks = 0;
         while let Some(step) = take_first(&mut self.told, |step| step.kind == Kind::Seen) {
@@ -206,7 +206,7 @@ impl Naive {
         }
     }
 
-    /// Does what is due within a step. Returns how much of it is over.
+    /// Fires the timers that a step covers. Returns how many are finished.
     fn carry_out_step(&mut self, step: Step, due: &[Due]) -> usize {
         let is_in = |one: &&Due| {
             (one.time_ms, one.kind, one.queue, one.sub)
@@ -215,7 +215,7 @@ impl Naive {
         let some = match step.kind {
             Kind::Retain => {
                 self.let_go(step);
-                return 0; // there may be more of it
+                return 0; // the same timer may have more steps
             }
             Kind::Job => {
                 self.carry_on(step.first);
@@ -232,7 +232,7 @@ impl Naive {
         some
     }
 
-    /// Batches that got too old leave, as far as the machine got.
+    /// Removes batches that exceed the age limit, as far as the machine got.
     fn let_go(&mut self, step: Step) {
         let Some(queue) = self
             .queues
@@ -249,7 +249,7 @@ impl Naive {
             .for_each(|wrong| self.complain(format!("{step:?}: {wrong}")));
     }
 
-    /// A subscription that was behind looks at what comes next.
+    /// Continues the scan of a subscription that is behind.
     fn look_on(&mut self, step: Step) {
         self.take_turn((step.queue, step.sub));
         let now_ms = self.now_ms;
@@ -285,7 +285,7 @@ impl Naive {
         }
     }
 
-    /// No subscription has a second turn while another one waits for its own.
+    /// Checks that no subscription gets a second turn while another waits for its first.
     fn take_turn(&mut self, of: (u64, u32)) {
         let before = std::mem::take(&mut self.passed_over);
         let subs = self
@@ -306,7 +306,7 @@ impl Naive {
         }
     }
 
-    /// Whether it makes a difference that this is still to be done.
+    /// Whether firing this timer would still have an effect.
     fn is_open(&self, due: Due) -> bool {
         let queue = self.queues.values().find(|queue| queue.id == due.queue);
         match due.kind {
@@ -325,7 +325,7 @@ impl Naive {
                 queue.message(due.first).expiry_is_ahead && queue.subs.values().any(is_left)
             }),
             Kind::Retain => queue.is_some_and(|queue| {
-                // What came before it in the tick may have been the last that needed a batch.
+                // An earlier step of the tick may have finished the batch's last message.
                 let mut within = queue
                     .batches
                     .iter()
@@ -339,7 +339,7 @@ impl Naive {
         }
     }
 
-    /// Does one thing that is due, if it still is: what came before it may have seen to it.
+    /// Fires a timer, unless an earlier one has made it obsolete.
     fn carry_out_due(&mut self, due: Due) {
         let now_ms = self.now_ms;
         let is_open = self.is_open(due);
@@ -369,7 +369,7 @@ impl Naive {
         }
         if due.kind == Kind::Retain {
             let next = queue.next_position();
-            // They are looked for by what they are: what is too old by then is.
+            // The range covers the whole queue, so batches within the limits are not an error.
             let _ = queue.let_go(due.time_ms, 0, next, &mut self.effects);
         }
         let Some(sub) = queue
@@ -473,8 +473,7 @@ impl Queue {
         }
     }
 
-    /// Of the batches that begin within `from..to` and are beyond the bounds at a time, the messages up to
-    /// `to` leave. It is wrong if others are there.
+    /// Drops the messages before `to` from the batches that overlap `from..to`. Returns an error if one of them is within the retention limits at this time.
     fn let_go(
         &mut self,
         time_ms: u64,
@@ -506,7 +505,7 @@ impl Queue {
 }
 
 impl Sub {
-    /// When something becomes of a message by time, but for its expiry.
+    /// A message's next timer, other than its expiry.
     fn due(&self, row: &Row) -> Option<Due> {
         let (time_ms, kind) = match row.at {
             At::Leased { deadline_ms, .. } => (deadline_ms, Kind::Lease),
@@ -527,8 +526,7 @@ impl Sub {
         })
     }
 
-    /// A lease ends; of those behind it in its domain, whatever is over by now ends with it, and the others
-    /// are revoked.
+    /// Expires a lease. If that requeues the message or parks its key, the later leases in its domain expire too if they are due, and are revoked otherwise.
     fn lease_over(&mut self, position: u64, holder: Away, now_ms: u64, effects: &mut Vec<Effect>) {
         if !self.end_lease(position, holder, now_ms, effects).revokes() {
             return;
@@ -573,7 +571,7 @@ impl Sub {
         self.fail(position, At::Ready, now_ms)
     }
 
-    /// The time of a message has come.
+    /// Handles a message whose TTL has run out.
     fn expire(&mut self, position: u64, time_ms: u64) {
         let row = self.row(position);
         if !row.is_expired(time_ms) || matches!(row.at, At::Leased { .. } | At::Done | At::Unseen) {

@@ -6,7 +6,7 @@ use crate::event::Event;
 use crate::naive::{At, Queue, Sub};
 
 impl Sub {
-    /// Notes what becomes of a message, which is as it was before, but for a lease that begins.
+    /// Records an event. Call before changing the message's state, except when a lease begins.
     pub(crate) fn trace(&mut self, position: u64, kind: EventKind, reason: &str) {
         let row = self.row(position);
         let (consumer, token, attempt) = match row.at {
@@ -28,7 +28,7 @@ impl Sub {
 }
 
 impl Queue {
-    /// Notes what becomes of a message for all subscriptions.
+    /// Records an event that applies to all subscriptions.
     pub(crate) fn trace(&mut self, position: u64, kind: EventKind) {
         self.traced.push(Event::of_nobody(position, kind));
     }

@@ -119,7 +119,7 @@ impl Naive {
         };
         for put in &command.put {
             fields::put(put)?;
-            // No history is long enough to use up the reserve.
+            // No test history is long enough to use up the quota's reserve.
             done.versions.push(match command.quota_use {
                 0 => self.write_key(&command.namespace, put, is_continued(&put.key))?,
                 _ => self.put(&command.namespace, put, false, false)?,
@@ -214,7 +214,7 @@ impl Naive {
         Ok(())
     }
 
-    /// What is the case instead of a requirement.
+    /// Checks a precondition. Returns the actual state if it does not hold.
     fn unmet(&mut self, command: &Transact, require: &Require) -> Result<Option<Found>, Refusal> {
         let namespace = &command.namespace;
         Ok(
@@ -323,7 +323,7 @@ impl Naive {
         self.place(namespace, name, messages)
     }
 
-    /// Each message gets into every queue that has a route for its subject.
+    /// Publishes each message to every queue that has a route for its subject.
     fn route(
         &mut self,
         namespace: &str,
@@ -445,7 +445,7 @@ impl Naive {
         })
     }
 
-    /// The first key whose time is this one is absent.
+    /// Deletes the first key that expires at this time.
     pub(crate) fn expire_key(&mut self, time_ms: u64) {
         let is_over = |kept: &Kept| kept.expires_ms == Some(time_ms);
         let over = self
@@ -466,8 +466,7 @@ impl Naive {
 }
 
 impl Sub {
-    /// The positions of a range, if whoever holds the first holds all of them under the tokens that it names;
-    /// otherwise the first that is not held like that.
+    /// The positions of a range, if one consumer holds all of them under the given tokens. Otherwise the error is the first position that does not match.
     fn held_as_named(&self, range: &SettleRange, leaving: &[u64]) -> Result<Vec<u64>, u64> {
         let holder = |position: u64| match self.find(position)?.at {
             At::Leased { consumer, .. } if !leaving.contains(&consumer) => Some(consumer),

@@ -16,7 +16,7 @@ const ALL: &str = "*";
 const ADMIN: i32 = 6;
 
 impl Naive {
-    /// Carries out a command if whoever asked for it is still who it was.
+    /// Applies a command, unless its caller's user has changed since it was authorized.
     pub fn carry_out_for(&mut self, command: &Command) -> Option<Outcome> {
         let op = command.op.as_ref()?;
         (self.hint, self.undone) = self.hints.pop_front().unwrap_or_default();
@@ -55,7 +55,7 @@ impl Naive {
             || known.any(|known| permits(&known.user.grants, namespace, any_of, resource, name))
     }
 
-    /// The same for topology. What a deleted user could do last goes on while its living heir may do it.
+    /// Like `may`, for the owner of an exchange or binding. A deleted user's last grants still apply, as far as its surviving heir has the same permission.
     pub(crate) fn topology_may(
         &self,
         owner: u64,

@@ -8,7 +8,7 @@ use quorate_machine::reply::{LeftHow, Outcome, PositionRun, Refusal, Reply};
 use crate::event::Event;
 use crate::naive::{At, Naive, Queue, Row, Sub};
 
-/// What became of a message, as far as the model knows it.
+/// Reduces a trace event to the fields that the model tracks.
 pub(crate) fn event(position: u64, given: &TraceEvent) -> Event {
     let TraceEvent {
         kind,
@@ -28,7 +28,7 @@ pub(crate) fn event(position: u64, given: &TraceEvent) -> Event {
     }
 }
 
-/// A refusal without its wording.
+/// Formats a refusal without its wording.
 fn refusal(refusal: &Refusal) -> String {
     match refusal {
         Refusal::Invalid { field, .. } => format!("invalid {field}"),
@@ -36,7 +36,7 @@ fn refusal(refusal: &Refusal) -> String {
     }
 }
 
-/// An answer, message by message.
+/// Formats a response, with ranges expanded into single messages.
 pub fn reply(outcome: &Outcome) -> String {
     match outcome {
         Err(given) => refusal(given),
@@ -108,7 +108,7 @@ pub fn reply(outcome: &Outcome) -> String {
     }
 }
 
-/// Position by position, and whether it is a duplicate.
+/// Expands runs into single positions, each with its duplicate flag.
 fn places(runs: &[PositionRun]) -> Vec<(u64, bool)> {
     let each = |run: &PositionRun| {
         let PositionRun {
@@ -122,7 +122,7 @@ fn places(runs: &[PositionRun]) -> Vec<(u64, bool)> {
     runs.iter().flat_map(each).collect()
 }
 
-/// A lease of several messages as one of each.
+/// Splits a lease into one lease per message.
 pub fn singles(lease: &Lease) -> Vec<Lease> {
     let single = |at: u32| Lease {
         first_position: lease.first_position + u64::from(at),
@@ -133,7 +133,7 @@ pub fn singles(lease: &Lease) -> Vec<Lease> {
     (0..lease.count).map(single).collect()
 }
 
-/// Sorted; the tokens keep the order in which messages were handed out.
+/// Expands and sorts effects. The tokens preserve the order of assignment.
 pub fn effects(effects: &[Effect]) -> Vec<Effect> {
     let mut each: Vec<Effect> = Vec::new();
     for effect in effects {
@@ -161,7 +161,7 @@ pub fn effects(effects: &[Effect]) -> Vec<Effect> {
     each
 }
 
-/// The figures of a subscription, counted.
+/// Computes a subscription's statistics by counting its rows.
 pub fn stat(queue: &Queue, sub: &Sub, naive: &Naive) -> Stat {
     let count = |state: State| sub.open().filter(|row| state_of(sub, row) == state).count() as u64;
     let left = || {
@@ -200,7 +200,7 @@ pub fn stat(queue: &Queue, sub: &Sub, naive: &Naive) -> Stat {
     }
 }
 
-/// Where a message stands, as a peek says it.
+/// A message's state, as a peek reports it.
 pub fn state_of(sub: &Sub, row: &Row) -> State {
     match row.at {
         _ if sub.is_parked(row) => State::Parked,
@@ -213,7 +213,7 @@ pub fn state_of(sub: &Sub, row: &Row) -> State {
     }
 }
 
-/// What a peek with no bounds would find; without a state, all that are not done.
+/// The result of an unbounded peek. Without a state, it has all messages that are not done.
 pub fn peek(
     naive: &Naive,
     queue: &Queue,
@@ -256,7 +256,7 @@ pub(crate) fn peeked(naive: &Naive, queue: &Queue, sub: &Sub, row: &Row) -> Peek
     }
 }
 
-/// When the next tick is due, where no sweep is.
+/// When the next tick is due, ignoring sweeps.
 pub fn next_deadline(naive: &Naive) -> Option<u64> {
     let subs = naive.queues.values().flat_map(|queue| queue.subs.values());
     let of_rows = subs.flat_map(Sub::open).filter_map(|row| match row.at {
@@ -307,8 +307,7 @@ pub fn next_deadline(naive: &Naive) -> Option<u64> {
         .min()
 }
 
-/// A message has a deadline for its expiry until a tick has passed over it, or it is no longer stored:
-/// whoever is done with it.
+/// The pending expiry times. A message has one until a tick processes it or it is no longer stored, even if every subscription is done with it.
 fn expiries(queue: &Queue) -> impl Iterator<Item = u64> {
     let stored = queue
         .batches

@@ -29,9 +29,9 @@ const REJECTED: &str = "$rejected-steps";
 struct Home {
     /// As `namespace@partition`.
     namespace: String,
-    /// The step can no longer be refused.
+    /// The step can no longer be rejected.
     is_accepted: bool,
-    /// Its transaction both waits for its name and signals it.
+    /// The step's transaction both waits for the event and signals it.
     is_paired: bool,
     published: Option<Placed>,
 }
@@ -70,7 +70,7 @@ pub(crate) fn validate(join: &Join) -> Result<(), Refusal> {
     require(join.kind() != JoinKind::Wait || is_timer, "message")
 }
 
-/// Why a step does not fit what its key holds. `None` stands for a value that is no record.
+/// Why a step conflicts with its key's record, if it does. `record` is `None` if the value is not a record.
 fn misfit(join: &Join, record: Option<&Record>) -> Option<String> {
     let is_fan_in = matches!(join.kind(), JoinKind::Child | JoinKind::Timeout);
     let problem = match record.filter(|record| record.children().is_some() == is_fan_in) {
@@ -94,7 +94,7 @@ fn misfit(join: &Join, record: Option<&Record>) -> Option<String> {
 }
 
 impl Naive {
-    /// Applies a transaction's step, or relays it to its home.
+    /// Applies a transaction's step, or relays it to its home partition.
     pub(crate) fn join(
         &mut self,
         namespace: &str,
@@ -164,7 +164,7 @@ impl Naive {
         self.put(namespace, &put, true, false).map(drop)
     }
 
-    /// Null if the queue does not exist.
+    /// The queue's id and purge count, or null if the queue does not exist.
     fn epoch(&self, home: &Home, queue: &str) -> Value {
         json!(
             self.queues
@@ -186,7 +186,7 @@ impl Naive {
         })
     }
 
-    /// The step's record, or why the step does not fit it.
+    /// The step's record, or why the step conflicts with it.
     fn record(&self, home: &Home, join: &Join) -> Result<Option<Record>, String> {
         let Some(kept) = self.kv.get(&path(&home.namespace, &join.key)) else {
             return Ok(None);
@@ -260,7 +260,7 @@ impl Naive {
         self.put(&home.namespace, &put, true, needs_quota)
     }
 
-    /// Returns the outcome, and the record's new version.
+    /// Applies a step to its record. Returns the outcome and the record's new version.
     fn decide(
         &mut self,
         home: &mut Home,
@@ -409,7 +409,7 @@ impl Naive {
         Ok((Record::new(kind, then), JoinOutcome::Kept))
     }
 
-    /// Carries out the first timeout that is due at this time.
+    /// Fires the first timeout that is due at this time.
     pub(crate) fn time_out_join(&mut self, time_ms: u64) {
         let due = self
             .kv
@@ -477,7 +477,7 @@ impl Naive {
         Ok(Record::new("waiting", then))
     }
 
-    /// Moves a waiter's record with its timer. Returns when the timer is due.
+    /// Updates a waiter's record when its timer is rescheduled. Returns when the timer is due.
     pub(crate) fn move_timeout(
         &mut self,
         command: &Reschedule,

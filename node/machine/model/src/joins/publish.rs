@@ -1,4 +1,4 @@
-//! Publishes the messages of fan-ins and events, and sets and takes the timers of waiters.
+//! Publishes the messages of fan-ins and events, and sets and cancels the timers of waiters.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -31,7 +31,7 @@ pub(super) fn with_header(mut message: Message, name: &str, value: &str) -> Mess
 }
 
 impl Naive {
-    /// An accepted step's message waits in an outbox if its queue does not take it, or earlier ones wait.
+    /// Publishes a step's message. For an accepted step, it waits in an outbox if its queue rejects it, or earlier messages are waiting.
     pub(super) fn publish_decided(
         &mut self,
         home: &mut Home,

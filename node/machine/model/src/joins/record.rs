@@ -27,7 +27,7 @@ const FIELDS: [&str; 16] = [
     "reason",
 ];
 
-/// A record: its kind, and what that has.
+/// The record of a fan-in or an event.
 #[derive(Clone)]
 pub(super) struct Record {
     pub(super) kind: String,
@@ -42,7 +42,7 @@ impl Record {
         }
     }
 
-    /// `None` if the value is no record. What publishes by itself counts only if a step wrote it.
+    /// Parses a KV value; `None` if it is not a record. A record can publish on timeout only if a step wrote it.
     pub(super) fn of(kept: &Kept) -> Option<Self> {
         let mut record = match serde_json::from_slice(&kept.value).ok()? {
             Value::String(kind) if ["delivered", "relayed"].contains(&kind.as_str()) => {
@@ -86,7 +86,7 @@ impl Record {
                 .is_some_and(|children| children["remaining"] != 0)
     }
 
-    /// The message that it keeps for later.
+    /// The stored continuation: the message to publish later, with its queue and due time.
     pub(super) fn then(&self) -> &Value {
         if self.kind == "timed_fan_in" {
             &self.body["timeout"]

@@ -17,7 +17,7 @@ impl Naive {
         self.kv.get(&path(namespace, key)).and_then(Record::of)
     }
 
-    /// Leaves a removal to partition 0, unless the key holds something here. Returns whether it did.
+    /// Relays a removal to partition 0, unless the key has a value here. Returns whether it did.
     fn relay_removal(
         &mut self,
         namespace: &str,
@@ -71,7 +71,7 @@ impl Naive {
         }
     }
 
-    /// A client's write, which may delete a name.
+    /// Applies a client's write, which may delete a fan-in or an event.
     pub(crate) fn write_key(
         &mut self,
         namespace: &str,
@@ -127,7 +127,7 @@ impl Naive {
         published
     }
 
-    /// Returns whether no message is left to cancel here.
+    /// Cancels an event's waiter. Returns true if no message is left to cancel in this partition.
     pub(crate) fn cancel_waiter(
         &mut self,
         namespace: &str,

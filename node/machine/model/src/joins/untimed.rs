@@ -39,7 +39,7 @@ impl Naive {
             .map(|_| true)
     }
 
-    /// Before a queue gets limits, other partitions' waiters lose their timers. Returns whether all have.
+    /// Before a queue gets limits, removes the timers of waiters that belong to other partitions. Returns whether all are removed.
     pub(crate) fn withdraw_timers(
         &mut self,
         namespace: &str,

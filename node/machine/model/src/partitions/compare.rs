@@ -13,7 +13,7 @@ use crate::naive::Naive;
 use crate::namespaces::path;
 use crate::publish::cut;
 
-/// Every outbox, and the oldest parcels of each as its target would get them.
+/// Compares every outbox, and its oldest parcels as the target would receive them.
 pub(crate) fn outboxes(store: &impl Read, naive: &Naive) -> Same {
     let mut expected = BTreeMap::<&Way, Vec<(u64, &Parcel)>>::new();
     for (number, parcel) in &naive.transit.parcels {

@@ -47,7 +47,7 @@ fn sub_definition((name, sub): (&String, &Sub)) -> SubDefinition {
     }
 }
 
-/// The subscriptions of one definition that the other lacks, or has with other settings.
+/// The subscriptions of one definition that are missing or different in the other.
 fn differing(one: &Definition, other: &Definition) -> Vec<String> {
     one.subs
         .iter()
@@ -81,7 +81,7 @@ impl Naive {
         }
     }
 
-    /// Carries out an operation that changes a partitioned queue, and sends the result. `None` for any other.
+    /// Applies an operation that changes a partitioned queue, and sends the new definition. Returns `None` for any other operation.
     pub(crate) fn redefine(&mut self, op: &Op) -> Option<Outcome> {
         let (namespace, name) = op.defines()?;
         let count = self.queues.get(&path(namespace, name))?.partitioning?.count;
@@ -205,7 +205,7 @@ impl Naive {
         self.send_definition(namespace, self.definition(namespace, name), targets_end)
     }
 
-    /// Refuses what needs a view of the whole queue.
+    /// Rejects features that need a view of the whole queue.
     fn check_partitionable(&self, namespace: &str, name: &str) -> Result<(), Refusal> {
         let Some(queue) = self.queues.get(&path(namespace, name)) else {
             return Ok(());

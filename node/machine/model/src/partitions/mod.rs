@@ -1,7 +1,6 @@
 //! Partitioned queues in the reference model. Partition `k` of `shop` is the namespace `shop@k`.
 //!
-//! `split` places messages, `transit` keeps what belongs elsewhere, `relay` takes what other partitions send,
-//! and `definitions` keeps the settings of a queue equal in all its partitions.
+//! `split` places messages, `transit` holds those for other partitions, `relay` receives from other partitions, and `definitions` keeps a queue's settings equal in all its partitions.
 
 pub(crate) mod compare;
 mod definitions;

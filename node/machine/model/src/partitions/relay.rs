@@ -1,4 +1,4 @@
-//! Takes what another partition relays: each message once and in order, up to the first that does not fit.
+//! Receives what another partition relays: each message once and in order, up to the first that is rejected.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -13,11 +13,11 @@ use crate::hints::Hint;
 use crate::naive::{Naive, invalid};
 use crate::publish::cut;
 
-/// How far a partition has taken an outbox.
+/// How far a partition has received another partition's outbox.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Marker {
     next: u64,
-    /// What it passed on when it last took something.
+    /// What it relayed onward when it last received something.
     onward: Option<Span>,
 }
 
@@ -90,7 +90,7 @@ impl Naive {
         })
     }
 
-    /// What a queue took before version 7 stays taken when it is deleted.
+    /// Keeps a deleted queue's markers from before version 7, so that its messages are not received twice.
     pub(crate) fn keep_older_markers(&mut self, queue: u64, name: &str) {
         for (&(space, id, source, cargo), marker) in &self.transit.markers {
             if self.has_joins && id == queue && cargo == Cargo::Unplaced {
@@ -104,7 +104,7 @@ impl Naive {
         }
     }
 
-    /// An exchange's copies end with their queue, and what is below `passed` was taken. The rest waits.
+    /// Handles a relay to a missing queue. An exchange's copies are discarded, and messages below `passed` were already received. The rest waits.
     fn discard_routed(&mut self, command: &Relay, passed: u64, missing: Refusal) -> Outcome {
         let gone = Vec::from_iter(
             command
@@ -131,7 +131,7 @@ impl Naive {
         })
     }
 
-    /// Placed messages wait until both partitions have the same queue, and the target all its changes.
+    /// Placed messages wait until both partitions have the same queue, and the target has all its changes.
     fn check_definition(&mut self, command: &Relay) -> Result<(), Refusal> {
         let row = self.queue(&command.namespace, &command.queue)?.partitioning;
         if command
@@ -150,7 +150,7 @@ impl Naive {
         }
     }
 
-    /// Takes each parcel whole, or else message by message.
+    /// Receives each parcel whole, or else message by message.
     fn take_all(&mut self, command: &Relay, next: &mut u64) -> Result<(), Refusal> {
         for parcel in &command.parcels {
             let mut rest = cut(&parcel.lengths, &parcel.messages);
@@ -258,7 +258,7 @@ impl Naive {
             );
             return self.deliver(namespace, name, &decoded).map(|_| true);
         }
-        // A queue without priorities still takes them: their publisher can no longer be refused.
+        // Even a queue without priorities accepts them, because the publish can no longer be rejected.
         self.transit.is_joining = parcel.is_join;
         let stored = self.publish_to(namespace, name, messages, 0);
         self.transit.is_joining = false;

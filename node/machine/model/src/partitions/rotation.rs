@@ -14,7 +14,7 @@ impl Naive {
         Ok(Reply::Done)
     }
 
-    /// The first partition from the turn on that can take messages, or else this one.
+    /// The next partition in round-robin order that can accept messages, or else this one.
     pub(super) fn next_in_turn(
         &mut self,
         namespace: &str,

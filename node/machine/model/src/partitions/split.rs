@@ -23,16 +23,16 @@ pub(crate) const RELAYED: PositionRun = PositionRun {
 /// Where the messages of a command go.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Placing {
-    /// Those without a partition, key or id stay.
+    /// Messages without a partition, key or id stay in this partition.
     #[default]
     Local,
-    /// Those rotate instead.
+    /// Such messages go to the partitions in round-robin order.
     Rotating,
-    /// The same, after another partition has accepted them.
+    /// Like `Rotating`, for messages that another partition has already accepted.
     Passing,
-    /// All stay.
+    /// All messages stay in this partition.
     Arrived,
-    /// All stay, and can be refused like a client's.
+    /// All messages stay, and can be rejected like a client's.
     Chosen,
 }
 
@@ -49,7 +49,7 @@ impl Placing {
 /// Where messages come from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Source {
-    /// A client, which can still be refused.
+    /// A client, whose request can still be rejected.
     #[default]
     Client,
     /// An outbox that holds a client's messages.
@@ -63,7 +63,7 @@ fn decode(bytes: &Bytes) -> Message {
 }
 
 impl Naive {
-    /// Runs `work` with messages of another source.
+    /// Runs `work` with the message source temporarily replaced.
     pub(crate) fn with_source<T>(
         &mut self,
         source: Source,
@@ -84,7 +84,7 @@ impl Naive {
         messages: &[Bytes],
     ) -> Result<Vec<PositionRun>, Refusal> {
         match self.place_unless_full(namespace, name, messages, false) {
-            // Those that rotate may fit elsewhere. The others are refused again.
+            // Round-robin messages may fit in another partition. The others are rejected again.
             Err(Refusal::QueueFull { .. } | Refusal::LagReached { .. }) if self.has_joins => {
                 self.place_unless_full(namespace, name, messages, true)
             }
@@ -170,7 +170,7 @@ impl Naive {
         Ok(homes.iter().filter_map(position).collect())
     }
 
-    /// The partition that a message's content demands.
+    /// The partition that a message's `partition` field, key or id selects, if any.
     pub(crate) fn home(
         &self,
         message: &Message,
@@ -208,7 +208,7 @@ impl Naive {
         let queue = queues
             .get_mut(&path(namespace, name))
             .expect("the caller has found it");
-        // Pending copies never keep a forwarded message out.
+        // Backpressure from pending copies never rejects a forwarded message.
         let pressure = queue.pressure.take_if(|_| transit.source == Source::Rule);
         let positions = queue.take_in(messages, transit, *now_ms, told, effects);
         queue.pressure = pressure.or_else(|| queue.pressure.take());
@@ -220,12 +220,12 @@ impl Naive {
         positions
     }
 
-    /// Whether a partition leaves messages for this queue to partition 0, because it lacks the queue.
+    /// Whether this partition lacks the queue, and so relays its messages to partition 0.
     pub(crate) fn passes(&self, namespace: &str, queue: &str) -> bool {
         partition(namespace) > 0 && !self.queues.contains_key(&path(namespace, queue))
     }
 
-    /// Leaves messages to partition 0. Without a queue, they are routed by subject there.
+    /// Relays messages to partition 0. Without a queue name, they are routed by subject there.
     pub(crate) fn pass(
         &mut self,
         namespace: &str,
@@ -279,7 +279,7 @@ impl Naive {
         Ok(placed)
     }
 
-    /// Publishes through exchanges outside partition 0: each queue's copies go there in their own outbox.
+    /// Publishes through exchanges from a partition other than 0. Each queue's copies are relayed to partition 0 in their own outbox.
     pub(crate) fn pass_to_exchanges(
         &mut self,
         command: &Transact,
@@ -330,7 +330,7 @@ impl Naive {
         Ok(())
     }
 
-    /// Refuses KV keys beside a lease whose queue places keys differently from the namespace's other queues.
+    /// Rejects a transaction that combines KV keys with a lease whose queue partitions keys differently from the namespace.
     pub(crate) fn check_local_keys(&mut self, command: &Transact) -> Result<(), Refusal> {
         let mut used = Vec::from_iter(command.put.iter().map(|put| &put.key));
         let mut leased = Vec::from_iter(command.settle.iter().map(|lease| &lease.queue));

@@ -11,20 +11,20 @@ use super::relay::Marker;
 use super::{Placing, Source, partition, plain};
 use crate::naive::Naive;
 
-/// Names an outbox to another partition.
+/// Identifies an outbox to another partition.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Way {
     /// The namespace, without a partition.
     pub namespace: String,
     /// The partition that has the outbox.
     pub source: u32,
-    /// The partition that its messages are for. Definitions name theirs one by one.
+    /// The destination partition. Each definition names its own targets instead.
     pub target: u32,
     /// What it holds.
     pub cargo: Cargo,
     /// Empty for definitions, and for messages that are routed by subject.
     pub queue: String,
-    /// Of placed messages: the id of their queue in the source.
+    /// For placed messages: the id of their queue in the source partition.
     pub queue_id: u64,
 }
 
@@ -47,13 +47,13 @@ impl Way {
 pub struct Parcel {
     /// Its outbox.
     pub way: Way,
-    /// They have consecutive numbers.
+    /// The messages, which have consecutive numbers.
     pub messages: Vec<Bytes>,
-    /// They are dead letters or forwarded copies.
+    /// Whether they are dead letters or forwarded copies.
     pub is_forwarded: bool,
     /// If an exchange chose their queue: its id in partition 0.
     pub routed_to: Option<u64>,
-    /// The partitions that are to get it.
+    /// The partitions that must receive it.
     pub targets: std::ops::Range<u32>,
 }
 
@@ -69,23 +69,23 @@ impl Parcel {
     }
 }
 
-/// What an entry did to a message between partitions. Only the models of all shards together can judge it.
+/// What an entry did to a message in transit. Checking it needs the models of all shards.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Movement {
     /// A parcel entered its outbox.
     Sent {
-        /// Of its first message.
+        /// The number of its first message.
         number: u64,
         /// The parcel.
         parcel: Parcel,
     },
-    /// A partition took a message or a definition.
+    /// A partition received a message or a definition.
     Taken {
         /// The partition, as `namespace@partition`.
         target: String,
         /// The partition that sent it.
         source: u32,
-        /// Its number there.
+        /// Its number in the source partition.
         number: u64,
         /// Its content.
         message: Bytes,
@@ -94,7 +94,7 @@ pub enum Movement {
     },
     /// A parcel left its outbox.
     Trimmed {
-        /// Of its first message.
+        /// The number of its first message.
         number: u64,
         /// The parcel. It has no targets if its queue was deleted.
         parcel: Parcel,
@@ -106,12 +106,12 @@ pub enum Movement {
 pub struct Transit {
     /// By the number of their first message.
     pub parcels: BTreeMap<u64, Parcel>,
-    /// Of the last entry.
+    /// The movements of the last entry.
     pub movements: Vec<Movement>,
     pub(super) last_number: u64,
-    /// By the ids of the namespace and of the queue or 0, the source and the cargo.
+    /// Keyed by namespace id, queue id (or 0), source partition and cargo.
     pub(super) markers: BTreeMap<(u32, u64, u32, Cargo), Marker>,
-    /// How far unplaced messages are taken, by the namespace's id, the source and the queue's name.
+    /// How far unplaced messages have been received, by namespace id, source partition and queue name.
     pub(super) passed: BTreeMap<(u32, u32, String), u64>,
     /// The highest floor of each source, by the namespace's id and the source.
     pub(super) floors: BTreeMap<(u32, u32), u64>,
@@ -125,9 +125,9 @@ pub struct Transit {
     pub(crate) is_joining: bool,
     /// The source of the current step, if it still has earlier messages for the step's queue.
     pub(crate) behind: Option<u32>,
-    /// That message takes the place of its timer.
+    /// The message being published replaces its timer.
     pub(crate) replaces_timer: bool,
-    /// Where the messages come from that are being stored.
+    /// The source of the messages being stored.
     pub(crate) source: Source,
     /// What the current command has sent.
     pub(crate) span: Option<Span>,

@@ -21,7 +21,7 @@ use quorate_machine::reply::{Found, Outcome, Part, Refusal, Reply, Settled};
 use quorate_model::naive::{At, Naive, Queue, Sub};
 use quorate_model::view;
 
-/// A world with one queue, `q`.
+/// A model with one queue, `q`.
 struct World {
     naive: Naive,
     now_ms: u64,
@@ -46,7 +46,7 @@ fn exhausting(order: Order, max_attempts: u32, on_exhausted: OnExhausted) -> Set
     }
 }
 
-/// A message of each key; `-` stands for none.
+/// One message per character, which is its key; `-` means no key.
 fn keyed(keys: &str) -> Vec<Message> {
     let key = |key: char| {
         if key == '-' {
@@ -93,7 +93,7 @@ impl World {
         &self.queue().subs[name]
     }
 
-    /// An entry of one command.
+    /// Applies an entry with one command.
     fn entry(&mut self, op: Op) -> Outcome {
         let mut answers = self.naive.apply(&Batch::new(self.now_ms, vec![op.into()]));
         answers.remove(0)
@@ -152,7 +152,7 @@ impl World {
         attached.consumer
     }
 
-    /// Ranges of the default subscription's leases, each from its first to its last position.
+    /// Settles inclusive ranges of the default subscription's leases.
     fn settle(&mut self, consumer: u64, ranges: &[(To, u64, u64)], reason: &str) -> Settled {
         let token = |position: u64| match self.sub("default").row(position).at {
             At::Leased { token, .. } => token,
@@ -207,7 +207,7 @@ impl World {
         messages
     }
 
-    /// Where each message stands: `r`eady, `d`elayed, re`t`rying, `p`arked, done (`.`), or who holds it.
+    /// One character per message: `r`eady, `d`elayed, re`t`rying, `p`arked, done (`.`), or the id of its consumer.
     fn states(&self, sub: &str) -> String {
         let sub = self.sub(sub);
         let state = |row| match view::state_of(sub, row) {
@@ -249,7 +249,7 @@ impl World {
     }
 }
 
-/// What a key's messages are selected by.
+/// Selects the messages of a key.
 fn of_key(key: &'static str) -> Selector {
     Selector {
         key: Some(key.into()),
@@ -257,7 +257,7 @@ fn of_key(key: &'static str) -> Selector {
     }
 }
 
-/// One position.
+/// Selects one position.
 fn at(position: u64) -> Selector {
     Selector {
         from_position: position,

@@ -15,11 +15,10 @@ fn only_one_message_per_key_is_leased_at_a_time() {
     world.publish(&keyed("aabb-a"));
     let one = world.attach("", 1, 9);
     let two = world.attach("", 2, 9);
-    // The first consumer came when it was alone; what each key has next waits for its holder to settle.
+    // The first consumer attached before the second, and got the head of every key. Each key's next message waits until that is settled.
     assert_eq!(world.states("default"), "1r1r1r");
     world.settle_one(one, To::Ack, 1);
-    // Nobody holds anything of `a` now: it is on offer again, and the one after the one served last is
-    // served.
+    // Key `a` is free again, so the round-robin gives it to the next consumer.
     assert_eq!(world.states("default"), ".21r1r");
     world.settle_one(two, To::Release, 2);
     assert_eq!(world.states("default"), ".11r1r");
@@ -30,14 +29,14 @@ fn consumer_receives_messages_with_the_same_key_up_to_the_per_key_in_flight_limi
     let mut world = World::new(key(3));
     world.publish(&keyed("aaaab"));
     let one = world.attach("", 1, 9);
-    // First a round: 1 and 5; then the continuations.
+    // A round assigns 1 and 5 first. Then the held key continues.
     assert_eq!(
         (world.states("default"), world.assigned()),
         ("111r1".into(), vec![1, 5, 2, 3])
     );
     world.attach("", 2, 9);
     world.publish(&keyed("ba"));
-    // Position 6 follows 5, which the first holds.
+    // Position 6 has the same key as 5, which the first consumer holds.
     assert_eq!(world.states("default"), "111r11r");
     world.settle_one(one, To::Ack, 2);
     assert_eq!(world.states("default"), "1.1111r");
@@ -89,7 +88,7 @@ fn retry_revokes_the_leases_of_later_messages_only_if_they_have_the_same_key() {
         (world.states("default"), world.revoked()),
         ("11tr11".into(), vec![4])
     );
-    // What is before it in the key goes on being leased; the one behind waits for it.
+    // The key's earlier message stays leased, and the later one waits for the retry.
     world.settle_one(one, To::Ack, 1);
     assert_eq!(world.states("default"), ".1tr11");
     world.tick_after(100);

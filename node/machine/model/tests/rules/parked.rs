@@ -73,7 +73,7 @@ fn dead_lettering_a_key_includes_its_later_messages_but_not_earlier_leased_messa
     assert_eq!(world.states("default"), "1pp1p");
     let stat = world.stat("default");
     assert_eq!((stat.parked, stat.ready, stat.length), (3, 0, 5));
-    // What was before it goes on, and comes back to a parked key.
+    // The earlier message stays leased, and is parked with its key once it is released.
     world.settle_one(one, To::Release, 1);
     assert_eq!(
         (world.states("default"), world.sub("default").row(1).attempt),
@@ -90,7 +90,7 @@ fn redriving_one_message_of_a_dead_lettered_key_resumes_delivery_for_the_key() {
     let one = world.attach("", 1, 9);
     world.settle(one, &[(To::Retry, 1, 2)], "");
     assert_eq!(world.states("default"), "ppp");
-    // The first was parked itself, and so was the second.
+    // The first two messages were parked individually.
     assert_eq!(world.unpark(Action::Redrive, at(2)), 2);
     assert_eq!(
         (world.states("default"), world.assigned()),
@@ -147,7 +147,7 @@ fn removing_a_dead_letter_unblocks_later_messages() {
         let one = world.attach("", 1, 9);
         world.settle_one(one, To::Retry, 1);
         assert_eq!(world.states("default"), before, "{order:?}");
-        // What is parked with its key only is not taken.
+        // A message that is parked only because of its key cannot be taken.
         let found = Found::NotParked(2);
         let refused = Refusal::PreconditionFailed {
             part: Part::TakeParked,
@@ -259,7 +259,7 @@ fn message_explicitly_dead_lettered_by_a_consumer_does_not_block_later_messages(
         (world.states("default"), world.revoked()),
         ("1p11".into(), vec![])
     );
-    // It goes back to its place, and waits for nobody but takes nothing away.
+    // It returns to its place and is delivered at once, without revoking other leases.
     world.unpark(Action::Redrive, Selector::default());
     assert_eq!(
         (world.states("default"), world.assigned()),

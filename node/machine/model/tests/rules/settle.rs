@@ -10,7 +10,7 @@ fn retrying_adjacent_messages_in_one_request_counts_an_attempt_for_each() {
     let mut world = World::new(settings(Order::Total));
     world.publish(&keyed("----"));
     let one = world.attach("", 1, 9);
-    // Given one by one, but they continue each other: the first does not revoke the second.
+    // Adjacent ranges are merged, so the first retry does not revoke the second lease.
     world.settle(one, &[(To::Retry, 1, 1), (To::Retry, 2, 2)], "");
     assert_eq!(
         (world.states("default"), world.revoked()),
@@ -37,7 +37,7 @@ fn acks_are_applied_before_retries_and_dead_lettering_in_the_same_request() {
             "",
         )
         .refused;
-    // The retry came before the parking, and had revoked the second by then.
+    // The retry was applied before the park, and revoked the second lease.
     assert_eq!((refused.len(), refused[0].first_position), (1, 2));
     assert_eq!(
         (refused[0].refusal.clone(), world.states("default")),
@@ -54,7 +54,7 @@ fn messages_retried_together_each_use_their_own_attempt_count() {
     world.publish(&keyed("--"));
     world.tick_after(100);
     assert_eq!(world.states("default"), "111");
-    // The first is exhausted and leaves, the second goes back: what is behind that one is revoked.
+    // The first is exhausted and parked. The second is requeued, which revokes the lease behind it.
     let settled = world.settle(one, &[(To::Retry, 1, 2)], "");
     assert_eq!(
         (world.states("default"), world.revoked()),
@@ -105,7 +105,7 @@ fn backoff_doubles_up_to_the_maximum_and_jitter_shortens_it() {
         let one = world.attach("", 1, 9);
         world.settle(one, &[(To::Retry, 1, 2)], "");
         let mut bytes = [0; 16];
-        bytes[7] = 1; // the token of the first
+        bytes[7] = 1; // the first message's token
         bytes[8..].copy_from_slice(&10_000u64.to_be_bytes());
         let h = XxHash3_64::oneshot(&bytes) % 1001;
         let less =

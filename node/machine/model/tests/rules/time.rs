@@ -45,7 +45,7 @@ fn message_past_its_ttl_is_not_removed_until_its_lease_ends() {
     assert_eq!(world.states("default"), "t1d1");
     assert_eq!(view::next_deadline(&world.naive), Some(10_050));
     world.tick_after(50);
-    // A leased one stays; its expiry has passed, and the next deadline is the retry.
+    // A leased message stays although its TTL has run out. The next deadline is the retry.
     assert_eq!(
         (world.states("default"), view::next_deadline(&world.naive)),
         ("t1d1".into(), Some(10_100))
@@ -195,7 +195,7 @@ fn delayed_message_can_be_rescheduled_or_cancelled() {
         reschedule(&mut world, 3, 10_900),
         Err(Refusal::NotDelayed(3))
     );
-    // At or before now: due at once, with its whole time to live.
+    // A time at or before now makes it due at once, with its full TTL.
     assert_eq!(reschedule(&mut world, 1, 1), Ok(Reply::Done));
     assert_eq!(world.states("default"), "r.r");
     world.tick_after(99);
@@ -225,7 +225,7 @@ fn lease_expiry_revokes_the_leases_of_later_messages_with_the_same_key() {
         .iter()
         .map(|row| row.attempt)
         .collect();
-    // The key that is held goes on before the round.
+    // The held key continues before the next round.
     assert_eq!(
         (attempts, world.assigned()),
         (vec![1, 2, 1, 2], vec![2, 3, 4])
@@ -244,7 +244,7 @@ fn lease_expiry_on_the_last_attempt_blocks_later_messages() {
     );
 }
 
-/// What is due at one time is carried out by namespace first, whichever queue is the older one.
+/// Simultaneous timers fire in namespace order, whichever queue is older.
 #[test]
 fn timers_due_at_the_same_time_fire_in_namespace_then_queue_order() {
     let mut world = World {
