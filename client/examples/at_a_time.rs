@@ -1,4 +1,4 @@
-//! Three jobs at a time in the whole cluster, however many workers there are.
+//! Runs at most three jobs at a time across the cluster, however many workers there are.
 //!
 //! Run it beside `quorate dev`: `cargo run -p quorate-client --example at_a_time`. It prints:
 //!
@@ -53,7 +53,7 @@ async fn main() -> Result<(), Error> {
             }
         }
     };
-    // Each would be a process of its own, on a machine of its own.
+    // In production, each worker would be a separate process on its own machine.
     let first = videos.worker().run_until(all.cancelled(), &cut);
     let second = videos.worker().run_until(all.cancelled(), &cut);
     tokio::try_join!(first, second)?;

@@ -1,5 +1,4 @@
-//! Dead letters: a message that fails too often is parked where it is, with the reasons, until you
-//! redrive or discard it.
+//! Dead letters: a message that fails too often is parked in its queue, with the failure reasons, until you redrive or discard it.
 //!
 //! Run it beside `quorate dev`: `cargo run -p quorate-client --example dead_letters`. It prints:
 //!
@@ -47,7 +46,7 @@ async fn main() -> Result<(), Error> {
             Ok(())
         }
     };
-    // Until all that is left is parked.
+    // Waits until only parked messages remain.
     let idle = async || {
         let figures = async || client.queues().stat("invoices", "default").await;
         while !figures().await.is_ok_and(|stat| stat.length == stat.parked) {
@@ -66,7 +65,7 @@ async fn main() -> Result<(), Error> {
         let customer = String::from_utf8_lossy(&letter.meta.key);
         println!("parked after {failures} failures: {customer}, {reason}");
     }
-    // One will never be a customer; the other is one by now.
+    // One recipient will never be a customer; the other has since become one.
     let nobody = Selector {
         key: Some("nobody".into()),
         ..Default::default()

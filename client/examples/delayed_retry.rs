@@ -1,4 +1,4 @@
-//! A message that is due later, and a handler that says itself when to try again.
+//! A delayed message, and a handler that chooses its own retry delay.
 //!
 //! Run it beside `quorate dev`: `cargo run -p quorate-client --example delayed_retry`. It prints:
 //!

@@ -1,5 +1,4 @@
-//! Fencing: a worker that was held up past its lease cannot overwrite what its successor wrote into a SQL
-//! table.
+//! Fencing: a worker that stalls past its lease cannot overwrite what its successor wrote to a SQL table.
 //!
 //! Run it beside `quorate dev`: `cargo run -p quorate-client --example fencing [FILE]`. It prints:
 //!
@@ -16,12 +15,12 @@ use rusqlite::{Connection, params};
 
 type Failure = Box<dyn std::error::Error>;
 
-/// `token` is the one under which the row was written last.
+/// `token` is the lease token of the row's last write.
 const SCHEMA: &str = "
     CREATE TABLE IF NOT EXISTS account (id TEXT PRIMARY KEY, balance INTEGER NOT NULL, token INTEGER NOT NULL);
     INSERT INTO account VALUES ('anna', 100, 0) ON CONFLICT DO NOTHING;";
 
-/// Pays the amount in, unless the row was written under this lease or a later one. Returns whether it was.
+/// Deposits the amount, unless the row was written under this lease or a later one. Returns whether the deposit was made.
 fn pay_in(database: &mut Connection, amount: &Delivery<i64>) -> rusqlite::Result<bool> {
     let transaction = database.transaction()?;
     let select = "SELECT balance FROM account WHERE id = ?";
@@ -41,7 +40,7 @@ async fn main() -> Result<(), Failure> {
     let mut database = Connection::open(std::env::args().nth(1).as_deref().unwrap_or(":memory:"))?;
     database.execute_batch(SCHEMA)?;
     let client = Client::from_env()?;
-    // In this order the amounts of an account come one after the other: the tokens of its row only grow.
+    // Key order delivers an account's amounts one at a time, so the tokens written to its row only increase.
     let settings = SubscriptionSettings {
         order: DeliveryOrder::Key,
         lease: Some(Duration::from_secs(1)),
@@ -56,16 +55,16 @@ async fn main() -> Result<(), Failure> {
 
     let mut first = amounts.consumer().attach().await?;
     let late = first.next().await.ok_or("the end")??;
-    first.set_credit(0); // it hangs, and takes nothing more
+    first.set_credit(0); // this worker stalls and takes no more messages
 
     let mut second = amounts.consumer().attach().await?;
-    let delivery = second.next().await.ok_or("the end")??; // when the lease of the first has expired
+    let delivery = second.next().await.ok_or("the end")??; // arrives once the first lease has expired
     if pay_in(&mut database, &delivery)? {
         println!("the second worker: {} paid in", delivery.value);
     }
     delivery.ack().await?;
 
-    let written = pay_in(&mut database, &late)?; // the first goes on, and knows nothing of it
+    let written = pay_in(&mut database, &late)?; // the first worker resumes, unaware of that
     if let (false, Err(Error::StaleLease { .. })) = (written, late.ack().await) {
         println!("the first worker: its write is refused, and so is its acknowledgement");
     }

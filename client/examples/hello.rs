@@ -1,4 +1,4 @@
-//! A message on its way: published, received, acknowledged.
+//! Publishes, receives and acknowledges one message.
 //!
 //! Run it beside `quorate dev`: `cargo run -p quorate-client --example hello`. It prints:
 //!

@@ -1,5 +1,4 @@
-//! An order in steps: reserved, charged, shipped; one that cannot be charged is cancelled. Each step is one
-//! transaction: it acknowledges its message, writes the order's status and publishes the next message.
+//! A saga: an order is reserved, charged and shipped, or cancelled if the charge fails. Each step is one transaction that acknowledges its message, writes the order's status and publishes the next message.
 //!
 //! Run it beside `quorate dev`: `cargo run -p quorate-client --example order_saga`. It prints:
 //!
@@ -58,7 +57,7 @@ async fn finish(job: Job<Order>, outcome: &str) -> Result<Transaction, Error> {
     Ok(step(&job, outcome).await?.delete(&reserved))
 }
 
-/// Whether an order has come to its end.
+/// Whether an order has reached a final status.
 fn is_over(order: Option<&KvEntry>) -> bool {
     let status = order.and_then(|order| order.json::<String>().ok());
     matches!(status.as_deref(), Some("shipped" | "cancelled"))

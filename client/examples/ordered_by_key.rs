@@ -1,5 +1,4 @@
-//! Order by key: the payments of an account are worked on one after the other, whatever fails; those of
-//! another do not wait.
+//! Order by key: an account's payments are processed one at a time, even after failures, without blocking other accounts.
 //!
 //! Run it beside `quorate dev`: `cargo run -p quorate-client --example ordered_by_key`. It prints:
 //!
@@ -67,7 +66,7 @@ async fn main() -> Result<(), Error> {
             Ok(())
         }
     };
-    // One at a time, so that it prints the same each time; with more, every account has its own handler.
+    // A concurrency of 1 keeps the output deterministic. With more, accounts are processed in parallel.
     payments
         .worker()
         .concurrency(1)

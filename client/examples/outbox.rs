@@ -1,5 +1,4 @@
-//! An outbox: PostgreSQL has a booking and its message after one commit, and a relay publishes the message
-//! once, wherever it was killed.
+//! An outbox: one PostgreSQL commit stores a booking and its message. A relay publishes the message exactly once, even if it is killed at any point.
 //!
 //! Run it beside `quorate dev`, with a database in which it may create tables:
 //! `cargo run -p quorate-client --example outbox -F postgres-example 'host=localhost user=postgres'`.
@@ -19,10 +18,10 @@ const SCHEMA: &str = "
     CREATE TABLE IF NOT EXISTS booking (id BIGSERIAL PRIMARY KEY, room TEXT NOT NULL);
     CREATE TABLE IF NOT EXISTS outbox (id BIGSERIAL PRIMARY KEY, body TEXT NOT NULL);";
 
-/// Which rows were published last.
+/// The KV key that holds the ids of the last published rows.
 const PUBLISHED: &str = "outbox/bookings";
 
-/// The program's own work: the booking is there if its message is.
+/// The application's own work: stores the booking and its message atomically.
 async fn book(database: &mut Database, room: &str) -> Result<(), Failure> {
     let transaction = database.transaction().await?;
     transaction
@@ -76,7 +75,7 @@ async fn main() -> Result<(), Failure> {
     for room in ["sea view", "garden"] {
         book(&mut database, room).await?;
     }
-    // A relay of its own would wait a moment when there is nothing, and go on.
+    // A real relay would sleep briefly when the outbox is empty, then poll again.
     let mut published = 0;
     loop {
         match relay(&database, &client).await? {

@@ -50,7 +50,7 @@ async fn main() -> Result<(), Error> {
             }
         }
     };
-    // Each would be a process of its own, on a machine of its own.
+    // In production, each worker would be a separate process on its own machine.
     let first = calls.worker().run_until(all.cancelled(), &call);
     let second = calls.worker().run_until(all.cancelled(), &call);
     tokio::try_join!(first, second)?;

@@ -1,5 +1,4 @@
-//! A queue that is a log, too: what was worked on stays for an hour, can be read again, and a subscription
-//! can go back to it.
+//! A queue used as a log: processed messages are retained for an hour, so they can be read again and a subscription can seek back to them.
 //!
 //! Run it beside `quorate dev`: `cargo run -p quorate-client --example replay`. It prints:
 //!
@@ -59,7 +58,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             .length
     );
 
-    // Reading leases nothing, and nobody's progress changes.
+    // Reading takes no leases and does not move any subscription.
     let mut log = client
         .queues()
         .read("temperatures", Start::Position(second), 2, false);
@@ -67,7 +66,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         println!("read {}", stored.json::<i32>()?);
     }
 
-    // Going back is for a subscription whose work was wrong: it gets everything from there on again.
+    // Seeking back redelivers everything from that position, for example after a faulty handler.
     client
         .subscriptions("temperatures")
         .seek("default", Start::Position(second))

@@ -1,5 +1,4 @@
-//! Request and reply: who asks waits for an answer, which is accepted once, however often the question is
-//! worked on.
+//! Request and reply: the caller waits for a reply. Only one reply is accepted, however often the request is processed.
 //!
 //! Run it beside `quorate dev`: `cargo run -p quorate-client --example request_reply`. It prints:
 //!
@@ -29,7 +28,7 @@ async fn main() -> Result<(), Error> {
         .await?;
     let products = client.queue::<Product>("products");
 
-    // Acknowledgement and answer are one transaction: of two who worked on a question only one answers.
+    // The ack and the reply are one transaction, so if two workers process a request, only one replies.
     let answer = |job: Job<Product>| async move { job.reply(&(job.value.a * job.value.b)) };
     let worker = products.worker().start(answer);
     for (a, b) in [(6, 7), (12, 12)] {
@@ -40,7 +39,7 @@ async fn main() -> Result<(), Error> {
     }
     worker.stop().await?;
 
-    // Nobody is there any more. A question goes by itself when nobody waits for its answer.
+    // No worker is left. The request expires once the caller stops waiting.
     match products
         .request::<u64>(Product { a: 1, b: 1 }, Duration::from_millis(300))
         .await

@@ -22,8 +22,7 @@ struct Event {
 
 const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// What the HTTP server calls. It answers 200 to `Ok`, and 500 to an error: then the sender tries again.
-/// Returns whether the event is new.
+/// Called by the HTTP server, which responds with 200 to `Ok`, and with 500 to an error so that the sender retries. Returns whether the event is new.
 async fn accept(client: &Client, event: &Event) -> Result<bool, Error> {
     let key = format!("webhook/{}", event.id);
     let first = client
@@ -49,7 +48,7 @@ async fn main() -> Result<(), Error> {
         .create("webhooks", QueueSettings::default())
         .await?;
     client.queues().purge("webhooks").await?;
-    // So that this program can run again before the week is over.
+    // Clear the keys so that this example can be rerun within the week.
     client
         .transaction()
         .delete("webhook/pay-1")

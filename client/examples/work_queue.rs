@@ -1,4 +1,4 @@
-//! A work queue: two workers compete for the jobs, and a job that fails comes again.
+//! A work queue: two workers compete for the jobs, and a failed job is retried.
 //!
 //! Run it beside `quorate dev`: `cargo run -p quorate-client --example work_queue`. It prints:
 //!
@@ -42,7 +42,7 @@ async fn main() -> Result<(), Error> {
     let producer = photos.producer().open().await?;
     let mut pending = Vec::new();
     for id in 1..=PHOTOS {
-        pending.push(producer.send(Photo { id }).await?); // on its way
+        pending.push(producer.send(Photo { id }).await?); // in flight
     }
     for receipt in pending {
         receipt.await?; // stored

@@ -22,15 +22,15 @@ pub struct Engine {
     state: Arc<State>,
     runtime: Handle,
     closed: CancellationToken,
-    /// Held during a call. The thread waits for it when it wakes, so that it sends a batch as one request.
+    /// Held during a call. The runtime thread waits for it on waking, so that a batch goes out as one request.
     calling: Arc<Mutex<()>>,
 }
 
 /// A call after its first step.
 pub enum Started {
-    /// It did not have to wait.
+    /// The call completed without waiting.
     Done(Reply),
-    /// It continues once it is spawned.
+    /// The call continues once it is spawned.
     Waiting(Waiting),
 }
 
@@ -137,7 +137,7 @@ impl<F: FnOnce(Reply)> Once<F> {
 
 impl<F: FnOnce(Reply)> Drop for Once<F> {
     fn drop(&mut self) {
-        // It had begun, so it may have taken effect.
+        // The call had started, so it may have taken effect.
         self.call(|| {
             failure::reply(&Error::Unknown {
                 cause: Box::new(Error::Closed("client")),

@@ -10,7 +10,7 @@ use tracing::{Level, Subscriber};
 use tracing_subscriber::filter::filter_fn;
 use tracing_subscriber::layer::SubscriberExt as _;
 
-/// Older lines are dropped.
+/// Maximum buffered lines. The oldest are dropped.
 const LINES_MAX: usize = 256;
 
 #[derive(Clone, Default)]
@@ -22,7 +22,7 @@ impl Logs {
         let lines = tracing_subscriber::fmt()
             .with_writer(move || logs.clone())
             .with_ansi(false);
-        // A handler's span names the message.
+        // Spans are kept because a handler's span identifies the message.
         let wanted = filter_fn(|of| {
             of.target().starts_with("quorate") && (of.is_span() || *of.level() <= Level::WARN)
         });

@@ -1,4 +1,4 @@
-//! The settings of queues and subscriptions. Whatever is absent has the server's default.
+//! The settings of queues and subscriptions. Absent fields take the server's default.
 
 use std::time::UNIX_EPOCH;
 
@@ -8,7 +8,7 @@ use serde::Deserialize;
 
 use crate::wire::{Big, Blob, Millis, duration, headers};
 
-/// Declares the names of a client enum's variants.
+/// Declares a deserializable mirror of a client enum.
 macro_rules! choices {
     ($name:ident: $($variant:ident),*) => {
         #[derive(Deserialize)]
@@ -43,7 +43,7 @@ pub(crate) struct Queue {
 }
 
 impl Queue {
-    /// It is not a part of [`client::QueueSettings`].
+    /// Takes the compression, which is not part of [`client::QueueSettings`].
     pub(crate) fn take_compression(&mut self) -> Option<client::Compression> {
         self.compression.take().map(Into::into)
     }
@@ -106,7 +106,7 @@ impl From<Queue> for client::QueueSettings {
 pub(crate) struct Subscription {
     order: Option<DeliveryOrder>,
     lease_ms: Option<Millis>,
-    /// The first and the longest.
+    /// The initial and the maximum backoff.
     backoff_ms: Option<(Millis, Millis)>,
     jitter_percent: Option<u8>,
     max_attempts: Option<u32>,
@@ -185,7 +185,7 @@ impl Subscription {
     }
 }
 
-/// Selects parked messages. Whatever is absent selects all.
+/// Selects parked messages. An absent field matches every message.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Selector {

@@ -18,7 +18,7 @@ use crate::wire::{Blob, parse, snake_case};
 
 pub(crate) type Changes = Map<String, Value>;
 
-/// Settings that are valid only with another, and so go when that is removed. A new rate gets a new burst.
+/// Pairs of a setting and one that depends on it, and is removed with it. Changing the rate also resets the burst.
 const DEPENDENT: [(&str, &str); 4] = [
     ("max_attempts", "on_exhausted"),
     ("max_lag", "on_lag"),
@@ -27,7 +27,7 @@ const DEPENDENT: [(&str, &str); 4] = [
 ];
 
 pub(crate) async fn queue(client: &Client, name: &str, changes: &Changes) -> Result<(), Error> {
-    // Settings that were read can be written back, so they may have the current number of partitions.
+    // Settings that were read can be written back, so the changes may include the current partition count.
     let changes = &mut changes.clone();
     let wanted = changes
         .remove("partitions")
@@ -69,7 +69,7 @@ pub(crate) async fn subscription(
 ) -> Result<(), Error> {
     let subs = client.subscriptions(queue);
     loop {
-        // For an unknown name, the update gives the error.
+        // For an unknown name, the update reports the error.
         let current = subs
             .list()
             .await?
@@ -99,7 +99,7 @@ pub(crate) async fn subscription(
     }
 }
 
-/// Sets the options that came with a create, unless the subscription already has others.
+/// Applies the options of a create call. Fails if the subscription already has different ones.
 pub(crate) async fn on_create(
     subs: &Subscriptions,
     name: &str,
@@ -156,7 +156,7 @@ pub(crate) async fn on_create(
     }))
 }
 
-/// Sets the compression that came with a create, unless the queue already has another than the default.
+/// Applies the compression of a create call. Fails if the queue already has a different, non-default one.
 pub(crate) async fn compression_on_create(
     client: &Client,
     name: &str,

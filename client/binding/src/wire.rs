@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize, Serializer};
 
 /// The result of a call.
 pub struct Reply {
-    /// If not, `json` describes the error.
+    /// Whether the call succeeded. If not, `json` describes the error.
     pub is_ok: bool,
     /// The value.
     pub json: String,
@@ -94,7 +94,7 @@ impl TryFrom<f64> for Millis {
     type Error = String;
 
     fn try_from(ms: f64) -> Result<Self, String> {
-        // Far below what overflows a deadline.
+        // Far too small to overflow a deadline.
         const MAX: f64 = 1000.0 * 365.0 * 86_400_000.0;
         match (0.0..=MAX).contains(&ms) {
             true => Ok(Self(Duration::from_micros((ms * 1000.0).round() as u64))),
@@ -149,7 +149,7 @@ pub(crate) fn headers(
         .collect()
 }
 
-/// Labels bodies that the host has encoded.
+/// A pass-through codec that sets the content type of bodies that the host has encoded.
 #[derive(Clone, Default, Deserialize)]
 pub(crate) struct ContentType(String);
 
@@ -258,7 +258,7 @@ impl<'a> Incoming<'a> {
         self
     }
 
-    /// Also for a message that is only read, whose token is 0.
+    /// Builds a message. One that is read without a lease has token 0.
     pub(crate) fn new(
         info: DeliveryInfo,
         meta: &'a Meta,
@@ -296,7 +296,7 @@ pub(crate) enum Settlement {
         reason: Option<String>,
         stack: Option<String>,
     },
-    /// With a delay, a snooze.
+    /// With a delay, this snoozes the message.
     Release {
         after_ms: Option<Millis>,
     },

@@ -6,14 +6,12 @@ use std::sync::{Arc, Weak};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// One bell for each producer.
+/// One wake-up signal per producer.
 #[derive(Clone)]
 pub(crate) struct Alarms(Arc<Vec<Notify>>);
 
 impl Alarms {
-    /// Rings a producer's bell when its message of that number is due, in turn, until nobody holds them any
-    /// more. The same `due` is waited for: a bell that rang a moment early would make its message a whole
-    /// turn late.
+    /// Starts a thread that wakes each producer in turn when its next message is due, until all clones are dropped. Producers must wait on the same `due`: an early wake-up would delay a message by a whole interval.
     pub(crate) fn start(
         producers: u32,
         due: impl Fn(u32, u64) -> Instant + Send + 'static,

@@ -13,14 +13,14 @@ use crate::phase::Phase;
 use crate::tally::Tally;
 use crate::tracker::LastSeen;
 
-/// After an error: what follows some is the same error again.
+/// Pause after a receive error, since some errors repeat immediately.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// Consumers at work.
+/// The running consumer tasks.
 #[derive(Default)]
 pub(crate) struct Consumers {
     tasks: JoinSet<Tally>,
-    /// One each, since a channel that all of them look at for every message has a lock.
+    /// One stop signal per consumer. A shared channel, polled for every message, would contend on its lock.
     over: Vec<oneshot::Sender<()>>,
 }
 
@@ -57,7 +57,7 @@ pub(crate) async fn join(mut tasks: JoinSet<Tally>) -> Tally {
     total
 }
 
-/// The element at an index, which is added if it is missing.
+/// Returns the element at `index`, growing the vector if needed.
 fn slot<T: Default>(all: &mut Vec<T>, index: u32) -> &mut T {
     let index = index as usize;
     if index >= all.len() {
@@ -69,18 +69,18 @@ fn slot<T: Default>(all: &mut Vec<T>, index: u32) -> &mut T {
 struct One<C: Consumer> {
     consumer: C,
     phase: Arc<Phase>,
-    /// By partition and producer, where the broker tells positions.
+    /// The last message seen, by partition and producer, if the broker reports positions.
     seen: Vec<Vec<LastSeen>>,
-    /// Acknowledgements.
+    /// The number of acknowledgements sent.
     handed_in: u64,
     tally: Tally,
 }
 
 impl<C: Consumer> One<C> {
-    /// Works until its end is asked for by the other side of the channel, which needs to say nothing.
+    /// Consumes until the sender of `ending` is dropped.
     async fn run(mut self, mut ending: oneshot::Receiver<()>) -> Tally {
         let clock = self.phase.clock;
-        // What had been acknowledged before, and at the end of, the measured time.
+        // Acknowledgement counts at the start and end of the measurement window.
         let mut before = None;
         let mut after = None;
         let mut mark = pin!(sleep_until(clock.from));
@@ -124,9 +124,9 @@ impl<C: Consumer> One<C> {
         self.end(before, after).await
     }
 
-    /// Notes what a batch brought, and acknowledges it.
+    /// Records a batch and acknowledges it.
     async fn work(&mut self, batch: &mut Vec<C::Delivery>) -> Result<(), C::Error> {
-        // Once for all that came together.
+        // Read the clock once per batch.
         let now = Instant::now();
         let mut fresh = 0;
         for delivery in &*batch {
@@ -139,7 +139,7 @@ impl<C: Consumer> One<C> {
         self.consumer.ack(batch).await
     }
 
-    /// True if it is the message's first delivery.
+    /// Records a delivery. Returns true if it is the message's first.
     fn take(&mut self, delivery: &C::Delivery, now: Instant) -> bool {
         let phase = &*self.phase;
         let payload = Payload::decode(C::body(delivery));

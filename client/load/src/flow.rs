@@ -15,19 +15,19 @@ use crate::produce;
 use crate::tally::Tally;
 use crate::tracker::Findings;
 
-/// How often the end is looked for.
+/// How often to check whether all messages have arrived.
 const LOOK: Duration = Duration::from_millis(5);
-/// Looking at thousands of producers takes its time itself.
+/// Minimum poll interval per producer, since checking thousands of producers is itself slow.
 const LOOK_OF_EACH: Duration = Duration::from_micros(5);
 
 /// A running benchmark. Dropping it stops all its tasks.
 pub struct Run {
     phase: Arc<Phase>,
-    /// Those that are at work.
+    /// The running producer tasks.
     producers: JoinSet<Tally>,
-    /// What those measured that are done.
+    /// Totals of the producers that have finished.
     published: Tally,
-    /// `None` where nobody consumes.
+    /// `None` in a run without consumers.
     consumers: Option<Consumers>,
     arrived: bool,
 }
@@ -49,7 +49,7 @@ impl Run {
     /// Fails if a producer cannot connect.
     pub async fn publish<B: Broker>(broker: &B, load: Load) -> Result<Self, B::Error> {
         let producers = producers(broker, load.producers).await?;
-        // Everything is connected: only now does time count.
+        // Start the clock only once everything is connected.
         Ok(Self::of(
             Arc::new(Phase::new(load, Clock::timed(&load))),
             producers,

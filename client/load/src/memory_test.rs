@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 
 use crate::{Backlog, Broker, Consumer, Findings, Load, Producer, Run};
 
-/// A queue that confirms at once, and what is wrong with it.
+/// An in-memory queue that confirms immediately, with an optional fault.
 #[derive(Clone, Default)]
 struct Memory {
     queue: Arc<Mutex<Queue>>,
@@ -23,18 +23,18 @@ struct Memory {
 struct Queue {
     messages: VecDeque<(u64, Bytes)>,
     last: u64,
-    /// Most messages that have lain here.
+    /// The peak queue length.
     longest: usize,
 }
 
-/// What happens at the tenth message.
+/// The fault injected at the tenth message.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Fault {
     Lose,
     Repeat,
     Swap,
     Refuse,
-    /// The consumers end, unasked.
+    /// The consumers' streams end unexpectedly.
     End,
 }
 const TENTH: u64 = 10;
@@ -71,7 +71,7 @@ impl Producer for Memory {
             Some(Fault::Refuse) => return Err("full"),
             Some(Fault::Lose) => {}
             Some(Fault::Repeat) => queue.messages.extend([(at, body.clone()), (at, body)]),
-            // Received in its turn, but it says that it lies before the others.
+            // Delivered in order, but with a position before the earlier messages.
             Some(Fault::Swap) => queue.messages.push_back((1, body)),
             Some(Fault::End) | None => queue.messages.push_back((at, body)),
         }
@@ -127,7 +127,7 @@ fn of(fault: Fault) -> Memory {
     }
 }
 
-/// Over in a moment.
+/// A short load.
 fn load() -> Load {
     Load {
         producers: 2,
@@ -138,7 +138,7 @@ fn load() -> Load {
         waiting: Some(8),
         warmup: Duration::from_millis(10),
         measured: Duration::from_millis(100),
-        // A machine that is busy with something else may stand still for a while.
+        // A busy machine may stall for a while.
         patience: Duration::from_millis(500),
     }
 }
@@ -227,7 +227,7 @@ async fn load_generator_reports_rejected_publishes_and_ended_streams_as_errors()
 
 #[tokio::test]
 async fn backlog_reaches_the_requested_length_and_drains() {
-    // Without a window of ours: the producers have their own.
+    // No generator window: the producers apply their own backpressure.
     let memory = Memory::default();
     let load = Load {
         window: None,
@@ -266,7 +266,7 @@ async fn load_runs_at_the_requested_rate() {
     );
     let outcome = run.finish().await;
     let confirmed = outcome.findings.confirmed;
-    // A machine that is busy comes too late with the last ones.
+    // A busy machine may send the last messages too late.
     assert!(
         (1..=110).contains(&confirmed),
         "110 were due within 110 ms: {confirmed}"

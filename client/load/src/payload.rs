@@ -75,7 +75,7 @@ impl Payload {
         header
     }
 
-    /// Which of `count` pooled bodies it gets. Each producer starts elsewhere.
+    /// The index of this payload's body among `count` pooled ones. Each producer starts at a different offset.
     pub(crate) fn place(self, count: usize) -> usize {
         (Noise(self.producer.into()).next().wrapping_add(self.seq) % count as u64) as usize
     }

@@ -47,7 +47,7 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// Of a load that ends with its time.
+    /// The clock for a load that runs for a fixed time.
     pub(crate) fn timed(load: &Load) -> Self {
         crate::payload::prepare();
         let start = Instant::now();
@@ -59,7 +59,7 @@ impl Clock {
         }
     }
 
-    /// Of a load that ends when it is done.
+    /// The clock for a load that runs until all its messages are done.
     pub(crate) fn open_end() -> Self {
         crate::payload::prepare();
         let start = Instant::now();
@@ -76,14 +76,14 @@ impl Clock {
     }
 }
 
-/// What the tasks of a run share.
+/// State shared by the tasks of a run.
 pub(crate) struct Phase {
     pub(crate) load: Load,
     pub(crate) clock: Clock,
     pub(crate) tracker: Tracker,
-    /// Room for messages on their way to a consumer; `None` where nobody holds back.
+    /// Permits for messages not yet delivered to a consumer; `None` if unlimited.
     pub(crate) waiting: Option<Semaphore>,
-    /// How many messages all producers send together; `None` as many as time allows.
+    /// Total messages across all producers; `None` means as many as time allows.
     pub(crate) total: Option<u64>,
 }
 
@@ -107,7 +107,7 @@ impl Phase {
         })
     }
 
-    /// When a message is due, where the load has a rate. Producers take turns rather than send together.
+    /// When a message is due, if the load has a rate. Producers are staggered so that they do not send together.
     pub(crate) fn due(&self, producer: u32, seq: u64) -> Option<Instant> {
         self.load
             .rate

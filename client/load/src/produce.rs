@@ -14,7 +14,7 @@ use crate::payload::Payload;
 use crate::phase::Phase;
 use crate::tally::Tally;
 
-/// Runs one producer until its load is over and everything it sent has its confirmation or its error.
+/// Runs one producer until the load ends and every sent message is confirmed or has failed.
 pub(crate) async fn run<P: Producer>(
     mut producer: P,
     id: u32,
@@ -26,7 +26,7 @@ pub(crate) async fn run<P: Producer>(
         .load
         .window
         .map(|window| Semaphore::new(window as usize));
-    // Bounded by the window, since what has its confirmation is taken at once.
+    // Bounded by the window, since confirmed messages are removed immediately.
     #[expect(clippy::disallowed_methods, reason = "the window bounds what is sent")]
     let (sent, confirms) = mpsc::unbounded_channel();
     let (refused, ()) = tokio::join!(
@@ -42,9 +42,7 @@ pub(crate) async fn run<P: Producer>(
     tally
 }
 
-/// Sends until the load is over. With a rate, the time of a message is when it was due, however late there
-/// was room for it: a broker that falls behind shows it. Without one, its confirmation is timed from when it
-/// got its place in the window.
+/// Sends until the load ends. With a rate, latency counts from when a message was due, even if the window was full, so a broker that falls behind shows it. Without a rate, it counts from when the message entered the window.
 async fn send<P: Producer>(
     producer: &mut P,
     id: u32,
@@ -90,13 +88,13 @@ async fn send<P: Producer>(
         if window.is_none() {
             now = Instant::now();
         }
-        // A place in the producer's own window is had when it has taken the message.
+        // With the producer's own window, a message has entered it once `send` returns.
         sent.send((due.unwrap_or(now), confirm)).ok()?;
     }
     None
 }
 
-/// Takes a place; false if there is none until the end. Most often there is one, and then no timer is needed.
+/// Acquires a permit, or returns false at the deadline. Usually one is free, and no timer is needed.
 async fn take(room: &Semaphore, to: Instant) -> bool {
     let place = match room.try_acquire() {
         Ok(place) => Some(place),
@@ -108,8 +106,7 @@ async fn take(room: &Semaphore, to: Instant) -> bool {
     place.map(|place| place.forget()).is_some()
 }
 
-/// Takes confirmations in the order of sending: brokers give them in that order, or nearly, and waiting for
-/// the first alone costs least.
+/// Awaits confirmations in send order. Brokers confirm in nearly that order, and waiting only for the oldest is cheapest.
 async fn confirm<F, E>(
     id: u32,
     phase: &Phase,
@@ -127,7 +124,7 @@ async fn confirm<F, E>(
         };
         let confirmed = timed(confirm, &mut now).await;
         if now < from {
-            // It was handed in after the clock was read, and is confirmed already.
+            // The message was sent after the last clock read, and is already confirmed.
             now = Instant::now();
         }
         match confirmed {
@@ -146,7 +143,7 @@ async fn confirm<F, E>(
     }
 }
 
-/// Awaits, and reads the clock if that took a wait: once for confirmations that come together.
+/// Awaits `future`, and updates `now` only if it had to wait, so a burst of confirmations costs one clock read.
 async fn timed<F: Future + Unpin>(mut future: F, now: &mut Instant) -> F::Output {
     if let Some(output) = (&mut future).now_or_never() {
         return output;

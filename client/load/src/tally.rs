@@ -15,7 +15,7 @@ pub struct Tally {
     pub errors: u64,
     /// The first error.
     pub error: Option<String>,
-    /// Microseconds.
+    /// Latencies in microseconds.
     times: Histogram<u64>,
 }
 
@@ -34,7 +34,7 @@ pub struct Percentiles {
 
 impl Default for Tally {
     fn default() -> Self {
-        // Up to an hour, three digits.
+        // Up to an hour, with three significant digits.
         let times = Histogram::new_with_bounds(1, 3_600_000_000, 3)
             .expect("the bounds are in order and the digits in range");
         Self {

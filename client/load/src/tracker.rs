@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 
-/// What each producer had confirmed and what was received of it.
+/// Tracks which messages of each producer were confirmed and received.
 pub(crate) struct Tracker {
     producers: Vec<Mutex<One>>,
 }
@@ -15,9 +15,9 @@ struct One {
     received: Bits,
     /// Deliveries of messages that had been received before.
     repeated: u64,
-    /// Messages whose number is out of the order of positions, or of their key.
+    /// Messages whose sequence number is out of order by position or within their key.
     disordered: u64,
-    /// The last number received with each key.
+    /// The last sequence number received for each key.
     keys: BTreeMap<u64, u64>,
 }
 
@@ -41,7 +41,7 @@ struct Bits {
 }
 
 impl Bits {
-    /// Sets a bit; false if it was set.
+    /// Sets a bit; false if it was already set.
     fn set(&mut self, at: u64) -> bool {
         let word = usize::try_from(at / 64).expect("a run has fewer messages than memory has bits");
         if word >= self.words.len() {
@@ -54,7 +54,7 @@ impl Bits {
         fresh
     }
 
-    /// How many bits are not set in `other`.
+    /// Counts the bits that are set here but not in `other`.
     fn without(&self, other: &Self) -> u64 {
         let other = other.words.iter().copied().chain(std::iter::repeat(0));
         self.words
@@ -78,7 +78,7 @@ impl Tracker {
         }
     }
 
-    /// Notes a delivery; true if it is the message's first.
+    /// Records a delivery; true if it is the message's first.
     pub(crate) fn received(&self, producer: u32, seq: u64) -> bool {
         let Some(one) = self.producers.get(producer as usize) else {
             return false;
@@ -89,7 +89,7 @@ impl Tracker {
         first
     }
 
-    /// Notes the key of a first delivery.
+    /// Checks the per-key order of a first delivery.
     pub(crate) fn received_with_key(&self, producer: u32, key: u64, seq: u64) {
         if let Some(one) = self.producers.get(producer as usize) {
             let mut one = one.lock();
@@ -148,7 +148,7 @@ pub(crate) struct LastSeen {
 }
 
 impl LastSeen {
-    /// Notes a first delivery; false if positions and sequence numbers disagree.
+    /// Records a first delivery; false if positions and sequence numbers disagree.
     pub(crate) fn follows(&mut self, position: u64, seq: u64) -> bool {
         let ordered = self.position == 0 || (position > self.position) == (seq > self.seq);
         *self = Self { position, seq };

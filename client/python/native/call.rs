@@ -27,7 +27,7 @@ struct Slot {
     done: Condvar,
 }
 
-/// Dropping it does not cancel the call.
+/// A call in flight. Dropping it does not cancel the call.
 #[pyclass(frozen, module = "quorate._native")]
 pub(crate) struct Call(OfProcess<(Arc<Slot>, AbortHandle)>);
 
@@ -81,7 +81,7 @@ impl Call {
 
 struct Posted {
     tags: parking_lot::Mutex<Vec<u64>>,
-    /// It holds one byte while there are tags.
+    /// A socket pair that holds one byte while there are tags.
     sockets: (UnixStream, UnixStream),
 }
 
@@ -89,7 +89,7 @@ impl Posted {
     fn post(&self, tag: u64) {
         let mut tags = self.tags.lock();
         if tags.is_empty() {
-            let _ = (&self.sockets.1).write_all(&[0]); // it is empty, and both ends are open
+            let _ = (&self.sockets.1).write_all(&[0]); // cannot fail: the socket is empty and both ends are open
         }
         tags.push(tag);
     }

@@ -61,7 +61,7 @@ fn partition_of(key: &[u8], partitions: u32) -> u32 {
     quorate_binding::partition_of(key, partitions)
 }
 
-// The interpreter lock keeps `call` and `close` apart.
+// The interpreter lock keeps `call` and `close` from running concurrently.
 #[pymodule(gil_used = true)]
 fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<Engine>()?;

@@ -83,7 +83,7 @@ async fn reconnected_consumer_resends_pending_acks() {
     let first = taken.next().unwrap();
     let second = taken.next().unwrap();
     let third = taken.next().unwrap();
-    drop(third); // let go without a settle: shown again
+    drop(third); // dropped without a settle, so it is redelivered
     fake.state.lock().cut_settle = Some(false);
     first.ack().await.unwrap(); // lost with the stream, sent again after the resume
     let again = take(&mut consumer, 2).await;
@@ -96,7 +96,7 @@ async fn reconnected_consumer_resends_pending_acks() {
     assert_eq!(state.attaches[0], state.attaches[1]);
 }
 
-/// The position that comes first after a resume, when a transaction has acknowledged position 2 since.
+/// Returns the first position delivered after a resume, once a transaction has acknowledged position 2.
 async fn next_after_a_commit(late_leases: bool) -> u64 {
     let fake = leased(3).await;
     let mut consumer = attached(&fake).await;
@@ -131,7 +131,7 @@ async fn ack_whose_response_is_lost_reports_an_unknown_outcome() {
     let fake = leased(1).await;
     let mut consumer = attached(&fake).await;
     let delivery = take(&mut consumer, 1).await.remove(0);
-    fake.state.lock().cut_settle = Some(true); // carried out, but the answer is lost
+    fake.state.lock().cut_settle = Some(true); // applied, but the response is lost
     let answer = delivery.ack().await;
     assert!(
         matches!(answer, Err(Error::SettleUnknown { position: 1 })),
@@ -164,7 +164,7 @@ async fn idle_consumer_moves_to_another_node_when_the_leader_stops_responding() 
         .unwrap();
     let mut consumer = client.raw_queue("q").consumer().attach().await.unwrap();
     assert_eq!(silent.state.lock().attaches.len(), 1);
-    silent.state.lock().silent = true; // its streams stay open and say nothing
+    silent.state.lock().silent = true; // its streams stay open but silent
     let delivery = take(&mut consumer, 1).await.remove(0);
     assert_eq!(
         (delivery.position, next.state.lock().attaches.len()),
@@ -221,7 +221,7 @@ async fn detaching_a_consumer_reports_an_unknown_outcome_if_the_server_never_ans
     assert!(matches!(answer, Err(Error::Unknown { .. })), "{answer:?}");
 }
 
-/// Nothing is left to settle: that can be said without a leader.
+/// With no pending settles, `settled` returns without a leader.
 #[tokio::test]
 async fn waiting_for_acks_needs_no_leader_if_none_are_pending() {
     let fake = leased(1).await;
@@ -235,7 +235,7 @@ async fn waiting_for_acks_needs_no_leader_if_none_are_pending() {
     assert!(settled.unwrap().unwrap().is_empty());
 }
 
-/// Collects what is logged.
+/// Collects log output.
 #[derive(Clone, Default)]
 struct Log(std::sync::Arc<parking_lot::Mutex<Vec<u8>>>);
 
@@ -250,7 +250,7 @@ impl std::io::Write for Log {
     }
 }
 
-/// Whoever forgets to settle is told; whoever means it is not.
+/// Only an accidental drop warns; an explicit `leave` does not.
 #[tokio::test]
 async fn dropping_an_unsettled_delivery_logs_a_warning() {
     let log = Log::default();

@@ -124,7 +124,7 @@ async fn without_a_leader_only_possibly_applied_writes_report_an_unknown_outcome
             queue.consumer().attach().await.err().unwrap(),
         ];
         for error in errors {
-            // By chance the deadline ends an attempt that is under way, and nobody knows what became of that.
+            // The deadline may happen to interrupt an attempt, whose outcome is then unknown.
             let unknown = unknown || error.to_string().contains("timed out");
             assert_eq!(
                 matches!(error, Error::Unknown { .. }),
@@ -142,7 +142,7 @@ async fn without_a_leader_only_possibly_applied_writes_report_an_unknown_outcome
     }
 }
 
-/// Of what any node may answer, the next one is asked long before the one that hangs is given up.
+/// A request that any node can serve goes to the next node long before the hung one times out.
 #[tokio::test(start_paused = true)]
 async fn hung_node_does_not_block_a_request_that_others_can_serve() {
     let ([silent, other], client) = in_memory(WAIT_TIMEOUT);
@@ -157,7 +157,7 @@ async fn hung_node_does_not_block_a_request_that_others_can_serve() {
     );
 }
 
-/// A silent leader is doubted after a second, and trying it takes another: the election comes in between.
+/// A silent leader is suspected after a second, and probing it takes another. The election happens in between.
 #[tokio::test(start_paused = true)]
 async fn new_leader_is_found_while_a_call_to_the_unresponsive_old_leader_is_pending() {
     let ([silent, next], client) = in_memory(WAIT_TIMEOUT);
@@ -179,7 +179,7 @@ async fn new_leader_is_found_while_a_call_to_the_unresponsive_old_leader_is_pend
     assert_eq!(next.bodies(), ["a"]);
 }
 
-/// Connects to whoever has the leader's name now.
+/// Resolves the leader's hostname to its current address.
 struct ByName(Arc<Mutex<String>>);
 
 const LEADER: &str = "leader.example:7400";
@@ -195,8 +195,7 @@ impl Connector for ByName {
     }
 }
 
-/// The leader's host is lost without a word, and another one gets its name. Everything that was open finds
-/// it, also what asks when the others have found it already; and so it is if nobody else can be asked.
+/// The leader's host disappears silently and another host takes its name. Every open stream finds the new host, even one that looks after the others have found it, and even if there is no other node to ask.
 #[tokio::test]
 async fn all_streams_reconnect_when_the_leaders_hostname_moves_to_a_new_host() {
     for has_follower in [true, false] {

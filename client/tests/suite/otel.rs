@@ -4,7 +4,7 @@ use opentelemetry::trace::{
 use quorate_client::{TraceContext, Tracer};
 use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 
-/// The bridge that an application with OpenTelemetry gives to its clients.
+/// The adapter that an application using OpenTelemetry passes to its clients.
 pub struct Otel;
 
 impl Tracer for Otel {

@@ -223,7 +223,7 @@ async fn producer_does_not_mistake_another_producers_writes_for_its_own() {
         let mut state = fake.state.lock();
         state.somebody_else_publishes(b"theirs");
         state.hold = false;
-        state.cut_after = Some(1); // what fenced it is not told
+        state.cut_after = Some(1); // the fencing error is lost with the stream
     }
     fake.resume.notify_one();
     let error = pending.await.unwrap_err();
@@ -244,7 +244,7 @@ async fn confirmation_timeout_fails_all_pending_publishes_with_an_unknown_outcom
     assert!(producer.send(Bytes::from_static(b"later")).await.is_err());
 }
 
-/// Stores "a", loses its receipt, and refuses what comes after with `reason`.
+/// Stores "a", loses its receipt, and rejects later batches with `reason`.
 async fn stored_and_refused(
     fake: &Fake,
     producer: &Producer<Bytes, Raw>,
@@ -344,12 +344,12 @@ async fn unanswered_producer_close_reports_an_unknown_outcome() {
     let fake = Fake::start().await;
     let client = fake.client(Duration::from_millis(400));
     let producer = client.raw_queue("q").producer().open().await.unwrap();
-    fake.state.lock().hold = true; // it takes the close and says nothing
+    fake.state.lock().hold = true; // the server receives the close but never responds
     let error = producer.close().await.unwrap_err();
     assert!(matches!(error, Error::Unknown { .. }), "{error}");
 }
 
-/// What does not fill a batch waits for more, but not when somebody waits for it.
+/// A partial batch waits for more messages, unless it is flushed.
 #[tokio::test(start_paused = true)]
 async fn messages_linger_to_fill_a_batch() {
     let ([fake], client) = in_memory(WAIT_TIMEOUT);
@@ -380,7 +380,7 @@ async fn messages_linger_to_fill_a_batch() {
     assert_eq!(fake.state.lock().batches, [(1, 5), (6, 10), (16, 3)]);
 }
 
-/// An open producer is in use, however little it has to send.
+/// An open producer counts as in use, even if it sends nothing.
 #[tokio::test]
 async fn idle_producer_keeps_its_session_alive() {
     let fake = Fake::start().await;

@@ -16,7 +16,7 @@ use crate::otel::Otel;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 const PARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
 
-/// Publishes one message to `from`, has a worker pass it on to `to`, and returns what arrived there.
+/// Publishes one message to `from`, has a worker forward it to `to`, and returns the trace contexts of both messages.
 async fn passed_on(fake: &Fake, from: &RawQueue, to: &Fake, target: RawQueue) -> Vec<TraceContext> {
     let sent = from.producer().open().await.unwrap();
     sent.send(Bytes::from_static(b"a"))

@@ -1,4 +1,4 @@
-//! Tests what a client makes of `IN_TRANSIT`.
+//! Tests how the client handles `IN_TRANSIT`.
 
 use std::time::Duration;
 

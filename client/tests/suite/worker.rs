@@ -9,7 +9,7 @@ use crate::fake::Fake;
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What the next settle says.
+/// Waits for the first settle and returns its first range.
 async fn settled(fake: &Fake) -> v1::SettleRange {
     let waiting = async {
         loop {
@@ -35,7 +35,7 @@ async fn with_one_message() -> Fake {
     fake
 }
 
-/// A handler may panic before it has returned its future, too.
+/// A handler may panic even before it returns its future.
 #[tokio::test]
 async fn immediate_handler_panic_fails_the_message_but_not_the_worker() {
     let fake = with_one_message().await;
@@ -54,7 +54,7 @@ async fn immediate_handler_panic_fails_the_message_but_not_the_worker() {
     worker.stop().await.unwrap();
 }
 
-/// Long reasons are cut, so that they are no reason to be refused.
+/// Long reasons are truncated so that the server does not reject them.
 #[tokio::test]
 async fn long_handler_error_is_truncated() {
     let fake = with_one_message().await;

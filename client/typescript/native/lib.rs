@@ -23,7 +23,7 @@ impl Abort {
 
 #[napi]
 impl Engine {
-    /// The message of an error is its description in JSON.
+    /// Creates an engine. An error's message describes the error in JSON.
     #[napi(constructor, catch_unwind)]
     pub fn new(options: String) -> Result<Self> {
         quorate_binding::Engine::new(&options)
@@ -68,7 +68,7 @@ fn value(env: &Env, reply: Reply) -> Result<Unknown<'_>> {
     if reply.is_ok && reply.data.is_empty() {
         return reply.json.into_unknown(env);
     }
-    // A copy, since V8 frees its own buffers sooner and more cheaply than external ones.
+    // Copy the data, since V8 frees its own buffers sooner and more cheaply than external ones.
     (
         reply.is_ok,
         reply.json,

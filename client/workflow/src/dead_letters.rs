@@ -5,7 +5,7 @@ use quorate_client::{Client, Delivery, Selector};
 use crate::order::key;
 use crate::{Failure, Order, look};
 
-/// What was given up where, and why.
+/// Describes which order failed in which queue, and why.
 pub fn describe(letter: &Delivery<u64>) -> String {
     let attempt = header(letter, "forwarded-attempt");
     let from = header(letter, "forwarded-from");
@@ -16,13 +16,12 @@ pub fn describe(letter: &Delivery<u64>) -> String {
     )
 }
 
-/// Gives the order its address, and redrives the message that was parked. Returns how many were redriven.
+/// Sets the order's address and redrives its parked message. Returns how many messages were redriven.
 ///
-/// The letter is a copy of that message, and is acknowledged last: if this program dies before, the letter
-/// comes again, and nothing is shipped twice.
+/// The letter is a copy of that message, and is acknowledged last. If this program crashes first, the letter is redelivered, and nothing is shipped twice.
 ///
 /// # Errors
-/// If there is no such order, if somebody else changes it, or if there is nobody to ask.
+/// The order does not exist, it was changed concurrently, or the cluster is unavailable.
 pub async fn correct(
     client: &Client,
     letter: Delivery<u64>,

@@ -17,23 +17,22 @@ pub use report::{Report, replay, report};
 pub use set_up::{set_up, start_workers};
 pub use steps::{charge, reserve, ship};
 
-/// Why a handler failed. Errors of the client stay what they are in it, so a worker still sees which of them
-/// are nobody's fault.
+/// A handler's error. Client errors keep their type inside it, so the worker can still tell which of them are not the handler's fault.
 pub type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-/// Queue of new orders. The position of an order is its number: no other order ever gets it.
+/// Queue of new orders. An order's position is its unique order number.
 pub const ORDERS: &str = "shop-orders";
-/// Queue of the numbers of orders to charge.
+/// Queue of order numbers to charge.
 pub const CHARGES: &str = "shop-charges";
-/// Queue of the numbers of orders to ship.
+/// Queue of order numbers to ship.
 pub const PARCELS: &str = "shop-parcels";
-/// Queue of the numbers of orders that are to be paid; each message is due a day later.
+/// Queue of unpaid order numbers. Each message is delayed by a day.
 pub const REMINDERS: &str = "shop-reminders";
-/// Queue that gets a copy of whatever the steps give up.
+/// Queue that gets a copy of each message whose attempts are exhausted.
 pub const DEAD: &str = "shop-dead";
-/// Log of what became of the orders.
+/// Log of order status changes.
 pub const EVENTS: &str = "shop-events";
-/// Queue in which a schedule asks for a report each night.
+/// Queue to which a schedule publishes a report request each night.
 pub const REPORTS: &str = "shop-reports";
-/// Queue of questions for a price.
+/// Queue of price requests.
 pub const QUOTES: &str = "shop-quotes";

@@ -60,7 +60,7 @@ async fn main() -> Result<(), Failure> {
     let mut dead = client.queue::<u64>(DEAD).consumer().attach().await?;
     while let Some(letter) = dead.next().await.transpose()? {
         println!("given up: {}", describe(&letter));
-        let last = letter.value == nowhere; // others are of a tour that was cut short
+        let last = letter.value == nowhere; // others are left over from an interrupted run
         correct(&client, letter, "2 Quay Street").await?;
         if last {
             break;

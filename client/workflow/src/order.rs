@@ -7,44 +7,44 @@ use serde::{Deserialize, Serialize};
 
 use crate::{EVENTS, Failure};
 
-/// An order, as its customer sends it and as the KV keeps it.
+/// An order, as sent by the customer and as stored in the KV.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Order {
-    /// What is ordered.
+    /// The ordered item.
     pub item: String,
-    /// Pays for it; `None`: the customer pays later.
+    /// The payment card, or `None` if the customer pays later.
     pub card: Option<String>,
-    /// Where the parcel goes.
+    /// The shipping address.
     pub address: String,
-    /// How far it has got.
+    /// The current status.
     pub status: Status,
 }
 
-/// How far an order has got.
+/// The status of an order.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Status {
-    /// Nobody has looked at it.
+    /// Not processed yet.
     Placed,
-    /// There was nothing left to reserve: its end.
+    /// The item was out of stock. Final.
     SoldOut,
     /// The item is taken from the stock.
     Reserved,
-    /// It waits for the customer to pay.
+    /// Waiting for the customer to pay.
     Unpaid,
-    /// It still waits, and the customer was told.
+    /// Still unpaid, and the customer has been reminded.
     Reminded,
-    /// It is paid.
+    /// Paid.
     Charged,
-    /// Its card was declined, and the item is back in the stock: its end.
+    /// The card was declined, and the item is back in stock. Final.
     Cancelled,
-    /// Its end, as it should be.
+    /// Completed successfully. Final.
     Shipped,
 }
 
-/// An order got another status.
+/// A change in an order's status.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Event {
-    /// Its number.
+    /// The order number.
     pub order: u64,
     /// The new status.
     pub status: Status,
@@ -69,10 +69,10 @@ pub(crate) fn key(number: u64) -> String {
     format!("shop/order/{number}")
 }
 
-/// An order as it is now, and the entry of the KV that says so.
+/// Reads an order and its KV entry.
 ///
 /// # Errors
-/// If there is no such order, or nobody to ask.
+/// The order does not exist, or the cluster is unavailable.
 pub async fn look(client: &Client, number: u64) -> Result<(KvEntry, Order), Failure> {
     let seen = client
         .kv()
@@ -83,8 +83,7 @@ pub async fn look(client: &Client, number: u64) -> Result<(KvEntry, Order), Fail
     Ok((seen, order))
 }
 
-/// Adds to a transaction what each step does: the order gets another status, and the log an event of it. If
-/// somebody changed the order since it was `seen`, nothing of the transaction happens.
+/// Adds the common part of every step to a transaction: store the order and publish its status event. The transaction fails if the order has changed since it was `seen`.
 pub(crate) fn step(
     begun: Transaction,
     client: &Client,
@@ -103,11 +102,10 @@ pub(crate) fn step(
         .publish(&client.queue::<Event>(EVENTS), event)
 }
 
-/// Waits until an order has this status, for 20 s at most. Returns the one that it has then; `None`: there is
-/// no such order.
+/// Waits up to 20 s for an order to reach this status. Returns its status at that point, or `None` if there is no such order.
 ///
 /// # Errors
-/// If there is nobody to ask, or the KV holds something else.
+/// The cluster is unavailable, or the KV entry is not an order.
 pub async fn wait_for(
     client: &Client,
     number: u64,

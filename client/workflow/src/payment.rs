@@ -5,15 +5,15 @@ use quorate_client::{Client, Handled, Job};
 use crate::order::step;
 use crate::{CHARGES, Failure, Order, REMINDERS, Status, look};
 
-/// The id of an order's reminder: what is not due yet can be cancelled by it.
+/// The message id of an order's reminder, by which it can be cancelled until it is due.
 pub(crate) fn reminder(number: u64) -> String {
     format!("order-{number}")
 }
 
-/// The customer pays: the order is charged, and its reminder cancelled if it is not due yet.
+/// Handles a payment: queues the order for charging, and cancels its reminder if that is not due yet.
 ///
 /// # Errors
-/// If the order does not wait for its payment, or there is nobody to ask.
+/// The order is not awaiting payment, or the cluster is unavailable.
 pub async fn pay(client: &Client, number: u64, card: &str) -> Result<(), Failure> {
     let (seen, order) = look(client, number).await?;
     if !matches!(order.status, Status::Unpaid | Status::Reminded) {
@@ -36,7 +36,7 @@ pub async fn pay(client: &Client, number: u64, card: &str) -> Result<(), Failure
 /// Reminds the customer, unless the order was paid meanwhile.
 ///
 /// # Errors
-/// If there is no such order, or nobody to ask.
+/// The order does not exist, or the cluster is unavailable.
 pub async fn remind(job: Job<u64>) -> Result<Handled, Failure> {
     let client = job.client();
     let number = job.value;

@@ -5,12 +5,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::Failure;
 
-/// Something that the shop sells.
+/// An item that the shop sells.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Item {
-    /// Its price.
+    /// The price in cents.
     pub cents: u64,
-    /// How many there are.
+    /// The number in stock.
     pub stock: u64,
 }
 
@@ -18,11 +18,10 @@ pub(crate) fn key(item: &str) -> String {
     format!("shop/item/{item}")
 }
 
-/// Answers with the price in cents, or with null for what the shop does not sell. The answer is part of the
-/// acknowledgement, so whoever asked gets one answer.
+/// Replies with the price in cents, or null for an unknown item. The reply commits with the acknowledgement, so the caller gets exactly one.
 ///
 /// # Errors
-/// If there is nobody to ask.
+/// The cluster is unavailable.
 pub async fn quote(job: Job<String>) -> Result<Transaction, Failure> {
     let item = job.client().kv().get(&key(&job.value)).await?;
     let item = item.as_ref().map(KvEntry::json::<Item>).transpose()?;

@@ -12,10 +12,10 @@ use crate::{EVENTS, Event, Failure, Status};
 /// Key of the last report.
 pub(crate) const KEY: &str = "shop/report";
 
-/// What the shop did since the report before.
+/// The shop's activity since the previous report.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Report {
-    /// The end of its time, in milliseconds since 1970: there the next one begins.
+    /// The end of the reported period and the start of the next, in milliseconds since 1970.
     pub until_ms: u64,
     /// Orders that were shipped.
     pub shipped: usize,
@@ -23,10 +23,10 @@ pub struct Report {
     pub cancelled: usize,
 }
 
-/// Writes the report of a night. The schedule says for which time: the message may come later.
+/// Writes the nightly report. The period ends at the scheduled time, since the message may arrive later.
 ///
 /// # Errors
-/// If the message is not of a schedule, or there is nobody to ask.
+/// The message did not come from a schedule, or the cluster is unavailable.
 pub async fn report(job: Job<String>) -> Result<Transaction, Failure> {
     let due = job
         .meta
@@ -50,11 +50,10 @@ pub async fn report(job: Job<String>) -> Result<Transaction, Failure> {
         .put_json(KEY, &report))
 }
 
-/// What the log has from a start on and before a time, through a new subscription, which is deleted in the
-/// end.
+/// Reads the events between `from` and `until` through a temporary subscription.
 ///
 /// # Errors
-/// If there is nobody to ask, or the log has something else in it.
+/// The cluster is unavailable, or the log contains a message that is not an event.
 pub async fn replay(
     client: &Client,
     subscription: &str,
@@ -71,10 +70,10 @@ pub async fn replay(
         .await?
         .created
     {
-        subscriptions.seek(subscription, from).await?; // somebody died here: this begins again
+        subscriptions.seek(subscription, from).await?; // left over from a crash, so start again
     }
     let stat = client.queues().stat(EVENTS, subscription).await?;
-    // Where to end: a consumer would wait for what comes next.
+    // Stop at the current end, or the consumer would wait for new events.
     let last = if stat.length + stat.unseen > 0 {
         stat.last_position
     } else {
@@ -93,11 +92,11 @@ pub async fn replay(
             break;
         };
         if time(event.published_at_ms) >= until {
-            event.leave(); // it goes with the subscription
+            event.leave(); // deleting the subscription releases it
             break;
         }
         if event.position > position {
-            position = event.position; // one that comes again, after a lost connection, counts once
+            position = event.position; // a redelivery after a lost connection counts only once
             events.push(event.value.clone());
         }
         event.ack_later();

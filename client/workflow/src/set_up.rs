@@ -14,17 +14,16 @@ use crate::{
 
 const MONTH: Duration = Duration::from_secs(30 * 24 * 3600);
 
-/// Creates the queues, and the schedule of the report, which it returns.
+/// Creates the queues and the report schedule. Returns the schedule.
 ///
 /// # Errors
-/// If a queue exists with other settings, or there is nobody to ask.
+/// A queue exists with different settings, or the cluster is unavailable.
 pub async fn set_up(client: &Client) -> Result<Schedule, Error> {
     let queues = client.queues();
     for name in [DEAD, ORDERS, REMINDERS, REPORTS, QUOTES] {
         queues.create(name, QueueSettings::default()).await?;
     }
-    // Only replays read the log. Each queue has a subscription at least: this one takes nothing, since nobody
-    // would work on it, and it would look as if it were behind.
+    // Only replays read the log, but every queue has a subscription. This one matches nothing, since it has no consumer and would otherwise build up a backlog.
     let nothing = Filter {
         subject: "nothing".into(),
         ..Filter::default()
@@ -40,7 +39,7 @@ pub async fn set_up(client: &Client) -> Result<Schedule, Error> {
         },
     };
     queues.create(EVENTS, log).await?;
-    // The queue of a forward rule has to be there first.
+    // A forward rule's target queue must already exist.
     let dead = Some(DEAD.to_owned());
     let three_attempts = SubscriptionSettings {
         max_attempts: Some(3),
@@ -67,7 +66,7 @@ pub async fn set_up(client: &Client) -> Result<Schedule, Error> {
         .await
 }
 
-/// Starts a worker for each queue. In a real shop, each may be a program of its own, on many machines.
+/// Starts a worker for each queue. In a real shop, each could be a separate program on many machines.
 pub fn start_workers(client: &Client) -> Vec<Working> {
     vec![
         client.queue::<Order>(ORDERS).worker().start(reserve),

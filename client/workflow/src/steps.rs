@@ -14,7 +14,7 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Takes the item from the stock.
 ///
 /// # Errors
-/// If there is nobody to ask.
+/// The cluster is unavailable.
 pub async fn reserve(job: Job<Order>) -> Result<Transaction, Failure> {
     let client = job.client();
     let number = job.position;
@@ -42,11 +42,10 @@ pub async fn reserve(job: Job<Order>) -> Result<Transaction, Failure> {
     Ok(step(next, &client, number, None, reserved).publish(&client.queue::<u64>(CHARGES), number))
 }
 
-/// Charges the card. Without one, the customer is reminded after a day. If the card is declined, the item
-/// goes back to the stock: both are keys of the KV, so that this needs no step of its own.
+/// Charges the card. Without one, the customer is reminded after a day. If the card is declined, the item is restocked in the same transaction, since the order and the stock are both in the KV.
 ///
 /// # Errors
-/// If there is no such order, or nobody to ask.
+/// The order does not exist, or the cluster is unavailable.
 pub async fn charge(job: Job<u64>) -> Result<Transaction, Failure> {
     let client = job.client();
     let number = job.value;
@@ -69,8 +68,7 @@ pub async fn charge(job: Job<u64>) -> Result<Transaction, Failure> {
             Ok(to(Status::Unpaid, job.transaction())
                 .publish(&client.queue::<u64>(REMINDERS), later))
         }
-        // The bank says so. Give a real one the number of the order, so that it charges once: this handler
-        // may run again.
+        // Stands in for the bank. Give a real one the order number as an idempotency key, since this handler may run again.
         Some("declined") => {
             let (shelf, item) = stock(&client, &order.item).await?;
             let back = Item {
@@ -89,10 +87,10 @@ pub async fn charge(job: Job<u64>) -> Result<Transaction, Failure> {
     }
 }
 
-/// Sends the parcel. Without an address this fails each time: after three attempts the message is parked.
+/// Ships the parcel. Without an address this always fails, and the message is parked after three attempts.
 ///
 /// # Errors
-/// If the order has no address, if there is no such order, or nobody to ask.
+/// The order has no address or does not exist, or the cluster is unavailable.
 pub async fn ship(job: Job<u64>) -> Result<Transaction, Failure> {
     let client = job.client();
     let number = job.value;
@@ -113,7 +111,7 @@ pub async fn ship(job: Job<u64>) -> Result<Transaction, Failure> {
     ))
 }
 
-/// An item as it is now; one that the shop does not have is one that is sold out.
+/// Reads an item and its KV entry. An unknown item counts as sold out.
 async fn stock(client: &Client, name: &str) -> Result<(Option<KvEntry>, Item), Error> {
     let seen = client.kv().get(&quote::key(name)).await?;
     let item = seen
@@ -124,7 +122,7 @@ async fn stock(client: &Client, name: &str) -> Result<(Option<KvEntry>, Item), E
     Ok((seen, item))
 }
 
-/// Of two orders that want the last item, the slower one finds it changed, and its handler runs again.
+/// Stores an item's new stock. If two orders race for the last item, the slower one conflicts and its handler reruns.
 fn restock(begun: Transaction, name: &str, seen: Option<&KvEntry>, item: &Item) -> Transaction {
     let key = quote::key(name);
     begun.require_unchanged(&key, seen).put_json(&key, item)

@@ -55,7 +55,7 @@ pub(super) enum Action {
     Stats,
 }
 
-/// The arguments are a queue, a subscription and the action. Names that it does not need are empty.
+/// The arguments are a queue, a subscription and the action. Names that the action does not need are empty.
 pub(super) async fn run(
     state: Arc<State>,
     (queue, sub, action): (String, String, Action),
@@ -81,7 +81,7 @@ pub(super) async fn run(
             let partitions = partitions.unwrap_or(0);
             let shards = shards.unwrap_or(0);
             options.validate(default.order)?;
-            // The server would refuse them only after the queue is created.
+            // The server would reject these limits only after the queue is created.
             if partitions > 1 && (options.rate > 0 || options.max_concurrency > 0) {
                 return Err(Error::Config(
                     "a partitioned queue cannot have rate or concurrency limits".into(),

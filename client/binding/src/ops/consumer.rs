@@ -22,12 +22,12 @@ use super::{Answer, State, nothing};
 use crate::failure;
 use crate::wire::{Big, Incoming, Millis, Reply, Settlement, With as _, duration};
 
-/// A position, a token, and the partition in which both count.
+/// A position, a token, and the partition that both refer to.
 pub(super) type Lease = (Big, Big, Option<u32>);
-/// An extension reads it, and a settle takes it.
+/// A held delivery. Extending the lease borrows it, and settling takes it.
 type Slot = Arc<RwLock<Option<Delivery<Bytes>>>>;
 
-/// Deliveries that were never settled are kept at least until there are this many.
+/// Expired, unsettled deliveries are not pruned until at least this many deliveries are held.
 const HELD_MIN: usize = 1024;
 
 pub(super) struct Open {
@@ -39,7 +39,7 @@ pub(super) struct Open {
 #[derive(Default)]
 struct Held {
     by_token: BTreeMap<(Option<u32>, u64), Slot>,
-    /// How many were left after expired ones were last removed.
+    /// The number of deliveries left after expired ones were last pruned.
     live: usize,
     is_auto_ack: bool,
 }
@@ -82,7 +82,7 @@ impl Held {
 }
 
 impl Open {
-    /// Looks at a delivery that the application holds.
+    /// Calls a closure with a delivery that the application holds.
     pub(super) fn with_delivery<R>(
         &self,
         lease: Lease,
@@ -110,7 +110,7 @@ impl Open {
             .ok_or_else(|| stale(lease))
     }
 
-    /// `None` if there is nothing left to do.
+    /// Takes a delivery in order to settle it. `None` if there is nothing left to settle.
     async fn claim(
         &self,
         lease: Lease,
@@ -167,11 +167,11 @@ pub(super) async fn open(state: Arc<State>, options: Options) -> Answer {
     Ok(nothing(()))
 }
 
-/// Hands out up to `most` messages that have arrived. After `NO_LEADER` or `TIMEOUT` the consumer goes on.
+/// Returns up to `limit` buffered messages. The consumer stays usable after `NO_LEADER` or `TIMEOUT`.
 pub(super) fn take(state: &State, (id, most): (u64, usize)) -> Answer {
     let open = state.consumers.get(id)?;
     open.readable.set(false);
-    // A flush has the consumer, and wakes the host when it ends.
+    // A flush holds the consumer's lock, and wakes the host when it ends.
     let Ok(mut consumer) = open.consumer.try_write() else {
         return Ok(Reply::of(&[(); 0]));
     };
@@ -264,7 +264,7 @@ pub(super) async fn extend(
         .map(nothing)
 }
 
-/// Waits for every settle so far. Replies with the failures.
+/// Waits until every settle so far is confirmed. Replies with the failures.
 pub(super) async fn flush(state: Arc<State>, id: u64) -> Answer {
     struct WakeOnDrop<'a>(&'a Readable);
 
@@ -304,7 +304,7 @@ pub(super) async fn close(state: Arc<State>, id: u64) -> Answer {
     }
 }
 
-/// The Rust consumer does not report their partitions.
+/// Describes failed background settles. The Rust consumer does not report their partitions.
 fn late_failures(failed: Vec<FailedSettle>) -> Reply {
     failures(
         failed

@@ -14,11 +14,11 @@ use crate::wire::{Big, Blob, DeliveryInfo, Incoming, Millis, Reply, snake_case};
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub(super) enum Look {
-    /// In the form that creates them.
+    /// The current settings, in the form used to create them.
     Settings,
-    /// Waits that long until the message is finished or parked. Replies with `null` for an unknown id.
+    /// Waits up to `wait_ms` for the message to be finished or parked. Replies with `null` for an unknown id.
     Status { id: String, wait_ms: Millis },
-    /// One page, which may be empty. Its `next` is the next `from`, which is `null` at both ends.
+    /// One page of parked messages, possibly empty. Pass its `next` as the next `from`. Both are `null` at the ends of the listing.
     Parked {
         which: Selector,
         from: Option<Cursor>,
@@ -27,10 +27,10 @@ pub(super) enum Look {
     Log(log::Page),
 }
 
-/// A position and, while a listing goes through the partitions, the current one and their number.
+/// A position and, when listing across partitions, the current partition and the partition count.
 type Cursor = (Big, Option<(u32, u32)>);
 
-/// The arguments are a queue, a subscription and what to look at.
+/// The arguments are a queue, a subscription and the query.
 pub(super) async fn run(
     state: Arc<State>,
     (queue, sub, look): (String, String, Look),

@@ -12,11 +12,11 @@ use crate::wire::{Big, Blob, Millis, Reply};
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub(super) enum Read {
-    /// From one snapshot.
+    /// Reads the keys from one snapshot.
     Get(Vec<String>),
-    /// One page.
+    /// Lists one page of keys.
     List { prefix: String, after: String },
-    /// Until the key has another version, or the time is up. Version 0 means absent.
+    /// Waits until the key's version changes or the timeout expires. Version 0 means absent.
     Wait {
         key: String,
         version: Big,

@@ -1,7 +1,6 @@
 //! Reads a queue as a log, a page at a time.
 //!
-//! Usually a position says where the next page starts. No position does that for all partitions of a queue,
-//! so their reader stays open until the host closes it.
+//! Usually a position marks where the next page starts. No single position covers all partitions of a queue, so a reader across partitions stays open until the host closes it.
 
 use std::time::Duration;
 
@@ -18,7 +17,7 @@ use crate::wire::{Big, DeliveryInfo, Incoming, Millis, Reply};
 /// A page ends once its bodies reach this size.
 const PAGE_BYTES: usize = 4 << 20;
 
-/// Asks for up to `count` messages. Without `follow`, none means the end.
+/// A request for up to `count` messages. Without `follow`, an empty page means the end.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Page {
@@ -39,10 +38,10 @@ pub(super) type Open = Mutex<Kept>;
 
 pub(super) struct Kept {
     reader: Reader,
-    /// The latest page, which the host asks for again if it gave up waiting for it.
+    /// The latest page, kept because the host requests it again if it cancelled the call.
     latest: Found,
     number: u64,
-    /// What cut that page short.
+    /// The error that cut that page short.
     error: Option<Error>,
 }
 
@@ -113,7 +112,7 @@ async fn by_position(
     let mut reader = client
         .queues()
         .read(queue, start.into(), count, wait_ms.is_some());
-    // The next call meets a lasting error again.
+    // A persistent error recurs in the next call.
     let (found, _) = take(&mut reader, count, wait_ms).await?;
     Ok(reply(
         &found,
@@ -125,7 +124,7 @@ async fn by_position(
     ))
 }
 
-/// Waits only for the first message, so that cancelling it loses none. A later error comes with the page.
+/// Reads a page. Waits only for the first message, so cancelling loses none. A later error is returned with the page.
 async fn take(
     reader: &mut Reader,
     count: u64,

@@ -24,13 +24,13 @@ use crate::wire::{Reply, parse};
 
 type Answer = Result<Reply, Error>;
 
-/// What an operation works with.
+/// The state that every operation receives.
 pub(crate) struct State {
     client: Client,
     shared: Arc<Shared>,
 }
 
-/// What the clients of all partitions have in common.
+/// The logs and open handles, which the clients of all partitions share.
 pub(crate) struct Shared {
     logs: Logs,
     producers: Handles<producer::Open>,

@@ -51,7 +51,7 @@ pub(super) async fn open(state: Arc<State>, options: Options) -> Answer {
 #[derive(Serialize)]
 #[serde(untagged)]
 enum Published {
-    /// The first position, how many consecutive messages, whether they are duplicates, and their partition.
+    /// A run of consecutive messages: the first position, the count, whether they are duplicates, and the partition.
     Stored(Big, u64, bool, Option<u32>),
     /// The error of one message.
     Failed(Value),

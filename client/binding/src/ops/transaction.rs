@@ -46,7 +46,7 @@ impl Held {
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub(super) enum Step {
     Ack(Held),
-    /// Acknowledges too.
+    /// Sends a reply and acknowledges the message.
     Reply {
         to: Held,
         json: String,
@@ -325,7 +325,7 @@ pub(super) struct Request {
     timeout_ms: Millis,
 }
 
-/// The buffer of the reply is the answer, in JSON.
+/// Sends a request. The reply's buffer holds the response as JSON.
 pub(super) async fn request(state: Arc<State>, request: Request, data: Bytes) -> Answer {
     let queue = state
         .client

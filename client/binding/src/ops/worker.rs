@@ -16,7 +16,7 @@ use super::transaction::{self, Step};
 use super::{Answer, State, nothing};
 use crate::wire::{Incoming, Millis, Reply, Settlement, With as _};
 
-/// The jobs of a cancelled handler that never ends are kept for the grace period, and at least this long.
+/// If a cancelled handler never ends, its jobs are kept for the grace period, and at least this long.
 const ENDING_KEPT_MIN: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
@@ -29,10 +29,10 @@ pub(super) struct Open {
 
 #[derive(Default)]
 struct Jobs {
-    /// By numbers that count from 1. The concurrency bounds them. The jobs of a batch share a number.
+    /// Running jobs by call number, starting at 1. Bounded by the concurrency. The jobs of a batch share a number.
     running: BTreeMap<u64, (Vec<Job<Bytes>>, oneshot::Sender<Handled>)>,
     last: u64,
-    /// The host has taken the jobs up to this one.
+    /// The highest call number that the host has taken.
     taken: u64,
     cancelled: Vec<u64>,
     /// The last job had no lease.
@@ -42,14 +42,14 @@ struct Jobs {
 
 /// A cancelled handler that still runs.
 struct Ending {
-    /// The worker holds their keys for as long as they exist.
+    /// The worker keeps these jobs' keys blocked until they are dropped.
     _jobs: Vec<Job<Bytes>>,
     since: Instant,
     /// Its leases ended because it acknowledged them itself.
     has_acked: bool,
 }
 
-/// Tells the host if the worker drops a handler: its lease is lost, or its time is up.
+/// Notifies the host if the worker drops a handler, after a lost lease or a timeout.
 struct Running(Arc<Open>, u64);
 
 impl Drop for Running {
@@ -144,14 +144,14 @@ pub(super) struct Options {
     rate_limit: Option<u32>,
     session_timeout_ms: Option<Millis>,
     name: Option<String>,
-    /// Counts an attempt for every conflict, instead of running the handler again.
+    /// Counts every conflict as a failed attempt, instead of rerunning the handler.
     #[serde(default)]
     retry_on_conflict: bool,
-    /// The most messages in a batch, and how long it waits for more.
+    /// The maximum batch size and the linger time.
     batch: Option<(usize, Millis)>,
 }
 
-/// Removes the handle, also if the call is aborted.
+/// Removes the worker's handle on drop, even if the call is aborted.
 struct Registered<'a>(&'a State, u64);
 
 impl Drop for Registered<'_> {
@@ -221,7 +221,7 @@ struct Events<'a> {
     warnings: Vec<String>,
 }
 
-/// What has happened since the last call.
+/// Returns the new jobs, cancellations and warnings since the last call.
 pub(super) fn take(state: &State, id: u64) -> Answer {
     let open = state.workers.get(id)?;
     let all = &mut *open.jobs.lock();
@@ -263,15 +263,15 @@ pub(super) enum Finished {
     Settle(Settlement),
     /// The steps, and the partition that the transaction's client is bound to.
     Commit(Vec<Step>, Option<u32>),
-    /// The handler met `NO_LEADER`. It runs again, which counts no attempt.
+    /// The handler got `NO_LEADER`. It is rerun without counting an attempt.
     Again(String),
-    /// It met an unmet requirement, with this message. The same one twice in a row counts an attempt.
+    /// A requirement failed with this message. The same failure twice in a row counts as an attempt.
     Conflict(String),
-    /// It met an error that has `backpressure` set.
+    /// The handler got an error that has `backpressure` set.
     Backpressure(String),
 }
 
-/// Ignores a job that was cancelled. After an error the job is still running.
+/// Reports a handler's result. Ignores a cancelled job. After an error the job is still running.
 pub(super) fn finish(
     state: &State,
     (id, number, finished): (u64, u64, Finished),
@@ -316,7 +316,7 @@ pub(super) fn ended(state: &State, call: (u64, u64)) -> Reply {
     nothing(())
 }
 
-/// Takes no more messages. `run` returns once the handlers have, or after the grace period.
+/// Stops taking messages. `run` returns once the handlers have finished, or after the grace period.
 pub(super) fn stop(state: &State, id: u64) -> Reply {
     if let Ok(open) = state.workers.get(id) {
         open.stop.cancel();

@@ -32,52 +32,52 @@ use tonic_types::{ErrorDetails, StatusExt as _};
 pub struct State {
     /// The queue: position = index + 1.
     pub log: Vec<Bytes>,
-    /// The same with everything that the messages carry.
+    /// The same messages, with all their fields.
     pub whole: Vec<v1::Message>,
     pub producer: Option<ProducerSession>,
     /// Sizes of the publish batches, in order of arrival.
     pub batches: Vec<(u64, usize)>,
     pub opens: u64,
-    /// Applies this many more batches, answers none of them, and cuts the stream.
+    /// Applies this many more batches without responding, then cuts the stream.
     pub cut_after: Option<usize>,
-    /// Refuses every batch with this reason, before it looks at the numbers.
+    /// Rejects every batch with this reason, before checking sequence numbers.
     pub refuse_batches: Option<&'static str>,
     /// Becomes `refuse_batches` when `cut_after` cuts the stream.
     pub refuse_after_cut: Option<&'static str>,
-    /// Takes batches and applies none until it is cleared and `resume` is notified.
+    /// Accepts batches but applies none until this is cleared and `resume` is notified.
     pub hold: bool,
-    /// Where the leader is, if not here.
+    /// The leader to redirect to, if this node is not the leader.
     pub leader_elsewhere: Option<String>,
-    /// What the members are said to call the leader, if not by the address here.
+    /// The leader's address in `Members` responses, if not this node's own.
     pub leader_addr: Option<String>,
     /// The addresses of the members besides the leader.
     pub followers: Vec<String>,
-    /// Answers every call with this reason.
+    /// Rejects every call with this reason.
     pub refuse_all: Option<&'static str>,
     pub calls: u64,
     /// Leases of the consumer session: token → position.
     pub leases: BTreeMap<u64, u64>,
     pub attaches: Vec<Bytes>,
     pub settles: Vec<v1::Settle>,
-    /// Cuts the consumer's stream at the next settle: `Some(true)` carries it out first.
+    /// Cuts the consumer's stream at the next settle. `Some(true)` applies the settle first.
     pub cut_settle: Option<bool>,
-    /// The leases are sent after a change of credit, and not after the attach.
+    /// Sends the leases after a credit change instead of after the attach.
     pub late_leases: bool,
     pub detached: bool,
-    /// Does not answer who the members are.
+    /// Simulates a frozen node: `Members`, `ListQueues` and new publish streams hang.
     pub silent: bool,
     pub closed: bool,
-    /// Carries out this many closes, or detaches, whose answers are lost with the stream.
+    /// Applies this many closes or detaches, but drops the stream instead of responding.
     pub lose_ends: usize,
-    /// The subscription's order is `total`: what is returned comes again, and what is behind it with it.
+    /// The subscription's order is `total`: a returned message is redelivered with all later ones.
     pub total: bool,
-    /// What the next calls that change queues are answered; then they succeed.
+    /// Error reasons for the next calls that change queues. Later calls succeed.
     pub queue_answers: VecDeque<&'static str>,
-    /// Like a server from before the commit stream.
+    /// Simulates a server that predates the commit stream.
     pub no_commit_stream: bool,
     /// Refuses the nth `Transact` call for this reason, and never answers the others.
     pub refuses_only: Option<(usize, &'static str)>,
-    /// Like a server that ignores `arrival`, and waits in vain for the messages of transactions.
+    /// Simulates a server that ignores `arrival` and times out waiting for a transaction's messages.
     pub in_transit: bool,
     /// How many transactions each request had.
     pub commits: Vec<usize>,
@@ -115,8 +115,7 @@ impl Fake {
     where
         Io: quorate_client::Io + Connected,
     {
-        // Whether a span is ever recorded is decided once for the whole process, by the thread that comes to
-        // it first. Every thread must say yes then, or the tests that look at spans and logs find none.
+        // Interest in a span is cached process-wide by the first thread that reaches it. So every thread needs a subscriber that enables it, or the tests that inspect spans and logs find none.
         static RECORDED: std::sync::Once = std::sync::Once::new();
         RECORDED.call_once(|| {
             tracing::subscriber::set_global_default(tracing_subscriber::registry()).unwrap()
@@ -248,7 +247,7 @@ impl State {
         );
     }
 
-    /// Stores a batch, or refuses it whole.
+    /// Stores a batch, or rejects all of it.
     fn publish(&mut self, epoch: u64, batch: &v1::PublishBatch) -> publish_response::Response {
         let count = batch.messages.len();
         self.batches.push((batch.first_seq, count));
@@ -300,7 +299,7 @@ impl State {
         })
     }
 
-    /// Ends the session; an error if nobody is told, with or without a status.
+    /// Ends the session. An error means that the response is lost and the stream ends, with or without a status.
     fn close(&mut self, epoch: u64) -> Result<publish_response::Response, Option<Status>> {
         let reason = match &self.producer {
             None => Some("UNKNOWN_PRODUCER"),
@@ -329,7 +328,7 @@ impl State {
         loses
     }
 
-    /// What a settle of a `total` subscription brings about: the news of it, run by run, then new leases.
+    /// The responses that a settle causes on a `total` subscription: the revocations, then the new leases.
     fn come_again(&mut self, settle: &v1::Settle) -> Vec<receive_response::Response> {
         let back = |range: &&v1::SettleRange| range.outcome >= i32::from(v1::Outcome::Retry);
         let Some(first) = settle

@@ -21,11 +21,10 @@ async fn becomes(client: &Client, number: u64, status: Status) {
     );
 }
 
-/// Sets the shop up, a minute after the time of a report: so no night passes but the one that the test asks
-/// for, whatever time it is. Returns when that one is.
+/// Sets up the shop one minute after a report time, so that no report is due until the test advances the clock. Returns the time of the next report.
 async fn after_a_night(cluster: &TestCluster, client: &Client) -> SystemTime {
     let next = set_up(client).await.unwrap().next.unwrap();
-    client.schedules().delete("shop-nightly").await.unwrap(); // this night has no report
+    client.schedules().delete("shop-nightly").await.unwrap(); // skip this night's report
     let left = next.duration_since(cluster.now()).unwrap();
     cluster.advance(left + HOUR / 60).await;
     set_up(client).await.unwrap().next.unwrap()
@@ -117,7 +116,7 @@ async fn example_shop_handles_every_kind_of_order_end_to_end() {
     becomes(&client, good, Status::Shipped).await;
     becomes(&client, declined, Status::Cancelled).await;
 
-    // The order without an address is parked after three attempts, and a copy comes here.
+    // The order without an address is parked after three attempts, and forwarded as a dead letter.
     correct_parked_order(&client, nowhere).await;
     becomes(&client, nowhere, Status::Shipped).await;
 
@@ -129,7 +128,7 @@ async fn example_shop_handles_every_kind_of_order_end_to_end() {
     assert_eq!(reminders.delayed, 1, "only the other one is reminded");
     becomes(&client, later, Status::Shipped).await;
 
-    // A day has 25 hours at most, so that one night passes.
+    // A day has at most 25 hours, so one night passes.
     cluster.advance(25 * HOUR).await;
     becomes(&client, forgotten, Status::Reminded).await;
     let is_there = |seen: Option<&KvEntry>| seen.is_some();
@@ -142,7 +141,7 @@ async fn example_shop_handles_every_kind_of_order_end_to_end() {
     let report = report.json::<Report>().unwrap();
     assert_eq!((report.shipped, report.cancelled), (3, 1));
 
-    // The log still has the first day, without the reminder of the second.
+    // A replay of the first day excludes the second day's reminder.
     assert_unpaid_before(&client, forgotten, night).await;
     assert_eq!(
         client

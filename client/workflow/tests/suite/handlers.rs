@@ -11,7 +11,7 @@ use quorate_workflow::{
     report, reserve, set_up, ship,
 };
 
-/// A shop with one book, and with order 7 as it is given.
+/// A shop with one book in stock and, if given, `order` as order 7.
 async fn shop(order: Option<Order>) -> (TestCluster, Client) {
     let cluster = TestCluster::start().await;
     let client = cluster.client();
@@ -174,7 +174,7 @@ async fn example_shop_nightly_report_counts_orders_shipped_before_its_scheduled_
     }
 }
 
-/// An answer is part of an acknowledgement, so the job's message has to be a real one.
+/// A reply commits with the acknowledgement, so the job needs a real delivery.
 #[tokio::test]
 async fn example_shop_replies_to_a_price_request() {
     let (_cluster, client) = shop(None).await;

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use quorate_testing::TestCluster;
 
-/// Without digits: the date is another one each day.
+/// Splits into lines without digits, since the date changes every day.
 fn lines(text: &str) -> Vec<String> {
     text.lines()
         .map(|line| line.replace(|c: char| c.is_ascii_digit(), ""))

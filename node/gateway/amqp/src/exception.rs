@@ -54,7 +54,7 @@ pub(crate) fn ids(method: &AMQPClass) -> (u16, u16) {
 }
 
 impl Exception {
-    /// Translates an error of the cluster.
+    /// Translates a cluster error.
     pub(crate) fn of(error: &Error, vhost: &str) -> Self {
         let detail = |name| {
             error

@@ -18,7 +18,7 @@ use crate::wire::frame;
 /// The gateway's settings.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Further connections are refused.
+    /// Maximum open connections. Further ones are refused.
     pub connections_max: usize,
     /// Default arguments for queues and exchanges, besides the replicated ones.
     pub policies: Arc<Policies>,
@@ -36,7 +36,7 @@ impl Default for Config {
     }
 }
 
-/// Serves AMQP connections. Listening and TLS are the caller's.
+/// Serves AMQP connections. The caller handles listening and TLS.
 pub struct Gateway {
     host: Arc<Host>,
     connections: TaskTracker,

@@ -28,7 +28,7 @@ impl Credentials {
                 })
             }
             "AMQPLAIN" => {
-                // A table without its length. Some clients send that too.
+                // The response is a table without its length prefix, although some clients include it.
                 let fields =
                     table::parse(&[&(response.len() as u32).to_be_bytes(), response].concat())
                         .or_else(|| table::parse(response))?;
@@ -54,7 +54,7 @@ pub(crate) fn refused() -> Exception {
 
 pub(crate) struct Logins {
     builder: Box<dyn Fn() -> ClientBuilder + Send + Sync>,
-    /// The most recently used first.
+    /// Cached publishing clients, most recently used first.
     publishers: Mutex<VecDeque<(Credentials, Client)>>,
 }
 
@@ -66,7 +66,7 @@ impl Logins {
         }
     }
 
-    /// A client, and its user unless the cluster has no users.
+    /// Returns an authenticated client and its user name, which is `None` if the cluster has no users.
     pub(crate) async fn authenticate(
         &self,
         credentials: &Credentials,
@@ -89,8 +89,7 @@ impl Logins {
         }
     }
 
-    /// The client that commits for all connections with these credentials. With its one session, a new
-    /// connection costs no log entry, and its first message is not overtaken while a session opens.
+    /// Returns the client that commits for all connections with these credentials. They share its session, so a new connection costs no log entry, and its first message cannot be overtaken while a session opens.
     pub(crate) fn publisher(&self, credentials: &Credentials, namespace: &str) -> Result<Client> {
         let mut all = self.publishers.lock();
         let at = all

@@ -1,6 +1,6 @@
-//! Bounds the work and the memory of one request, whatever it repeats.
+//! Bounds the work and memory of one request, however many items it repeats.
 //!
-//! Handlers spend steps and reserve memory before each item. Only the items beyond a bound fail.
+//! Handlers spend steps and reserve memory before each item. Only the items beyond a limit fail.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,30 +19,30 @@ use crate::limits::{
     THROTTLE_MAX,
 };
 
-/// With its admission, a change takes 16 steps.
+/// The cost of a change, which comes to 16 steps with its admission.
 const CHANGE_STEPS: usize = 11;
-/// Other tasks get a turn before work of this size.
+/// Work of at least this many steps yields to other tasks first.
 const LONG_STEPS: usize = 64;
-/// The memory of a request and its response from which encoding takes long.
+/// The combined size of a request and its response above which encoding is slow.
 const LARGE_BYTES: usize = 4 << 20;
 
-/// What a request has used.
+/// The resources that a request has used.
 #[derive(Default)]
 pub(crate) struct Usage {
     steps: usize,
-    /// Hashes of what it has changed.
+    /// Hashes of the objects that the request has changed.
     changed: BTreeSet<u128>,
-    /// The home that has caught up since it arrived.
+    /// The home shard that has caught up since the request arrived.
     pub(crate) current_shard: Option<u32>,
     began: Option<Instant>,
     response_bytes: usize,
-    /// How many of those `memory` covers.
+    /// How many of the response bytes `memory` covers.
     covered_bytes: usize,
     /// Held until the response is written.
     pub(crate) memory: Vec<Permit>,
-    /// The memory of the decoded request and its size, unless it is small.
+    /// The permit for the decoded request and its size, unless the request is small.
     pub(crate) request: Option<(Permit, usize)>,
-    /// How long the connection reads nothing afterwards.
+    /// How long the connection stops reading after this request.
     pub(crate) pause: Duration,
 }
 
@@ -57,7 +57,7 @@ fn too_much() -> Fault {
 }
 
 impl Caller {
-    /// Counts work, and lets other tasks run now and then.
+    /// Charges work to the request, and periodically yields to other tasks.
     pub(crate) async fn spend(&self, steps: usize) -> Result<(), Fault> {
         if steps < LONG_STEPS {
             consume_budget().await
@@ -93,7 +93,7 @@ impl Caller {
         self.spend(CHANGE_STEPS).await
     }
 
-    /// Takes memory for the response. It never waits, because the request holds other memory.
+    /// Reserves memory for the response. Never waits, because the request already holds other memory.
     pub(crate) fn reserve(&self, bytes: usize) -> Result<(), Fault> {
         let mut usage = self.usage.lock();
         let total = usage.response_bytes.saturating_add(bytes);
@@ -116,7 +116,7 @@ impl Caller {
         Ok(())
     }
 
-    /// Encoding cannot yield, so a large response gets a thread of its own.
+    /// Runs the encoder. It cannot yield, so a large response is encoded on a separate thread.
     pub(crate) async fn encode(
         &self,
         work: Box<dyn FnOnce() -> Option<Response> + Send>,
@@ -129,13 +129,13 @@ impl Caller {
         self.service().run_blocking(work).await?
     }
 
-    /// Takes what is still missing for a response of this size.
+    /// Tops up the reservation to cover a response of this size.
     pub(crate) fn reserve_in_total(&self, bytes: usize) -> Result<(), Fault> {
         let reserved = self.usage.lock().response_bytes;
         self.reserve(bytes.saturating_sub(reserved))
     }
 
-    /// Steps and memory for topics with their numbers of partitions, each of which may repeat the name.
+    /// Charges steps and memory for topics, given with their partition counts. Each partition may repeat the topic's name.
     pub(crate) async fn spend_on_partitions(
         &self,
         topics: Vec<(&str, usize)>,
@@ -150,8 +150,7 @@ impl Caller {
         )
     }
 
-    /// Moves the request to the budget for waiting, so that it keeps no other from being read. Returns false
-    /// if that is used up.
+    /// Moves the request to the budget for waiting requests, so that it does not keep others from being read. Returns false if that budget is exhausted.
     pub(crate) fn park(&self) -> bool {
         let mut usage = self.usage.lock();
         let Some((permit, bytes)) = &mut usage.request else {
@@ -173,7 +172,7 @@ impl Caller {
     }
 }
 
-/// Each name once, so that a short request cannot ask for a huge response.
+/// Removes duplicate names, so that a short request cannot cause a huge response.
 pub(crate) fn distinct<T: Ord + Clone>(mut names: Vec<T>) -> Vec<T> {
     let mut seen = BTreeSet::new();
     names.retain(|name| seen.insert(name.clone()));

@@ -1,4 +1,4 @@
-//! Who sent a request, and how it is admitted to the node's service.
+//! The sender of a request, and its admission to the node's service.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +25,7 @@ use crate::transactions::stalls::Announcement;
 
 const ADMISSION_STEPS: usize = 4;
 
-/// What a connection has established.
+/// A connection's namespace, credentials and listener.
 #[derive(Clone, Default)]
 pub(crate) struct Login {
     pub(crate) namespace: String,
@@ -33,7 +33,7 @@ pub(crate) struct Login {
     pub(crate) listener: usize,
 }
 
-/// What a connection keeps between its requests.
+/// State that a connection keeps between requests.
 #[derive(Default)]
 pub(crate) struct Peer {
     /// The client's address, as Kafka shows it.
@@ -45,14 +45,14 @@ pub(crate) struct Peer {
     pub(crate) is_gone: AtomicBool,
 }
 
-/// One request of a connection.
+/// The context of one request on a connection.
 pub(crate) struct Caller {
     pub(crate) gateway: Arc<Shared>,
     pub(crate) login: Arc<Login>,
     pub(crate) version: i16,
     pub(crate) client_id: String,
     pub(crate) peer: Arc<Peer>,
-    /// Whose share of the budgets it uses.
+    /// The owner whose share of the budgets the request uses.
     pub(crate) owner: String,
     pub(crate) usage: Mutex<Usage>,
     /// Held until the response is written.
@@ -84,7 +84,7 @@ impl Caller {
         &self.gateway.service
     }
 
-    /// Closes the connection instead of responding, for an error that the response has no place for.
+    /// Closes the connection instead of responding, for an error that the response has no field for.
     pub(crate) fn close(&self) {
         self.closes.store(true, Ordering::Relaxed);
     }
@@ -93,7 +93,7 @@ impl Caller {
         self.closes.load(Ordering::Relaxed)
     }
 
-    /// For a request that any node answers.
+    /// Admits a request that any node can serve.
     pub(crate) async fn anywhere(&self) -> Result<Context, Fault> {
         Ok(self
             .service()
@@ -101,7 +101,7 @@ impl Caller {
             .await?)
     }
 
-    /// For a request to the namespace's home. It may not have applied everything yet.
+    /// Admits a request to the namespace's home shard, which may not have applied all entries yet.
     pub(crate) async fn admit(&self) -> Result<Context, Fault> {
         self.spend(ADMISSION_STEPS).await?;
         Ok(self
@@ -110,14 +110,14 @@ impl Caller {
             .await?)
     }
 
-    /// The same, with everything applied that was confirmed before.
+    /// Like [`Self::admit`], but waits until all previously confirmed entries are applied.
     pub(crate) async fn home(&self) -> Result<Context, Fault> {
         let context = self.admit().await?;
         self.catch_up(&context).await?;
         Ok(context)
     }
 
-    /// Once is enough for all items of a request.
+    /// Waits for the home shard to catch up, at most once per request.
     pub(crate) async fn catch_up(&self, home: &Context) -> Result<(), Fault> {
         if self.usage.lock().current_shard != Some(home.shard()) {
             self.service().catch_up(home).await?;
@@ -161,7 +161,7 @@ pub(crate) struct Partitions<'a> {
     shards: BTreeMap<u32, Result<Context, Fault>>,
     /// The shards that have caught up because a topic was missing.
     current: BTreeSet<u32>,
-    /// By queue id and partition.
+    /// The partitions already found, by queue id and partition number.
     found: BTreeSet<(u64, i32)>,
 }
 
@@ -180,7 +180,7 @@ impl Partitions<'_> {
         }
     }
 
-    /// A partition of a topic that this node leads.
+    /// Finds a topic partition that this node leads.
     pub(crate) async fn find(
         &mut self,
         topic: &str,

@@ -1,4 +1,4 @@
-//! Kafka's error codes for the node's errors.
+//! Maps the node's errors to Kafka error codes.
 
 use kafka_protocol::ResponseError as Code;
 use kafka_protocol::protocol::StrBytes;
@@ -12,13 +12,13 @@ const MESSAGE_BYTES_MAX: usize = 512;
 /// An error for a client.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Fault {
-    /// What the client acts on.
+    /// The Kafka error code.
     pub code: Code,
-    /// For people, where the response has a place for it.
+    /// A human-readable message, sent if the response has a field for it.
     pub message: String,
-    /// The records of a batch that caused it, if not all did.
+    /// The indexes of the batch's records that caused the error, if not all did.
     pub records: Vec<i32>,
-    /// The unknown topic is a whole namespace.
+    /// Whether the topic is unknown because its whole namespace is.
     pub lacks_namespace: bool,
 }
 
@@ -42,14 +42,14 @@ impl Fault {
         self.code == Code::InvalidUpdateVersion
     }
 
-    /// As clients expect it from the coordinator of a group or a transaction.
+    /// Maps the code to the one that clients expect from a group or transaction coordinator.
     pub(crate) fn of_coordinator(self) -> Self {
         let code = match self.code {
             Code::NotLeaderOrFollower => Code::NotCoordinator,
             Code::RequestTimedOut | Code::KafkaStorageError | Code::NotEnoughReplicas => {
                 Code::CoordinatorNotAvailable
             }
-            // Clients then wait for the namespace, and do not exit.
+            // This code makes clients wait for the namespace instead of exiting.
             Code::UnknownTopicOrPartition if self.lacks_namespace => Code::CoordinatorNotAvailable,
             Code::InvalidUpdateVersion => Code::CoordinatorLoadInProgress,
             other => other,
@@ -57,7 +57,7 @@ impl Fault {
         Self { code, ..self }
     }
 
-    /// As clients expect it from an administrative request.
+    /// Maps the code to the one that clients expect from an administrative request.
     pub(crate) fn of_controller(self) -> Self {
         let code = match self.code {
             Code::NotLeaderOrFollower => Code::NotController,
@@ -68,7 +68,7 @@ impl Fault {
         Self { code, ..self }
     }
 
-    /// As clients expect it from a read, for which they retry few codes.
+    /// Maps the code to one that clients retry on reads, where they retry only a few.
     pub(crate) fn of_read(self) -> Self {
         match self.code {
             Code::RequestTimedOut | Code::NotEnoughReplicas => Self {
@@ -106,7 +106,7 @@ impl Fault {
             Reason::PreconditionFailed | Reason::RevisionChanged => Code::InvalidUpdateVersion,
             _ => Code::InvalidRequest,
         };
-        // It may quote a name, which a response could repeat for each partition.
+        // Truncate the message, since it may quote a name and be repeated for each partition.
         let message = &told.message[..told.message.floor_char_boundary(MESSAGE_BYTES_MAX)];
         Self {
             lacks_namespace: told.reason == Reason::UnknownNamespace,
@@ -138,7 +138,7 @@ macro_rules! described {
 }
 described!(AdmitError, CommandError, QueryError, Unavailable);
 
-/// A result as the fields of a response.
+/// Converts a result to the error fields of a response.
 pub(crate) trait Told {
     fn code(&self) -> i16;
     fn message(&self) -> Option<StrBytes>;

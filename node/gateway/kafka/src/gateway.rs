@@ -1,4 +1,4 @@
-//! Starts a node's gateway, and holds what its connections share.
+//! Starts a node's gateway, and holds the state that its connections share.
 
 use std::sync::Arc;
 
@@ -20,9 +20,9 @@ const PATTERN_THREADS: usize = 2;
 /// The gateway's settings.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// For clients whose SASL user name has no namespace.
+    /// The namespace for clients whose SASL user name has none.
     pub namespace: String,
-    /// Of a topic that is created without a count.
+    /// The default partition count of a new topic.
     pub partitions: u32,
     /// Whether asking for a missing topic creates it.
     pub auto_creates: bool,
@@ -54,9 +54,9 @@ pub(crate) struct Shared {
     pub(crate) waiting: Budget,
     pub(crate) read_ahead: Budget,
     pub(crate) responses: Budget,
-    /// The threads that may compress, decompress or encode a large response at once.
+    /// Limits the threads that compress, decompress or encode a large response concurrently.
     pub(crate) threads: Budget,
-    /// The threads that may compile or match a large pattern at once.
+    /// Limits the threads that compile or match a large pattern concurrently.
     pub(crate) pattern_threads: Budget,
     pub(crate) withheld: topics::withheld::Withheld,
     pub(crate) brokers: Brokers,
@@ -64,7 +64,7 @@ pub(crate) struct Shared {
     pub(crate) groups: groups::Loaded,
     pub(crate) deadlines: transactions::Deadlines,
     pub(crate) announced: transactions::stalls::Announced,
-    /// The requests whose refusal was logged.
+    /// The API keys for which an unsupported version has already been logged.
     pub(crate) unsupported: parking_lot::Mutex<std::collections::BTreeSet<i16>>,
     stop: CancellationToken,
 }

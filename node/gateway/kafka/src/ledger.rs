@@ -1,7 +1,6 @@
 //! Reads and writes the state of groups and transactions, which may be larger than one value of the KV.
 //!
-//! A state is stored in consecutive keys, each starting with their number. The version of the first is the
-//! state's version.
+//! A state is split across consecutive keys, and each value starts with the number of parts. The first key's version is the state's version.
 
 use bytes::Bytes;
 use kafka_protocol::ResponseError as Code;
@@ -17,16 +16,16 @@ use crate::limits::STATE_BYTES_MAX;
 
 const PART_BYTES: usize = 60 << 10;
 
-/// Where a state is stored, and what was there when it was read.
+/// A state's key prefix, with its version and number of parts when it was read.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Place {
     prefix: String,
-    /// 0: nothing.
+    /// 0 if the state does not exist.
     pub(crate) version: u64,
     parts: usize,
 }
 
-/// The part of a key that stands for a name of any length.
+/// Hashes a name of any length for use in a key.
 pub(crate) fn hashed(name: &str) -> String {
     format!("{:032x}", XxHash3_128::oneshot(name.as_bytes()))
 }
@@ -36,7 +35,7 @@ pub(crate) fn prefix(kind: &str) -> String {
     format!("{KAFKA_PREFIX}{kind}/")
 }
 
-/// Calls `each` for every key with a prefix. Returns how often the shard has lost data.
+/// Calls `each` for every key with a prefix. Returns the shard's data loss epoch.
 pub(crate) async fn scan(
     service: &Service,
     context: &Context,
@@ -103,15 +102,15 @@ pub(crate) async fn states<T: prost::Message + Default>(
     .await
 }
 
-/// The text field that a state starts with, if this is its first key.
+/// Returns the string field that a state starts with, if this entry is its first part.
 pub(crate) fn first_text(entry: &KvEntry) -> Option<&str> {
-    // It follows the number of parts, and the field's tag.
+    // Skip the number of parts and the field's tag.
     let mut rest = entry.value.get(2..).filter(|_| entry.key.ends_with("00"))?;
     let length = prost::decode_length_delimiter(&mut rest).ok()?;
     std::str::from_utf8(rest.get(..length)?).ok()
 }
 
-/// One state, which is empty if there is none, and how often the shard has lost data.
+/// Loads one state, or the default if it does not exist. Also returns the shard's data loss epoch.
 pub(crate) async fn load<T: prost::Message + Default>(
     service: &Service,
     context: &Context,
@@ -134,12 +133,12 @@ pub(crate) async fn load<T: prost::Message + Default>(
 }
 
 impl Place {
-    /// The condition that the state is still the same.
+    /// A write condition that the state has not changed.
     pub(crate) fn unchanged(&self) -> (String, u64) {
         (format!("{}00", self.prefix), self.version)
     }
 
-    /// Replaces the state, unless it has changed. An empty one is deleted.
+    /// Replaces the state, or fails if it has changed since it was read. An empty state is deleted.
     pub(crate) async fn save(
         &mut self,
         service: &Service,

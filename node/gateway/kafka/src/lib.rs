@@ -4,7 +4,7 @@
 //! `topics`, `groups` and `transactions` run on the leader of the namespace's first shard, its *home*, and
 //! keep their state in its `ledger`. `share` serves share groups. `cluster` calls other nodes.
 
-/// A protocol message with some fields set. The library's structs allow no literals.
+/// Builds a protocol message with some fields set, since the library's structs allow no literals.
 macro_rules! build {
     ($($type:ident)::+ { $($field:ident $(: $value:expr)?),* $(,)? }) => {{
         let mut built = $($type)::+::default();

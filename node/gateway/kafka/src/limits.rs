@@ -2,63 +2,63 @@
 
 use std::time::Duration;
 
-/// A Produce request.
+/// Maximum size of a Produce request.
 pub const PRODUCE_BYTES_MAX: usize = 32 << 20;
-/// Any other request. Decoding one takes up to [`DECODED_FACTOR`] times its size.
+/// Maximum size of any other request. Decoding one takes up to [`DECODED_FACTOR`] times its size.
 pub const REQUEST_BYTES_MAX: usize = 1 << 20;
 /// See [`REQUEST_BYTES_MAX`].
 pub const DECODED_FACTOR: usize = 64;
-/// A request before authentication. Memory up to this size needs no budget.
+/// Maximum size of a request before authentication. Allocations up to this size need no budget.
 pub const SMALL_BYTES_MAX: usize = 64 << 10;
-/// The requests that a node is reading or handling, with a fair share for each namespace.
+/// Per-node budget for requests being read or handled. Each namespace gets a fair share of this and the next four budgets.
 pub const REQUEST_BUDGET_BYTES: usize = 256 << 20;
-/// The same for requests that wait for records.
+/// Per-node budget for requests that wait for records.
 pub const WAITING_BUDGET_BYTES: usize = 512 << 20;
-/// The same for requests other than Produce, while their bytes arrive.
+/// Per-node budget for requests other than Produce that are still arriving.
 pub const UPLOAD_BUDGET_BYTES: usize = 64 << 20;
-/// The same for what throttled connections have sent during their pauses.
+/// Per-node budget for data that throttled connections send during their pauses.
 pub const READ_AHEAD_BUDGET_BYTES: usize = 128 << 20;
-/// The same for responses, except those of the send budget.
+/// Per-node budget for responses, except those covered by the send budget.
 pub const RESPONSE_BUDGET_BYTES: usize = 256 << 20;
-/// What one request may take of that.
+/// The most that one request may take from [`RESPONSE_BUDGET_BYTES`].
 pub const RESPONSE_BYTES_MAX: usize = 128 << 20;
-/// The memory for a partition, a setting or a similar item of a response.
+/// The memory charged for a partition, a setting or a similar item of a response.
 pub const ITEM_BYTES: usize = 256;
-/// The work of one request. A step is about as much as looking up a partition.
+/// Maximum work per request. A step costs about as much as looking up a partition.
 pub const REQUEST_STEPS_MAX: usize = 65_536;
-/// A request begins no step after this time.
+/// A request starts no new step after this time.
 pub const REQUEST_TIME_MAX: Duration = Duration::from_secs(60);
-/// A throttled connection pauses no longer, which is well within the clients' request timeouts.
+/// Maximum throttling pause, which is well within the clients' request timeouts.
 pub const THROTTLE_MAX: Duration = Duration::from_secs(10);
-/// The rest of a request has to arrive, and a response has to be taken, within this time.
+/// Timeout for receiving the rest of a request, and for writing a response.
 pub const TRANSFER_TIMEOUT: Duration = Duration::from_secs(30);
-/// Produce requests of a connection that wait for their responses.
+/// Maximum Produce requests per connection that are awaiting their responses.
 pub const IN_FLIGHT_MAX: usize = 64;
-/// Partitions in one request.
+/// Maximum partitions in one request.
 pub const REQUEST_PARTITIONS_MAX: usize = 16_384;
 
-/// The records of a batch, after decompression.
+/// Maximum size of a batch's records after decompression.
 pub const BATCH_BYTES_MAX: usize = 16 << 20;
-/// The same for all batches of a request.
+/// Maximum decompressed size of all batches in a request.
 pub const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
-/// The key of a record.
+/// Maximum size of a record's key.
 pub const KEY_BYTES_MAX: usize = 128 << 10;
-/// The headers of a record.
+/// Maximum number of headers in a record.
 pub const HEADERS_MAX: usize = 1024;
-/// The records in a Fetch response, unless the first is larger.
+/// Maximum size of the records in a Fetch response, unless the first alone is larger.
 pub const FETCH_BYTES_MAX: usize = 8 << 20;
-/// A fetch waits no longer, whatever it asks for.
+/// Maximum time that a fetch waits, whatever it asks for.
 pub const FETCH_WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// Group ids, transactional ids, member ids and instance ids.
+/// Maximum length of group ids, transactional ids, member ids and instance ids.
 pub const ID_BYTES_MAX: usize = 1024;
-/// The members of a group.
+/// Maximum members per group.
 pub const MEMBERS_MAX: usize = 2000;
-/// The stored state of a group or a transaction.
+/// Maximum size of the stored state of a group or a transaction.
 pub const STATE_BYTES_MAX: usize = 3 << 20;
-/// The groups that a node has in memory, with a fair share for each namespace.
+/// Per-node budget for groups in memory, with a fair share for each namespace.
 pub const GROUP_BUDGET_BYTES: usize = 256 << 20;
-/// The metadata of a committed offset.
+/// Maximum size of a committed offset's metadata.
 pub const OFFSET_METADATA_BYTES_MAX: usize = 4096;
 /// Offsets of an empty group, and an idle transactional id, are kept this long.
 pub const RETENTION_MS: u64 = 7 * 24 * 60 * 60 * 1000;
@@ -68,8 +68,8 @@ pub const SESSION_TIMEOUT_MS: std::ops::RangeInclusive<i32> = 1000..=1_800_000;
 pub const INITIAL_REBALANCE_DELAY: Duration = Duration::from_millis(500);
 /// The longest timeout of a transaction.
 pub const TRANSACTION_TIMEOUT_MS_MAX: i32 = 60 * 60 * 1000;
-/// A connection is closed if the offsets that it has announced for a transaction take longer to arrive.
+/// A connection is closed if the offsets that it announced for a transaction take longer than this to arrive.
 pub const ANNOUNCED_OFFSETS_WAIT: Duration = Duration::from_secs(2);
 
-/// A call that another node has to answer.
+/// Timeout for a call to another node.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,4 +1,4 @@
-//! A caller's grants as Kafka's authorized operations, which have a bit each.
+//! Maps a caller's grants to Kafka's bit field of authorized operations.
 
 use quorate_machine::command::Permission;
 use quorate_node::service::Context;
@@ -7,7 +7,7 @@ use quorate_node::service::access::Need;
 use crate::caller::permit;
 use crate::groups;
 
-/// The client has not asked for them.
+/// The value reported if the client did not ask for authorized operations.
 pub(crate) const NOT_ASKED: i32 = i32::MIN;
 
 const READ: i32 = 1 << 3;
@@ -21,7 +21,7 @@ const DESCRIBE_CONFIGS: i32 = 1 << 10;
 const ALTER_CONFIGS: i32 = 1 << 11;
 const IDEMPOTENT_WRITE: i32 = 1 << 12;
 
-/// On a topic that the caller may see.
+/// The authorized operations on a topic that the caller may see.
 pub(crate) fn on_topic(context: &Context, topic: &str) -> i32 {
     let granted = |permission, bits| permit(context, permission, topic).map_or(0, |()| bits);
     DESCRIBE
@@ -32,7 +32,7 @@ pub(crate) fn on_topic(context: &Context, topic: &str) -> i32 {
         | granted(Permission::Manage, CREATE | DELETE | ALTER | ALTER_CONFIGS)
 }
 
-/// On a group that the caller may see.
+/// The authorized operations on a group that the caller may see.
 pub(crate) fn on_group(context: &Context, group: &str) -> i32 {
     let granted =
         |permission, bits| groups::permit(context, &[permission], group).map_or(0, |()| bits);

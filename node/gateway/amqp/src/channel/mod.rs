@@ -1,4 +1,4 @@
-//! A channel's task: requests in their order, deliveries, and the channel's end.
+//! A channel's task, which processes requests in order, sends deliveries and closes the channel.
 
 mod consumers;
 mod publisher;
@@ -28,7 +28,7 @@ use crate::message::REPLY_TO;
 use crate::method;
 use crate::shared::Shared;
 
-/// The answer to a method, unless the client asked for none.
+/// The response to a method, or `None` if the client asked for none.
 type Answer = Result<Option<AMQPClass>>;
 
 pub(crate) struct Channel {

@@ -1,7 +1,6 @@
 //! Stores a channel's publishes and confirms them.
 //!
-//! Whatever has arrived goes into one transaction, and only one is in flight. That keeps the order across
-//! queues and exchanges, and the client's session applies it once although the leader changes.
+//! All waiting publishes go into one transaction, and only one transaction is in flight. That keeps the order across queues and exchanges, and the client's session applies it exactly once even if the leader changes.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,7 +18,7 @@ use crate::message::Published;
 use crate::method;
 use crate::shared::{Shared, Ticket};
 
-/// How often a blocked channel tries again.
+/// How often a channel retries while the cluster has no disk space.
 const BLOCKED_RETRY: Duration = Duration::from_millis(500);
 
 pub(super) struct Outgoing {
@@ -33,7 +32,7 @@ pub(super) struct Outgoing {
 /// Why a transaction was not committed.
 pub(super) struct Failed {
     pub(super) why: Exception,
-    /// Nothing of it was applied.
+    /// The transaction was definitely not applied.
     is_certain: bool,
 }
 
@@ -42,11 +41,11 @@ type Stored = std::result::Result<Skipped, Failed>;
 pub(super) struct Publisher {
     channel: u16,
     shared: Arc<Shared>,
-    /// In confirm mode, the number of the last publish that was answered.
+    /// In confirm mode, the number of the last publish that was acked or nacked.
     pub(super) confirmed: Option<u64>,
     waiting: VecDeque<Outgoing>,
     in_flight: Option<BoxFuture<'static, (Vec<Outgoing>, Stored)>>,
-    /// Halved after a refusal, which finds a faulty message and fits a batch to the work of routing it.
+    /// Halved after a rejected batch, which isolates a faulty message and adapts the batch size to the routing cost.
     batch_max: usize,
 }
 
@@ -69,7 +68,7 @@ impl Publisher {
         self.waiting.push_back(message);
     }
 
-    /// Completes one batch, and waits for ever if there is none. Cancel safe.
+    /// Completes one batch, or waits forever if there is none. Cancel safe.
     pub(super) async fn progress(&mut self) -> Result {
         if self.in_flight.is_none() && !self.waiting.is_empty() {
             let batch = self.next_batch();
@@ -219,7 +218,7 @@ pub(super) async fn commit(
     }
 }
 
-/// Returns the mandatory messages that reached no queue.
+/// Sends `basic.return` for each mandatory message that reached no queue.
 pub(super) fn send_returns(channel: u16, shared: &Shared, batch: &[Outgoing], skipped: &Skipped) {
     let unroutable = skipped
         .unroutable

@@ -1,4 +1,4 @@
-//! What a channel's task is asked to do.
+//! The requests that a channel's task processes.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::shared::{Barrier, Ticket};
 
 pub(crate) struct Command {
     pub(crate) request: Request,
-    /// Of the connection's budget for requests.
+    /// The request's share of the connection's inbox budget.
     pub(crate) share: OwnedSemaphorePermit,
 }
 
@@ -24,7 +24,7 @@ pub(crate) enum Request {
         verdict: Verdict,
         method: (u16, u16),
     },
-    /// Any other method, and when it is its turn.
+    /// Any other method, with a future that completes once earlier publishes are stored.
     Call(AMQPClass, BoxFuture<'static, ()>),
     Refuse(Exception),
     Close,

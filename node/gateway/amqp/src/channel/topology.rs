@@ -36,7 +36,7 @@ fn to_exchange(
     )
 }
 
-/// AMQP's message count: those that wait for a consumer.
+/// AMQP's message count: the messages that are waiting for a consumer.
 pub(super) fn waiting(queue: &DeclaredQueue) -> u32 {
     queue
         .info
@@ -236,13 +236,13 @@ impl Topology {
         Ok((!nowait).then_some(answer))
     }
 
-    /// The queue's name, and its counts of messages and consumers.
+    /// Declares a queue. Returns its name, and its message and consumer counts.
     async fn declare(&self, declare: &queue::Declare) -> Result<(String, (u32, u32))> {
         let shared = &self.shared;
         let counts = |queue: DeclaredQueue| (waiting(&queue), queue.consumers);
         let name = match declare.queue.as_str() {
             REPLY_TO => return Ok((REPLY_TO.into(), (0, 1))),
-            // That is how a server asks whether its client still waits.
+            // An RPC server declares the reply queue to check whether its client is still waiting.
             name if declare.passive || name.starts_with(REPLY_TO) => {
                 let name = self.name(name)?;
                 return Ok((name.into(), counts(shared.use_queue(name).await?)));
@@ -283,9 +283,9 @@ impl Topology {
         Ok((spec.name, queue.map(counts).unwrap_or_default()))
     }
 
-    /// Creates a queue for direct reply-to, which ends with its consumer.
+    /// Creates a queue for direct reply-to, which is deleted with its consumer.
     pub(super) async fn declare_replies(&self) -> Result<String> {
-        // The cluster admits only the user at the end of the name as its consumer.
+        // The cluster lets only the user at the end of the name consume from it.
         let name = format!(
             "{}.{}",
             self.shared.unique(&format!("{REPLY_TO}.")),
@@ -336,7 +336,7 @@ impl Topology {
         )
     }
 
-    /// Deleting what does not exist succeeds.
+    /// Maps the result of a delete. Deleting something that does not exist succeeds.
     fn deleted(&self, what: &str, result: std::result::Result<(), Error>) -> Result {
         match result {
             Err(error) if error.reason() == Some(&Reason::InUse) => {

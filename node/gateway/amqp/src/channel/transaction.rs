@@ -1,4 +1,4 @@
-//! A `tx` channel's publishes. Its commit is one transaction of the cluster, with the channel's settles.
+//! Buffers a `tx` channel's publishes, and commits them with the channel's settles in one cluster transaction.
 
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ impl Transaction {
                 PUBLISH_BYTES_MAX >> 20
             )));
         }
-        // The commit has to be read while these wait, so they leave the budget for requests.
+        // Move the message out of the inbox budget, or buffered messages could keep the commit from being read.
         let share = Arc::clone(&shared.transaction_bytes).try_acquire_many_owned(bytes as u32);
         outgoing.share = share.map_err(|_| {
             refused(format!(

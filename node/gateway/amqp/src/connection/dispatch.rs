@@ -36,9 +36,9 @@ pub(super) struct Dispatcher {
     channels: BTreeMap<u16, Open>,
     tasks: JoinSet<()>,
     inbox_bytes: Arc<Semaphore>,
-    /// Announced by the messages that are arriving.
+    /// The total announced size of the partly received messages.
     partial_bytes: usize,
-    /// When they may be given up in favour of other connections.
+    /// When partly received messages become overdue, and may be aborted to free memory for other connections.
     partial_due: Instant,
     barrier: Barrier,
 }
@@ -55,7 +55,7 @@ enum Expects {
     Header(basic::Publish),
     /// The message without its body, the body so far, and its size.
     Body(Published, Vec<u8>, usize),
-    /// The body of a message that was refused.
+    /// Discarding the body of a rejected message.
     Skipped,
 }
 
@@ -117,7 +117,7 @@ impl Dispatcher {
             biased;
             permit = self.shared.memory.publishes(bytes).acquire(bytes) => permit,
             () = self.shared.outbox.stuck() => return Err(End::Lost),
-            // Connections that each hold a part of the budget could wait for each other.
+            // Connections that each hold part of the budget could otherwise deadlock.
             end = self.overdue() => return Err(end),
         };
         if self.partial_bytes == 0 {
@@ -208,7 +208,7 @@ impl Dispatcher {
         self.answer(id, &method!(Channel, channel::OpenOk {}))
     }
 
-    /// A request and its size, if the frame completes one. Bytes are copied, so that they pin no read buffer.
+    /// Returns a request and its size if the frame completes one. Bytes are copied so that they do not pin the read buffer.
     fn assemble(
         &mut self,
         id: u16,
@@ -308,7 +308,7 @@ impl Dispatcher {
         let bytes = bytes.min(INBOX_BYTES as usize) as u32;
         let share = match Arc::clone(inbox).try_acquire_many_owned(bytes) {
             Ok(share) => share,
-            // While nothing is read, only the writer notices that the client is gone.
+            // While reading is paused, only the writer can notice that the client has disconnected.
             Err(_) => tokio::select! {
                 biased;
                 Ok(share) = Arc::clone(inbox).acquire_many_owned(bytes) => share,

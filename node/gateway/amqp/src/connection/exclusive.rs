@@ -1,4 +1,4 @@
-//! Keeps a connection's exclusive queues alive, and deletes them at its end. If the node dies, they expire.
+//! Keeps a connection's exclusive queues alive, and deletes them when it closes. If the node dies, they expire.
 
 use futures::{StreamExt as _, stream};
 
@@ -9,7 +9,7 @@ use crate::shared::Shared;
 
 const AT_ONCE: usize = 32;
 
-/// Never returns.
+/// Periodically renews the connection's exclusive queues. Never returns.
 pub(super) async fn renew(shared: &Shared) {
     loop {
         tokio::time::sleep(EXCLUSIVE_EXPIRY / 4).await;

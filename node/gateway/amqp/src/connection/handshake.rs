@@ -34,7 +34,7 @@ const CAPABILITIES: [&str; 9] = [
 /// The user name and password on a cluster without users.
 const GUEST: &str = "guest";
 
-/// What the connections of a gateway share.
+/// State shared by all connections of a gateway.
 pub(crate) struct Host {
     pub(crate) logins: Logins,
     pub(crate) policies: Arc<Policies>,
@@ -159,7 +159,7 @@ fn start() -> AMQPClass {
     )
 }
 
-/// Returns the highest channel number.
+/// Applies the client's tuning. Returns the highest channel number.
 fn tune(tuned: &TuneOk, outbox: &Outbox) -> Result<u16, Exception> {
     let frame_max = if tuned.frame_max == 0 {
         FRAME_BYTES_MAX

@@ -1,4 +1,4 @@
-//! A connection from its handshake to its end.
+//! The life cycle of a connection, from handshake to close.
 
 mod dispatch;
 mod exclusive;
@@ -77,9 +77,9 @@ async fn run(host: &Host, reader: &mut Reader, opened: handshake::Opened) -> End
     shared.failure.get().cloned().map_or(end, End::Failed)
 }
 
-/// Some clients still send their channels' frames. Unread bytes would reset the socket, and lose the answer.
+/// Sends `connection.close-ok` and drains the input. Some clients still send channel frames, and unread bytes would reset the socket and lose the response.
 async fn confirm_close(reader: &mut Reader, outbox: &Outbox) {
-    // aiormq loses its reason for closing if the answer arrives before its event loop's next turn.
+    // aiormq loses its close reason if the response arrives before its event loop's next iteration.
     tokio::time::sleep(std::time::Duration::from_millis(3)).await;
     outbox.send(0, &method!(Connection, connection::CloseOk {}));
     outbox.close();

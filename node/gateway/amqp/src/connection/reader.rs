@@ -52,7 +52,7 @@ impl Reader {
             .await
             .map_err(|_| End::Lost)?
             .to_be_bytes();
-        // Older clients write the same version in the second way.
+        // Older clients use the second form for the same version.
         if [PROTOCOL_HEADER, b"AMQP\x01\x01\0\x09"].contains(&&given) {
             return Ok(());
         }
@@ -60,7 +60,7 @@ impl Reader {
         Err(End::Lost)
     }
 
-    /// The next frame that is no heartbeat. Cancel safe.
+    /// Returns the next frame, skipping heartbeats. Cancel safe.
     pub(super) async fn next(&mut self) -> Result<(u16, Frame), End> {
         loop {
             match frame::decode(&mut self.buffer, self.outbox.frame_max())? {
@@ -75,7 +75,7 @@ impl Reader {
         }
     }
 
-    /// Reads until the client pauses.
+    /// Discards input until the client stops sending.
     pub(super) async fn discard(&mut self) {
         while self.fill(Duration::from_millis(500)).await.is_ok() {
             self.buffer.clear();

@@ -1,4 +1,4 @@
-//! Keeps a connection counted against its quotas, and ends it if its user is gone or it blocks others.
+//! Keeps a connection counted against its quotas, and closes it if its user loses access or it starves others of memory.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::exception::{CONNECTION_FORCED, Exception, NOT_ALLOWED, RESOURCE_ERROR
 use crate::limits::STALL_TIMEOUT;
 use crate::shared::Shared;
 
-/// The cluster may not have noticed yet that the client's previous connection has ended.
+/// Delay before retrying a quota check, since the cluster may not yet have noticed that the client's previous connection ended.
 const QUOTA_RETRY: Duration = Duration::from_millis(100);
 const OCCUPY_TIMEOUT: Duration = Duration::from_secs(3);
 const OCCUPY_RETRY: Duration = Duration::from_secs(5);
@@ -24,7 +24,7 @@ async fn occupy(vhost: &Vhost) -> std::result::Result<Occupation, Error> {
         .await
 }
 
-/// Counts a new connection. `None` if the leader cannot do that now, or is too old for it.
+/// Counts a new connection against its quotas. `None` if the leader is unavailable or too old to do that.
 pub(super) async fn admit(vhost: &Vhost) -> Result<Option<Occupation>> {
     let mut occupied = occupy(vhost).await;
     if occupied
@@ -42,7 +42,7 @@ pub(super) async fn admit(vhost: &Vhost) -> Result<Option<Occupation>> {
     }
 }
 
-/// Returns when the credentials no longer admit the connection. A quota closes no open connection.
+/// Returns once the credentials no longer grant access. Quotas never close an open connection.
 pub(super) async fn revoked(vhost: &Vhost, mut occupation: Option<Occupation>) -> Exception {
     loop {
         match occupation {

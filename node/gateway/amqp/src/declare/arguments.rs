@@ -37,7 +37,7 @@ impl TryFrom<Value> for Arguments {
     fn try_from(given: Value) -> std::result::Result<Self, Self::Error> {
         let given = match given {
             Value::Object(given) => given,
-            // Older RabbitMQ versions write no arguments as an empty array.
+            // Older RabbitMQ versions write empty arguments as an empty array.
             Value::Array(none) if none.is_empty() => Map::new(),
             _ => return Err("arguments must be an object"),
         };
@@ -59,7 +59,7 @@ impl TryFrom<Value> for Arguments {
 }
 
 impl Arguments {
-    /// These override a policy's. As in RabbitMQ, the lower of two limits applies instead.
+    /// Overlays these arguments on a policy's. For limits, the lower value wins, as in RabbitMQ.
     pub(super) fn over(self, mut policy: Self) -> Self {
         let limits = [
             "x-delivery-limit",
@@ -78,7 +78,7 @@ impl Arguments {
         policy
     }
 
-    /// Those that have a value.
+    /// Iterates over the arguments that have a value.
     pub(crate) fn iter(&self) -> impl Iterator<Item = Argument<'_>> {
         self.0.iter().filter_map(|(name, value)| {
             Some(Argument {
@@ -112,7 +112,7 @@ impl Argument<'_> {
         ))
     }
 
-    /// As in RabbitMQ, other names are the application's own.
+    /// Rejects an unknown `x-quorate-` argument. As in RabbitMQ, other names belong to the application.
     pub(crate) fn unknown(self) -> Result {
         match self.name.starts_with("x-quorate-") {
             true => Err(PRECONDITION_FAILED.with(format!("unsupported arg '{}'", self.name))),

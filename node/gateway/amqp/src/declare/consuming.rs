@@ -18,13 +18,13 @@ pub(crate) struct Consuming {
     pub(crate) timeout: Duration,
     pub(crate) with_lease: bool,
     pub(crate) priority: i32,
-    /// A requeue is a failed attempt.
+    /// Whether a requeue counts as a failed attempt.
     pub(crate) counts_requeues: bool,
     pub(crate) is_quorum: bool,
     has_backoff: bool,
-    /// What `x-quorate-on-reject` says: whether to discard.
+    /// The value of `x-quorate-on-reject`: true to discard, false to park.
     on_reject: Option<bool>,
-    /// The cluster then parks, even for a consumer that asks to discard.
+    /// The queue parks rejected messages, even for a consumer that asks to discard them.
     queue_parks: bool,
     is_amqp_queue: bool,
     has_dead_letter_exchange: bool,
@@ -32,7 +32,7 @@ pub(crate) struct Consuming {
 }
 
 impl Consuming {
-    /// From the queue's labels, and the consumer's own arguments.
+    /// Derives the rules from the queue's labels and the consumer's own arguments.
     pub(crate) fn of(queue: &DeclaredQueue, own: &Arguments) -> Result<Self> {
         let sub = queue.info.default_subscription.as_ref();
         let mut all = Self {
@@ -92,13 +92,12 @@ impl Consuming {
         self.on_reject.unwrap_or(self.is_amqp_queue) && !self.queue_parks
     }
 
-    /// The same where the gateway has to do it with an acknowledgement: before format version 6, and for
-    /// a consumer that overrides its queue.
+    /// Whether the gateway must drop a rejected message itself, by acknowledging it. That is needed before format version 6, and for a consumer that overrides its queue.
     pub(crate) fn acknowledges_rejects(&self) -> bool {
         self.on_reject == Some(true) && !self.has_dead_letter_exchange
     }
 
-    /// Whether it is one of these arguments.
+    /// Applies one argument. Returns false if it is not a consumer argument.
     pub(super) fn apply(&mut self, one: Argument<'_>) -> Result<bool> {
         match one.name {
             "x-consumer-timeout" => self.timeout = one.millis(1)?,

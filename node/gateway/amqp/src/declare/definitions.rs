@@ -103,7 +103,7 @@ impl Definitions {
         self.policies.len()
     }
 
-    /// What an import leaves to the operator.
+    /// Warnings about what the import skips and leaves to the operator.
     pub fn warnings(&self) -> Vec<String> {
         let names = |all: &[Named]| {
             all.iter()
@@ -143,8 +143,7 @@ impl Definitions {
             .collect()
     }
 
-    /// Checks every declaration. Unless it `is_dry_run`, it then stores the policies, creates what is
-    /// missing, and applies the policies to what exists. It can be repeated. Returns further warnings.
+    /// Validates every declaration. Unless `is_dry_run` is set, it then stores the policies, creates missing objects and applies the policies to existing ones. Idempotent. Returns additional warnings.
     ///
     /// # Errors
     /// All declarations that are not supported, or the first that the cluster refuses.
@@ -254,14 +253,14 @@ impl Definitions {
             .collect()
     }
 
-    /// Without RabbitMQ's own, which some exports have.
+    /// The exchanges, except RabbitMQ's built-in ones, which some exports include.
     fn exchanges(&self) -> impl Iterator<Item = &In<ExchangeSpec>> {
         self.exchanges
             .iter()
             .filter(|one| !one.spec.name.is_empty() && !one.spec.name.starts_with("amq."))
     }
 
-    /// Returns warnings if they cannot be stored, or if partitioned queues refuse them.
+    /// Stores and applies a vhost's policies. Returns warnings if they cannot be stored, or if partitioned queues reject them.
     async fn apply_policies(&self, vhost: &Vhost) -> Result<Vec<String>, Vec<String>> {
         let is_here = |name: &str| namespace_of(name) == namespace_of(&vhost.name);
         let own: Vec<_> = self

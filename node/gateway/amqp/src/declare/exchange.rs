@@ -84,7 +84,7 @@ impl ExchangeSpec {
             }
             None => {
                 vhost.check(topology.declare_exchange(wanted).await)?;
-                // Another client may have been first.
+                // Another client may have declared it first.
                 let Some(current) = vhost.found(topology.exchange(&self.name).await)? else {
                     return Ok(());
                 };

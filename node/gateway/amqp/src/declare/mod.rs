@@ -1,4 +1,4 @@
-//! What AMQP declarations mean in Quorate, for channels and for the import of RabbitMQ's definitions.
+//! Maps AMQP declarations to Quorate objects, for channels and for importing RabbitMQ definitions.
 
 mod arguments;
 mod consuming;

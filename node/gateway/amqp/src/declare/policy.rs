@@ -17,7 +17,7 @@ const KEYS: &str = "consumer-timeout dead-letter-exchange dead-letter-routing-ke
 #[derive(Debug, Default)]
 pub struct Policies(Vec<(Pattern, Policy)>);
 
-/// A regular expression. Of look-arounds it has only the common `^(?!…)`, which the library lacks.
+/// A regular expression. The library has no look-arounds, so the common `^(?!…)` is emulated.
 #[derive(Debug)]
 struct Pattern {
     except: Option<Regex>,
@@ -54,14 +54,14 @@ impl Pattern {
     }
 }
 
-/// A policy as RabbitMQ's definitions have it.
+/// A policy in the format of RabbitMQ's definitions.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Policy {
-    /// Identifies it in its namespace.
+    /// The name, which is unique in its namespace.
     #[serde(default)]
     pub name: String,
-    /// Absent: all.
+    /// If absent, the policy applies to all vhosts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) vhost: Option<String>,
     pattern: String,
@@ -87,7 +87,7 @@ pub(super) enum Target {
 /// The policy that applies to a queue or an exchange.
 pub(super) struct Applied {
     pub(super) arguments: Arguments,
-    /// Its name, unless it comes from a node's file.
+    /// The policy's name if it is replicated, or `None` if it comes from a node's file.
     pub(super) stored: Option<String>,
 }
 
@@ -112,7 +112,7 @@ impl Applied {
 }
 
 impl Policy {
-    /// The definition under the names that arguments have.
+    /// The definition, with its keys converted to argument names.
     pub(super) fn arguments(&self, of_exchange: bool) -> Arguments {
         let all = Arguments::try_from(self.definition.clone()).unwrap_or_default();
         let own = all
@@ -146,7 +146,7 @@ impl Policy {
         .collect()
     }
 
-    /// As its namespace stores it. The pattern stands in for a missing name.
+    /// The policy in its stored form. The pattern stands in for a missing name.
     pub fn for_storage(&self) -> Self {
         let name = if self.name.is_empty() {
             &self.pattern
@@ -184,14 +184,14 @@ impl Policies {
             let invalid = |why: &dyn std::fmt::Display| format!("policy {:?}: {why}", policy.name);
             Arguments::try_from(policy.definition.clone()).map_err(|why| invalid(&why))?;
             let mut arguments = policy.arguments(false);
-            // A queue may bring the exchange for a policy's dead-letter routing key.
+            // The queue may supply the exchange for a policy's dead-letter routing key.
             arguments.0.remove("x-dead-letter-routing-key");
             settings(&arguments, true).map_err(|why| invalid(&why))?;
         }
         Self::new(all.to_vec())
     }
 
-    /// The one policy that applies.
+    /// Returns the matching policy with the highest priority.
     pub(super) fn find(
         &self,
         is_here: impl Fn(&str) -> bool,

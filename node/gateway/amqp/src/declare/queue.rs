@@ -15,9 +15,9 @@ use super::vhost::{DURABLE_LABEL, POLICY_PREFIX, STORED_POLICY_LABEL, Vhost, equ
 use crate::exception::{PRECONDITION_FAILED, RESOURCE_LOCKED, Result};
 use crate::limits::EXCLUSIVE_EXPIRY;
 
-/// Names the connection that has an exclusive queue.
+/// The label that identifies an exclusive queue's connection.
 pub(crate) const OWNER_LABEL: &str = AMQP_EXCLUSIVE_LABEL;
-/// A repeated declaration has to have the same of these, and of the extensions.
+/// A redeclaration must match these arguments and the `x-quorate-` extensions.
 const COMPARED: [&str; 10] = [
     "x-dead-letter-exchange",
     "x-dead-letter-routing-key",
@@ -42,7 +42,7 @@ pub(crate) struct QueueSpec {
     /// Definitions may have the queue's type outside its arguments.
     #[serde(rename = "type")]
     pub(crate) kind: Option<String>,
-    /// The connection, if the queue is exclusive.
+    /// The owning connection, if the queue is exclusive.
     #[serde(skip)]
     pub(crate) owner: Option<String>,
 }
@@ -56,7 +56,7 @@ pub(super) fn expiry(options: &QueueOptions, is_exclusive: bool) -> Option<Durat
         .min()
 }
 
-/// For errors whose cause may be an argument that the client did not send.
+/// An error suffix that lists the arguments set by a policy, since the cause may be one that the client did not send.
 fn policy_note(options: &QueueOptions) -> String {
     let names: Vec<_> = options
         .labels
@@ -97,7 +97,7 @@ impl QueueSpec {
                 .unwrap_or_default(),
         );
         let (mut new, mut options) = settings(&all, vhost.is_current())?;
-        // A policy's rule is for those of its queues that have a delivery limit.
+        // A policy's `on-exhausted` rule applies only to queues that have a delivery limit.
         if own.get("x-quorate-on-exhausted").is_none()
             && new.default_subscription.max_attempts.is_none()
         {
@@ -131,21 +131,20 @@ impl QueueSpec {
             vhost
                 .check(topology.declare_queue(&self.name, new, options).await)
                 .map_err(|why| why.noting(&note))?;
-            // Another client may have been first.
+            // Another client may have declared it first.
             return find()
                 .await?
                 .map(|queue| self.compare(vhost, &queue.options).map(|()| queue))
                 .transpose();
         };
         self.compare(vhost, &queue.options)?;
-        // This renews the queue, and makes the user an owner of its dead-letter exchange. A consumer that
-        // lacks the grants for the latter, or meets a full disk, may still start.
+        // This renews the queue, and makes the user an owner of its dead-letter exchange. A consumer may still start if it lacks the grants for the latter, or if the disk is full.
         if queue.options.expires.is_some() {
             vhost.check(topology.declare_queue(&self.name, new, options).await)?;
         } else if queue.options.dead_letter.is_some() {
             drop(topology.declare_queue(&self.name, new, options).await);
         }
-        // The same holds for a new policy, but not for a request for a stronger guarantee.
+        // Failing to apply a new policy is also tolerated, unless the client asks for a stronger guarantee.
         let stronger = self.arguments.labels("").filter(|(name, value)| {
             name == STRATEGY_LABEL
                 && value != "at-most-once"

@@ -1,7 +1,6 @@
 //! Applies a changed policy to existing queues and exchanges.
 //!
-//! Their labels record their own arguments and those of their last policy. Only what differs between that
-//! policy and the new one is changed, so a setting from `quorate queue update` stays otherwise.
+//! Their labels record their own arguments and those of their last policy. Only the differences between that policy and the new one are applied, so other settings from `quorate queue update` are kept.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +17,7 @@ use crate::exception::{PRECONDITION_FAILED, Result};
 
 type Labels = BTreeMap<String, String>;
 
-/// These cannot change after a queue is created.
+/// Arguments that cannot change after a queue is created.
 const FIXED: [&str; 5] = [
     "x-max-priority",
     "x-queue-type",
@@ -29,7 +28,7 @@ const FIXED: [&str; 5] = [
 
 /// The labels after `policy` has replaced the last one.
 fn relabelled(labels: &Labels, policy: Option<Applied>) -> Labels {
-    // Another node's file may have had a policy that this one's lacks.
+    // The labels may come from a policy in another node's file, which this node lacks.
     if policy.is_none() && !labels.contains_key(STORED_POLICY_LABEL) {
         return labels.clone();
     }
@@ -72,7 +71,7 @@ fn merge<T: PartialEq>(current: &mut T, old: T, new: T) {
     }
 }
 
-/// Returns whether the queue has changed. `added` are further arguments of its own.
+/// Reconciles a queue with its policy, and returns whether it changed. `added` holds additional arguments of the queue itself.
 pub(super) async fn queue(
     vhost: &Vhost,
     stored: &Policies,
@@ -110,13 +109,12 @@ pub(super) async fn queue(
         old_options.id_header,
         new_options.id_header,
     );
-    // Also for a queue from before format version 6.
+    // Set unconditionally, so that a queue from before format version 6 gets it too.
     options.ready_limit = new_options.ready_limit;
     if labels == current.labels && options == *current {
         return Ok(false);
     }
-    // While the limits change, the queue has the dead-letter exchange and the strategy of either policy. The
-    // other labels come last, so that the next attempt repairs a failure in between.
+    // While the limits change, the queue keeps the dead-letter exchange and strategy from either policy. The other labels are written last, so that the next attempt repairs a failure in between.
     let mut both = options.clone();
     both.dead_letter = both.dead_letter.or_else(|| current.dead_letter.clone());
     let keeps = |(name, value): &(String, String)| {
@@ -176,7 +174,7 @@ async fn update(vhost: &Vhost, info: &QueueInfo, old: NewQueue, new: NewQueue) -
     Ok(())
 }
 
-/// Returns whether the exchange has changed.
+/// Reconciles an exchange with its policy, and returns whether it changed.
 pub(super) async fn exchange(vhost: &Vhost, stored: &Policies, current: &Exchange) -> Result<bool> {
     let mut new = current.clone();
     new.labels = relabelled(
@@ -192,8 +190,7 @@ pub(super) async fn exchange(vhost: &Vhost, stored: &Policies, current: &Exchang
         .map(|()| true)
 }
 
-/// Goes through a whole virtual host. Returns how many queues and exchanges have changed, and the partitioned
-/// queues that refused their policy.
+/// Reconciles a whole virtual host. Returns how many queues and exchanges changed, and a warning for each partitioned queue that rejected its policy.
 pub(super) async fn all(vhost: &Vhost) -> std::result::Result<(u64, Vec<String>), Vec<String>> {
     let client = vhost.first_partition();
     let topology = client.topology();

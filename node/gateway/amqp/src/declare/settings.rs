@@ -14,12 +14,12 @@ use crate::exception::{PRECONDITION_FAILED, Result};
 const QUORUM_ATTEMPTS: u32 = 21;
 const QUORUM_NORMAL_PRIORITY: u8 = 4;
 
-/// Fits AMQP's 256 priorities into 128 levels. Above 64, three share one.
+/// Maps AMQP's 256 priorities to 128 levels. Above 64, three priorities share a level.
 pub(crate) fn priority(level: u8) -> u8 {
     level.min(64) + level.saturating_sub(64) / 3
 }
 
-/// `is_current`: the cluster has format version 6.
+/// Converts a queue's arguments. `is_current` means that the cluster has format version 6.
 pub(super) fn settings(
     arguments: &Arguments,
     is_current: bool,
@@ -30,7 +30,7 @@ pub(super) fn settings(
     let mut exchange = None;
     let mut key = None;
     let has_defaults = is_current && arguments.get("x-queue-type") == Some("quorum");
-    // AMQP requeues at once. A consumer's death is a node's here, and no fault of the message.
+    // AMQP requeues immediately. A lost consumer session means here that a node died, which is not the message's fault.
     new.default_subscription.backoff = Some((NO_BACKOFF, NO_BACKOFF));
     new.default_subscription.max_deaths = Some(DEATHS_MAX);
     new.default_subscription.max_attempts = has_defaults.then_some(QUORUM_ATTEMPTS);
@@ -100,7 +100,7 @@ pub(super) fn settings(
     Ok((new, options))
 }
 
-/// Refuses arguments that are valid one by one, but not together.
+/// Rejects arguments that are valid individually but not together.
 pub(super) fn check(
     NewQueue {
         settings,
@@ -164,7 +164,7 @@ fn extension(one: Argument<'_>, new: &mut NewQueue, options: &mut QueueOptions) 
     Ok(())
 }
 
-/// The mirrored header that holds a header or a property.
+/// Resolves `header:NAME` or `property:NAME` to the name of its mirrored header.
 fn header(one: Argument<'_>) -> Result<String> {
     match one.value.split_once(':').unwrap_or(("property", one.value)) {
         ("header", name) if !name.is_empty() => Ok(name.into()),

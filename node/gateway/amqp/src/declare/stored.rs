@@ -63,7 +63,7 @@ impl Vhost {
 /// The policies of the client's namespace, by name.
 ///
 /// # Errors
-/// They cannot be read.
+/// The policies cannot be read.
 pub async fn policies(client: &Client) -> Result<Vec<Policy>> {
     match client.kv().get(AMQP_POLICIES_KEY).await {
         // Every user of the namespace may read the key, unless the server is too old to have policies.
@@ -72,11 +72,10 @@ pub async fn policies(client: &Client) -> Result<Vec<Policy>> {
     }
 }
 
-/// Removes, adds or replaces policies in the client's namespace, and applies all of them. Returns how many
-/// queues and exchanges have changed. It can be repeated.
+/// Removes, adds or replaces policies in the client's namespace, and applies all of them. Returns how many queues and exchanges changed. Idempotent.
 ///
 /// # Errors
-/// A policy is invalid or cannot be stored, or the queues and exchanges that could not be changed.
+/// A policy is invalid or cannot be stored, or some queues or exchanges could not be changed.
 pub async fn change_policies(
     client: &Client,
     removed: &[String],

@@ -10,11 +10,11 @@ use quorate_terms::routing::{AMQP_DURABLE_LABEL, AMQP_POLICY_PREFIX};
 use super::policy::{Applied, Policies, Target};
 use crate::exception::{Exception, PRECONDITION_FAILED, Result};
 
-/// Records `durable`, which changes nothing else: everything is durable. Natively created objects lack it.
+/// Records the `durable` flag, which has no effect since everything is durable. Natively created objects lack this label.
 pub(super) const DURABLE_LABEL: &str = AMQP_DURABLE_LABEL;
-/// Precedes the names of arguments that came from a policy.
+/// The prefix of labels that record a policy's arguments.
 pub(super) const POLICY_PREFIX: &str = AMQP_POLICY_PREFIX;
-/// Names the replicated policy that applies.
+/// The label that names the replicated policy in effect.
 pub(super) const STORED_POLICY_LABEL: &str = "amqp.policy";
 /// The format version that has RabbitMQ's length limits, single active consumers and the like.
 const CURRENT_FORMAT: u32 = 6;
@@ -22,7 +22,7 @@ const CURRENT_FORMAT: u32 = 6;
 pub(crate) struct Vhost {
     pub(crate) name: String,
     pub(crate) client: Client,
-    /// From the node's file.
+    /// The policies from the node's file.
     policies: Arc<Policies>,
     is_current: AtomicBool,
 }
@@ -37,7 +37,7 @@ impl Vhost {
         }
     }
 
-    /// The client's own namespace.
+    /// The vhost for the client's own namespace.
     pub(super) fn of(client: &Client) -> Self {
         Self::new(client.namespace(), client, Arc::default())
     }
@@ -60,7 +60,7 @@ impl Vhost {
         self.is_current.store(true, Ordering::Relaxed);
     }
 
-    /// For reading definitions without counts. Partition 0 has them all, so the others need not answer.
+    /// A client for reading definitions without counts. Partition 0 has all definitions, so the other partitions need not be available.
     pub(crate) fn first_partition(&self) -> Client {
         if self.is_current() {
             self.client.partition(0)
@@ -81,7 +81,7 @@ impl Vhost {
         result.map_err(|error| Exception::of(&error, &self.name))
     }
 
-    /// `None` if the queue or exchange does not exist.
+    /// Like `check`, but returns `None` if the queue or exchange does not exist.
     pub(crate) fn found<T>(&self, result: std::result::Result<T, Error>) -> Result<Option<T>> {
         match result {
             Err(error)
@@ -96,7 +96,7 @@ impl Vhost {
         }
     }
 
-    /// Of two policies with the same priority, the stored one applies.
+    /// Finds the policy that applies. At equal priority, a stored policy wins over one from the file.
     pub(super) fn policy(&self, stored: &Policies, target: Target, name: &str) -> Option<Applied> {
         let is_here = |vhost: &str| namespace_of(vhost) == namespace_of(&self.name);
         let found = [(&*self.policies, false), (stored, true)]
@@ -111,13 +111,13 @@ impl Vhost {
         })
     }
 
-    /// As RabbitMQ names a queue or an exchange in errors.
+    /// Describes a queue or an exchange the way RabbitMQ does in errors.
     pub(crate) fn describe(&self, kind: &str, name: &str) -> String {
         format!("{kind} '{name}' in vhost '{}'", self.name)
     }
 }
 
-/// Compares one argument of a repeated declaration.
+/// Checks that one argument of a redeclaration matches the current value.
 pub(super) fn equivalent<T: ToString>(
     of: &str,
     name: &str,

@@ -25,7 +25,7 @@ pub(crate) struct Published {
     pub(crate) method: basic::Publish,
     pub(crate) properties: Bytes,
     pub(crate) body: Bytes,
-    /// Its place in a budget of the node.
+    /// The message's permit from one of the node's memory budgets.
     pub(crate) memory: Option<quorate_budget::Permit>,
 }
 
@@ -109,7 +109,7 @@ impl Published {
         ))
     }
 
-    /// The routing key is the subject, if it is a valid one and the only key.
+    /// Builds the routing metadata. A valid routing key becomes the subject; keys also go into headers if it is invalid or has `CC` or `BCC` keys with it.
     fn routing(&self, headers: &FieldTable) -> Result<Meta> {
         let key = self.method.routing_key.as_str();
         let mut meta = Meta::default();
@@ -170,7 +170,7 @@ fn mirror(meta: &mut Meta, properties: &Properties<'_>, headers: &FieldTable, is
         .iter()
         .filter(|(name, _)| is_current && name == ROUTING_KEY_HEADER)
         .count();
-    // One header is left for the exchange.
+    // Reserve one header for the exchange.
     let most = HEADERS_MAX - 1 + keys;
     let mut packed = Vec::new();
     for (name, value) in own {
@@ -179,7 +179,7 @@ fn mirror(meta: &mut Meta, properties: &Properties<'_>, headers: &FieldTable, is
             Some(value) if meta.headers.len() < most => meta
                 .headers
                 .push((name.to_string(), value.into_owned().into())),
-            // Only bindings see the rest. None can ask for a long value.
+            // The rest is packed for bindings only. Long values are omitted, since no binding can match one.
             _ => pack_header(&mut packed, name.as_str(), value.as_deref()),
         }
     }

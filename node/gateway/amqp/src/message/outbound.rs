@@ -14,7 +14,7 @@ use crate::limits::FRAME_BYTES_MAX;
 use crate::wire::properties::{Properties, Property};
 use crate::wire::table::{self, string};
 
-/// The rest of the frame is for the other properties, and for the headers that the gateway adds.
+/// Maximum size of the headers. The rest of the frame is for the other properties and the headers that the gateway adds.
 const HEADERS_BYTES_MAX: usize = FRAME_BYTES_MAX as usize - (8 << 10);
 /// A field's two lengths and its type.
 const FIELD_OVERHEAD_BYTES: usize = 6;
@@ -145,7 +145,7 @@ fn of_native(delivery: &Delivery<Bytes>) -> Vec<u8> {
     all.encode()
 }
 
-/// The headers that fit in a frame, and the number of the others. Only a Kafka record can have more.
+/// Builds a table of the headers that fit in a frame, plus a count of those omitted. Only a Kafka record can exceed that.
 fn fitting<'a>(headers: impl Iterator<Item = (&'a str, &'a [u8])>) -> FieldTable {
     let mut left = HEADERS_BYTES_MAX;
     let mut omitted = 0;

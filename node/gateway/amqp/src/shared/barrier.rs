@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 #[derive(Default)]
 pub(crate) struct Barrier {
-    /// The numbers of the tickets that exist.
+    /// The numbers of the outstanding tickets.
     open: watch::Sender<BTreeSet<u64>>,
     current: Option<Arc<Ticket>>,
     last: u64,
@@ -27,7 +27,7 @@ impl Barrier {
         }))
     }
 
-    /// Completes when the tickets so far are dropped.
+    /// Completes when all tickets issued so far have been dropped.
     pub(crate) fn wait(&mut self) -> BoxFuture<'static, ()> {
         self.current = None;
         let mut open = self.open.subscribe();

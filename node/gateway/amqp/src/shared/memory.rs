@@ -11,7 +11,7 @@ use crate::limits::{
     TRANSACTION_BUDGET_BYTES,
 };
 
-/// A connection that holds less keeps up with its deliveries.
+/// A connection that buffers less than this counts as keeping up with its deliveries.
 const KEEPS_UP_BYTES: usize = 1 << 20;
 
 pub(crate) struct Budgets([Budget; 4]);

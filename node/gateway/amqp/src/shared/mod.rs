@@ -1,4 +1,4 @@
-//! What the channels of one connection share.
+//! State shared by the channels of one connection.
 
 mod barrier;
 mod memory;
@@ -39,18 +39,18 @@ pub(crate) struct Shared {
     pub(crate) exclusive: Mutex<BTreeMap<String, bool>>,
     pub(crate) consumers: Arc<Semaphore>,
     pub(crate) transaction_bytes: Arc<Semaphore>,
-    /// Cancelled when no further request is read.
+    /// Cancelled once the connection stops reading requests.
     pub(crate) closing: CancellationToken,
     /// Why a channel closed the connection.
     pub(crate) failure: OnceLock<Exception>,
     pub(crate) memory: Arc<Memory>,
     pub(crate) process: Arc<Process>,
     random: Arc<dyn Random>,
-    /// Channels that wait for disk space.
+    /// The number of channels waiting for disk space.
     blocked: Mutex<usize>,
 }
 
-/// Tells the client that it is blocked, until the last one is dropped.
+/// A guard that keeps the connection in `connection.blocked` until the last guard is dropped.
 pub(crate) struct Blocked<'a>(&'a Shared);
 
 impl Shared {
@@ -102,12 +102,12 @@ impl Shared {
         all.and_then(|all| all.inner().get(capability)) == Some(&AMQPValue::Boolean(true))
     }
 
-    /// A queue that is not exclusive to another connection.
+    /// Looks up a queue. Fails if it is exclusive to another connection.
     pub(crate) async fn queue(&self, name: &str) -> Result<DeclaredQueue> {
         self.queue_through(&self.vhost.client, name).await
     }
 
-    /// The same, with the counts of the partitions that `client` reaches.
+    /// Like [`Self::queue`], with the counts of only the partitions that `client` reaches.
     pub(crate) async fn queue_through(&self, client: &Client, name: &str) -> Result<DeclaredQueue> {
         let mut queue = self.vhost.check(client.topology().queue(name).await)?;
         if queue
@@ -128,7 +128,7 @@ impl Shared {
         }
     }
 
-    /// The same, for requests that count as use of the queue.
+    /// Like [`Self::queue`], but counts as use of the queue and renews its expiry.
     pub(crate) async fn use_queue(&self, name: &str) -> Result<DeclaredQueue> {
         let queue = self.queue(name).await?;
         let is_renewed = self.exclusive.lock().get(name) == Some(&true);

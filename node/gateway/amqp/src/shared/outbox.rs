@@ -1,5 +1,4 @@
-//! The frames that wait for a client. Adding never blocks, so that leases are extended while a client does
-//! not read. Whoever adds checks [`Outbox::backlog`] first.
+//! Buffers a client's outgoing frames. Adding never blocks, so that leases are still extended while a client is not reading. Callers check [`Outbox::backlog`] first.
 
 use std::io;
 use std::sync::OnceLock;
@@ -14,7 +13,7 @@ use tokio::sync::{Notify, watch};
 use crate::limits::{CLOSE_TIMEOUT, FRAME_BYTES_MAX, OUTBOX_BYTES};
 use crate::wire::frame;
 
-/// What was negotiated.
+/// The negotiated connection parameters.
 #[derive(Clone, Copy)]
 struct Tuning {
     frame_max: u32,
@@ -24,11 +23,11 @@ struct Tuning {
 #[derive(Default)]
 pub(crate) struct Outbox {
     waiting: Mutex<Vec<u8>>,
-    /// Bytes ever added, and ever written.
+    /// Total bytes added, and total bytes written.
     added: AtomicU64,
     written: AtomicU64,
     progress: watch::Sender<()>,
-    /// Memory that is counted until so many bytes are written.
+    /// Memory charges, each released once `written` reaches its offset.
     charges: Mutex<Vec<(u64, Box<dyn Send + Sync>)>>,
     is_closed: AtomicBool,
     wake: Notify,
@@ -36,7 +35,7 @@ pub(crate) struct Outbox {
 }
 
 impl Outbox {
-    /// `heartbeat` is [`Duration::MAX`] if there are none.
+    /// `heartbeat` is [`Duration::MAX`] if heartbeats are disabled.
     pub(crate) fn tune(&self, frame_max: u32, heartbeat: Duration) {
         let _ = self.tuning.set(Tuning {
             frame_max,
@@ -56,7 +55,7 @@ impl Outbox {
             .map_or(Duration::MAX, |tuning| tuning.heartbeat)
     }
 
-    /// Returns the count of written bytes at which these are out.
+    /// Appends bytes. Returns the value that [`Self::written`] reaches once they are sent.
     pub(crate) fn add(&self, put: impl FnOnce(&mut Vec<u8>)) -> u64 {
         let mut waiting = self.waiting.lock();
         if self.is_closed.load(Ordering::Relaxed) {
@@ -88,7 +87,7 @@ impl Outbox {
         })
     }
 
-    /// Keeps `charge` until the count of written bytes is `out_at`.
+    /// Holds `charge` until [`Self::written`] reaches `out_at`.
     pub(crate) fn hold(&self, charge: Box<dyn Send + Sync>, out_at: u64) {
         let mut charges = self.charges.lock();
         if self.written() < out_at {
@@ -103,13 +102,13 @@ impl Outbox {
             .saturating_sub(self.written())
     }
 
-    /// The count of bytes that the writer has taken. The client may have them before they count as written.
+    /// Total bytes that the writer has taken. The client may receive them before they count as written.
     pub(crate) fn taken(&self) -> u64 {
         let waiting = self.waiting.lock();
         self.added.load(Ordering::Relaxed) - waiting.len() as u64
     }
 
-    /// The count of written bytes.
+    /// Total bytes written to the socket.
     pub(crate) fn written(&self) -> u64 {
         self.written.load(Ordering::Acquire)
     }
@@ -119,7 +118,7 @@ impl Outbox {
         self.progress.subscribe()
     }
 
-    /// Returns a while after the socket has failed.
+    /// Returns some time after the socket has failed.
     pub(crate) async fn stuck(&self) {
         loop {
             tokio::time::sleep(CLOSE_TIMEOUT).await;
@@ -129,7 +128,7 @@ impl Outbox {
         }
     }
 
-    /// Takes nothing more. The writer ends after what is waiting.
+    /// Stops accepting frames. The writer exits after sending what is buffered.
     pub(crate) fn close(&self) {
         let _waiting = self.waiting.lock();
         self.is_closed.store(true, Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! Tells the exclusive queues of this process from those that the node's previous one left behind.
+//! Distinguishes this process's exclusive queues from those left behind by the node's previous process.
 
 use quorate_client::Random;
 

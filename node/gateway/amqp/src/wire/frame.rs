@@ -21,9 +21,9 @@ pub enum Frame {
     Method(AMQPClass, usize),
     /// The start of a message: the size of its body, and its encoded properties.
     Header(u64, Bytes),
-    /// A part of its body.
+    /// Part of a message's body.
     Body(Bytes),
-    /// A sign of life.
+    /// A heartbeat.
     Heartbeat,
 }
 
@@ -83,7 +83,7 @@ fn parse_method(payload: &[u8]) -> Result<AMQPClass, Exception> {
         ))
     };
     let method = parse_class(payload).map_err(malformed)?.1;
-    // These are sent back, which the library refuses if they have a NUL.
+    // These fields are echoed to the client, and the library refuses to encode a NUL.
     let echoed = match &method {
         AMQPClass::Basic(basic::AMQPMethod::Publish(publish)) => publish.routing_key.as_str(),
         AMQPClass::Basic(basic::AMQPMethod::Consume(consume)) => consume.consumer_tag.as_str(),

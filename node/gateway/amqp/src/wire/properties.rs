@@ -1,10 +1,10 @@
-//! The fourteen properties of a message, as bytes: a binary correlation id has to survive too.
+//! The fourteen properties of a message, kept as bytes so that a binary correlation id survives.
 
 use std::ops::{Index, IndexMut};
 
 use bytes::{Buf as _, BufMut as _};
 
-/// The properties that the gateway reads or writes, by their place.
+/// The properties that the gateway reads or writes, numbered by their order on the wire.
 #[derive(Clone, Copy)]
 #[expect(missing_docs, reason = "the protocol names them")]
 pub enum Property {
@@ -21,12 +21,12 @@ pub enum Property {
     UserId = 11,
 }
 
-/// Strings come without their length, and the header table with it.
+/// Raw property values. Strings exclude their length prefix, and the header table includes it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Properties<'a>([Option<&'a [u8]>; 14]);
 
 impl<'a> Properties<'a> {
-    /// `None` if they are malformed. The header table is not looked into.
+    /// Parses encoded properties, or returns `None` if they are malformed. The header table is not validated.
     pub fn parse(mut encoded: &'a [u8]) -> Option<Self> {
         let flags = encoded.try_get_u16().ok()?;
         let mut all = Self::default();
@@ -42,7 +42,7 @@ impl<'a> Properties<'a> {
         (encoded.is_empty() && flags & 3 == 0).then_some(all)
     }
 
-    /// Strings are cut at 255 bytes.
+    /// Encodes the properties, truncating strings to 255 bytes.
     pub fn encode(&self) -> Vec<u8> {
         let present = || {
             self.0

@@ -6,7 +6,7 @@ use amq_protocol::types::generation::gen_field_table;
 use amq_protocol::types::parsing::parse_field_table;
 use amq_protocol::types::{AMQPValue, FieldTable, ShortString};
 
-/// `None` if it is malformed or nested too deeply.
+/// Parses a table, or returns `None` if it is malformed or nested too deeply.
 pub fn parse(encoded: &[u8]) -> Option<FieldTable> {
     parse_field_table(encoded)
         .ok()
@@ -27,12 +27,12 @@ fn has_valid_names(table: &FieldTable) -> bool {
         .all(|(name, value)| !name.as_str().contains('\0') && is_valid(value))
 }
 
-/// Any text as a short string that can be written.
+/// Converts any text to an encodable short string.
 pub(crate) fn short(text: &str) -> ShortString {
     ShortString::truncated(text.replace('\0', "\u{fffd}"))
 }
 
-/// `None` if it is nested too deeply.
+/// Encodes a table, or returns `None` if it is nested too deeply.
 pub fn encode(table: &FieldTable) -> Option<Vec<u8>> {
     gen_field_table(table)(Vec::new().into())
         .ok()
@@ -53,8 +53,7 @@ pub fn string(text: impl AsRef<[u8]>) -> AMQPValue {
     AMQPValue::LongString(text.as_ref().into())
 }
 
-/// A string's bytes, or a number or boolean as text. Clients pick integer widths freely, so that is how
-/// values are compared.
+/// Returns a string's bytes, or a number or boolean as text. Values are compared in this form, since clients choose integer widths freely.
 pub(crate) fn scalar(value: &AMQPValue) -> Option<Cow<'_, [u8]>> {
     let text = match value {
         AMQPValue::LongString(text) => return Some(text.as_bytes().into()),

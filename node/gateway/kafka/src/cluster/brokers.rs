@@ -1,4 +1,4 @@
-//! Finds the Kafka addresses of the nodes, and who leads which shard, by asking them when a client asks.
+//! Discovers the nodes' Kafka addresses and the shard leaders by polling the nodes on demand.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,21 +13,21 @@ use super::calls::{Answer, Call, Hello, Kind};
 use crate::fault::Fault;
 use crate::gateway::Shared;
 
-/// Answers are used for this long.
+/// How long responses are cached.
 const FRESH_FOR: Duration = Duration::from_millis(25);
-/// A slower node keeps what it said last.
+/// How long to wait for responses. For a slower node, its previous response is used.
 const ANSWER_WAIT: Duration = Duration::from_millis(250);
 const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
-/// A node that does not answer stays listed for this long, or some clients forget its connection.
+/// An unresponsive node stays listed for this long, since some clients would otherwise forget its connection.
 const LISTED_FOR: Duration = Duration::from_secs(30);
-/// The nodes are also asked without a client, so that the address of one that fails is known.
+/// Nodes are also polled in the background, so that a failed node's address is already known.
 const ASK_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a request waits for an election. Clients would wait longer before they ask again.
+/// How long a request waits for an election. A client's own retry would take longer.
 const ELECTION_WAIT: Duration = Duration::from_millis(300);
 
 #[derive(Default)]
 pub(crate) struct Brokers {
-    /// When the nodes were last asked. Its lock lets one caller ask for all.
+    /// When the nodes were last polled. The lock lets one caller poll on behalf of all.
     asked_at: tokio::sync::Mutex<Option<Instant>>,
     heard: parking_lot::Mutex<BTreeMap<u64, Heard>>,
 }
@@ -49,7 +49,7 @@ pub(crate) struct Broker {
     pub(crate) is_up: bool,
 }
 
-/// The cluster at about one moment.
+/// An approximate snapshot of the brokers and shard leaders.
 pub(crate) struct View {
     pub(crate) brokers: Vec<Broker>,
     leaders: BTreeMap<u32, (u64, i32)>,
@@ -74,7 +74,7 @@ pub(super) fn own(gateway: &Shared) -> Hello {
     }
 }
 
-/// Waits briefly while one of these shards has no leader.
+/// Returns the current view, waiting briefly if one of these shards has no leader.
 pub(crate) async fn view(gateway: &Arc<Shared>, listener: usize, shards: &[u32]) -> View {
     let deadline = Instant::now() + ELECTION_WAIT;
     loop {
@@ -124,7 +124,7 @@ pub(crate) async fn keep_asking(gateway: Arc<Shared>) {
     loop {
         refresh(&gateway).await;
         sleep(interval).await;
-        // Often at first, while the cluster forms.
+        // Poll often at first, while the cluster forms.
         interval = (interval * 5 / 4).min(ASK_INTERVAL);
     }
 }
@@ -149,7 +149,7 @@ async fn refresh(gateway: &Arc<Shared>) {
             },
         );
         for node in nodes.into_iter().filter(|node| node.id != me) {
-            // A node that has not answered the last question is not waited for again.
+            // Skip a node whose previous poll is still in flight.
             if !std::mem::replace(&mut heard.entry(node.id).or_default().is_asked, true) {
                 let own = Arc::clone(gateway);
                 let running = running.clone();

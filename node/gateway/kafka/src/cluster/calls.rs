@@ -36,13 +36,13 @@ impl std::fmt::Debug for Call {
 
 #[derive(Clone, prost::Oneof)]
 pub(super) enum Kind {
-    /// Answer: [`Hello`].
+    /// Returns [`Hello`].
     #[prost(message, tag = "10")]
     Hello(()),
-    /// A client's request. Answer: its response.
+    /// A forwarded client request. Returns its response.
     #[prost(bytes, tag = "11")]
     Request(Bytes),
-    /// Answer: [`Topics`].
+    /// Returns [`Topics`].
     #[prost(message, tag = "12")]
     List(Names),
     #[prost(message, tag = "13")]
@@ -53,7 +53,7 @@ pub(super) enum Kind {
     Widen(Widen),
     #[prost(message, tag = "16")]
     Marks(Marks),
-    /// Answer: the same, with their offsets.
+    /// Returns the same partitions with their offsets filled in.
     #[prost(message, tag = "17")]
     Ends(Ends),
     /// Transactions that are open in a partition.
@@ -90,7 +90,7 @@ pub(super) struct Marks {
 pub(super) struct Hello {
     #[prost(string, repeated, tag = "1")]
     pub(super) listeners: Vec<String>,
-    /// The term in which it leads each shard.
+    /// The shards that the node leads, each with its term.
     #[prost(btree_map = "uint32, uint64", tag = "2")]
     pub(super) leads: std::collections::BTreeMap<u32, u64>,
 }
@@ -124,7 +124,7 @@ pub(super) struct Answer {
 }
 
 impl Call {
-    /// On behalf of a client, whom the other node authenticates again.
+    /// A call on behalf of a client, which the other node authenticates again.
     pub(super) fn new(login: &Login, kind: Kind) -> Self {
         let (user, secret, scram_key) = match &login.credentials {
             Credentials::None | Credentials::Unreadable => (None, None, None),
@@ -224,7 +224,7 @@ pub(crate) struct End {
 }
 
 impl End {
-    /// The offsets in use from one on. What retention has deleted is no longer waiting.
+    /// Counts the offsets in use from `offset` on, excluding those that retention has deleted.
     pub(crate) fn lag(&self, offset: u64) -> u64 {
         let from = offset.max(self.start);
         let skipped = self

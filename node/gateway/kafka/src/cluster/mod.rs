@@ -1,4 +1,4 @@
-//! Calls between gateways, over the peer port: what only the leader of some shard can do.
+//! Calls between gateways over the peer port, for work that only a shard's leader can do.
 
 pub(crate) mod brokers;
 mod calls;
@@ -31,7 +31,7 @@ pub(crate) use calls::{End, Topic};
 /// How long a call looks for a leader.
 const LEADER_WAIT: Duration = Duration::from_secs(1);
 const RETRY_AFTER: Duration = Duration::from_millis(20);
-/// Metadata may be stale if the home's leader takes longer.
+/// If the home shard's leader takes longer than this, stale metadata is served.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 const STALE_LIST_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -155,7 +155,7 @@ fn carry_out(gateway: Arc<Shared>, call: Call) -> BoxFuture<'static, Result<Byte
     })
 }
 
-/// Has the leader of a shard carry out a call, be it this node or another.
+/// Runs a call on a shard's leader, whether that is this node or another.
 async fn ask_leader(
     gateway: &Arc<Shared>,
     shard: u32,
@@ -164,7 +164,7 @@ async fn ask_leader(
 ) -> Result<Bytes, Fault> {
     let service = &gateway.service;
     let deadline = Instant::now() + LEADER_WAIT;
-    // These may have had their effect, and a second attempt would fail for that reason.
+    // A forwarded request may already have taken effect, which would make a retry fail.
     let is_once = matches!(call.kind, Some(Kind::Request(_)));
     loop {
         let answer = match service.other_leader(shard).await.filter(|host| host.leads) {
@@ -205,7 +205,7 @@ async fn ask(caller: &Caller, shard: u32, kind: Kind) -> Result<Bytes, Fault> {
     .await
 }
 
-/// Returns the response to a client's request.
+/// Forwards a client's request to a shard's leader, and returns the response.
 pub(crate) async fn forward(caller: &Caller, shard: u32, frame: Bytes) -> Result<Bytes, Fault> {
     ask(caller, shard, Kind::Request(frame)).await
 }
@@ -221,18 +221,16 @@ pub(crate) async fn create(caller: &Caller, topic: &str) -> Result<(), Fault> {
         .map(drop)
 }
 
-/// Gives the caller's namespace so many partitions, on its first `shards` shards.
+/// Grows the caller's namespace to this many partitions, on its first `shards` shards.
 pub(crate) async fn widen(caller: &Caller, partitions: u32, shards: u32) -> Result<(), Fault> {
     ask(caller, FIRST, Kind::Widen(Widen { partitions, shards }))
         .await
         .map(drop)
 }
 
-/// The topics of the caller's namespace that have these names, or all, and whether that is current. The
-/// caller may not see each of them.
+/// Lists the named topics of the caller's namespace, or all of them, and whether the list is current. It is not filtered by the caller's permissions.
 ///
-/// Without a leader, any replica of the home answers. A consumer would take a missing topic for a change of
-/// its subscription, and make its group rebalance.
+/// Without a leader, any replica of the home shard responds. Otherwise a consumer would mistake a missing topic for a subscription change, and make its group rebalance.
 pub(crate) async fn list(
     caller: &Caller,
     names: Option<Vec<String>>,
@@ -306,7 +304,7 @@ pub(crate) async fn mark(
     answers.into_iter().try_for_each(|answer| answer.map(drop))
 }
 
-/// Has the coordinator decide on transactions that are open in a partition.
+/// Asks the coordinator to resolve transactions that are open in a partition.
 pub(crate) async fn resolve(
     gateway: &Arc<Shared>,
     namespace: &str,
@@ -321,7 +319,7 @@ pub(crate) async fn resolve(
         .map(drop)
 }
 
-/// The first offset and the end of those partitions whose shards answer.
+/// Returns the start and end offsets of the partitions whose shards respond.
 pub(crate) async fn ends(
     gateway: &Arc<Shared>,
     namespace: &str,

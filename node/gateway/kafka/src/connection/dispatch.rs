@@ -1,4 +1,4 @@
-//! The table of requests: the versions that the gateway advertises, and who handles each.
+//! The request table: the advertised versions of each request, and its handler.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use futures::future::BoxFuture;
@@ -19,11 +19,11 @@ use crate::{cluster, groups, log, share, topics, transactions};
 /// Which node handles a request.
 #[derive(Clone, Copy, PartialEq)]
 enum At {
-    /// The one that the client has chosen.
+    /// The node that the client chose.
     Here,
-    /// The leader of the namespace's home. Clients send it to any node.
+    /// The leader of the namespace's home shard. Clients may send the request to any node.
     Home,
-    /// Likewise the leader of shard 0.
+    /// The leader of shard 0. Clients may send the request to any node.
     First,
 }
 
@@ -35,7 +35,7 @@ pub(crate) struct Head {
     correlation_id: i32,
 }
 
-/// A frame for the client; empty if it expects none.
+/// A response frame, which is empty if the client expects no response.
 #[derive(Default)]
 pub(crate) struct Response {
     pub(crate) frame: Bytes,
@@ -127,7 +127,7 @@ requests! {
     DescribeLogDirs DescribeLogDirsRequest 0..=4 Here log::sizes::describe;
 }
 
-/// What the connection handles itself.
+/// The requests that the connection handles itself.
 const OF_CONNECTIONS: [(ApiKey, i16, i16, At); 4] = [
     (ApiKey::Produce, 0, 11, At::Here),
     (ApiKey::ApiVersions, 0, 4, At::Here),
@@ -153,13 +153,13 @@ fn find(key: ApiKey, version: i16) -> Option<At> {
 }
 
 impl Head {
-    /// Splits a frame, and tells the caller its version and client id. `None` if the gateway cannot serve it.
+    /// Splits a frame into header and body, and sets the caller's version and client id. `None` if the gateway cannot serve it.
     pub(crate) fn read(mut frame: Bytes, caller: &mut Caller) -> Option<(Self, Bytes)> {
         let number = |at: usize| Some(i16::from_be_bytes(*frame.get(at..)?.first_chunk()?));
         let key = ApiKey::try_from(number(0)?).ok()?;
         let version = number(2)?;
         if find(key, version).is_none() && key != ApiKey::ApiVersions {
-            // Once for each kind of request, because such a client tries again at once.
+            // Log only once per request type, because such a client retries immediately.
             if caller.gateway.unsupported.lock().insert(key as i16) {
                 tracing::warn!(
                     "closing a Kafka connection: version {version} of {key:?} is not supported"
@@ -215,7 +215,7 @@ impl Head {
     }
 }
 
-/// Handles a request. With its whole `frame`, it may be forwarded to another node.
+/// Handles a request. If its whole `frame` is given, it may be forwarded to another node.
 pub(crate) async fn handle(
     caller: &Caller,
     head: Head,
@@ -231,7 +231,7 @@ pub(crate) async fn handle(
             })
         };
         let api_keys = OF_CONNECTIONS.iter().chain(HANDLED).map(listed).collect();
-        // A newer client learns the versions from an answer in the oldest format.
+        // A newer client learns the supported versions from a response in the oldest format.
         let (version, error_code) = find(head.key, head.version)
             .map_or((0, Code::UnsupportedVersion.code()), |_| (head.version, 0));
         return Head { version, ..head }.respond(&build!(ApiVersionsResponse {
@@ -244,7 +244,7 @@ pub(crate) async fn handle(
         At::Home => Some(caller.home_shard()),
         At::First => Some(FIRST),
     };
-    // If that fails, the handler finds that this node is not the leader, and says so in its own format.
+    // If forwarding fails, the local handler reports that this node is not the leader, in its own response format.
     if let Some((shard, frame)) = shard.zip(frame)
         && let Ok(answer) = cluster::forward(caller, shard, frame).await
     {
@@ -256,7 +256,7 @@ pub(crate) async fn handle(
     with_memory(caller, response.frame)
 }
 
-/// Closes the connection if its namespace has too many responses that nobody reads.
+/// Charges a response to the budget. Returns `None`, which closes the connection, if the namespace has too many unread responses.
 fn with_memory(caller: &Caller, frame: Bytes) -> Option<Response> {
     let permits = std::mem::take(&mut *caller.permits.lock());
     if permits.is_empty() {

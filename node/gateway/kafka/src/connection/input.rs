@@ -1,4 +1,4 @@
-//! Reads a connection, and notices during a pause that the client has closed it.
+//! Reads from a connection, and detects a client's disconnect during a throttling pause.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -11,12 +11,12 @@ use tokio::io::{AsyncBufReadExt as _, AsyncRead, BufReader, ReadBuf};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 const BLOCK_BYTES: usize = 32 << 10;
-/// The end is noticed only behind fewer blocks. They hold more than the socket buffers of both sides.
+/// Maximum blocks read ahead while looking for the end of the stream. They hold more than both sides' socket buffers.
 const BLOCKS_MAX: usize = 512;
 
 pub(super) struct Input<R> {
     source: BufReader<R>,
-    /// What was read during pauses. No block is empty.
+    /// Data read ahead during pauses. No block is empty.
     ahead: VecDeque<(BytesMut, Permit)>,
 }
 
@@ -28,7 +28,7 @@ impl<R: AsyncRead + Unpin> Input<R> {
         }
     }
 
-    /// Returns whether the client has closed the connection. What it has sent can still be read.
+    /// Waits for `duration`, and returns whether the client has closed the connection. Its data can still be read.
     pub(super) async fn pause(&mut self, duration: Duration, budget: &Share) -> bool {
         let deadline = Instant::now() + duration;
         let is_closed = timeout_at(deadline, self.find_end(budget))

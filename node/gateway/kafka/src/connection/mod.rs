@@ -1,7 +1,6 @@
-//! Serves one connection. Responses leave in the order of their requests.
+//! Serves one connection. Responses are sent in request order.
 //!
-//! Produce requests are pipelined, and proposed in the order of their arrival. Any other request starts when
-//! all earlier ones are answered, as in Kafka.
+//! Produce requests are pipelined, and proposed in arrival order. As in Kafka, any other request starts only after all earlier ones are answered.
 
 pub(crate) mod dispatch;
 mod input;
@@ -37,7 +36,7 @@ use dispatch::{Head, Response};
 use input::Input;
 use sasl::Authentication;
 
-/// A response to come. `None` closes the connection.
+/// A pending response. If it resolves to `None`, the connection closes.
 type Pending = (BoxFuture<'static, Option<Response>>, Busy);
 
 struct Connection {
@@ -88,7 +87,7 @@ pub(crate) async fn serve(gateway: Arc<Shared>, accepted: KafkaConnection, liste
 async fn write_all(mut to: impl AsyncWrite + Unpin, mut pending: mpsc::Receiver<Pending>) {
     let mut is_open = true;
     while let Some((response, _busy)) = pending.recv().await {
-        // A command that nobody awaits is not proposed, and a producer without acks may be gone by now.
+        // Await even after a close: a command is proposed only if awaited, and a producer without acks may have disconnected.
         let Some(response) = response.await.filter(|_| is_open) else {
             is_open = false;
             pending.close();
@@ -99,7 +98,7 @@ async fn write_all(mut to: impl AsyncWrite + Unpin, mut pending: mpsc::Receiver<
         });
         is_open = matches!(written.await, Ok(Ok(())));
         if !is_open {
-            // The client may have sent its unread requests again on another connection.
+            // Stop reading, since the client may have resent its unread requests on another connection.
             pending.close();
         }
     }
@@ -172,7 +171,7 @@ impl Connection {
         if head.key == ApiKey::Produce {
             return produce::start(caller, &self.unconfirmed, head, &body).await;
         }
-        // Writing the answer would fail, and lose the records without acks that follow.
+        // Writing the response would fail, and lose the `acks=0` records that follow.
         if head.key == ApiKey::Metadata && self.peer.is_gone.load(Ordering::Relaxed) {
             return Some(std::future::ready(Some(Response::default())).boxed());
         }

@@ -8,20 +8,20 @@ use kafka_protocol::messages::ApiKey;
 use crate::wire::reader::Reader;
 use Field::{Array, Blob, Fixed, Insert, Remove, Rest, Text};
 
-/// A part of a message, and what the translation does with it. The ranges are the client's versions.
+/// A field of a message, and how the translation treats it. Ranges are client versions.
 enum Field {
     Fixed(usize),
     Text,
     Blob,
     Array(&'static [Field]),
     Rest,
-    /// For these versions, the input lacks these bytes.
+    /// In these versions, adds bytes that the input lacks.
     Insert(Range<i16>, &'static [u8]),
-    /// For these versions, the input has this field, and the output does not. Otherwise both have it.
+    /// In these versions, drops this field from the input. In other versions it is copied.
     Remove(Range<i16>, &'static Field),
 }
 
-/// How a request differs from the oldest version that the library has.
+/// How a request and its response differ from the oldest version that the library supports.
 pub(super) struct Translation {
     pub(super) version: i16,
     request: &'static [Field],
@@ -34,25 +34,25 @@ const THROTTLE: &Field = &Fixed(4);
 const WITHOUT_THROTTLE: &[Field] = &[Remove(ALL, THROTTLE), Rest];
 const NO_RETENTION: Field = Insert(ALL, &[0xff; 8]);
 
-/// Without the append time.
+/// Old Produce responses lack the append time.
 const PRODUCED: &[Field] = &[
     Array(&[Text, Array(&[Fixed(14), Remove(0..2, &Fixed(8))])]),
     Remove(0..1, THROTTLE),
 ];
-/// Without a byte limit and an isolation level.
+/// Old Fetch requests lack the byte limit and the isolation level.
 const FETCH: &[Field] = &[Fixed(12), Insert(ALL, &[0x7f, 0xff, 0xff, 0xff, 0]), Rest];
 const FETCH_3: &[Field] = &[Fixed(16), Insert(ALL, &[0]), Rest];
-/// Without the stable offset and the list of aborted transactions, which is always empty.
+/// Old Fetch responses lack the stable offset and the list of aborted transactions, which is always empty.
 const FETCHED: &[Field] = &[
     Remove(0..1, THROTTLE),
     Array(&[Text, Array(&[Fixed(14), Remove(ALL, &Fixed(12)), Blob])]),
 ];
-/// With a number of offsets.
+/// Old ListOffsets requests also have a maximum number of offsets.
 const LIST_OFFSETS: &[Field] = &[
     Fixed(4),
     Array(&[Text, Array(&[Fixed(12), Remove(ALL, &Fixed(4))])]),
 ];
-/// A list of one offset, without its time.
+/// Old ListOffsets responses have a list of one offset, without its timestamp.
 const LISTED: &[Field] = &[Array(&[
     Text,
     Array(&[
@@ -62,14 +62,14 @@ const LISTED: &[Field] = &[Array(&[
         Fixed(8),
     ]),
 ])];
-/// Without a generation and a member.
+/// OffsetCommit version 0 lacks the generation and the member id.
 const COMMIT_0: &[Field] = &[
     Text,
     Insert(ALL, &[0xff, 0xff, 0xff, 0xff, 0, 0]),
     NO_RETENTION,
     Rest,
 ];
-/// With a time for each offset.
+/// OffsetCommit version 1 has a timestamp for each offset.
 const COMMIT_1: &[Field] = &[
     Text,
     Fixed(4),
@@ -78,12 +78,12 @@ const COMMIT_1: &[Field] = &[
     Array(&[Text, Array(&[Fixed(12), Remove(ALL, &Fixed(8)), Text])]),
 ];
 const WITHOUT_LAST_FLAG: &[Field] = &[Rest, Insert(0..1, &[0])];
-/// Without error messages.
+/// Old CreateTopics responses lack error messages.
 const CREATED: &[Field] = &[
     Remove(ALL, THROTTLE),
     Array(&[Text, Fixed(2), Remove(0..1, &Text)]),
 ];
-/// Without synonyms, of which there are none unless the request asks.
+/// Old DescribeConfigs responses lack synonyms, which are empty unless requested.
 const CONFIGS: &[Field] = &[
     Fixed(4),
     Array(&[
@@ -94,7 +94,7 @@ const CONFIGS: &[Field] = &[
         Array(&[Text, Text, Fixed(3), Remove(ALL, &Fixed(4))]),
     ]),
 ];
-/// Without the current epoch.
+/// Old OffsetForLeaderEpoch requests lack the current epoch.
 const EPOCHS: &[Field] = &[Array(&[
     Text,
     Array(&[Fixed(4), Insert(ALL, &[0xff; 4]), Fixed(4)]),
@@ -103,7 +103,7 @@ const EPOCH_ENDS: &[Field] = &[
     Remove(ALL, THROTTLE),
     Array(&[Text, Array(&[Fixed(6), Remove(0..1, &Fixed(4)), Fixed(8)])]),
 ];
-/// Without the type of the pattern.
+/// Old ACL requests lack the pattern type.
 const ACL: &[Field] = &[Fixed(1), Text, Insert(ALL, &[3]), Text, Text, Fixed(2)];
 const ACLS: &[Field] = &[Array(ACL)];
 
@@ -132,12 +132,12 @@ impl Translation {
         })
     }
 
-    /// Appends the body of a client's request, for the library. `None` if it is malformed.
+    /// Appends a client's request body, translated for the library. `None` if it is malformed.
     pub(super) fn upgrade(&self, version: i16, body: &[u8], out: &mut Vec<u8>) -> Option<()> {
         copy_all(self.request, version, &mut Reader(body), out)
     }
 
-    /// Appends the body of the library's response, for the client.
+    /// Appends the library's response body, translated for the client.
     pub(super) fn downgrade(&self, version: i16, body: &[u8], out: &mut Vec<u8>) -> Option<()> {
         copy_all(self.response, version, &mut Reader(body), out)
     }

@@ -33,7 +33,7 @@ async fn until_invalid(caller: Option<Caller>) -> Option<()> {
                 caller.service().await_access_change(&context).await;
                 continue;
             }
-            // Only the leader of shard 0 can tell that credentials are wrong.
+            // Only the leader of shard 0 can confirm that credentials are invalid.
             Err(fault) if fault.is_elsewhere() => Box::pin(cluster::check_login(&caller)).await,
             Err(fault) => Err(fault),
         };

@@ -28,7 +28,7 @@ use crate::gateway::Shared;
 use crate::wire::text;
 
 const MECHANISMS: [&str; 4] = ["PLAIN", "OAUTHBEARER", "SCRAM-SHA-256", "SCRAM-SHA-512"];
-/// How often a node looks again for a user that the leader knows already.
+/// How many times a lagging node retries the lookup of a user that the leader already knows.
 const LAG_ATTEMPTS: u32 = 20;
 
 enum Step {
@@ -41,9 +41,9 @@ enum Step {
 
 pub(super) struct Authentication {
     login: Arc<Login>,
-    /// Once it is authenticated: its user, its share of the budgets, and its place in the quotas.
+    /// Once authenticated: the user, the budget owner, and the connection's shares of the quotas.
     admitted: Option<(Option<u64>, String, Vec<Share>)>,
-    /// Each login that was admitted.
+    /// Publishes each admitted login.
     logins: watch::Sender<Option<Arc<Login>>>,
     step: Step,
     /// Version 0 of the handshake is followed by tokens without a request header.
@@ -162,7 +162,7 @@ impl Authentication {
         Some(Bytes::from([&(answer.len() as u32).to_be_bytes(), &answer[..]].concat()).into())
     }
 
-    /// Takes one message of the exchange. Returns the answer, and when the client has to authenticate again.
+    /// Processes one message of the exchange. Returns the response, and the time in milliseconds until the client must reauthenticate.
     async fn take(
         &mut self,
         caller: &Caller,
@@ -216,7 +216,7 @@ impl Authentication {
             }
         };
         let mut admitted = caller.anywhere().await;
-        // Only the leader of shard 0 can tell that credentials are wrong.
+        // Only the leader of shard 0 can confirm that credentials are invalid.
         if admitted.as_ref().is_err_and(Fault::is_elsewhere) {
             cluster::check_login(&caller).await.map_err(refused)?;
             for _ in 0..LAG_ATTEMPTS {
@@ -257,10 +257,10 @@ impl Authentication {
     }
 }
 
-/// A namespace, if the client has named one, credentials, and the last answer.
+/// The namespace if the client named one, the credentials, and the final server message.
 pub(super) type Claim = (Option<String>, Credentials, String);
 
-/// RFC 4616. The password may be a token.
+/// Parses a PLAIN message (RFC 4616). The password may be a token.
 fn plain(message: &str) -> Option<Claim> {
     let [acting_as, name, password] = *Vec::from_iter(message.split('\0')) else {
         return None;
@@ -278,7 +278,7 @@ fn plain(message: &str) -> Option<Claim> {
         .then(|| (namespace.map(str::to_owned), credentials, String::new()))
 }
 
-/// RFC 7628. The extension `namespace` chooses one.
+/// Parses an OAUTHBEARER message (RFC 7628). The `namespace` extension selects the namespace.
 fn bearer(message: &str) -> Option<Claim> {
     let value = |name: &str| {
         message

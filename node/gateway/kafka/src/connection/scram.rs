@@ -35,9 +35,9 @@ pub(super) struct Exchange {
     name: String,
     verifier: Scram,
     nonce: String,
-    /// The header of the first message, as the last has to repeat it.
+    /// The header of the client's first message, which its final message must repeat.
     binding: String,
-    /// What was said so far, as the proof covers it.
+    /// The messages so far, which the proof covers.
     said: String,
 }
 
@@ -85,7 +85,7 @@ impl Exchange {
             .scram_verifiers(split_name(&name).1)
             .into_iter()
             .find(|it| it.bits == bits);
-        // An unknown user fails as late as a wrong password.
+        // Use a fake verifier, so that an unknown user fails at the same step as a wrong password.
         let verifier = known.unwrap_or_else(|| {
             let cluster = service
                 .member_id()
@@ -134,7 +134,7 @@ impl Exchange {
         let signature = sign(bits, &stored_key, said.as_bytes());
         let client_key =
             Vec::from_iter(proof.iter().zip(&signature).map(|(one, other)| one ^ other));
-        // librdkafka before 2.6.1 repeats its own nonce in front.
+        // librdkafka before 2.6.1 prepends its own nonce again.
         let has_nonce = attribute(unproven, "r").is_some_and(|nonce| nonce.ends_with(&self.nonce));
         let is_bound =
             attribute(unproven, "c") == Some(&self.binding) && attribute(unproven, "m").is_none();
@@ -204,7 +204,7 @@ pub(super) async fn alter(
         .map(|it| (&it.name, it.mechanism, Some(it)));
     let changes = Vec::from_iter(deletions.chain(upsertions));
     let mut results = BTreeMap::new();
-    // An invalid change keeps all those of its user from being applied.
+    // One invalid change keeps all changes for that user from being applied.
     for &(user, mechanism, new) in &changes {
         let checked = check_change(caller, user, mechanism, new).await;
         if let known @ Ok(()) = results.entry(user).or_insert(Ok(())) {

@@ -35,7 +35,7 @@ const CHANGE: &[Permission] = &[Permission::Consume, Permission::Manage];
 pub(crate) async fn list(caller: &Caller, request: ListGroupsRequest) -> ListGroupsResponse {
     let service = caller.service();
     let mut groups = Vec::new();
-    // Clients ask every node, and join the answers.
+    // Clients query every node and merge the responses.
     if service.other_leader(caller.home_shard()).await.is_some() {
         return ListGroupsResponse::default();
     }
@@ -97,7 +97,7 @@ pub(crate) async fn list(caller: &Caller, request: ListGroupsRequest) -> ListGro
     })
 }
 
-/// A group and the name of its state, without loading it.
+/// Returns a copy of a group and its state name, without loading it into the coordinator.
 async fn look(
     caller: &Caller,
     context: &Context,
@@ -134,7 +134,7 @@ async fn look(
     )))
 }
 
-/// Loading a group takes memory and a task, which a missing one is not worth.
+/// Whether a group does not exist. Checked first, because loading a group costs memory and a task.
 async fn is_missing(caller: &Caller, context: &Context, name: &str) -> Result<bool, Fault> {
     let key = (
         context.namespace().to_owned(),
@@ -148,7 +148,7 @@ async fn is_missing(caller: &Caller, context: &Context, name: &str) -> Result<bo
     Ok(look(caller, context, name).await?.1 == "Dead")
 }
 
-/// A group, the name of its state, and the caller's operations on it if it has asked for them.
+/// Returns a group, its state name and, if requested, the caller's authorized operations.
 async fn find(
     caller: &Caller,
     name: &str,
@@ -213,7 +213,7 @@ pub(crate) async fn describe(
     build!(DescribeGroupsResponse { groups })
 }
 
-/// The descriptions of consumer groups and share groups have types that differ in little but their names.
+/// Describes consumer groups or share groups, whose response types are nearly identical.
 macro_rules! describe {
     ($caller:expr, $request:expr, $kind:expr, $module:ident, $more:expr) => {{
         let mut groups = Vec::new();
@@ -351,7 +351,7 @@ async fn delete_one(caller: &Caller, name: &str) -> Result<(), Fault> {
     .map(drop)
 }
 
-/// The settings that were given for a group.
+/// Returns a group's explicitly set configs.
 pub(crate) async fn configs(
     caller: &Caller,
     context: &Context,
@@ -363,7 +363,7 @@ pub(crate) async fn configs(
     Ok(group.configs)
 }
 
-/// Replaces them, unless `change` returns nothing.
+/// Replaces a group's configs, unless `change` returns `None`.
 pub(crate) async fn configure(
     caller: &Caller,
     name: &str,

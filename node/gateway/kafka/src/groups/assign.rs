@@ -1,4 +1,4 @@
-//! Assigns partitions for the groups that leave it to their coordinator, and moves members towards that.
+//! Computes server-side partition assignments, and moves members towards their targets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,8 +40,7 @@ impl Live {
         self.store();
     }
 
-    /// Takes a member one step towards its target. It gets a partition only after the previous owner has
-    /// reported giving it up.
+    /// Moves a member one step towards its target. It gets a partition only after the previous owner has reported releasing it.
     pub(super) fn reconcile(&mut self, id: &str, owned: Option<&BTreeSet<Partition>>) {
         let Some(before) = self.group.members.get(id) else {
             return;
@@ -91,7 +90,7 @@ impl Live {
     }
 }
 
-/// The partitions of each member, in the order of their ids.
+/// Computes each member's target partitions, in member id order.
 fn targets(group: &Group) -> Vec<Vec<Partition>> {
     let members = Vec::from_iter(&group.members);
     let mut all = vec![Vec::new(); group.members.len()];
@@ -121,7 +120,7 @@ fn targets(group: &Group) -> Vec<Vec<Partition>> {
     all
 }
 
-/// Evens out the counts, and otherwise leaves each partition where it is.
+/// The `uniform` assignor: balances the counts, and otherwise leaves each partition with its owner.
 fn uniform(members: &[&Member], topics: &[(&Topic, Vec<usize>)]) -> Vec<Vec<Partition>> {
     let mut owners = BTreeMap::from_iter(
         members

@@ -16,16 +16,16 @@ use crate::wire::reader::Reader;
 
 #[derive(Clone, Copy, Default, PartialEq)]
 pub(super) enum Phase {
-    /// Or empty.
+    /// The group is stable or empty.
     #[default]
     Stable,
-    /// It ends when all have joined, but within these times.
+    /// Ends once all members have joined, but not before `earliest` or after `latest`.
     Joining { earliest: Instant, latest: Instant },
-    /// The leader has to assign by then.
+    /// The leader must send the assignments by this deadline.
     Syncing(Instant),
 }
 
-/// The answer to a join.
+/// The response to a join.
 #[derive(Default)]
 pub(super) struct Joined {
     pub(super) member: String,
@@ -39,7 +39,7 @@ pub(super) struct Joined {
 
 pub(super) struct Join {
     pub(super) id: String,
-    /// The coordinator has just made up the id.
+    /// Whether the coordinator has just generated the id.
     pub(super) is_new: bool,
     pub(super) member: Member,
     pub(super) protocol_type: String,
@@ -50,7 +50,7 @@ pub(super) struct Join {
 pub(super) struct Waiters {
     joining: BTreeMap<String, Sender<Result<Joined, Code>>>,
     syncing: BTreeMap<String, Sender<Result<Bytes, Code>>>,
-    /// Ids that were handed out, and until when their members may join.
+    /// Member ids that were handed out, each with its deadline for joining.
     promised: BTreeMap<String, Instant>,
 }
 
@@ -129,7 +129,7 @@ impl Live {
             None => self.group.members.get(&id).cloned(),
         };
         let is_same = before.as_ref().is_some_and(|old| match replaced {
-            // The metadata of a restarted consumer differs in what it owns.
+            // A restarted consumer's metadata lists different owned partitions, so compare only the subscription.
             Some(_) if protocol_type == "consumer" => {
                 old.subscription() == member.subscription()
                     && member.metadata(&self.group.protocol).is_some()
@@ -148,7 +148,7 @@ impl Live {
         match (self.phase, is_same, replaced.is_some()) {
             (Phase::Stable, true, true) => {
                 self.store();
-                // An older leader would assign anew, so it is not told that it leads.
+                // Before version 9, a leader would compute new assignments, so it is not told that it leads.
                 let joined = self.joined(&id);
                 let skips_assignment = version >= 9 && self.group.leader == id;
                 let joined = if skips_assignment {
@@ -335,7 +335,7 @@ impl Live {
         }
     }
 
-    /// Each member votes for its favourite among those that all have.
+    /// Picks the protocol by vote: each member votes for its first choice among those that all members support.
     fn choose_protocol(&self) -> String {
         let members = &self.group.members;
         let mut votes = BTreeMap::<&str, usize>::new();
@@ -378,7 +378,7 @@ impl Live {
         }
     }
 
-    /// Waits for a member's assignment. The leader brings all of them.
+    /// Waits for a member's assignment. The leader's request supplies all assignments.
     pub(super) fn sync(
         &mut self,
         id: &str,
@@ -405,7 +405,7 @@ impl Live {
         Ok(receiver)
     }
 
-    /// To be called once the group is stored.
+    /// Sends the waiting members their assignments. Call this once the group is stored.
     pub(super) fn answer_syncs(&mut self) {
         if self.phase == Phase::Stable {
             for (id, waiter) in std::mem::take(&mut self.waiters.syncing) {

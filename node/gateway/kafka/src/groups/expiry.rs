@@ -1,4 +1,4 @@
-//! Deletes the offsets of deleted topics, and of groups that have been empty for long.
+//! Deletes the offsets of deleted topics, and of groups that have been empty for the retention period.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ pub(crate) async fn keep_expiring(gateway: Arc<Shared>) {
     loop {
         tokio::time::sleep(INTERVAL).await;
         for (shard, _) in gateway.service.led_shards() {
-            // What fails is tried in the next round.
+            // Failures are retried in the next round.
             for namespace in gateway
                 .service
                 .ledger_namespaces(shard, &ledger::prefix(KIND))
@@ -49,11 +49,11 @@ async fn expire_all(gateway: &Arc<Shared>, namespace: String) -> Result<(), Faul
     Ok(())
 }
 
-/// Loading a group also starts the sessions of members that an earlier leader had.
+/// Expires one group's offsets. Loading the group also starts the session timers of members inherited from an earlier leader.
 async fn expire(gateway: &Arc<Shared>, context: &Context, name: &str) -> Result<(), Fault> {
     let service = &gateway.service;
     let prefix = offsets::committed(name);
-    // A group may have been active in the history that was lost.
+    // A group may have been active in history that was lost, so retention counts from the loss at the earliest.
     let lost_at_ms = service.loss_time_ms(context, 0)?.unwrap_or(0);
     let is_old = |at_ms: u64| at_ms.max(lost_at_ms) + RETENTION_MS <= service.time_ms(context);
     // A share group's progress is in its subscriptions, which only its deletion removes.

@@ -1,4 +1,4 @@
-//! The protocols in which a heartbeat does everything: consumer groups (KIP-848) and share groups (KIP-932).
+//! The heartbeat-driven group protocols: consumer groups (KIP-848) and share groups (KIP-932).
 
 use std::collections::BTreeSet;
 
@@ -22,12 +22,12 @@ use crate::limits::ID_BYTES_MAX;
 use crate::{share, wire::text};
 
 const LEAVES: i32 = -1;
-/// A static member that will be back.
+/// The epoch that a static member sends when it leaves temporarily.
 const PAUSES: i32 = -2;
-/// The new subscriptions that one write of a share group records. Each write has the whole group.
+/// How many new subscriptions one write of a share group records. Each write stores the whole group.
 const SUBSCRIBED_AT_ONCE: usize = 64;
 
-/// A heartbeat. What is absent has not changed.
+/// A heartbeat. Absent fields are unchanged.
 #[derive(Default)]
 struct Beat {
     id: String,
@@ -40,10 +40,10 @@ struct Beat {
     owned: Option<BTreeSet<Partition>>,
 }
 
-/// The member's epoch and partitions, and the interval of its heartbeats.
+/// The member's epoch, its partitions and the heartbeat interval.
 type Answer = (i32, Option<Vec<Partition>>, i32);
 
-/// Sorted partitions by topic.
+/// Groups sorted partitions by topic.
 pub(super) fn by_topic(partitions: &[Partition]) -> impl Iterator<Item = (Uuid, Vec<i32>)> {
     let topics = partitions.chunk_by(|one, other| one.topic() == other.topic());
     topics.map(|all| (all[0].topic(), all.iter().map(|it| it.index).collect()))
@@ -231,7 +231,7 @@ async fn subscribe(
     if missing.is_empty() {
         return Ok(());
     }
-    // First, so that the group's deletion finds them even if this node stops meanwhile.
+    // Record the topics first, so that deleting the group finds the subscriptions even if this node stops meanwhile.
     let announce = |live: &mut Live| {
         for topic in &missing {
             if live.group.created.remove(*topic).is_some() || !live.group.shared.contains(topic) {
@@ -257,7 +257,7 @@ async fn subscribe(
                     )
                 }));
             }
-            // It has just been deleted. The client would take this error as fatal.
+            // The topic was just deleted. The client would treat this error as fatal.
             Err(fault) if fault.code == Code::UnknownTopicOrPartition => {}
             done => drop(done?),
         }
@@ -336,7 +336,7 @@ impl Live {
         if beat.epoch != 0 {
             let member = self.touch(&beat.id, beat.instance.as_deref())?;
             let is_assigned = |it: &Partition| member.assigned.binary_search(it).is_ok();
-            // It may have missed the answer that raised its epoch.
+            // The member may have missed the response that raised its epoch.
             let is_behind =
                 beat.epoch == member.previous_epoch && beat.owned.iter().flatten().all(is_assigned);
             let is_current = beat.epoch < 0 || beat.epoch == member.epoch || is_behind;
@@ -358,7 +358,7 @@ impl Live {
         if replaced.is_some() && known.epoch != PAUSES {
             return Err(Code::UnreleasedInstanceId.into());
         }
-        // Whoever joins owns nothing.
+        // A joining member owns no partitions.
         let (assigned, revoking) = Default::default();
         Ok((
             Member {
@@ -373,7 +373,7 @@ impl Live {
         ))
     }
 
-    /// Its target stays reserved until its session ends.
+    /// Handles a static member's temporary leave. Its target stays reserved until its session ends.
     fn pause(&mut self, id: &str, member: Member) {
         self.revocations.remove(id);
         self.group.members.insert(

@@ -15,7 +15,7 @@ use crate::gateway::Shared;
 
 const OFFSETS_MAX: usize = 20_000;
 
-/// The offsets of one group or of all that the caller may see, and whether there are more.
+/// Lists the offsets of one group, or of all groups that the caller may see, and whether there are more.
 pub(crate) async fn offsets(
     gateway: Arc<Shared>,
     context: Context,

@@ -1,4 +1,4 @@
-//! Finds the topics that a member subscribes to. A connection tries its pattern only once on each name.
+//! Finds the topics that a member subscribes to. Each connection matches its pattern against a name only once.
 
 use std::collections::BTreeMap;
 
@@ -13,16 +13,15 @@ use crate::cluster::Topic;
 use crate::fault::Fault;
 use crate::topics::{self, is_name};
 
-/// The library does not tell a compiled size, so a pattern is tried within each of these. With each are the
-/// steps that it takes for [`NAME_BYTES_PER_STEP`].
+/// Size limits to try in turn, since the library does not report a pattern's compiled size. Each comes with its cost in steps per [`NAME_BYTES_PER_STEP`] of a name.
 const SIZES: [(usize, usize); 3] = [(4 << 10, 1), (64 << 10, 16), (1 << 20, 256)];
 const NAME_BYTES_PER_STEP: usize = 16;
-/// A pattern of this length and the smallest size needs no thread.
+/// A pattern up to this length that fits the smallest size limit needs no separate thread.
 const SHORT_BYTES_MAX: usize = 1 << 10;
 const PATTERN_BYTES_MAX: usize = 64 << 10;
 const CAPTURE_BYTES_MAX: usize = 128 << 20;
 
-/// The results of a connection's last pattern. Both it and the names are hashed.
+/// Cached results of a connection's last pattern. The pattern and the names are stored as hashes.
 #[derive(Default)]
 pub(crate) struct Matches {
     pattern: u128,
@@ -71,7 +70,7 @@ pub(super) async fn topics(
 }
 
 impl Matches {
-    /// Tries the new names. If they are too much for one request, the client's retry continues.
+    /// Matches the names that are not cached yet. If they exceed one request's budget, the client's retry continues from there.
     async fn extend(&mut self, caller: &Caller, pattern: &str, all: &[Topic]) -> Result<(), Fault> {
         let is_known = self.pattern == hash(pattern) && self.by_name.len() <= 2 * all.len();
         let new = Vec::from_iter(
@@ -115,7 +114,7 @@ impl Matches {
     }
 }
 
-/// Work on a large pattern cannot yield.
+/// Runs work for a large pattern on a separate thread, since it cannot yield.
 async fn on_thread<T: Send + 'static>(
     caller: &Caller,
     work: impl FnOnce() -> T + Send + 'static,
@@ -143,9 +142,9 @@ fn compile(pattern: &str, sizes: &[(usize, usize)]) -> Result<(Regex, usize), Fa
         let build = |text: &str| RegexBuilder::new(text).size_limit(bytes).build();
         // librdkafka puts each of its patterns in a group, and captures take memory.
         let plain = without_quotes(pattern).replace("|(^", "|(?:^");
-        // The anchors' group would balance the parentheses of `a)|(b`.
+        // Compile it unanchored first, since the anchors' group would balance the parentheses of `a)|(b`.
         match build(&plain).and_then(|_| build(&format!("^(?:{plain})$"))) {
-            // Matching keeps the places of all groups for each state.
+            // Matching stores the positions of all capture groups for each state.
             Ok(regex) if regex.captures_len() * bytes > CAPTURE_BYTES_MAX => {
                 return Err(Fault::new(
                     Code::InvalidRegularExpression,

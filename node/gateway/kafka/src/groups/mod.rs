@@ -1,7 +1,6 @@
-//! The coordinator of groups, on the leader of their namespace's home.
+//! The group coordinator, which runs on the leader of the namespace's home shard.
 //!
-//! Heartbeats stay in memory. Members and assignments are stored before anybody is told, so a new leader
-//! continues without a rebalance. `classic` and `heartbeats` are the two protocols.
+//! Heartbeats stay in memory. Members and assignments are stored before any client learns of them, so a new leader continues without a rebalance. `classic` and `heartbeats` implement the two protocols.
 
 pub(crate) mod admin;
 mod assign;
@@ -40,12 +39,12 @@ use state::Live;
 
 /// The kind of state in the ledger.
 const KIND: &str = "group";
-/// A group without members leaves memory after this long.
+/// A group without members is evicted from memory after this long.
 const IDLE_FOR: Duration = Duration::from_secs(5);
-/// What a group takes in memory besides its state.
+/// The memory that a group uses besides its state.
 const OVERHEAD_BYTES: usize = 4096;
 
-/// Who may use a group, and who may only look at it.
+/// The permissions that allow using a group, and those that allow viewing it.
 pub(crate) const USE: &[Permission] = &[Permission::Consume];
 const LOOK: &[Permission] = &[Permission::Consume, Permission::Peek, Permission::Manage];
 
@@ -71,7 +70,7 @@ impl Default for Loaded {
 
 #[derive(Default)]
 struct Slot {
-    /// Empty unless it matches what is stored.
+    /// The loaded group, or `None` unless it is known to match the stored state.
     held: tokio::sync::Mutex<Option<Held>>,
     changed: Notify,
 }
@@ -106,7 +105,7 @@ async fn admit(caller: &Caller, any_of: &[Permission], name: &str) -> Result<Con
     permit(&context, any_of, name).map(|()| context)
 }
 
-/// Works on a group, and stores it if it has changed.
+/// Runs `work` on a locked group, and stores the group if it changed.
 async fn with<T>(
     gateway: &Arc<Shared>,
     context: &Context,
@@ -115,7 +114,7 @@ async fn with<T>(
 ) -> Result<(T, Fence), Fault> {
     let slot = slot(gateway, context, name)?;
     let mut guard = slot.held.lock().await;
-    // If the caller goes away or the write fails, the next request loads it again.
+    // The group is taken out, so that the next request reloads it if this one is cancelled or the write fails.
     let mut held = load(gateway, context, name, guard.take()).await?;
     let done = work(&mut held.live);
     save(gateway, context, &mut held).await?;
@@ -187,7 +186,7 @@ async fn save(gateway: &Shared, context: &Context, held: &mut Held) -> Result<()
             .charge(OVERHEAD_BYTES + live.group.encoded_len());
     }
     if std::mem::take(&mut live.is_dirty) {
-        // Members have to rejoin at a quota, and a share group frees what it consumes.
+        // Use the quota reserve: members must be able to rejoin at a quota, and a share group frees what it consumes.
         let drains = held.place.version != 0 || live.group.kind() == state::Kind::Share;
         let quota_use = if drains {
             QuotaUse::Reserve
@@ -206,7 +205,7 @@ async fn save(gateway: &Shared, context: &Context, held: &mut Held) -> Result<()
     Ok(())
 }
 
-/// Ends sessions and rebalances on time, and frees a group that is idle.
+/// Drives a group's session and rebalance timers, and evicts the group once it is idle.
 async fn keep_time(gateway: Arc<Shared>, context: Context, key: SlotKey, slot: Arc<Slot>) {
     loop {
         let deadline = {
@@ -231,7 +230,7 @@ async fn keep_time(gateway: Arc<Shared>, context: Context, key: SlotKey, slot: A
             .is_err()
         {
             let mut slots = gateway.groups.slots.lock();
-            // Only the map and this task have it.
+            // Only the map and this task hold a reference.
             if Arc::strong_count(&slot) == 2
                 && slot
                     .held

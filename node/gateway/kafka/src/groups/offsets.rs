@@ -1,6 +1,6 @@
 //! Committed offsets. Each is a key of the ledger, with a JSON value.
 //!
-//! A transaction keeps its offsets under keys of their own until it is decided.
+//! A transaction keeps its offsets under separate keys until it is decided.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,9 +38,9 @@ use crate::limits::{ITEM_BYTES, OFFSET_METADATA_BYTES_MAX};
 use crate::topics::is_name;
 use crate::wire::{text, topic_name};
 
-/// Keys in one write. Each may replace a pending one, and the conditions count too.
+/// Maximum offsets per write. Each may also delete a pending key, and the conditions count towards the limit too.
 const KEYS_AT_ONCE: usize = TRANSACTION_PARTS_MAX / 2 - 2;
-/// How often a commit is repeated because its group has changed meanwhile.
+/// Maximum attempts at a commit that conflicts with changes to its group.
 const ATTEMPTS_MAX: u32 = 5;
 
 /// A committed offset.
@@ -59,7 +59,7 @@ pub(crate) struct Offset {
     /// When the group first committed in this partition, if that was an earlier commit.
     #[serde(skip_serializing_if = "Option::is_none")]
     since_ms: Option<u64>,
-    /// The version of the key under which it was first written; 0: its present one.
+    /// The version of the key under which it was first written, or 0 for its current key's version.
     pub(super) version: u64,
 }
 
@@ -98,12 +98,12 @@ impl Offset {
         self.since_ms.unwrap_or(self.committed_at_ms)
     }
 
-    /// Its key under a prefix.
+    /// The offset's ledger key under a prefix.
     fn key(&self, prefix: &str) -> String {
         format!("{prefix}{}/{}", hashed(&self.topic), self.partition)
     }
 
-    /// Whether its topic is still the one that it was committed for, as far as the caller may know.
+    /// Whether the topic is still the one that the offset was committed for. False if the caller may not see it.
     pub(super) fn is_current(&self, service: &Service, context: &Context) -> Result<bool, Fault> {
         match service.log(context, &self.topic).map_err(Fault::from) {
             Err(fault)
@@ -168,7 +168,7 @@ pub(super) async fn write(
                 value: serde_json::to_vec(it).unwrap_or_default().into(),
                 ..Put::default()
             });
-            // The deletion is first, since it frees the quota that format version 6 needs.
+            // Delete first, since in format version 6 the put needs the quota that this frees.
             from.map(|from| Put {
                 key: it.key(from),
                 delete: true,
@@ -193,8 +193,7 @@ pub(super) async fn write(
     Ok(())
 }
 
-/// Commits offsets, or with a producer and the fence of its transaction keeps them pending. Returns the error
-/// code of each.
+/// Commits offsets, or stores them as pending if `transaction` gives a producer and its fence. Returns each offset's error code.
 pub(crate) async fn store(
     caller: &Caller,
     group: &str,
@@ -262,13 +261,13 @@ pub(crate) async fn store(
     }
 }
 
-/// After a loss, the time of a replaced commit tells whether the group was reading its topic before.
+/// Carries over the time of the group's first commit. After data loss, it shows whether the group was already reading the topic.
 async fn keep_first_commits(
     service: &Service,
     context: &Context,
     all: &mut [Offset],
 ) -> Result<(), Fault> {
-    // In version 6, a value cannot grow at a quota.
+    // In format version 6, a value cannot grow once the quota is reached.
     if service.active_version(context)? < JOINS {
         return Ok(());
     }
@@ -298,7 +297,7 @@ pub(crate) async fn resolve(
     let mut offsets = read(service, context, &from).await?;
     for offset in &mut offsets {
         consume_budget().await;
-        // As in Kafka, the offset that was sent last counts, even if its transaction ends first.
+        // As in Kafka, the offset that was sent last wins, even if its transaction ends first.
         let key = offset.key(&to);
         let current = service
             .ledger_entry(context, &key)?
@@ -318,7 +317,7 @@ pub(crate) async fn resolve(
     .await
 }
 
-/// The code of each offset, or the same for all.
+/// Yields each offset's error code in turn, or the same code for all if the whole commit failed.
 pub(crate) fn codes(stored: Result<Vec<i16>, Fault>) -> impl FnMut() -> i16 {
     let stored = stored.map_err(Fault::of_coordinator);
     let for_all = stored.code();
@@ -375,7 +374,7 @@ pub(crate) async fn commit(caller: &Caller, request: OffsetCommitRequest) -> Off
     build!(OffsetCommitResponse { topics })
 }
 
-/// By topic: each offset with its error code.
+/// The offsets with their error codes, by topic.
 type Found = BTreeMap<String, Vec<(Offset, i16)>>;
 
 async fn find(
@@ -394,7 +393,7 @@ async fn find(
             .map(|(topic, each)| (*topic, each.len())),
     );
     caller.spend_on_partitions(counts).await?;
-    // First, so that an offset that is committed meanwhile is seen in one of the two places.
+    // Read pending offsets first, so that one committed meanwhile is seen in at least one of the two places.
     let unstable = if needs_stable {
         read(service, &context, &pending(group, None)).await?
     } else {
@@ -421,7 +420,7 @@ async fn find(
     };
     let mut found = Found::new();
     for key in keys {
-        // With "no offset" instead, a consumer that gets its grant later would skip to the end.
+        // Report an error, since "no offset" would make a consumer that gets its grant later skip to the end.
         let code = match caller::permit_any(&context, &key.0) {
             Err(_) => Code::TopicAuthorizationFailed.code(),
             Ok(()) if unstable.contains(&key) => Code::UnstableOffsetCommit.code(),
@@ -439,7 +438,7 @@ async fn find(
     Ok(found)
 }
 
-/// The two generations of the request have types that differ only in their names.
+/// Fetches one group's offsets. The request's two layouts have types that differ only in name.
 macro_rules! fetch_group {
     ($caller:expr, $request:expr, $asked:expr, $topic:ident, $partition:ident) => {{
         let wanted = $asked.topics.as_ref().map(|all| {
@@ -457,7 +456,7 @@ macro_rules! fetch_group {
         .await
         .map_err(Fault::of_coordinator);
         let code = found.code();
-        // Version 1 has no place for an error but the partitions.
+        // Version 1 can report errors only per partition.
         let failed = wanted
             .iter()
             .flatten()

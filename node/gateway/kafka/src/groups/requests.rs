@@ -19,7 +19,7 @@ use crate::fault::{Fault, Told as _};
 use crate::limits::{ID_BYTES_MAX, MEMBERS_MAX, SESSION_TIMEOUT_MS};
 use crate::wire::text;
 
-/// Works on a group for one of its members.
+/// Admits a member's request, and runs `work` on its group.
 pub(super) async fn as_member<T>(
     caller: &Caller,
     name: &str,
@@ -42,12 +42,12 @@ pub(super) async fn as_member<T>(
         .map_err(Fault::of_coordinator)
 }
 
-/// A coordinator that loses its leadership drops its waiters.
+/// Waits for a join or sync result. A coordinator that loses leadership drops its waiters, which gives `NotCoordinator`.
 async fn answer<T>(
     caller: &Caller,
     waits: Result<Receiver<Result<T, Code>>, Fault>,
 ) -> Result<T, Fault> {
-    // The other members have to be read meanwhile. What is left of the request is in the group's budget.
+    // Release the request's memory so that the other members' requests can be read. What remains of it counts against the group budget.
     caller.usage.lock().request = None;
     Ok(waits?.await.unwrap_or(Err(Code::NotCoordinator))?)
 }

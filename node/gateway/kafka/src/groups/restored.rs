@@ -1,5 +1,4 @@
-//! Corrects the committed offsets that a restore or recovery has taken back in time. A client would
-//! otherwise reset to the end, or apply an earlier topic's offset, and skip records that it has not read.
+//! Corrects committed offsets that a restore or recovery has rolled back. Otherwise a client would reset to the end, or apply an earlier topic's offset, and skip unread records.
 
 use std::collections::BTreeMap;
 
@@ -18,12 +17,11 @@ use crate::fault::Fault;
 const SKEW_MS: u64 = 3_600_000;
 const KNOWN_ENDS_MAX: usize = 4096;
 
-/// The last answer about each partition. With it, a shard that goes down later does not stop a running group
-/// at its next rebalance.
+/// The last known bounds of each partition, so that a shard that goes down later does not stop a running group at its next rebalance.
 #[derive(Default)]
 pub(super) struct KnownEnds(BTreeMap<Question, End>);
 
-/// An answer holds only for one loss, and not for a later topic of the same name.
+/// The cache key. An entry is valid only for one data loss, and not for a later topic of the same name.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Question {
     lost_at_ms: u64,
@@ -33,7 +31,7 @@ struct Question {
 }
 
 impl KnownEnds {
-    /// Remembers an answer, or without one returns the last.
+    /// Caches new bounds if there are any, and returns the latest known.
     fn update(&mut self, question: Question, answer: Option<End>) -> Option<&End> {
         if let Some(end) = answer {
             if self.0.len() == KNOWN_ENDS_MAX && !self.0.contains_key(&question) {
@@ -45,7 +43,7 @@ impl KnownEnds {
     }
 }
 
-/// Corrects the answers to an `OffsetFetch`. `oldest` has the time of the group's oldest commit by topic.
+/// Corrects the offsets of an `OffsetFetch` response. `oldest` maps each topic to the time of the group's oldest commit.
 pub(super) async fn correct_all(
     caller: &Caller,
     context: &Context,
@@ -90,12 +88,12 @@ pub(super) async fn correct_all(
             origin,
         };
         match known.update(question, ends.remove(&place)) {
-            // It read the topic before the loss, or before this partition existed.
+            // The group read the topic before the loss, or before this partition existed.
             Some(end) if commit.offset < 0 && was_reading(end) => {
                 commit.offset = end.start.cast_signed()
             }
             Some(end) => commit.offset = corrected(commit, end, lost_at_ms),
-            // A late start would make a group that is new to the topic skip records of healthy partitions.
+            // Do not delay a group that is new to the topic: a late start would skip records of healthy partitions.
             None if commit.offset < 0 && !oldest.contains_key(&place.0) => {}
             None if is_recent(service, context, lost_at_ms) => {
                 return Err(Code::CoordinatorLoadInProgress.into());
@@ -107,7 +105,7 @@ pub(super) async fn correct_all(
     Ok(())
 }
 
-/// The offset at which a group continues.
+/// Returns the offset at which a group should continue.
 pub(super) fn corrected(commit: &Offset, partition: &End, lost_at_ms: u64) -> i64 {
     let start = partition.start.cast_signed();
     let is_outdated = match commit.offset {
@@ -123,7 +121,7 @@ pub(super) fn corrected(commit: &Offset, partition: &End, lost_at_ms: u64) -> i6
     if is_outdated { start } else { commit.offset }
 }
 
-/// The start of a share group that asks for `latest`. A recent loss may have taken its subscription.
+/// Where a share group that asks for `latest` starts. A recent data loss may have removed its subscription.
 pub(crate) fn share_start(
     service: &Service,
     context: &Context,
@@ -141,7 +139,7 @@ pub(crate) fn share_start(
     )
 }
 
-/// Whether a topic is newer than a recent loss. A group that seems new to it may have been reading it.
+/// Whether a topic was created after a recent data loss. A group that seems new to it may have been reading its predecessor.
 fn may_replace_lost_topic(
     service: &Service,
     context: &Context,
@@ -161,7 +159,7 @@ fn is_recent(service: &Service, context: &Context, lost_at_ms: u64) -> bool {
     service.time_ms(context) < lost_at_ms + LOST_OFFSETS_MS
 }
 
-/// Key versions jump at a loss, but only in the shard that had it.
+/// Whether a commit may predate a data loss. Key versions jump at a loss, but only in the affected shard.
 fn may_precede(commit: &Offset, lost_at_ms: u64) -> bool {
     commit.version / NUMBERS_PER_MS < lost_at_ms && commit.committed_at_ms < lost_at_ms + SKEW_MS
 }

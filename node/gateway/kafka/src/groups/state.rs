@@ -1,4 +1,4 @@
-//! A group as it is stored, and as its coordinator has it in memory. Tags are frozen.
+//! A group's stored form, and its in-memory state on the coordinator. Tags are frozen.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,9 +22,9 @@ use crate::topics::settings::{self, Configs};
 pub(super) enum Kind {
     /// A member assigns the partitions.
     Classic = 0,
-    /// The coordinator does (KIP-848).
+    /// The coordinator assigns the partitions (KIP-848).
     Consumer = 1,
-    /// Members share them (KIP-932).
+    /// Members share the partitions (KIP-932).
     Share = 2,
 }
 
@@ -34,19 +34,19 @@ pub(super) struct Group {
     pub(super) name: String,
     #[prost(enumeration = "Kind", tag = "2")]
     pub(super) kind: i32,
-    /// Or its epoch.
+    /// A classic group's generation, or another group's epoch.
     #[prost(int32, tag = "3")]
     pub(super) generation: i32,
     #[prost(string, tag = "4")]
     pub(super) protocol_type: String,
-    /// Or its assignor.
+    /// A classic group's protocol, or another group's assignor.
     #[prost(string, tag = "5")]
     pub(super) protocol: String,
     #[prost(string, tag = "6")]
     pub(super) leader: String,
     #[prost(btree_map = "string, message", tag = "7")]
     pub(super) members: BTreeMap<String, Member>,
-    /// The assignments of its classic members are outdated.
+    /// Whether the classic members' assignments are outdated.
     #[prost(bool, tag = "8")]
     pub(super) is_rebalancing: bool,
     /// When it was last stored.
@@ -60,7 +60,7 @@ pub(super) struct Group {
     /// The topics in which a share group has created its subscription.
     #[prost(string, repeated, tag = "12")]
     pub(super) shared: Vec<String>,
-    /// By topic: which subscription that was. Older releases did not store it.
+    /// The identity of each of those subscriptions, by topic. Older releases did not store it.
     #[prost(btree_map = "string, message", tag = "13")]
     pub(super) created: BTreeMap<String, Created>,
 }
@@ -82,12 +82,12 @@ pub(super) struct Member {
     pub(super) session_ms: u32,
     #[prost(uint32, tag = "4")]
     pub(super) rebalance_ms: u32,
-    /// Of a classic member, in the order of its preference.
+    /// A classic member's protocols, in order of preference.
     #[prost(message, repeated, tag = "5")]
     pub(super) protocols: Vec<Protocol>,
     #[prost(bytes = "bytes", tag = "6")]
     pub(super) assignment: Bytes,
-    /// The remaining fields are for the other kinds.
+    /// This and the following fields, except `host`, are for consumer and share groups.
     #[prost(sint32, tag = "7")]
     pub(super) epoch: i32,
     #[prost(sint32, tag = "8")]
@@ -96,19 +96,19 @@ pub(super) struct Member {
     pub(super) topics: Vec<String>,
     #[prost(string, tag = "10")]
     pub(super) regex: String,
-    /// The topics that it subscribes to, exist, and are visible to its user.
+    /// The subscribed topics that exist and are visible to the member's user.
     #[prost(string, repeated, tag = "11")]
     pub(super) matched: Vec<String>,
     #[prost(string, tag = "12")]
     pub(super) assignor: String,
-    /// What it is to have, what it has, and what it still has to give up. All are sorted.
+    /// The target partitions, the assigned ones, and those still to be released. All are sorted.
     #[prost(message, repeated, tag = "13")]
     pub(super) target: Vec<Partition>,
     #[prost(message, repeated, tag = "14")]
     pub(super) assigned: Vec<Partition>,
     #[prost(message, repeated, tag = "15")]
     pub(super) revoking: Vec<Partition>,
-    /// Of any kind.
+    /// Set for members of every kind of group.
     #[prost(string, tag = "16")]
     pub(super) host: String,
 }
@@ -147,7 +147,7 @@ impl Partition {
     }
 }
 
-/// Who commits offsets.
+/// The member that commits offsets.
 #[derive(Clone, Copy)]
 pub(crate) struct Committer<'a> {
     pub(crate) generation: i32,
@@ -158,16 +158,16 @@ pub(crate) struct Committer<'a> {
 
 pub(super) struct Live {
     pub(super) group: Group,
-    /// It is stored, or is about to be.
+    /// Whether the group is stored, or is about to be.
     pub(super) exists: bool,
     pub(super) phase: Phase,
     pub(super) waiters: Waiters,
-    /// When each member's session ends, and when it has to have given up its partitions.
+    /// Each member's session deadline, and its deadline for releasing revoked partitions.
     pub(super) sessions: BTreeMap<String, Instant>,
     pub(super) revocations: BTreeMap<String, Instant>,
     pub(super) is_dirty: bool,
     pub(super) has_grown: bool,
-    /// These two are set before each request.
+    /// The current time, set before each request.
     pub(super) now: Instant,
     pub(super) now_ms: u64,
     /// The namespace's share of the memory for groups.
@@ -179,7 +179,7 @@ pub(super) fn millis(ms: u32) -> Duration {
 }
 
 impl Live {
-    /// Sessions start anew, since the members may have been looking for this coordinator.
+    /// Restarts all session timers, since the members may have been searching for this coordinator.
     pub(super) fn new(name: &str, group: Group, exists: bool, share: Share) -> Self {
         let now = Instant::now();
         let sessions = group
@@ -218,7 +218,7 @@ impl Live {
         live
     }
 
-    /// Has it stored before the request is answered.
+    /// Marks the group to be stored before the request is answered.
     pub(super) fn store(&mut self) {
         self.is_dirty = true;
         self.exists = true;
@@ -250,7 +250,7 @@ impl Live {
         Configs::new(settings::GROUP, &self.group.configs)
     }
 
-    /// Makes it a group of this kind, if it is free to change.
+    /// Switches the group to this kind if that is allowed. Returns whether it now has this kind.
     pub(super) fn become_a(&mut self, kind: Kind) -> bool {
         let was = self.group.kind();
         let is_bound = self.group.generation > 0 && [kind, was].contains(&Kind::Share);
@@ -261,13 +261,13 @@ impl Live {
         self.group.kind() == kind
     }
 
-    /// Refuses a member for which there is no room.
+    /// Rejects a member that would exceed the group's member or size limit.
     pub(super) fn check_room(&self, id: &str, member: &Member) -> Result<(), Fault> {
         let known = self.group.members.get(id).map(Member::encoded_len);
         if known.is_none() && self.group.members.len() + self.waiters.promised() >= MEMBERS_MAX {
             return Err(Code::GroupMaxSizeReached.into());
         }
-        // The other half is for the assignments.
+        // Half of the state is reserved for the assignments.
         self.check_growth(
             member.encoded_len().saturating_sub(known.unwrap_or(0)),
             STATE_BYTES_MAX / 2,
@@ -294,7 +294,7 @@ impl Live {
             .map(|(id, _)| id.clone())
     }
 
-    /// Checks that a member is one, and renews its session.
+    /// Checks that the member belongs to the group, and renews its session.
     pub(super) fn touch(&mut self, id: &str, instance: Option<&str>) -> Result<&Member, Fault> {
         if self.holder_of(instance).is_some_and(|holder| holder != id) {
             return Err(Code::FencedInstanceId.into());
@@ -314,7 +314,7 @@ impl Live {
         }
     }
 
-    /// Only removes it. Its waiting requests fail with `code`.
+    /// Removes a member without rebalancing. Its waiting requests fail with `code`.
     pub(super) fn forget(&mut self, id: &str, code: Code) -> Option<Member> {
         self.sessions.remove(id);
         self.revocations.remove(id);
@@ -329,7 +329,7 @@ impl Live {
             .chain(&self.revocations)
     }
 
-    /// Carries out what is due.
+    /// Removes the members whose timers have expired, and advances the rebalance.
     pub(super) fn advance(&mut self) {
         for id in Vec::from_iter(
             self.timers()
@@ -382,7 +382,7 @@ impl Live {
         }
     }
 
-    /// As Kafka names it.
+    /// The group's state, as Kafka names it.
     pub(super) fn state_name(&self) -> &'static str {
         let is_settled =
             |it: &Member| it.epoch == self.group.generation && it.assigned == it.target;

@@ -1,4 +1,4 @@
-//! Fetch. The gateway leaves out aborted records itself, and has no fetch sessions.
+//! Handles Fetch. The gateway omits aborted records itself, and does not support fetch sessions.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,24 +22,24 @@ use crate::topics::settings::Configs;
 use crate::wire::encode::{Writer, messages};
 use crate::wire::{message_sets, topic_name};
 
-/// A fetch that has too little so far reads again after this time, which doubles up to [`POLL_INTERVAL`].
+/// Initial delay before a fetch with too little data reads again. It doubles up to [`POLL_INTERVAL`].
 const REREAD_AFTER: Duration = Duration::from_millis(10);
 
-/// It also waits this multiple of the time that its last read took.
+/// The delay is also at least this multiple of the last read's duration.
 const REREAD_FACTOR: u32 = 10;
 
-/// How often a fetch reads that got no watch, or no memory to wait.
+/// How often a fetch polls if it got no watch, or no memory to wait with.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// The reads of one fetch within the gaps of its partitions.
+/// Maximum extra reads that one fetch spends on crossing offset gaps.
 const GAP_READS_MAX: usize = 32;
-/// The gaps in which a connection remembers its progress.
+/// Maximum gaps for which a connection remembers its progress.
 const GAPS_MAX: usize = 64;
 /// The first version with topic ids.
 const BY_ID: i16 = 13;
-/// Clients that send an older version may take a commit marker for a record.
+/// Clients that send an older version may mistake a commit marker for a record.
 const SKIPS_MARKERS: i16 = 11;
 
-/// By shard and queue: offsets that have no records. The oldest formats cannot tell a client to skip them.
+/// Offset ranges without records, by shard and queue. The oldest formats cannot tell a client to skip them.
 pub(crate) type Gaps = BTreeMap<(u32, u64), std::ops::Range<u64>>;
 
 type Source = Result<(Context, Option<Watch>), Fault>;
@@ -102,7 +102,7 @@ pub(crate) async fn fetch(caller: &Caller, mut request: FetchRequest) -> FetchRe
         .map_or(&*caller.owner, |context| context.owner());
     let mut reread_after = REREAD_AFTER;
     loop {
-        // Before the read, so that no change is missed.
+        // Subscribe before the read, so that no change is missed.
         let changes = Vec::from_iter(
             sources
                 .iter()
@@ -147,7 +147,7 @@ pub(crate) async fn fetch(caller: &Caller, mut request: FetchRequest) -> FetchRe
                 .values()
                 .map(|context| Box::pin(service.deposed(context))),
         ));
-        // A node that is stopping may still count as the leader, so waiting again would never yield.
+        // A stopping node may still count as the leader, so respond now: waiting again would spin.
         if let Ok(Either::Right(_)) =
             timeout_at(deadline, select(select_all(changes), deposed)).await
         {
@@ -237,7 +237,7 @@ fn read(
             .filter(|gap| gap.start == offset)
             .map_or(records.next, |gap| gap.end);
     }
-    // Other clients pass a long gap only with the record after it.
+    // Clients that do not skip markers get past a long gap only by receiving the record after it.
     let mut from = offset;
     let may_skip = skips_markers || *gap_reads == 0;
     while !skips_markers && *gap_reads < GAP_READS_MAX {
@@ -254,10 +254,10 @@ fn read(
                 ..wanted
             },
         )?;
-        // A gap at the end is read by every fetch, and must not keep the others from their turn.
+        // Count only reads that advance: every fetch rereads a gap at the end, which must not starve the other partitions.
         *gap_reads += usize::from(records.next > from);
     }
-    // After the records, so that none of them is beyond these bounds.
+    // Read the bounds after the records, so that no record lies beyond them.
     let log = service.log(context, topic)?;
     if caller.version < 4 {
         if is_in_gap(&records) && records.next < log.bounds.end {
@@ -295,7 +295,7 @@ fn read(
     Ok((log.bounds, writer.finish()))
 }
 
-/// These formats take more space than stored messages, so the limit applies again.
+/// Encodes records in format 0 or 1. These take more space than stored messages, so the limit is applied again.
 fn message_set(records: &Records, format: u8, bytes_max: usize) -> bytes::Bytes {
     let mut set = Vec::new();
     for stretch in &records.stretches {

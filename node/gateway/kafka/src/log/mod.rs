@@ -1,4 +1,4 @@
-//! The requests that the leader of a partition answers.
+//! Requests served by a partition's leader.
 
 pub(crate) mod fetch;
 pub(crate) mod offsets;
@@ -6,6 +6,5 @@ pub(crate) mod produce;
 pub(crate) mod sizes;
 pub(crate) mod unconfirmed;
 
-/// Committed records are never truncated, so clients have no use for a changing epoch. A Raft term would also
-/// go back after a restore, and they would then ignore all metadata.
+/// The leader epoch is constant. Committed records are never truncated, so clients do not need it to change. A Raft term could also go back after a restore, which would make clients ignore all metadata.
 pub(crate) const LEADER_EPOCH: i32 = 0;

@@ -28,7 +28,7 @@ const EARLIEST: i64 = -2;
 const LATEST_TIME: i64 = -3;
 const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
-/// A search reads this much before other tasks get a turn.
+/// A search reads this many bytes before it yields to other tasks.
 const PAGE_BYTES: usize = 256 << 10;
 
 pub(crate) async fn list(caller: &Caller, request: ListOffsetsRequest) -> ListOffsetsResponse {
@@ -85,7 +85,7 @@ pub(crate) async fn list(caller: &Caller, request: ListOffsetsRequest) -> ListOf
     build!(ListOffsetsResponse { topics })
 }
 
-/// These clients take -1 for the end, and their records may have no time. Kafka also rounds down.
+/// The search for ListOffsets version 0, whose clients treat -1 as the end and may write records without timestamps. Kafka also rounds down.
 async fn search_in_version_0(
     caller: &Caller,
     context: &Context,
@@ -120,7 +120,7 @@ async fn search_in_version_0(
     ))
 }
 
-/// A log knows its latest time, so it is read only if that record was deleted or aborted.
+/// Finds the record with the latest timestamp. A log tracks that timestamp, so a full scan is needed only if the record was deleted or aborted.
 async fn latest(
     caller: &Caller,
     context: &Context,
@@ -142,7 +142,7 @@ async fn latest(
     search(caller, context, log, LATEST_TIME, is_committed).await
 }
 
-/// The time and offset of the first record from a time on, or of the first with the latest time.
+/// Returns the timestamp and offset of the first record at or after `time`, or with `LATEST_TIME` of the first with the latest timestamp.
 async fn search(
     caller: &Caller,
     context: &Context,

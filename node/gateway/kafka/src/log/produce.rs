@@ -1,4 +1,4 @@
-//! Produce. Whatever `acks` says, a batch is confirmed once a majority has synced it.
+//! Handles Produce. Regardless of `acks`, a batch is confirmed once a majority has synced it.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -28,15 +28,15 @@ use crate::transactions;
 use crate::wire::decode::Batch;
 use crate::wire::{self, message_sets, topic_name};
 
-/// Clients that send an older version may give up on that error, like kafka-python 2.0.
+/// Clients that send an older version, such as kafka-python 2.0, may not retry `KAFKA_STORAGE_ERROR`.
 const RETRIES_STORAGE_ERRORS: i16 = 8;
-/// Decompression cannot yield, and its time also grows with its input. A larger batch gets a thread.
+/// Larger batches are decompressed on a separate thread, since decompression cannot yield and its time also grows with its input.
 const INLINE_BYTES_MAX: usize = 256 << 10;
 
-/// The first offset, the time if the topic uses the broker's, and the start of the log.
+/// The base offset, the append time if the topic uses broker timestamps, and the log start offset.
 type Stored = Result<(i64, i64, i64), Fault>;
 
-/// Proposes the batches of a request, in order. The future has the response.
+/// Proposes the batches of a request in order. The returned future yields the response.
 pub(crate) async fn start(
     caller: &Caller,
     unconfirmed: &Arc<Unconfirmed>,
@@ -44,7 +44,7 @@ pub(crate) async fn start(
     body: &[u8],
 ) -> Option<BoxFuture<'static, Option<Response>>> {
     let request = wire::produce::request(body, caller.version)?;
-    // The client has given up on it, and may have sent newer records on another connection.
+    // The client has abandoned this request, and may have sent newer records on another connection.
     if request.acks != 0 && caller.peer.is_gone.load(Ordering::Relaxed) {
         return None;
     }
@@ -60,7 +60,7 @@ pub(crate) async fn start(
             .map(|(name, _)| 2 * name.len())
             .sum::<usize>();
     if response_bytes > SMALL_BYTES_MAX {
-        // Responses need no further memory to leave, so this cannot deadlock.
+        // Waiting cannot deadlock, since responses need no further memory to be sent.
         let permit = caller
             .gateway
             .responses
@@ -108,7 +108,7 @@ pub(crate) async fn start(
             }));
         }
         if acks == 0 {
-            // Closing the connection is the only way to tell such a producer.
+            // Closing the connection is the only way to report a failure to such a producer.
             return (!has_failed).then(Response::default);
         }
         let mut response = head.respond(&build!(ProduceResponse {
@@ -158,7 +158,7 @@ struct Start<'a> {
     transactional_id: &'a str,
     partitions: Partitions<'a>,
     unconfirmed: &'a Arc<Unconfirmed>,
-    /// What the request may still decompress.
+    /// The bytes that the request may still decompress.
     budget: usize,
 }
 
@@ -169,7 +169,7 @@ impl Start<'_> {
         partition: i32,
         bytes: &[u8],
     ) -> BoxFuture<'static, Stored> {
-        // No topic has a longer name, and the connection would keep it in memory.
+        // Do not track an overlong name: no such topic exists, and the connection would keep the name in memory.
         let sequence = wire::decode::sequence(bytes)
             .filter(|_| topic.len() <= QUEUE_NAME_BYTES_MAX && !message_sets::is_one(bytes));
         let batch = sequence.map(
@@ -216,7 +216,7 @@ impl Start<'_> {
         if !is_compressed {
             return wire::decode::batch(bytes, keeps_times, &mut self.budget);
         }
-        // A few bytes can cost much time, so a namespace gets only its share of the threads.
+        // A few bytes can take long to decompress, so a namespace gets only its share of the threads.
         let thread = self
             .caller
             .gateway
@@ -250,7 +250,7 @@ impl Start<'_> {
         batch
     }
 
-    /// Kafka compresses a batch with its topic's codec before retention counts it.
+    /// The size that retention counts for a batch. Kafka first compresses it with the topic's codec.
     async fn counted_bytes(&self, log: &LogInfo, sent: &[u8], batch: &Batch) -> usize {
         if ["producer", "uncompressed"].contains(&Configs::of(log).text("compression.type")) {
             return sent.len();

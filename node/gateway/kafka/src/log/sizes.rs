@@ -1,4 +1,4 @@
-//! DescribeLogDirs: the sizes of the partitions of which this node has replicas.
+//! DescribeLogDirs: the sizes of the partitions that have a replica on this node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ pub(crate) async fn describe(
     request: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
     let found = sizes(caller, &request).await;
-    // Partitions have no directories of their own, and a node's paths are not for every user.
+    // Report a placeholder: partitions have no directories of their own, and not every user may see a node's paths.
     let result = build!(DescribeLogDirsResult {
         error_code: found.code(),
         log_dir: format!("/{}", caller.login.namespace).into(),

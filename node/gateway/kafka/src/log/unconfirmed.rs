@@ -1,4 +1,4 @@
-//! Tracks a connection's unconfirmed batches, because one that fails changes the answer to those behind it.
+//! Tracks a connection's unconfirmed batches, because a failed one changes the response to those behind it.
 
 use std::collections::BTreeMap;
 
@@ -8,28 +8,27 @@ use parking_lot::Mutex;
 use crate::fault::Fault;
 use crate::limits::REQUEST_PARTITIONS_MAX;
 
-/// Out-of-order batches in a row that get a retriable error: twice the four that can follow a failed one.
+/// How many consecutive out-of-order batches get a retriable error: twice the four that can follow a failed one.
 const GAPS_MAX: u8 = 8;
 
 /// Topic, partition, producer and epoch.
 type Lane = (String, i32, u64, u32);
 
-/// The lanes of one connection that have a batch without a final answer.
+/// The lanes of one connection that have a batch without a final result.
 #[derive(Default)]
 pub(crate) struct Unconfirmed(Mutex<BTreeMap<Lane, Batches>>);
 
 struct Batches {
-    /// The first sequence number of the oldest.
+    /// The first sequence number of the oldest unconfirmed batch.
     oldest: u32,
-    /// How many in a row were out of order.
+    /// How many consecutive batches were out of order.
     gaps: u8,
 }
 
 impl Unconfirmed {
     /// Returns whether the batch follows an unconfirmed one.
     ///
-    /// A partition lets a producer that it does not know start at any sequence number. If the first of
-    /// several pipelined batches fails, the next must not be taken for that start.
+    /// A partition lets an unknown producer start at any sequence number. If the first of several pipelined batches fails, the next must not be mistaken for that start.
     pub(super) fn begin(&self, lane: Lane, sequence: u32) -> bool {
         let mut all = self.0.lock();
         if all.len() > REQUEST_PARTITIONS_MAX {
@@ -44,7 +43,7 @@ impl Unconfirmed {
             != sequence
     }
 
-    /// Returns the answer for the client. Call it in the order of the responses.
+    /// Returns the result to send to the client. Must be called in response order.
     ///
     /// A gap is retriable at first, because the missing batch has usually just failed, here or on the former
     /// leader. After `OUT_OF_ORDER_SEQUENCE_NUMBER`, librdkafka resends all its unconfirmed batches under a

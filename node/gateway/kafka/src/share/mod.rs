@@ -1,4 +1,4 @@
-//! Share groups (KIP-932). Each is a subscription of its topics, and an acquired record is a lease.
+//! Share groups (KIP-932). A group is a subscription on each of its topics, and an acquired record is a lease.
 
 mod partition;
 
@@ -30,13 +30,12 @@ use crate::topics::settings::{self, Configs};
 use crate::{groups, ledger};
 use partition::{Acks, Leases, Source};
 
-/// The partitions that a request acknowledges at once.
+/// How many partitions a request acknowledges concurrently.
 const AT_ONCE: usize = 64;
 const BACKOFF_MS: u64 = 1;
 const OPENS: i32 = 0;
 const CLOSES: i32 = -1;
-/// A waiting fetch also looks for messages that become ready without a change of their queue. The interval
-/// doubles within this range.
+/// A waiting fetch also polls, since messages can become ready without a change to their queue. The interval doubles within this range.
 const LOOK_INTERVAL: RangeInclusive<Duration> = Duration::from_millis(200)..=Duration::from_secs(4);
 
 /// A topic id and a partition.
@@ -50,15 +49,15 @@ pub(crate) struct Sessions(parking_lot::Mutex<Option<Session>>);
 struct Session {
     group: String,
     member: String,
-    /// Of the next request.
+    /// The expected epoch of the next request.
     epoch: i32,
     wanted: BTreeSet<Key>,
     leases: BTreeMap<Key, Leases>,
-    /// Which partition is asked first.
+    /// Rotates the partition that is read first.
     turn: usize,
 }
 
-/// The name of a group's subscription. It is the group's own if that is allowed.
+/// The name of a group's subscription: the group's own name if that is valid, otherwise a hash.
 pub(crate) fn subscription(group: &str) -> String {
     let is_allowed = quorate_terms::names::is_name(group) && group.len() <= NAME_BYTES_MAX;
     if is_allowed {
@@ -79,7 +78,7 @@ pub(crate) fn is_subscribed(
         .is_some_and(|first| service.ready(&first, topic, &subscription(group)).is_ok())
 }
 
-/// Creates a group's subscription of a topic, unless it exists. Returns whether it is new.
+/// Creates a group's subscription on a topic, unless it exists. Returns whether it is new.
 pub(crate) async fn subscribe(
     service: &Service,
     context: &Context,
@@ -122,7 +121,7 @@ pub(crate) async fn subscribe(
         .await?)
 }
 
-/// Deletes the subscription that a group has created, unless another has its name by now.
+/// Deletes the subscription that a group created, unless another one has since taken its name.
 pub(crate) async fn unsubscribe(
     service: &Service,
     context: &Context,
@@ -135,7 +134,7 @@ pub(crate) async fn unsubscribe(
         Err(QueryError::Refused(_)) => return Ok(()),
         found => found?,
     };
-    // For a group of an older release, only the unusual backoff tells.
+    // An older release stored no identity, so recognize its subscription by the unusual backoff.
     if identity.map_or(settings.backoff_last_ms == BACKOFF_MS, |known| {
         known == found
     }) {
@@ -207,7 +206,7 @@ pub(crate) async fn release_all(caller: &Caller) {
         .iter()
         .map(|(key, leases)| (*key, release(leases)))
         .collect();
-    // What fails here is released when its lease ends.
+    // Records that cannot be released here are released when their leases expire.
     session.acknowledge(caller, all).await;
 }
 
@@ -311,7 +310,7 @@ impl Session {
     }
 }
 
-/// The acknowledgements of a request, by partition. The two requests have types of the same shape.
+/// Collects a request's acknowledgements by partition. ShareFetch and ShareAcknowledge have types of the same shape.
 macro_rules! acks {
     ($request:expr) => {
         BTreeMap::from_iter($request.topics.iter().flat_map(|topic| {
@@ -330,7 +329,7 @@ macro_rules! acks {
     };
 }
 
-/// Groups the answers for partitions by topic.
+/// Groups per-partition results by topic.
 fn by_topic<T>(all: impl IntoIterator<Item = (Key, T)>) -> BTreeMap<Uuid, Vec<T>> {
     let mut topics = BTreeMap::<_, Vec<_>>::new();
     all.into_iter()

@@ -31,9 +31,9 @@ const ACCEPT: i8 = 1;
 pub(super) const RELEASE: i8 = 2;
 const REJECT: i8 = 3;
 
-/// By offset: the token of a lease, and when it ends.
+/// The token and expiry time of each lease, by offset.
 pub(super) type Leases = BTreeMap<i64, (u64, Instant)>;
-/// The first and last offset of a range, with one type for all or one for each.
+/// Offset ranges as first and last offset, with one acknowledgement type for the whole range or one per offset.
 pub(super) type Acks = Vec<(i64, i64, Vec<i8>)>;
 
 /// A subscription in a partition that this node leads.
@@ -100,7 +100,7 @@ impl Source {
             Ok(0) | Err(QueryError::Refused(_)) => return Ok(None),
             ready => ready.map(drop)?,
         }
-        // With an earlier partition's send budget, waiting for more could deadlock.
+        // Do not wait for more memory while holding an earlier partition's send budget, which could deadlock.
         let memory = caller.gateway.responses.share(&*caller.owner);
         let reserved = if needs_one {
             None
@@ -171,8 +171,7 @@ impl Source {
         Ok((acquired.count > 0).then_some(acquired))
     }
 
-    /// Returns leases, by position and token, without counting an attempt. A receive stops only after the
-    /// message that crosses its byte limit, and a client refuses a response that is too large.
+    /// Releases leases, given by position and token, without counting an attempt. A receive includes the message that crosses its byte limit, but a client rejects an oversized response.
     async fn release(&self, service: &Service, leases: impl Iterator<Item = (u64, u64)>) {
         let range = |(first_position, first_token)| Range {
             first_position,
@@ -194,7 +193,7 @@ impl Source {
         }
     }
 
-    /// Settles what is still held, and fails if anything was not.
+    /// Settles the records that are still leased, and fails if any was not.
     pub(super) async fn acknowledge(
         &self,
         service: &Service,
@@ -203,7 +202,7 @@ impl Source {
     ) -> Result<(), Fault> {
         let mut ranges = BTreeMap::new();
         let mut is_stale = false;
-        // Overlapping ranges would repeat the work.
+        // Bound the work, which overlapping ranges would repeat.
         let mut visits_left = 2 * leases.len();
         for (first, last, types) in acks {
             let count = last
@@ -219,7 +218,7 @@ impl Source {
             visits_left = visits_left.checked_sub(held).ok_or(Code::InvalidRequest)?;
             is_stale |= held + gaps < count;
             for (offset, (first_token, _)) in leases.range(first..=last) {
-                // Quorate's own release counts no attempt, and a delay of 0 would mean the backoff.
+                // Kafka's release maps to a retry, since Quorate's release counts no attempt. A delay of 0 would mean the backoff.
                 let (outcome, delay_ms, reason) =
                     match types[(offset - first) as usize % types.len()] {
                         GAP | ACCEPT => (Outcome::Ack, 0, ""),

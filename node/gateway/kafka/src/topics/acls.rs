@@ -41,7 +41,7 @@ pub(crate) async fn delete(_: &Caller, request: DeleteAclsRequest) -> DeleteAcls
     })
 }
 
-/// `kafka-configs` asks for them when it lists SCRAM credentials.
+/// Returns no quotas. `kafka-configs` requests them when it lists SCRAM credentials.
 pub(crate) async fn describe_quotas(
     _: &Caller,
     _: DescribeClientQuotasRequest,

@@ -1,4 +1,4 @@
-//! Creates and deletes topics, and adds partitions. The home's leader answers.
+//! Creates and deletes topics, and adds partitions. The home shard's leader serves these requests.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -34,7 +34,7 @@ use crate::wire::{text, topic_name};
 
 const PLACEMENT: &str = "replicas cannot be assigned by hand: Quorate places its shards itself";
 
-/// The caller may create the topic, but not as it has asked.
+/// Errors that mean that the caller may create the topic, but not with the requested settings.
 const REFUSALS: [Code; 5] = [
     Code::InvalidConfig,
     Code::InvalidPartitions,
@@ -43,9 +43,9 @@ const REFUSALS: [Code; 5] = [
     Code::PolicyViolation,
 ];
 
-/// The topics of one request that are created or deleted at once.
+/// How many topics of one request are created or deleted concurrently.
 const AT_ONCE: usize = 32;
-/// A request waits no longer for its changes to reach all partitions.
+/// Maximum time that a request waits for its changes to reach all partitions.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 fn deadline(timeout_ms: i32) -> Instant {
@@ -197,7 +197,7 @@ fn count(given: i32) -> Result<u32, Fault> {
     })
 }
 
-/// Gives the namespace enough partitions, in the shards that it has. A Kafka client never creates a shard.
+/// Grows the namespace to enough partitions within its existing shards. A Kafka client never creates a shard.
 async fn widen(caller: &Caller, context: &Context, partitions: u32) -> Result<(), Fault> {
     let have = caller.service().partition_shards(context).await?;
     if have.len() >= partitions as usize {
@@ -212,7 +212,7 @@ async fn widen(caller: &Caller, context: &Context, partitions: u32) -> Result<()
         );
         if fault.code == Code::TopicAuthorizationFailed { Fault::new(Code::PolicyViolation, advice) } else { fault }
     })?;
-    // Shard 0 has added them, and a home in another shard learns of that a little later.
+    // Shard 0 has added the partitions, but a home in another shard learns of them a little later.
     let deadline = Instant::now() + CALL_TIMEOUT;
     while caller.service().partition_shards(context).await?.len() < partitions as usize {
         if Instant::now() >= deadline {

@@ -169,7 +169,7 @@ pub(crate) async fn describe(
         });
         configs.shrink_to_fit();
         if caller.version == 0 {
-            // In its place, this version says whether the value is the default.
+            // In version 0, this field instead says whether the value is the default.
             configs.iter_mut().for_each(|it| {
                 it.config_source = (it.config_source == settings::source(false)).into()
             });

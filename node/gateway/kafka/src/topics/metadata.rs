@@ -1,4 +1,4 @@
-//! Tells clients where topics and coordinators are. Any node answers.
+//! Tells clients where topics and coordinators are. Any node serves these requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,9 +28,9 @@ use crate::log::LEADER_EPOCH;
 use crate::operations;
 use crate::wire::{text, topic_name};
 
-/// One request creates no more topics. Clients ask again for the others.
+/// Maximum topics that one request auto-creates. Clients ask again for the others.
 const CREATED_MAX: usize = 16;
-/// Failed attempts count too.
+/// The steps charged for each attempt to create a topic, even a failed one.
 const CREATION_STEPS: usize = 32;
 
 fn cluster_id(caller: &Caller) -> StrBytes {
@@ -44,7 +44,7 @@ fn cluster_id(caller: &Caller) -> StrBytes {
         .into()
 }
 
-/// Any node forwards administrative requests, so this only saves a hop.
+/// The broker reported as controller. Any node forwards administrative requests, so this only saves a hop.
 fn controller(caller: &Caller, view: &View) -> BrokerId {
     let me = || broker_id(caller.service().member_id().map_or(0, |it| it.node_id));
     view.leader(caller.home_shard())

@@ -22,8 +22,7 @@ use crate::fault::Fault;
 
 const KNOWN_MAX: usize = 200_000;
 
-/// What the homes said last, by namespace and by the hash in a topic's id. With it, clients still find the
-/// leaders of other shards while a home is down.
+/// The last topic metadata from the home shards, by namespace and by the hash in a topic's id. It lets clients find the leaders of other shards while a home shard is down.
 #[derive(Default)]
 pub(crate) struct Known(Mutex<BTreeMap<(String, u64), Topic>>);
 
@@ -47,13 +46,13 @@ impl Topic {
         }
     }
 
-    /// A queue that is created again gets another.
+    /// The topic id. A recreated queue gets a new one.
     pub(crate) fn id(&self) -> Uuid {
         Uuid::from_u64_pair(self.origin, hash(&self.name))
     }
 }
 
-/// On the home: the topics that have these names, or all.
+/// Lists the named topics, or all of them. Runs on the home shard.
 pub(crate) async fn list(
     service: &Service,
     context: &Context,
@@ -75,7 +74,7 @@ pub(crate) async fn list(
         .collect())
 }
 
-/// On any node: the same, and whether that is current. The caller may not see each of them.
+/// Like [`list`], but runs on any node and also returns whether the list is current. It is not filtered by the caller's permissions.
 pub(crate) async fn find(caller: &Caller, names: Option<Vec<String>>) -> (Vec<Topic>, bool) {
     let listed = cluster::list(caller, names.clone()).await;
     let namespace = &caller.login.namespace;
@@ -89,7 +88,7 @@ pub(crate) async fn find(caller: &Caller, names: Option<Vec<String>>) -> (Vec<To
     };
     let (topics, is_current) = listed.unwrap_or_default();
     if !is_current {
-        // A follower may lack a new topic that this node has heard of.
+        // A follower may lack a new topic that this node has cached.
         let remembered = keys.iter().filter_map(|key| known.get(key).cloned());
         let all = BTreeMap::from_iter(
             topics
@@ -111,7 +110,7 @@ pub(crate) async fn find(caller: &Caller, names: Option<Vec<String>>) -> (Vec<To
     (topics, true)
 }
 
-/// The names for some topic ids. A topic of such a name may have been deleted since.
+/// Resolves topic ids to names. The named topics may have been deleted since.
 pub(crate) async fn names_of(caller: &Caller, ids: &[Uuid]) -> BTreeMap<Uuid, String> {
     let found = known_names(caller, ids.iter().copied());
     if ids.iter().all(|id| found.contains_key(id)) {
@@ -125,7 +124,7 @@ pub(crate) async fn names_of(caller: &Caller, ids: &[Uuid]) -> BTreeMap<Uuid, St
         .collect()
 }
 
-/// The same for ids with one of their partitions. It reads this node's replicas, so the home may be down.
+/// Like [`names_of`], for ids that each come with a partition. It reads this node's replicas, so it works while the home shard is down.
 pub(crate) async fn names_in_replicas(
     caller: &Caller,
     ids: Vec<(Uuid, i32)>,
@@ -143,7 +142,7 @@ pub(crate) async fn names_in_replicas(
         let topics = list(caller.service(), &context, None)
             .await
             .unwrap_or_default();
-        // If this was too much, the next step fails.
+        // If this exceeds the request's budget, the next step fails.
         drop(caller.spend(topics.len() / 4).await);
         let mut known = caller.gateway.topics.0.lock();
         for topic in topics {

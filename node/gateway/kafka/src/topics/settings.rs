@@ -9,10 +9,10 @@ use crate::fault::Fault;
 /// The values that a setting takes.
 #[derive(Clone, Copy)]
 pub(crate) enum Values {
-    /// A number from the first to the second.
+    /// An integer within these inclusive bounds.
     Long(i64, i64),
     OneOf(&'static [&'static str]),
-    /// Some of these, separated by commas.
+    /// A comma-separated subset of these values.
     SomeOf(&'static [&'static str]),
     Any,
 }
@@ -51,7 +51,7 @@ pub(crate) const TOPIC: Table = &[
         "producer",
         OneOf(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]),
     ),
-    // The rest is about Kafka's files and replication, and has no effect here.
+    // The remaining settings concern Kafka's files and replication, and have no effect here.
     ("compression.gzip.level", "-1", Long(-1, 9)),
     ("compression.lz4.level", "9", Long(1, 17)),
     ("compression.zstd.level", "3", Long(-131_072, 22)),
@@ -101,13 +101,13 @@ pub(crate) const GROUP: Table = &[
     ),
 ];
 
-/// Kafka's number for where a topic's setting comes from.
+/// Kafka's code for the source of a topic's setting.
 pub(crate) fn source(is_set: bool) -> i8 {
     if is_set { 1 } else { 5 }
 }
 
 impl Values {
-    /// Kafka's number for its type.
+    /// Kafka's code for the setting's type.
     pub(crate) fn type_code(self) -> i8 {
         match self {
             OneOf(["true" | "false", ..]) => 1,
@@ -118,7 +118,7 @@ impl Values {
     }
 }
 
-/// The settings that were given, with the defaults for the others.
+/// Explicit settings, with defaults for the rest.
 #[derive(Clone, Copy)]
 pub(crate) struct Configs<'a> {
     table: Table,
@@ -156,7 +156,7 @@ impl<'a> Configs<'a> {
         self.text(name).trim().parse().unwrap_or(0)
     }
 
-    /// A limit on timestamps. Kafka 3 has an older setting for both directions.
+    /// Reads a timestamp limit, falling back to Kafka 3's older setting for both directions.
     pub(crate) fn time_limit(self, name: &str) -> i64 {
         match self.number(name) {
             i64::MAX => self.number("message.timestamp.difference.max.ms"),
@@ -174,7 +174,7 @@ impl<'a> Configs<'a> {
         self.given("message.timestamp.type") == Some("LogAppendTime")
     }
 
-    /// Each name with its value, and whether that was given.
+    /// Each setting's name and value, and whether it was set explicitly.
     pub(crate) fn all(self) -> impl Iterator<Item = (&'static str, &'a str, bool)> {
         self.table.iter().map(move |(name, default, _)| {
             (
@@ -185,7 +185,7 @@ impl<'a> Configs<'a> {
         })
     }
 
-    /// Refuses unknown names and values.
+    /// Rejects unknown names and invalid values.
     pub(crate) fn check(self) -> Result<(), Fault> {
         for LogConfig { name, value } in self.given {
             let problem = match self.table.iter().find(|it| it.0 == name).map(|it| it.2) {
@@ -224,7 +224,7 @@ impl<'a> Configs<'a> {
     }
 }
 
-/// The settings of a log queue with this configuration and so many replicas.
+/// Converts a topic's configuration to log queue settings, and validates it against the replica count.
 pub(crate) fn resolve(mut given: Vec<LogConfig>, replicas: usize) -> Result<LogSettings, Fault> {
     given.reverse();
     given.sort_by(|one, other| one.name.cmp(&other.name));

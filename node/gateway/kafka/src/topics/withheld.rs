@@ -1,5 +1,4 @@
-//! The topics that are not created automatically for a while. A refusal is stored in the namespace, or in
-//! memory if that fails.
+//! Tracks topics that temporarily must not be auto-created. A refused creation is stored in the namespace, or in memory if that fails.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,14 +15,14 @@ use crate::ledger;
 
 const DELETED_MS: u64 = 3000;
 const REFUSED_MS: u64 = 600_000;
-/// For each namespace.
+/// Maximum withheld topics in memory per namespace.
 const TOPICS_MAX: usize = 4096;
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Why {
-    /// Clients that still use it ask for it at once.
+    /// The topic was deleted, and clients that still use it would immediately recreate it.
     Deleted,
-    /// Its creator would go on with a topic that has other settings, and may delete its records.
+    /// Its creation was refused. Its creator would otherwise continue with a topic that has different settings and may delete its records.
     Refused,
 }
 
@@ -38,10 +37,10 @@ impl Why {
     }
 }
 
-/// By the hash of the name.
+/// Expiry time and reason, by the hash of the topic's name.
 type Topics = BTreeMap<u64, (Instant, Why)>;
 
-/// By namespace.
+/// The withheld topics in memory, by namespace.
 #[derive(Default)]
 pub(crate) struct Withheld(Mutex<BTreeMap<String, Topics>>);
 
@@ -108,7 +107,7 @@ pub(super) async fn refuse(caller: &Caller, topic: &str) {
         .add(&caller.login.namespace, topic, Why::Refused);
 }
 
-/// The topic has been created after all.
+/// Clears a stored refusal once the topic has been created.
 pub(super) async fn forget_refusal(caller: &Caller, context: &Context, topic: &str) {
     if let Ok(Some(entry)) = caller.service().ledger_entry(context, &key(topic)) {
         write(

@@ -28,7 +28,7 @@ use crate::wire::topic_name;
 use crate::{cluster, ledger};
 
 pub(super) const LOOK: &[Permission] = &[Permission::Publish, Permission::Peek, Permission::Manage];
-/// The producers of a partition that are listed.
+/// Maximum producers listed per partition.
 const PRODUCERS_MAX: usize = 4 * REQUEST_PARTITIONS_MAX;
 
 pub(crate) async fn describe(
@@ -89,7 +89,7 @@ pub(crate) async fn list(
 ) -> ListTransactionsResponse {
     let service = caller.service();
     let mut transaction_states = Vec::new();
-    // Clients ask every node, and join the answers.
+    // Clients query every node and merge the responses.
     if service.other_leader(caller.home_shard()).await.is_some() {
         return ListTransactionsResponse::default();
     }
@@ -205,7 +205,7 @@ pub(crate) async fn describe_producers(
     build!(DescribeProducersResponse { topics })
 }
 
-/// Unlike Kafka, it aborts the whole transaction. Whoever may manage one of its topics may do this.
+/// Handles WriteTxnMarkers. Unlike Kafka, it aborts the whole transaction. Requires the manage permission on one of its topics.
 pub(crate) async fn abort(
     caller: &Caller,
     request: WriteTxnMarkersRequest,

@@ -1,4 +1,4 @@
-//! Aborts transactions that have timed out, and completes decided ones that nobody else did.
+//! Aborts transactions that have timed out, and completes decided ones that no request completed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,13 +16,13 @@ use crate::ledger;
 const INTERVAL: Duration = Duration::from_millis(500);
 const AT_ONCE: usize = 64;
 
-/// When to look at a transactional id, by namespace. It may be too early, but never too late.
+/// When to check each transactional id, keyed by namespace and id. A deadline may be early, but never late.
 #[derive(Default)]
 pub(crate) struct Deadlines(Mutex<BTreeMap<(String, String), Instant>>);
 
 impl Deadlines {
     pub(super) fn add(&self, key: (String, String), in_ms: u64) {
-        // The request that has decided it usually completes it before this.
+        // Wait at least `INTERVAL`, since the deciding request usually completes the transaction by then.
         let at = Instant::now() + Duration::from_millis(in_ms).max(INTERVAL);
         self.0
             .lock()
@@ -53,7 +53,7 @@ pub(crate) async fn keep_deadlines(gateway: Arc<Shared>) {
                 .map(|(key, _)| key),
         );
         if !due.is_empty() {
-            // A task, so that one that waits for a shard delays no later deadline.
+            // Spawn a task, so that a transaction waiting for a shard does not delay later deadlines.
             let own = Arc::clone(&gateway);
             gateway.spawn(
                 futures::stream::iter(due)
@@ -63,7 +63,7 @@ pub(crate) async fn keep_deadlines(gateway: Arc<Shared>) {
     }
 }
 
-/// Finds the unfinished transactions of a shard that this node has come to lead.
+/// Finds the unfinished transactions of a shard whose leader this node has just become.
 async fn search(gateway: &Shared, shard: u32) -> Result<(), Fault> {
     let service = &gateway.service;
     let prefix = ledger::prefix(KIND);

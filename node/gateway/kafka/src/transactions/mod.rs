@@ -1,8 +1,6 @@
-//! The coordinator of transactions, on the leader of their namespace's home (guarantee P15).
+//! The transaction coordinator, which runs on the leader of the namespace's home shard (guarantee P15).
 //!
-//! Each transactional id has a state in the ledger, which every request reads and conditionally writes. One
-//! write decides a transaction. Whoever finds a decision completes it, so that needs no lock, and a new
-//! leader only has to find the deadlines.
+//! Each transactional id has a state in the ledger, which every request reads and conditionally writes. A single write decides a transaction. Any request that finds a decision completes it, so no lock is needed, and a new leader only has to rebuild the deadlines.
 
 pub(crate) mod admin;
 mod deadlines;
@@ -61,7 +59,7 @@ enum Phase {
     CompleteAbort = 5,
 }
 
-/// Tags are frozen.
+/// The stored state of a transactional id. Tags are frozen.
 #[derive(Clone, prost::Message)]
 struct State {
     #[prost(string, tag = "1")]
@@ -70,7 +68,7 @@ struct State {
     producer: i64,
     #[prost(int32, tag = "3")]
     epoch: i32,
-    /// The producer of this epoch was not replaced, and may ask for the current one.
+    /// An epoch whose producer was not replaced by another, and may ask for the current epoch.
     #[prost(int32, optional, tag = "4")]
     former_epoch: Option<i32>,
     #[prost(int32, tag = "5")]
@@ -87,7 +85,7 @@ struct State {
     partitions: Vec<Partition>,
     #[prost(string, repeated, tag = "10")]
     groups: Vec<String>,
-    /// How often the home had lost data when this was stored.
+    /// The home shard's data loss epoch when this state was stored.
     #[prost(uint64, tag = "11")]
     data_loss_epoch: u64,
     /// The last recovery of each shard of `partitions`, when the transaction first used it.
@@ -104,7 +102,7 @@ struct Partition {
 }
 
 impl State {
-    /// When the coordinator has to act on it.
+    /// When the coordinator must next act on the transaction.
     fn due_ms(&self, data_loss_epoch: u64) -> Option<u64> {
         match self.phase() {
             Phase::Ongoing if self.data_loss_epoch == data_loss_epoch => {
@@ -116,7 +114,7 @@ impl State {
     }
 }
 
-/// A transactional id, as one request has read it.
+/// A transactional id's state, as read by one request.
 struct Transaction {
     gateway: Arc<Shared>,
     context: Context,
@@ -126,17 +124,17 @@ struct Transaction {
 }
 
 impl Transaction {
-    /// Reads it linearizably, and aborts or completes what is due.
+    /// Reads the state linearizably, then aborts or completes the transaction if that is due.
     async fn load(gateway: &Arc<Shared>, context: Context, id: &str) -> Result<Self, Fault> {
         let mut own = Self::read(gateway, context, id).await?;
         let is_late = own
             .state
             .due_ms(own.data_loss_epoch)
             .is_some_and(|due| due <= own.now_ms());
-        // After a data loss, its producer may be in a transaction of which records or partitions are missing.
+        // After a data loss, the producer may be in a transaction that is missing records or partitions.
         let is_lost = own.exists() && own.state.data_loss_epoch != own.data_loss_epoch;
         if is_lost {
-            // The next epochs may have been given out. After the last one, the id gets a new producer.
+            // Later epochs may already have been issued, so jump to the last one, after which the id gets a new producer.
             own.fence_with(i16::MAX.into(), false).await?;
         } else if own.state.phase() == Phase::Ongoing && (is_late || own.may_lack_records()) {
             own.fence(true).await?;
@@ -184,7 +182,7 @@ impl Transaction {
         self.state.data_loss_epoch = self.data_loss_epoch;
         let due_ms = self.state.due_ms(self.data_loss_epoch);
         let key = (self.context.namespace().to_owned(), self.state.id.clone());
-        // Before the write, whose outcome may stay unknown.
+        // Set the deadline before the write, whose outcome may remain unknown.
         due_ms.inspect(|due_ms| {
             self.gateway
                 .deadlines
@@ -246,7 +244,7 @@ impl Transaction {
         .await
     }
 
-    /// Carries a decision to the partitions and the groups, if there is one.
+    /// Applies the decision, if there is one, to the partitions and groups.
     async fn complete(&mut self) -> Result<(), Fault> {
         let (marker, phase) = match self.state.phase() {
             Phase::PrepareCommit => (Marker::Commit, Phase::CompleteCommit),

@@ -18,7 +18,7 @@ use crate::ledger;
 const LISTED_MAX: usize = 1000;
 const TOPICS_MAX: usize = 10;
 
-/// The oldest that the caller may see, and whether there are more.
+/// Lists the oldest open transactions that the caller may see, and whether there are more.
 pub(crate) async fn list(
     gateway: Arc<Shared>,
     context: Context,
@@ -55,7 +55,7 @@ pub(crate) async fn list(
     Ok((oldest.into_iter().map(|(_, open)| open).collect(), has_more))
 }
 
-/// Returns whether the id had an undecided transaction. The service has checked the permission.
+/// Aborts the id's undecided transaction, and returns whether it had one. The service has already checked the permission.
 pub(crate) async fn abort(
     gateway: Arc<Shared>,
     context: Context,
@@ -68,7 +68,7 @@ pub(crate) async fn abort(
         return Ok(false);
     }
     own.fence(true).await.or(Err(CommandError::Unknown))?;
-    // It is durable. If a partition is down, its deadline completes it.
+    // The decision is durable. If a partition is down, the deadline task completes it.
     drop(own.complete().await);
     Ok(true)
 }

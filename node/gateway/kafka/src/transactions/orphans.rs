@@ -21,14 +21,14 @@ use crate::gateway::Shared;
 use crate::{cluster, ledger};
 
 const INTERVAL: Duration = Duration::from_secs(5);
-/// A shard is searched again after this multiple of the last search's duration, within these bounds.
+/// A shard is scanned again after this multiple of the last scan's duration, within the bounds below.
 const PAUSE_FACTOR: u32 = 100;
 const PAUSE_MIN: Duration = Duration::from_secs(10);
 const PAUSE_MAX: Duration = Duration::from_secs(300);
 const REPORTS_PER_CALL: usize = 256;
 const PRODUCERS_MAX: usize = 1 << 20;
 
-/// The report of a producer's open transaction. `wish` is `Abort` to end it even if it is still in use.
+/// Builds the report of a producer's open transaction. Pass `Marker::Abort` to end it even if it is still in use.
 pub(super) fn report(
     context: &Context,
     topic: &str,
@@ -108,7 +108,7 @@ async fn search_namespace(gateway: &Arc<Shared>, partitions: &[String]) -> Resul
     }
 }
 
-/// On the coordinator: ends the reported transactions, except those that may go on.
+/// Runs on the coordinator, and ends the reported transactions that are no longer ongoing or are to be aborted.
 pub(crate) async fn resolve(
     gateway: &Arc<Shared>,
     context: Context,
@@ -143,7 +143,7 @@ pub(crate) async fn resolve(
 
 async fn decide(mut own: Transaction, report: &Mark) -> Result<Option<Marker>, Fault> {
     if !own.exists() {
-        // It has changed while it was read.
+        // The state changed while it was being read.
         return Err(Code::ConcurrentTransactions.into());
     }
     if own.state.serial != report.serial || own.state.producer.cast_unsigned() != report.producer {
@@ -152,7 +152,7 @@ async fn decide(mut own: Transaction, report: &Mark) -> Result<Option<Marker>, F
     Ok(match own.state.phase() {
         Phase::Ongoing if report.marker() == Marker::Abort => {
             own.fence(true).await?;
-            // If another partition is down, the deadline completes it.
+            // If another partition is down, the deadline task completes the abort.
             drop(own.complete().await);
             Some(Marker::Abort)
         }
@@ -162,7 +162,7 @@ async fn decide(mut own: Transaction, report: &Mark) -> Result<Option<Marker>, F
     })
 }
 
-/// The transactional ids with these hashes. It reads only the first part of each state, so it misses none.
+/// Finds the transactional ids with these owner hashes. It reads only the first part of each state, so concurrent writes cannot hide one.
 async fn ids_of(
     gateway: &Shared,
     context: &Context,

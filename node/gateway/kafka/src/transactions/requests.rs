@@ -42,7 +42,7 @@ pub(crate) fn permit(context: &Context, any_of: &[Permission], id: &str) -> Resu
     )
 }
 
-/// `PRODUCER_FENCED` exists from a version on, which differs by request.
+/// Maps errors for the client. `PRODUCER_FENCED` exists only from version `fenced_from`, which differs by request.
 fn told(caller: &Caller, fenced_from: i16) -> impl Fn(Fault) -> Fault {
     let is_old = caller.version < fenced_from;
     move |fault| match fault.code {
@@ -65,7 +65,7 @@ impl Transaction {
                 Err(Code::InvalidProducerIdMapping.into())
             }
             epoch if epoch == self.state.epoch => Ok(()),
-            // It has timed out. With this code the Java client aborts, and asks for the new epoch.
+            // The transaction timed out. This code makes the Java client abort and ask for the new epoch.
             epoch if Some(epoch) == self.state.former_epoch => {
                 Err(Code::InvalidProducerEpoch.into())
             }
@@ -83,7 +83,7 @@ impl Transaction {
         );
         let state = &mut self.state;
         if state.phase() != Phase::Ongoing {
-            // By the clock, so that it also grows across a restore.
+            // Derive the serial from the clock, so that it also increases across a restore.
             state.serial = (state.serial + 1).max(now_ms * 1000);
             state.started_at_ms = now_ms;
             state.set_phase(Phase::Ongoing);
@@ -116,10 +116,10 @@ impl Transaction {
     }
 }
 
-/// It keeps producer ids exact in JavaScript.
+/// Bounds a shard's first producer id, so that ids stay exact in JavaScript.
 const FIRST_PRODUCER_MAX: u64 = 1 << 50;
 
-/// The versions of a namespace's KV never repeat, also after a restore. Deleting an absent key takes one.
+/// Allocates a producer id from a KV version, which never repeats in a namespace, even after a restore. Deleting an absent key consumes one.
 async fn new_producer(caller: &Caller, context: &Context) -> Result<i64, Fault> {
     let puts = vec![Put {
         key: ledger::prefix("producer"),
@@ -190,7 +190,7 @@ async fn init(
         return Err(Code::InvalidTransactionTimeout.into());
     }
     let mut own = load(caller, id).await?;
-    // A producer that names its epoch wants to go on after an error, and must not replace a newer one.
+    // A producer that sends its epoch is resuming after an error, and must not replace a newer producer.
     let claimed =
         (request.producer_id.0 >= 0 && own.exists()).then_some(i32::from(request.producer_epoch));
     let is_repeat = claimed.is_some() && claimed == own.state.former_epoch;
@@ -214,7 +214,7 @@ async fn init(
             own.save().await?;
         }
     }
-    // The last epoch is kept for fencing.
+    // The last epoch is reserved for fencing.
     if !own.exists() || own.state.epoch >= i32::from(i16::MAX) - 1 {
         own.state.producer = new_producer(caller, &own.context).await?;
         own.state.epoch = 0;
@@ -298,7 +298,7 @@ fn check_partition(
         .ok()
         .filter(|it| *it < log.partitions)
         .ok_or(Code::UnknownTopicOrPartition)?;
-    // An open transaction would hold up the workers of an ordinary queue.
+    // Reject ordinary queues, whose workers an open transaction would block.
     log.settings
         .map(|_| Partition {
             topic: topic.into(),
@@ -324,7 +324,7 @@ pub(crate) async fn add_offsets(
     })
 }
 
-/// `serial` keeps a second attempt within the transaction of the first.
+/// Stores a transaction's offsets. `serial` keeps a retry within the same transaction as the first attempt.
 async fn store_offsets(
     caller: &Caller,
     request: &TxnOffsetCommitRequest,
@@ -382,7 +382,7 @@ pub(crate) async fn commit_offsets(
 ) -> TxnOffsetCommitResponse {
     let mut serial = None;
     let mut stored = store_offsets(caller, &request, &mut serial).await;
-    // librdkafka adds partitions at the same time, and would wait 500 ms before it tries again.
+    // Retry here, since librdkafka adds partitions concurrently and would wait 500 ms before its own retry.
     if stored.as_ref().is_err_and(Fault::is_conflict) {
         stored = store_offsets(caller, &request, &mut serial).await;
     }
@@ -423,7 +423,7 @@ pub(crate) async fn end(caller: &Caller, request: EndTxnRequest) -> EndTxnRespon
                     Phase::PrepareAbort
                 });
                 own.save().await?;
-                // It is durable. If a partition is down, a later request or the deadline completes it.
+                // The decision is durable. If a partition is down, a later request or the deadline task completes it.
                 drop(own.complete().await);
                 Ok(())
             }

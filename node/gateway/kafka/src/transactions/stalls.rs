@@ -40,7 +40,7 @@ pub(super) fn announce(caller: &Caller, id: &str) {
     });
 }
 
-/// The offsets have arrived, or the transaction ends without them.
+/// Cancels the deadline, because the offsets have arrived or the transaction is ending without them.
 pub(super) fn cancel(caller: &Caller, id: &str) {
     caller
         .gateway
@@ -57,7 +57,7 @@ pub(crate) async fn overdue(announcement: &mut Option<Announcement>) -> Option<(
 }
 
 impl Announcement {
-    /// Returns false if it was cancelled, or replaced by a later one.
+    /// Removes the entry. Returns false if it was cancelled or replaced by a later one.
     fn remove(&self) -> bool {
         let mut all = self.gateway.announced.0.lock();
         all.get(&self.key) == Some(&self.deadline) && all.remove(&self.key).is_some()

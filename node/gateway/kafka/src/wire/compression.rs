@@ -8,10 +8,10 @@ use kafka_protocol::ResponseError as Code;
 use super::reader::Reader;
 use crate::fault::Fault;
 
-/// Java's snappy framing starts with this, and two version numbers.
+/// Java's snappy framing starts with this magic, followed by two version numbers.
 const XERIAL: &[u8] = b"\x82SNAPPY\0";
 const GZIP_STEP_BYTES: usize = 32 << 10;
-/// What a gzip stream may have beyond twice its output.
+/// How many bytes a gzip stream may have beyond twice its output.
 const GZIP_PADDING_BYTES: usize = 256 << 10;
 
 pub(super) fn decompress(
@@ -62,7 +62,7 @@ fn gzip(bytes: &[u8], bytes_max: usize, out: &mut Vec<u8>) -> io::Result<usize> 
     Ok(out.len())
 }
 
-/// Returns the length, or stops with one above `bytes_max`.
+/// Returns the decompressed length, or stops early with a length above `bytes_max`.
 fn snappy(bytes: &[u8], bytes_max: usize, out: &mut Vec<u8>) -> io::Result<usize> {
     let framed = bytes.strip_prefix(XERIAL).and_then(|rest| rest.get(8..));
     let mut rest = Reader(framed.unwrap_or(bytes));

@@ -15,19 +15,19 @@ use super::{
 use crate::fault::Fault;
 use crate::limits::{BATCH_BYTES_MAX, HEADERS_MAX, KEY_BYTES_MAX};
 
-/// Where the producer id is in a batch's header.
+/// The offset of the producer id in a batch's header.
 const PRODUCER_AT: usize = 43;
 
 /// A batch that is ready to be appended.
 #[derive(Debug, Default)]
 pub struct Batch {
-    /// Without namespace and queue.
+    /// The append command, without its namespace and queue.
     pub append: Append,
     /// Its earliest and latest timestamps.
     pub times: (i64, i64),
-    /// The records without a key.
+    /// The indexes of the records without a key.
     pub keyless: Vec<i32>,
-    /// Some record has the header that holds AMQP properties.
+    /// Whether any record has the header that holds AMQP properties.
     pub has_amqp_properties: bool,
 }
 
@@ -42,8 +42,7 @@ fn invalid(problem: impl Into<String>) -> Fault {
     Fault::new(Code::InvalidRecord, problem)
 }
 
-/// Converts one batch. Its decompressed size is taken from `budget`, also if it is refused. Without
-/// `keeps_times`, its records get the time at which they are stored.
+/// Converts one batch. Its decompressed size is deducted from `budget`, even if it is rejected. Without `keeps_times`, its records get the time at which they are stored.
 ///
 /// # Errors
 /// The batch is malformed, damaged or too large.
@@ -57,7 +56,7 @@ pub fn batch(bytes: &[u8], keeps_times: bool, budget: &mut usize) -> Result<Batc
         times: (i64::MAX, i64::MIN),
         ..Batch::default()
     };
-    // The timestamps take more space here, since they are not relative.
+    // Stored timestamps take more space, since they are absolute.
     let mut rest = Reader(&records);
     let mut out = Vec::with_capacity(records.len() + 8 * head.count);
     for nth in 0..head.count {

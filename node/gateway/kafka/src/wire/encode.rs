@@ -16,9 +16,9 @@ pub struct Record<'a> {
     pub key: Option<&'a [u8]>,
     /// Its value.
     pub value: Option<&'a [u8]>,
-    /// Names and values.
+    /// Header names and values.
     pub headers: Vec<(&'a [u8], Option<&'a [u8]>)>,
-    /// Absent unless a Kafka client has set it.
+    /// The timestamp, which is absent unless a Kafka client set it.
     pub time_ms: Option<i64>,
 }
 
@@ -91,7 +91,7 @@ pub fn messages(stretch: &Stretch) -> impl Iterator<Item = (u64, &[u8])> {
 #[derive(Default)]
 pub struct Writer {
     out: Vec<u8>,
-    /// The topic's timestamps are those of the broker.
+    /// Whether the topic uses broker timestamps.
     has_append_times: bool,
     open: Option<Open>,
     /// The offset after the last record.
@@ -108,7 +108,7 @@ struct Open {
 }
 
 impl Writer {
-    /// For about so many bytes of messages.
+    /// Creates a writer sized for about `bytes` of messages.
     pub fn new(bytes: usize, has_append_times: bool) -> Self {
         let capacity = if bytes == 0 {
             0
@@ -138,8 +138,7 @@ impl Writer {
         );
     }
 
-    /// Moves the reader to `next`, if the last record does not. It writes a commit marker, because many
-    /// clients do not follow an empty batch.
+    /// Advances the client to `next`, if the last record does not. It writes a commit marker, because many clients do not advance past an empty batch.
     pub fn skip_to(&mut self, from: u64, next: u64) {
         if next > self.next.max(from) {
             let marker = Record {
@@ -230,7 +229,7 @@ impl Writer {
         batch[CRC_AT..CHECKED_FROM].copy_from_slice(&crc.to_be_bytes());
     }
 
-    /// The batches.
+    /// Returns the encoded batches.
     pub fn finish(mut self) -> Bytes {
         self.close();
         self.out.into()

@@ -11,20 +11,20 @@ use super::reader::Reader;
 use crate::fault::Fault;
 use crate::limits::BATCH_BYTES_MAX;
 
-/// A message's offset, length and checksum come before its format. A record batch has it there too.
+/// The offset of the format byte, after a message's offset, length and checksum. It is the same in a record batch.
 const FORMAT_AT: usize = 16;
-/// The cost of each compressed message but a set's first. Its decoder may clear 4 MiB for one byte.
+/// The budget charged for each compressed message after a set's first, since a decoder may clear 4 MiB for one byte.
 const FURTHER_FRAME_BYTES: usize = 1 << 20;
 
-/// Whether these records have one of the two formats.
+/// Whether these records are in format 0 or 1.
 pub fn is_one(records: &[u8]) -> bool {
     matches!(records.get(FORMAT_AT), Some(0 | 1))
 }
 
-/// Converts a message set to a record batch. Its decompressed size is taken from `budget`.
+/// Converts a message set to a record batch. Its decompressed size is deducted from `budget`.
 ///
 /// # Errors
-/// It is malformed, damaged or too large.
+/// The set is malformed, damaged or too large.
 pub fn to_batch(set: &[u8], budget: &mut usize) -> Result<Bytes, Fault> {
     let allowed = BATCH_BYTES_MAX.min(*budget);
     let mut conversion = Conversion {
@@ -40,7 +40,7 @@ pub fn to_batch(set: &[u8], budget: &mut usize) -> Result<Bytes, Fault> {
 struct Conversion {
     writer: Writer,
     count: usize,
-    /// What may still be decompressed.
+    /// The bytes that may still be decompressed.
     left: usize,
 }
 
@@ -79,7 +79,7 @@ impl Conversion {
     }
 }
 
-/// A message and its codec. The value of a compressed one is another set.
+/// Reads a message and its codec. A compressed message's value is another set.
 fn read<'a>(set: &mut Reader<'a>) -> Option<(u16, Record<'a>)> {
     let blob = |from: &mut Reader<'a>| from.i32().and_then(|length| from.nullable(length.into()));
     let _offset = set.i64()?;
@@ -100,7 +100,7 @@ fn read<'a>(set: &mut Reader<'a>) -> Option<(u16, Record<'a>)> {
         .then_some((u16::from(attributes & 7), record))
 }
 
-/// Appends a stored message. As in Kafka, it loses its headers, and in format 0 its time.
+/// Appends a stored message. As in Kafka, it loses its headers, and in format 0 its timestamp.
 pub(crate) fn write(
     out: &mut Vec<u8>,
     format: u8,

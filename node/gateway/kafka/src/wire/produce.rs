@@ -1,5 +1,4 @@
-//! Parses a Produce request. The library would allocate by its counts, which in a request of this size could
-//! be gigabytes.
+//! Parses a Produce request. The library would allocate according to the request's counts, which at this request size could take gigabytes.
 
 use super::reader::Reader;
 use crate::limits::REQUEST_PARTITIONS_MAX;
@@ -7,9 +6,9 @@ use crate::limits::REQUEST_PARTITIONS_MAX;
 /// A Produce request of version 0 to 12.
 #[derive(Debug, Default)]
 pub struct Request<'a> {
-    /// Empty if it has none.
+    /// The transactional id, or empty if there is none.
     pub transactional_id: &'a str,
-    /// 0: it gets no response.
+    /// The `acks` setting. With 0, the request gets no response.
     pub acks: i16,
     /// Each topic with its partitions and their batches.
     pub topics: Vec<(&'a str, Batches<'a>)>,
@@ -24,7 +23,7 @@ struct Fields<'a> {
 }
 
 impl<'a> Fields<'a> {
-    /// -1 for null.
+    /// Reads a length, which is -1 for null.
     fn length(&mut self, is_short: bool) -> Option<i64> {
         match (self.is_flexible, is_short) {
             (true, _) => Some(i64::from(u32::try_from(self.rest.varint()?).ok()?) - 1),
@@ -53,7 +52,7 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// The request, without its header. `None` if it is malformed or has too many partitions.
+/// Parses a request body. `None` if it is malformed or has too many partitions.
 pub fn request(body: &[u8], version: i16) -> Option<Request<'_>> {
     let mut from = Fields {
         rest: Reader(body),

@@ -40,7 +40,7 @@ impl<'a> Reader<'a> {
             .map(|value| (value >> 1).cast_signed() ^ -(value & 1).cast_signed())
     }
 
-    /// So many bytes, or null for -1.
+    /// Reads `length` bytes, or null if `length` is -1.
     pub(crate) fn nullable(&mut self, length: i64) -> Option<Option<&'a [u8]>> {
         if length == -1 {
             Some(None)

@@ -56,7 +56,7 @@ fn batch_of(all: &[Vec<u8>]) -> Bytes {
     writer.finish()
 }
 
-/// The same batch with other records, length and checksum.
+/// Replaces a batch's records and codec, and updates its length and checksum.
 fn with_records(batch: &[u8], codec: u8, records: &[u8]) -> Vec<u8> {
     let mut batch = [&batch[..HEADER_BYTES], records].concat();
     let length = batch.len() as i32 - 12;

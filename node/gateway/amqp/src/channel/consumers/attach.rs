@@ -167,7 +167,7 @@ impl Consumers {
 
     /// Requeues everything that is unacknowledged.
     pub(crate) async fn close(&mut self) {
-        // Unless the whole connection ends, the client gets what is waiting before the channel's end.
+        // Unless the whole connection is closing, the client receives the buffered frames before the channel's close.
         let written = if self.shared.closing.is_cancelled() {
             self.shared.outbox.taken()
         } else {
@@ -259,7 +259,7 @@ impl Source {
         }
     }
 
-    /// If this fails, the session times out.
+    /// Detaches the session. If that fails, the session times out.
     async fn detach(self) {
         if self.is_dirty {
             self.session.set_credit(0);

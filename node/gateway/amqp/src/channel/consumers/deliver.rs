@@ -18,16 +18,16 @@ use crate::message::{Outbound, outbound};
 use crate::method;
 use crate::shared::Shared;
 
-/// Deliveries of one consumer before the next has its turn.
+/// Maximum deliveries to one consumer before the next gets a turn.
 const TURN: usize = 256;
-/// How often a consumer with deliveries looks for a change of its queue's policy.
+/// How often a consumer that holds deliveries checks whether its queue's policy has changed.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The method that carries a delivery.
 pub(super) enum Carrier {
-    /// With the consumer's tag.
+    /// `basic.deliver`, with the consumer tag.
     Deliver(ShortString),
-    /// With the count of further messages.
+    /// `basic.get-ok`, with the number of remaining messages.
     GetOk(u32),
 }
 
@@ -42,7 +42,7 @@ impl Consumers {
         !self.unwritten.is_empty() || !can_deliver && !self.is_empty()
     }
 
-    /// Ready once a consumer had something to send.
+    /// Sends pending deliveries. Ready once any consumer has sent something.
     pub(crate) fn poll_deliver(&mut self, cx: &mut Context<'_>) -> Poll<Result> {
         for _ in 0..self.sources.len() {
             let next = self
@@ -268,7 +268,7 @@ impl Consumers {
             }
             source.refresh_rules(&self.shared, now);
             source.session.extend_untaken();
-            // AMQP has no answer to a settle.
+            // AMQP cannot report a failed settle.
             drop(source.session.failures());
         }
         Ok(())
@@ -276,7 +276,7 @@ impl Consumers {
 }
 
 impl Source {
-    /// Asks in the background, since the answer may wait for an election.
+    /// Refreshes the rules in the background, since the response may be delayed by an election.
     pub(super) fn refresh_rules(&mut self, shared: &Shared, now: Instant) {
         let (asked, answer) = &mut self.refresh;
         if let Some(Ok(Some(queue))) = answer

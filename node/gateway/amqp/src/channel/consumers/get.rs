@@ -1,4 +1,4 @@
-//! `basic.get`: a passive session gets credit for one more message.
+//! `basic.get`, implemented by giving a passive session credit for one more message.
 
 use std::time::Duration;
 
@@ -14,17 +14,17 @@ use crate::channel::topology::waiting;
 use crate::declare::{Arguments, Consuming, Vhost};
 use crate::exception::{PRECONDITION_FAILED, Result};
 
-/// After this long without a delivery, the cluster is asked whether one is on its way.
+/// How long to wait for a delivery before asking the cluster whether one is in flight.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
-/// After so many checks the queue counts as empty.
+/// After this many checks the queue counts as empty.
 const CHECKS_MAX: usize = 200;
-/// After this long without a count of the whole queue, the partitions that answer are used.
+/// How long to wait for the whole queue's message count before using only the partitions that respond.
 const COUNT_WAIT: Duration = Duration::from_secs(2);
-/// After this long without an answer, the remaining partitions count as empty.
+/// How long to wait for the next partition to respond before treating the remaining ones as empty.
 const PARTITION_WAIT: Duration = Duration::from_secs(5);
 
 impl Consumers {
-    /// Sends `basic.get-ok`, and returns false if there is no message.
+    /// Sends `basic.get-ok`, or returns false if there is no message.
     pub(crate) async fn get(&mut self, name: &str, no_ack: bool) -> Result<bool> {
         let counted = timeout(COUNT_WAIT, self.shared.use_queue(name))
             .await
@@ -57,8 +57,7 @@ impl Consumers {
         self.get_from(&queue, None, further, no_ack).await
     }
 
-    /// Tries one partition at a time, since credit in all would lease a message in each. Unless the queue
-    /// was `counted`, one may be down, so they are tried in the order in which they answer.
+    /// Tries one partition at a time, since credit in all of them would lease a message in each. Unless the queue was `counted`, a partition may be down, so they are tried in the order in which they respond.
     async fn get_from_any(
         &mut self,
         name: &str,
@@ -79,7 +78,7 @@ impl Consumers {
                     .await?
             }
         };
-        // The random start starves no partition.
+        // Start at a random partition so that none starves.
         let client = self.shared.vhost.client.clone();
         let first = self.shared.random_below(partitions);
         let ask = move |partition| {
@@ -168,7 +167,7 @@ impl Source {
             if let Ok(next) = timeout(CHECK_INTERVAL, self.session.next()).await {
                 return Ok(next.transpose()?);
             }
-            // Another consumer was faster, or the message has to wait for its turn.
+            // Stop if another consumer took the message, or it is not deliverable yet.
             let all = vhost
                 .client_of(self.partition)
                 .subscriptions(&*self.queue)

@@ -1,7 +1,6 @@
 //! A channel's consumer sessions, and the deliveries that it holds.
 //!
-//! A session outlives its AMQP consumer while deliveries of it are unacknowledged. `basic.get` has passive
-//! sessions of its own. Deliveries are known by their tags, since positions repeat between partitions.
+//! A session outlives its AMQP consumer while any of its deliveries are unacknowledged. `basic.get` uses separate, passive sessions. Deliveries are identified by tag, since positions repeat across partitions.
 
 mod attach;
 mod deliver;
@@ -28,19 +27,19 @@ pub(super) struct Consumers {
     shared: Arc<Shared>,
     sources: BTreeMap<u64, Source>,
     last_source: u64,
-    /// The source after this one is served first.
+    /// The source served last, for round-robin delivery.
     served_last: u64,
     detaching: JoinSet<()>,
     /// The source of direct reply-to.
     replies: Option<u64>,
-    /// By delivery tag.
+    /// Unacknowledged deliveries, by delivery tag.
     unacked: BTreeMap<u64, Held>,
     last_tag: u64,
     /// Settled in the open transaction, by delivery tag.
     deferred: BTreeMap<u64, (Verdict, Held)>,
-    /// `no-ack` deliveries, each with the count of written bytes at which it is acknowledged.
+    /// `no-ack` deliveries, each with the outbox offset at which it is written and can be acknowledged.
     unwritten: VecDeque<(u64, Held)>,
-    /// For each new consumer, and for the whole channel; 0: no limit.
+    /// The prefetch for each new consumer, and for the whole channel. 0 means no limit.
     prefetch: u16,
     global_prefetch: u16,
 }
@@ -54,9 +53,9 @@ struct Source {
     name: String,
     state: State,
     rules: Consuming,
-    /// When the queue was last asked for them, and the answer to come.
+    /// When `rules` were last refreshed, and the refresh in flight.
     refresh: (Instant, Option<AbortOnDropHandle<Option<DeclaredQueue>>>),
-    /// The cluster drops its rejected messages.
+    /// Whether the cluster drops the messages that this consumer rejects.
     discards: bool,
     /// Its deliveries count against the channel's prefetch.
     is_limited: bool,
@@ -76,7 +75,7 @@ enum State {
         no_ack: bool,
         prefetch: u16,
     },
-    /// It serves `basic.get`. Unless it `lingers` until the next tick, it ends as soon as it holds nothing.
+    /// Serves `basic.get`. Ends as soon as it holds nothing or, if it `lingers`, at the next tick after that.
     Polling {
         lingers: bool,
     },
@@ -84,7 +83,7 @@ enum State {
 }
 
 struct Held {
-    /// Without its content.
+    /// The delivery, with its body and metadata cleared.
     delivery: Delivery<Bytes>,
     source: u64,
     since: Instant,

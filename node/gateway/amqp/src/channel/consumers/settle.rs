@@ -47,7 +47,7 @@ impl Consumers {
         }
     }
 
-    /// Without a verdict, a transaction has settled it.
+    /// Settles a held delivery. `None` means that a transaction has already settled it.
     fn finish(&mut self, held: Held, verdict: Option<Verdict>) {
         let Some(source) = self.sources.get_mut(&held.source) else {
             return;
@@ -67,7 +67,7 @@ impl Consumers {
         held.delivery.settle_later(outcome);
     }
 
-    /// Acknowledges the `no-ack` deliveries that have left.
+    /// Acknowledges the `no-ack` deliveries that have been written to the socket.
     pub(crate) fn acknowledge_written(&mut self, written: u64) {
         while let Some((_, held)) = self
             .unwritten
@@ -116,7 +116,7 @@ impl Consumers {
         )))
     }
 
-    /// Requeues follow the commit, since a crash requeues those messages too.
+    /// Adds the deferred acks and rejects to a transaction. Requeues follow the commit, which is safe because a crash also requeues those messages.
     pub(crate) fn add_deferred(&self, transaction: Transaction) -> Transaction {
         self.deferred
             .values()
