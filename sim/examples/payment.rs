@@ -36,7 +36,7 @@ struct Order {
     id: u64,
 }
 
-/// What the bank has done: how often each order was charged. It outlives the programs, as a bank does.
+/// How often each order was charged. Like a real bank, it outlives the programs.
 type Bank = Rc<RefCell<BTreeMap<u64, u32>>>;
 
 fn main() -> ExitCode {
@@ -80,7 +80,7 @@ async fn shop(context: Context, broken: bool) -> Result<(), Error> {
     .await;
     let mut next = 0;
     while next < ORDERS {
-        // Whatever goes wrong, the shop tries again; the two differ only in what it sends then.
+        // The shop retries after any error. The variants differ only in what they resend.
         match if broken {
             send_anew(&client, next).await
         } else {
@@ -94,14 +94,14 @@ async fn shop(context: Context, broken: bool) -> Result<(), Error> {
     Ok(())
 }
 
-/// Sends one order from a producer of its own. Says how many orders are sent now.
+/// Sends one order from a new producer. Returns the number of orders sent so far.
 async fn send_anew(client: &Client, next: u64) -> Result<u64, Error> {
     let producer = client.queue::<Order>(QUEUE).producer().open().await?;
     producer.send(Order { id: next }).await?.await?;
     Ok(next + 1)
 }
 
-/// Goes on where the session is. Says how many orders are sent now.
+/// Resumes the named session and sends its next order. Returns the number of orders sent so far.
 async fn send_on(client: &Client) -> Result<u64, Error> {
     let producer = client
         .queue::<Order>(QUEUE)
@@ -116,7 +116,7 @@ async fn send_on(client: &Client) -> Result<u64, Error> {
     Ok(stored + 1)
 }
 
-/// Charges every order, until the last has been charged and nothing is left.
+/// Charges orders until all are charged and the queue is empty.
 async fn cashier(context: Context, bank: Bank) -> Result<(), Error> {
     let client = context.client(Duration::from_secs(10))?;
     let mut charged = BTreeMap::new();
@@ -132,7 +132,7 @@ async fn cashier(context: Context, bank: Bank) -> Result<(), Error> {
     loop {
         match tokio::time::timeout(Duration::from_secs(5), consumer.next()).await {
             Ok(Some(Ok(delivery))) => {
-                // A message that is delivered again has the same position: it is charged once.
+                // A redelivered message has the same position, so it is charged only once.
                 if charged
                     .insert(delivery.position, delivery.value.id)
                     .is_none()
@@ -159,7 +159,7 @@ async fn cashier(context: Context, bank: Bank) -> Result<(), Error> {
     }
 }
 
-/// Tries until it works.
+/// Retries until `attempt` succeeds.
 async fn patiently<T, F: Future<Output = Result<T, Error>>>(attempt: impl Fn() -> F) -> T {
     loop {
         match attempt().await {

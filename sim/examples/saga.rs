@@ -26,9 +26,9 @@ use serde::{Deserialize, Serialize};
 quorate_sim::interpose!();
 
 const STEPS: [&str; 3] = ["reserve", "charge", "ship"];
-/// What an order has come to after each of the steps.
+/// An order's status after each step.
 const STATES: [&str; 3] = ["reserved", "charged", "shipped"];
-/// Where orders are in the end.
+/// The queue of completed orders.
 const END: &str = "shipped";
 const ORDERS: u64 = 30;
 const STOCK: u64 = 100;
@@ -71,11 +71,11 @@ async fn set_up(client: &Client) {
     }
 }
 
-/// Puts orders into the first queue. Its session says how many are there already.
+/// Publishes orders to the first queue. The producer session reports how many are already stored.
 async fn shop(context: Context) -> Result<(), Error> {
     let client = context.client(Duration::from_secs(5))?;
     set_up(&client).await;
-    // Whatever becomes of the answer: afterwards there is a stock.
+    // A failed precondition means that an earlier attempt already created the stock.
     patiently(|| async {
         let first = client
             .transaction()
@@ -119,7 +119,7 @@ async fn work(context: Context, broken: bool) -> Result<(), Error> {
 
 async fn work_on(client: &Client, step: usize, broken: bool) {
     let queue = client.queue::<Order>(STEPS[step]);
-    // A worker ends when its queue is not there yet, or the session cannot be attached in time.
+    // A worker exits if its queue does not exist yet or attaching times out.
     patiently(|| async {
         let worker = queue.worker().concurrency(2).prefetch(0);
         worker
@@ -143,12 +143,12 @@ async fn take(job: Job<Order>, step: usize, broken: bool) -> Result<Handled, Err
     }
 }
 
-/// Where the message of the next step goes.
+/// The queue of the next step.
 fn next_of(step: usize) -> &'static str {
     STEPS.get(step + 1).copied().unwrap_or(END)
 }
 
-/// One step of an order, all or nothing: the worker commits it with the acknowledgement.
+/// Builds one step of an order as a transaction, which the worker commits with the acknowledgement.
 async fn take_whole(job: &Job<Order>, step: usize) -> Result<Transaction, Error> {
     let client = job.client();
     let id = job.value.id;
@@ -169,7 +169,7 @@ async fn take_whole(job: &Job<Order>, step: usize) -> Result<Transaction, Error>
         .put_json("stock", &left))
 }
 
-/// The same in pieces, with everything that can happen in between; then it is acknowledged.
+/// The broken variant: runs the step as separate calls, so a crash can leave it half done. The worker acknowledges afterwards.
 async fn take_apart(job: &Job<Order>, step: usize) -> Result<(), Error> {
     let client = job.client();
     let id = job.value.id;
@@ -198,7 +198,7 @@ async fn take_apart(job: &Job<Order>, step: usize) -> Result<(), Error> {
     Ok(())
 }
 
-/// Waits until nothing is under way, then looks at everything.
+/// Waits until no order is in progress, then checks shipments, statuses and stock.
 async fn audit(context: Context) -> Result<(), String> {
     let client = context
         .client(Duration::from_secs(5))
@@ -260,7 +260,7 @@ async fn audit(context: Context) -> Result<(), String> {
     Ok(())
 }
 
-/// Tries until it works.
+/// Retries until `attempt` succeeds.
 async fn patiently<T, F: Future<Output = Result<T, Error>>>(attempt: impl Fn() -> F) -> T {
     loop {
         match attempt().await {

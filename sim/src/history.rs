@@ -42,20 +42,20 @@ pub enum How {
     Extend(Option<u64>),
 }
 
-/// Keys in a queue that orders by them.
+/// The number of distinct keys in a queue that is ordered by key.
 const KEYS: u64 = 3;
 
-/// Whether a queue orders by key: its name says so.
+/// Whether a queue is ordered by key, according to its name.
 pub(crate) fn is_keyed(queue: &str) -> bool {
     queue.starts_with("keyed-")
 }
 
-/// Whether the history has every publish to a queue. Other checks judge the rest.
+/// Whether the history records every publish to this queue. Other checks cover the remaining queues.
 pub(crate) fn is_followed(queue: &str) -> bool {
     !queue.starts_with("model-") && !queue.starts_with("flow-")
 }
 
-/// The key, by its number, of a message with this number in its body, in a queue that orders by keys.
+/// The key number of the message with this body number, in a queue that is ordered by key.
 pub(crate) fn key(body: u64) -> u64 {
     body % KEYS
 }
@@ -407,7 +407,7 @@ impl History {
         self.push(None, What::Note(note.into()));
     }
 
-    /// Says in which namespace or partition an actor's calls run.
+    /// Records the namespace or partition in which an actor's calls run.
     pub(crate) fn place(&self, who: Who, site: &str) {
         self.sites
             .borrow_mut()

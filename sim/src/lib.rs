@@ -40,7 +40,7 @@ pub use violation::{Sort, Violation};
 #[doc(hidden)]
 pub use workload::trial;
 
-/// A directory for the disks of a simulation, in memory if there is such a place. Removed when it is dropped.
+/// Creates a temporary directory for a simulation's disks, in memory if possible. Dropping it removes the directory.
 fn scratch() -> std::io::Result<tempfile::TempDir> {
     let memory = std::path::Path::new("/dev/shm");
     let mut builder = tempfile::Builder::new();

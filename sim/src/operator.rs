@@ -26,12 +26,12 @@ const RETRY_AFTER: Duration = Duration::from_millis(300);
 const POLL_EVERY: Duration = Duration::from_millis(10);
 /// The namespace that is created during the faults.
 const ADDED: &str = "added";
-/// The number of the stall during a raise, which no fault has.
+/// The fault number of the stall during a raise. No real fault uses it.
 const RAISE_STALL: usize = usize::MAX - 1;
 
 type Job = Box<dyn FnOnce(Desk) -> LocalBoxFuture<'static, ()>>;
 
-/// What the operator's jobs work with.
+/// The context of the operator's jobs.
 #[derive(Clone)]
 struct Desk {
     client: Client,
@@ -47,7 +47,7 @@ pub(crate) struct Operator {
     waiting: Rc<RefCell<Vec<Job>>>,
     /// Each job holds a clone until it is done.
     jobs: Rc<()>,
-    /// Likewise, of those that change the ledger.
+    /// Likewise for the jobs that change the ledger queue.
     ledger_jobs: Rc<()>,
 }
 
@@ -176,7 +176,7 @@ impl Operator {
         let from = rng.pick(&entry.nodes).clone();
         let to = rng.pick(&others).clone();
         self.add(async move |desk| {
-            // It may be refused for many good reasons.
+            // Errors are only logged, since there are many valid reasons to reject a move.
             let answer = desk.client.cluster().move_shard(shard, &from, &to).await;
             desk.history.note(format!(
                 "the operator moves shard {shard} from {from} to {to}: {answer:?}"
@@ -245,7 +245,7 @@ impl Operator {
         });
     }
 
-    /// Brings the partitions of each queue together after a loss of data, as the manual says.
+    /// Realigns each queue's partitions after a data loss, as the manual describes.
     pub(crate) fn reunite_queues(&self) {
         self.ask("reunite the queues", async |desk| {
             let queues = desk.home().queues();
@@ -293,7 +293,7 @@ async fn take_jobs(desk: Desk, waiting: Rc<RefCell<Vec<Job>>>) {
     }
 }
 
-/// Takes an error with this reason for the result of an earlier attempt.
+/// Treats an error with this reason as success, since an earlier attempt caused it.
 fn unless<T>(reason: Reason, result: Result<T, Error>) -> Result<(), Error> {
     match result {
         Err(error) if error.reason() != Some(&reason) => Err(error),
@@ -407,7 +407,7 @@ impl Desk {
         }
         self.book.open().raise_ledger(count);
         let queues = self.home().queues();
-        // With its own count, a new call would give the ledger the local keys.
+        // Once the count is already raised, remapping again would give the ledger the local keys.
         let raise = async || {
             let remap_keys = queues.partitions(LEDGER).await? < count;
             let raised = queues.repartition(LEDGER, count, 0, remap_keys).await;

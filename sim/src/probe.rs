@@ -13,16 +13,15 @@ use quorate_simpoint::{Applied, Bug, Component, Probe};
 use crate::plan::Profile;
 use crate::seed::Rng;
 
-/// What a row that is read or written costs: lookups in a tree, a checksum, a copy. A million messages that
-/// fall due together take some 3.5 s of a core, at about two rows each.
+/// The CPU cost of reading or writing a row: tree lookups, a checksum and a copy. A million messages that fall due together take about 3.5 s of one core, at about two rows each.
 const ROW_COST: Duration = Duration::from_micros(2);
-/// What a thousand bytes cost that are encoded, decoded, hashed and copied.
+/// The CPU cost of encoding, decoding, hashing and copying 1000 bytes.
 const KILOBYTE_COST: Duration = Duration::from_nanos(1500);
 
-/// Share of the sites that are odd in a run, and how often such a site then is.
+/// The percentage of `buggify!` sites that are enabled in a run.
 const ON_PERCENT: u64 = 25;
 
-/// Where something was applied: the node and its life, read off the place of its data.
+/// The node and process generation that applied an entry, parsed from its data directory's path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Origin {
     pub(crate) node: usize,
@@ -31,27 +30,27 @@ pub(crate) struct Origin {
 
 type OnApplied = Box<dyn Fn(Origin, &Applied<'_>)>;
 
-/// Which host runs what asks: nodes first, then clients. `None` outside of all of them.
+/// Returns the index of the calling host, with nodes before clients, or `None` outside of any host.
 type Here = Box<dyn Fn() -> Option<usize>>;
 
-/// What a component of a host holds.
+/// The memory that one component of a host holds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Held {
-    /// Now, in bytes.
+    /// The current number of bytes.
     pub(crate) now: u64,
-    /// At most, since it was last looked at.
+    /// The peak since the last sample.
     pub(crate) most: u64,
-    /// The largest single piece that there was.
+    /// The largest single item so far.
     pub(crate) single: u64,
 }
 
-/// Work that was done, and what the components hold.
+/// Accounts for the CPU work and memory use of all hosts.
 #[derive(Default)]
 struct Costs {
     here: RefCell<Option<Here>>,
     rows: Cell<u64>,
     bytes: Cell<u64>,
-    /// What a host has not stood still for yet, by its number.
+    /// The CPU time that each host has yet to be charged.
     owed: RefCell<BTreeMap<usize, Duration>>,
     held: RefCell<BTreeMap<(usize, Component), Held>>,
 }
@@ -69,7 +68,7 @@ struct Site {
     fired: u64,
 }
 
-/// Answers from the seed.
+/// A [`Probe`] whose decisions follow from the seed.
 pub(crate) struct Points {
     seed: u64,
     odd: Cell<bool>,
@@ -84,7 +83,7 @@ pub(crate) struct Points {
 }
 
 impl Points {
-    /// `odd` turns the sites on; `bug` is planted.
+    /// Creates a probe. `odd` enables the `buggify!` hooks, and `bug` is the bug to plant.
     pub(crate) fn new(
         seed: u64,
         odd: bool,
@@ -95,7 +94,7 @@ impl Points {
         Self::with_bugs(seed, odd, bug.into_iter().collect(), clock_ms, on_applied)
     }
 
-    /// The same with several bugs at once.
+    /// Like [`Self::new`], but plants several bugs.
     pub(crate) fn with_bugs(
         seed: u64,
         odd: bool,
@@ -117,12 +116,12 @@ impl Points {
         })
     }
 
-    /// Lets work take time and accounts for memory, by host.
+    /// Enables CPU and memory accounting, using `here` to identify the calling host.
     pub(crate) fn know_hosts(&self, here: impl Fn() -> Option<usize> + 'static) {
         *self.costs.here.borrow_mut() = Some(Box::new(here));
     }
 
-    /// What each component of each host holds; from now on the most is counted anew.
+    /// Reports the memory of each host's components, and resets the peaks.
     pub(crate) fn look_at_held(&self, mut look: impl FnMut(usize, Component, Held)) {
         for ((host, component), held) in &mut *self.costs.held.borrow_mut() {
             look(*host, *component, *held);
@@ -135,7 +134,7 @@ impl Points {
         self.profile.replace(profile.clone());
     }
 
-    /// The site behaves oddly each time, whatever the others do.
+    /// Makes this site fire every time, even if the other hooks are off.
     pub(crate) fn insist_on(&self, site: &'static str) {
         self.insisted.set(Some(site));
     }
@@ -150,7 +149,7 @@ impl Points {
         self.odd.replace(on)
     }
 
-    /// How often each site was odd.
+    /// How often each site has fired.
     pub(crate) fn fired(&self) -> BTreeMap<String, u64> {
         let sites = self.sites.borrow();
         sites
@@ -160,7 +159,7 @@ impl Points {
             .collect()
     }
 
-    /// How often the planted bug had its way.
+    /// How often a planted bug was triggered.
     pub(crate) fn planted_hits(&self) -> u64 {
         self.planted.get()
     }
@@ -204,8 +203,7 @@ impl Probe for Points {
         (self.clock_ms)()
     }
 
-    /// Two runs in three have little room in an entry, whatever happens in them: every node has to leave the
-    /// same.
+    /// Two runs in three limit the rows per entry. The limit is fixed for the whole run, because every node must defer the same work.
     fn entry_rows(&self) -> Option<u64> {
         let mut rng = Rng::new(self.seed, "machine/entry_rows");
         let drawn = (!rng.percent(33)).then(|| *rng.pick(&[30, 100, 300, 4000]));
@@ -238,7 +236,7 @@ impl Probe for Points {
         let mut owed = self.costs.owed.borrow_mut();
         let owed = owed.entry(here).or_default();
         *owed += cost;
-        // Timers are no finer than that; the rest is spent another time.
+        // Timers have millisecond resolution, so carry the remainder over.
         let spent = Duration::from_millis(owed.as_millis() as u64);
         *owed -= spent;
         spent
@@ -264,7 +262,7 @@ impl Probe for Points {
     }
 }
 
-/// `…/n2/3` is the third life of the second node, and `…/n2/3/shards/1` one of its data shards.
+/// Parses a data directory's path. `…/n2/3` is the second node's third process, and `…/n2/3/shards/1` one of its data shards.
 fn origin(dir: &std::path::Path) -> Option<Origin> {
     let data_dir = dir
         .parent()

@@ -165,7 +165,7 @@ pub struct Summary {
 }
 
 impl Summary {
-    /// `shortfall` says why too little was checked, if it was.
+    /// Sets the verdict. `shortfall` explains why too little was checked, if that is the case.
     pub(crate) fn judge(&mut self, violations: &[Violation], shortfall: Option<String>) {
         let safety = violations.iter().find(|v| v.sort == Sort::Safety);
         let Some(first) = safety.or_else(|| violations.first()) else {

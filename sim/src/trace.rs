@@ -11,7 +11,7 @@ use tracing_subscriber::fmt::time::FormatTime;
 
 use crate::interpose;
 
-/// What is traced unless `RUST_LOG` says otherwise: every message of every link included.
+/// The filter unless `RUST_LOG` is set. It includes every network message.
 const EVERYTHING: &str = "debug,turmoil=trace";
 
 struct SimulatedTime;
@@ -37,18 +37,18 @@ impl Write for Line {
     }
 }
 
-/// Writes out what is left of the trace when it is dropped.
+/// Flushes the trace when dropped.
 pub(crate) struct Guard(Option<Out>);
 
 impl Drop for Guard {
     fn drop(&mut self) {
         if let Some(out) = &self.0 {
-            let _ = out.lock().flush(); // whoever read it is gone
+            let _ = out.lock().flush(); // the reader may have exited
         }
     }
 }
 
-/// Starts the trace on standard output, or only what `RUST_LOG` asks for, on standard error.
+/// Starts tracing: everything to standard output, or else only what `RUST_LOG` selects to standard error.
 pub(crate) fn start(everything: bool) -> Guard {
     let builder = tracing_subscriber::fmt()
         .with_timer(SimulatedTime)

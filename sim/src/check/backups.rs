@@ -20,7 +20,7 @@ pub(super) fn check_readable(events: &[Event], report: &mut Report) {
     }
 }
 
-/// Judges a complete backup against the logs, by shard.
+/// Checks a complete backup against each shard's log.
 pub(super) fn check(
     backup: &Backup,
     logs: &BTreeMap<u32, &CommittedLog>,

@@ -12,36 +12,34 @@ use crate::world::{Hosted, World};
 const MEMORY: &str = "memory";
 const WORK: &str = "entry-work";
 
-/// Rows that an entry touches at most. To let a batch of 4096 messages with ids and deadlines go touches some
-/// 30,000; whatever is due, swept or moved is done in steps that are smaller.
+/// The most rows that one entry may touch. Removing a batch of 4096 messages with ids and deadlines touches about 30,000. Timers, sweeps and moves work in smaller steps.
 pub(super) const ENTRY_ROWS_MAX: u64 = 32_768;
 
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
-/// Commands that wait for an entry, and entries that are not decided, beside a single long one: the
-/// proposer's limits.
+/// The proposer's limit for queued commands and uncommitted entries, excluding one oversized item.
 const PROPOSER: u64 = 16 * MIB;
-/// Of one node for all consumers of a run, beside a single long frame.
+/// A node's limit for all consumers' outboxes together, excluding one oversized frame.
 const OUTBOX: u64 = 16 * MIB;
-/// Of one client process, beside a single long message.
+/// A client process's limit, excluding one oversized message.
 const CLIENT: u64 = 64 * MIB;
-/// Rows that are not on disk: two overlays of 32 MiB, and what the entry that fills one is over it.
+/// The limit for unflushed rows: two 32 MiB overlays, plus the overshoot of the entry that fills one.
 const OVERLAYS: u64 = 160 * MIB;
-/// Records that are not on disk: the log's own bound, and what is under way when it is reached.
+/// The limit for unwritten log records: the log's own limit, plus what is in flight when it is reached.
 const LOG: u64 = 320 * MIB;
 
-/// The bounds of a run.
+/// The memory limits of a run.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Bounds {
-    /// What a node admits.
+    /// A node's admission budget, in bytes.
     pub(crate) admitted: u64,
 }
 
 impl Bounds {
-    /// A request that is longer than all that is admitted is admitted alone.
+    /// The limit for a component. A request that exceeds the whole admission budget is admitted alone.
     fn of(self, component: Component, single: u64) -> u64 {
         match component {
-            // Messages, and as much of all else.
+            // One budget for messages, and an equal one for everything else.
             Component::Admitted => 2 * (self.admitted + KIB).max(single),
             Component::Waiting | Component::Proposed => PROPOSER.max(self.admitted) + single,
             Component::Outbox => OUTBOX + single,
@@ -49,7 +47,7 @@ impl Bounds {
         }
     }
 
-    /// A component of a host was seen to hold this.
+    /// Checks the peak memory use of one of a host's components.
     pub(super) fn check(
         self,
         name: &str,
@@ -70,7 +68,7 @@ impl Bounds {
     }
 }
 
-/// What nodes hold that is not on disk.
+/// Checks how much data each replica has not yet written to disk.
 pub(super) fn nodes(world: &World, replicas: &[Hosted], report: &mut Report) {
     for Hosted { host, shard, .. } in replicas {
         let quotas = [
@@ -90,7 +88,7 @@ pub(super) fn nodes(world: &World, replicas: &[Hosted], report: &mut Report) {
     }
 }
 
-/// An entry touched so many rows.
+/// Checks the number of rows that an entry touched.
 pub(super) fn entry(index: u64, rows: u64, at: Duration, report: &mut Report) {
     if rows > ENTRY_ROWS_MAX {
         let what = format!("entry {index} touched {rows} rows, and may touch {ENTRY_ROWS_MAX}");

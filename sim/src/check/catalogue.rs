@@ -16,13 +16,13 @@ use crate::world::{NodeHost, World};
 type Outcome = Result<(), String>;
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(10);
-/// A deletion is judged this much later, when its removal has certainly been seen.
+/// Delay before a replica's deletion is checked, so that its removal from the group has certainly been observed.
 const JUDGED_AFTER: Duration = Duration::from_secs(2);
 
 /// A Raft group: its shard and its cluster id.
 type Group = (u32, [u8; 16]);
 
-/// What the running nodes have shown so far. A loss of data starts it anew.
+/// The state observed on running nodes so far. It is reset after a data loss.
 #[derive(Default)]
 pub(crate) struct Invariants {
     /// Whether nodes are removed, so that shards may shrink.
@@ -32,7 +32,7 @@ pub(crate) struct Invariants {
     /// The group that the catalogue first named for each shard.
     founded: BTreeMap<u32, Bytes>,
     groups: BTreeMap<Group, Seen>,
-    /// By node and number of its process.
+    /// Keyed by node and process generation.
     lives: BTreeMap<(usize, u32), Life>,
     /// Replicas that have disappeared from running nodes.
     deleted: Vec<(Duration, Group, u64)>,
@@ -53,7 +53,7 @@ struct Seen {
 #[derive(Default)]
 struct Life {
     replicas: BTreeSet<(Group, u64)>,
-    /// What its replicas have to reach before it is ready. Empty once it is.
+    /// The log index that each replica must reach before the node reports ready. Empty once it has.
     owed: BTreeMap<(Group, u64), u64>,
 }
 
@@ -167,7 +167,7 @@ impl Invariants {
         })
     }
 
-    /// Copies equal the catalogue at their revision and never go back, and no shard is founded twice.
+    /// Checks that a shard's copy equals the catalogue at its revision and never regresses, and that no shard is founded twice.
     fn look_at_copy(&mut self, shard: &Shard) -> Outcome {
         let id = shard.id();
         let state = shard.state().read();
@@ -177,7 +177,7 @@ impl Invariants {
             .or_default();
         let index = state.applied().last.map_or(0, |it| it.index);
         let progress = read::catalogue_progress(&state);
-        // A damaged row is the storage's to report.
+        // The storage layer reports damaged rows.
         let Ok(progress) = progress else {
             return Ok(());
         };
@@ -227,7 +227,7 @@ impl Invariants {
         }
     }
 
-    /// No member id is reused, and a move never leaves fewer voters.
+    /// Checks that no member id is reused and that a move never leaves fewer voters.
     fn look_at_members(&mut self, shard: &Shard) -> Outcome {
         let id = shard.id();
         let membership = shard.replica.membership();

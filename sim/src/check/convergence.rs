@@ -13,7 +13,7 @@ use crate::world::Hosted;
 
 const CHECK: &str = "B12-convergence";
 
-/// Where a node has come to.
+/// A node's final applied index and membership.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Arrived {
     node: usize,
@@ -75,7 +75,7 @@ fn together(arrived: &[Arrived], at: Duration, report: &mut Report) {
     }
 }
 
-/// Every row, both ways.
+/// Compares a node's rows with the replay's, and detects missing and extra ones. Returns how many matched.
 fn same_rows(
     node: usize,
     state: &impl Read,
@@ -89,7 +89,7 @@ fn same_rows(
     loop {
         let row = match state.first(&from, &[u8::MAX]) {
             Ok(row) => row,
-            Err(_) => return rows, // the disk under it is damaged, which is the storage's to report
+            Err(_) => return rows, // the storage layer reports disk damage
         };
         let given = row.as_ref().map(|(key, value)| (&key[..], value));
         let wanted = expected.next();

@@ -7,12 +7,12 @@ use super::history_index::Past;
 use crate::history::{Answer, Call, Event};
 use crate::summary::Counts;
 
-/// Whoever works for so long has something to be judged by.
+/// Runs with at least this much workload time must meet `FLOORS`.
 const WORKED_MIN: Duration = Duration::from_secs(60);
-/// Then at least so many writes, reads and deliveries were held against the log.
+/// The minimum numbers of writes, reads and deliveries to check against the log.
 const FLOORS: [(&str, u64); 3] = [("writes", 20), ("reads", 5), ("deliveries", 5)];
 
-/// Whether clients that worked for so long have done little. Only answers that always have a witness count.
+/// Whether the clients have completed too few operations for the time they ran. Counts only responses that are always matched to a log entry.
 pub(crate) fn is_little(events: &[Event], worked: Duration) -> bool {
     let past = Past::of(events);
     let mut counts = [0, 0, past.deliveries.len() as u64];
@@ -37,31 +37,31 @@ pub(crate) fn is_little(events: &[Event], worked: Duration) -> bool {
             .any(|((_, floor), count)| count < 2 * floor)
 }
 
-/// What was judged, by the end of a run.
+/// Counts of what the checks examined during a run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Judged {
-    /// Whether the checks that look at the whole run were reached.
+    /// Whether the end-of-run checks ran.
     pub(crate) finished: bool,
-    /// Where the model stopped following the log, if it did not come to its end.
+    /// The index at which the model stopped following the log, if it stopped early.
     pub(crate) left: Option<u64>,
-    /// Entries that the model carried out, too.
+    /// Entries that the model also applied.
     pub(crate) entries: u64,
-    /// Answers to writes that were held against the log.
+    /// Write responses checked against the log.
     pub(crate) writes: u64,
-    /// Reads that were held against the model.
+    /// Reads checked against the model.
     pub(crate) reads: u64,
-    /// Deliveries that were held against the log.
+    /// Deliveries checked against the log.
     pub(crate) deliveries: u64,
     /// Scans of a whole state.
     pub(crate) scans: u64,
-    /// Rows of nodes that were compared in the end.
+    /// Node rows compared at the end of the run.
     pub(crate) rows: u64,
-    /// What each of the checks that know only the history had to look at.
+    /// The number of items that each check examined, by check name.
     pub(crate) by_check: Counts,
 }
 
 impl Judged {
-    /// Why this was no judgement of a cluster that worked for so long. `None`: it was one.
+    /// Explains why too little was checked for a run of this length, or returns `None` if coverage is sufficient.
     pub(crate) fn shortfall(&self, worked: Duration) -> Option<String> {
         if !self.finished {
             return Some("the run did not come to its end, so nobody looked back at it".into());
@@ -93,7 +93,7 @@ impl Judged {
     }
 }
 
-/// What each of the checks from the history alone has to look at: see the table in `blackbox`.
+/// Counts the items that each black-box check examines. The labels are listed in `blackbox`.
 pub(super) fn by_check(past: &Past<'_>) -> Counts {
     let mut counts = Counts::new();
     for queue in past.queues() {

@@ -11,26 +11,26 @@ use std::time::Duration;
 use super::report::Report;
 use crate::world::{Hosted, World, leading};
 
-/// Looked at once in so many ticks.
+/// Ticks between checks.
 const EVERY: u64 = 20;
-/// A leader without room has handed over within this, if there is a good successor all the time.
+/// Deadline for a leader with a full disk to transfer leadership, while a healthy successor is available.
 const HAND_OVER_MAX: Duration = Duration::from_secs(6);
-/// A full majority is known within this.
+/// Deadline for the leader to notice that a majority of disks is full.
 const REFUSE_MAX: Duration = Duration::from_secs(3);
-/// The log is not held for longer than this: some looks at it.
+/// Deadline for purging an oversized log. It spans several of the node's purge checks.
 const HELD_MAX: Duration = Duration::from_secs(6);
-/// A follower that is so close to the leader could take over.
+/// A follower that lags by fewer entries than this could take over.
 const LAG_ENTRIES_MAX: u64 = 100;
-/// How many times its bound the useless part of a log may have for a moment.
+/// How large a purgeable log may stay, as a multiple of its size limit.
 const BOUNDS_MAX: u64 = 3;
-/// The same while a snapshot is on its way: the log is kept for the follower that will go on behind it.
+/// The multiple while a snapshot is being sent, because the follower will need the log after it.
 const BOUNDS_MAX_BEHIND_SNAPSHOT: u64 = 4;
 
-/// Since when something that may not last is so, and of which leadership.
+/// When a condition that must not persist began, and under which leader.
 #[derive(Debug, Default)]
 struct Since(Option<(Lead, Duration)>);
 
-/// Who leads, in which term and life.
+/// A leader, with its term and process generation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Lead {
     node: usize,
@@ -39,7 +39,7 @@ struct Lead {
 }
 
 impl Since {
-    /// For how long it has been so without a break.
+    /// Returns how long the condition has held continuously under this leader.
     fn lasts(&mut self, is_so: bool, lead: Lead, now: Duration) -> Duration {
         match self.0 {
             Some((of, since)) if is_so && of == lead => now - since,
@@ -58,12 +58,12 @@ pub(super) struct Disks {
     stays: Since,
     admits: Since,
     held: Since,
-    /// Up to where the leader's log was purged when that was last looked at.
+    /// The leader's purged index at the last check.
     purged: Option<u64>,
 }
 
 impl Disks {
-    /// Looks at the leader of a group.
+    /// Checks the leader of one group.
     pub(super) fn tick(&mut self, world: &World, replicas: &[Hosted], report: &mut Report) {
         self.ticks += 1;
         if !self.ticks.is_multiple_of(EVERY) {
@@ -123,7 +123,7 @@ impl Disks {
         self.look_at_the_log(leader, lead, calm, now, report);
     }
 
-    /// What is of no use to anybody but a follower that does not keep up goes sooner or later.
+    /// Checks that log entries needed only by a lagging follower are eventually purged.
     fn look_at_the_log(
         &mut self,
         leader: &Hosted,
@@ -138,7 +138,7 @@ impl Disks {
         let bound = host.raft().log_bytes_max;
         let purged = log.purged().map(|id| id.index);
         let stands = std::mem::replace(&mut self.purged, purged) == purged;
-        // So far the log could be purged and would still be longer than its bound allows.
+        // Find the index up to which the log could be purged and still exceed its limit.
         let is_sending = shard.replica.inflight_snapshots().is_some();
         let bounds = if is_sending {
             BOUNDS_MAX_BEHIND_SNAPSHOT
@@ -166,7 +166,7 @@ impl Disks {
     }
 }
 
-/// Whether a replica has less than its reserve.
+/// Whether a replica's free disk space is below its reserve.
 fn is_short(replica: &Hosted) -> bool {
     let room = replica
         .shard
@@ -177,7 +177,7 @@ fn is_short(replica: &Hosted) -> bool {
     room.waiting || room.free_bytes < room.reserve_bytes
 }
 
-/// Whether another had better lead.
+/// Whether the leader should step down because its disk is full or stalled.
 fn in_need(leader: &Hosted) -> bool {
     let log = leader.shard.replica.log();
     is_short(leader) || leader.host.is_log_stalled() && log.durable() < log.last()
@@ -191,7 +191,7 @@ fn is_voter(replica: &Hosted, leader: &Hosted) -> bool {
         .is_voter(replica.shard.replica.node_id())
 }
 
-/// Whether a replica could take over from that leader. One that is short of room would be in need itself.
+/// Whether `other` could take over from `leader`. A replica that is itself low on disk space could not.
 fn could_lead(other: &Hosted, leader: &Hosted) -> bool {
     let is_close =
         other.shard.replica.last_index() + LAG_ENTRIES_MAX > leader.shard.replica.last_index();

@@ -18,10 +18,10 @@ use super::history_index::Past;
 use super::report::Report;
 use crate::history::{Answer, Call, Event, How, OpId, What, Who};
 
-/// A history that is being written.
+/// Builds a client history.
 pub(super) struct Story {
     pub(super) events: Vec<Event>,
-    /// Its name.
+    /// The queue that the calls refer to.
     pub(super) queue: &'static str,
     ops: u64,
 }
@@ -47,7 +47,7 @@ pub(super) fn who(actor: u32) -> Who {
 }
 
 impl Story {
-    /// Of a queue.
+    /// Starts a history for the given queue.
     pub(super) fn of(queue: &'static str) -> Self {
         Story {
             queue,
@@ -180,7 +180,7 @@ impl Story {
         self.settled(actor, position, token, How::Ack, Answer::Done);
     }
 
-    /// A peek shows it as parked.
+    /// Records a peek that shows the message as parked.
     pub(super) fn parked(&mut self, position: u64) {
         let message = PeekedMessage {
             position,
@@ -240,7 +240,7 @@ impl Story {
         });
     }
 
-    /// What a check finds in it.
+    /// Runs a check on the history and returns its violations.
     pub(super) fn found(&self, check: impl FnOnce(&Past<'_>, &mut Report)) -> Vec<String> {
         let mut report = Report::default();
         check(&Past::of(&self.events), &mut report);
@@ -252,7 +252,7 @@ impl Story {
     }
 }
 
-/// A log that is being written, and the node that applies it.
+/// Builds a committed log, along with the state of the node that applies it.
 #[derive(Default)]
 pub(super) struct Written {
     pub(super) store: MemoryStore,
@@ -261,7 +261,7 @@ pub(super) struct Written {
 }
 
 impl Written {
-    /// Applies an entry at a time of the history, and returns the answers.
+    /// Applies an entry at the given history time and returns its results.
     pub(super) fn entry(&mut self, at: Duration, verbs: Vec<Op>) -> Vec<Outcome> {
         let time_ms = 1_000_000 + at.as_millis() as u64;
         let bytes = Batch::new(time_ms, verbs.into_iter().map(Command::from).collect()).encode();
@@ -278,7 +278,7 @@ impl Written {
         answers
     }
 
-    /// A node tells of an entry.
+    /// Records that the node applied an entry.
     pub(super) fn apply(
         &mut self,
         at: Duration,
@@ -301,7 +301,7 @@ impl Written {
     }
 }
 
-/// A message as a publisher of a run makes it.
+/// Builds a message in the format that the workload publishes.
 pub(super) fn message(body: u64) -> Message {
     let mut bytes = body.to_le_bytes().to_vec();
     bytes.resize(BYTES, 7);

@@ -9,11 +9,10 @@ use crate::history::{Answer, Call, Event, What};
 use crate::world::{Hosted, World};
 
 const CHECK: &str = "reserve";
-/// How long a shortage may last before the leader must refuse: its next look at the disks (every 250 ms), and
-/// a heartbeat for what the other nodes said of theirs.
+/// How long the leader may keep accepting publishes after a shortage begins: one disk check (every 250 ms), plus a heartbeat to learn about the other nodes' disks.
 const UNDER_WAY: Duration = Duration::from_secs(1);
 
-/// When every node that ran was short of room, as it said itself.
+/// The periods during which every running node reported low disk space.
 #[derive(Default)]
 pub(super) struct Shortages {
     since: Option<Duration>,
@@ -21,7 +20,7 @@ pub(super) struct Shortages {
 }
 
 impl Shortages {
-    /// Looks at every node that runs.
+    /// Samples the free space of every running node.
     pub(super) fn tick(&mut self, world: &World, replicas: &[Hosted]) {
         let is_short = |room: quorate_storage::FreeSpace| room.free_bytes < room.reserve_bytes;
         let all = !replicas.is_empty()
@@ -38,7 +37,7 @@ impl Shortages {
         }
     }
 
-    /// Nothing was published from beginning to end within one of those times, once the leader can know of it.
+    /// Checks that no publish both started and succeeded within such a period, once the leader could know about it.
     pub(super) fn check(&self, events: &[Event], report: &mut Report) {
         let mut begun = BTreeMap::new();
         for event in events {

@@ -1,5 +1,4 @@
-//! Tells which Raft group a replica belongs to. A data shard can have several in turn: one whose founder
-//! loses its disk at once is founded again.
+//! Determines which Raft group a replica belongs to. A data shard can have several in turn, because it is founded again if its founder loses its disk right away.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -14,10 +14,10 @@ pub(super) struct Op<'a> {
     pub(super) id: OpId,
     pub(super) who: Who,
     pub(super) call: &'a Call,
-    /// Place of its invocation among the events.
+    /// The index of its invocation in the history.
     pub(super) invoked: usize,
     pub(super) invoked_at: Duration,
-    /// Place, time and answer; nothing if it never returned.
+    /// The event index, time and value of its response, or `None` if it never returned.
     pub(super) returned: Option<(usize, Duration, &'a Answer)>,
 }
 
@@ -35,14 +35,14 @@ pub(super) struct Delivery<'a> {
     pub(super) bytes: usize,
 }
 
-/// What is known of an effect from its answer.
+/// Whether an operation took effect, according to its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fate {
-    /// It happened.
+    /// It took effect.
     Happened,
-    /// It did not.
+    /// It had no effect.
     Absent,
-    /// Who knows.
+    /// It may or may not have taken effect.
     Unknown,
 }
 
@@ -56,7 +56,7 @@ pub(super) struct Send<'a> {
     pub(super) bytes: usize,
     pub(super) invoked: usize,
     pub(super) returned: Option<usize>,
-    /// When it was over, or began if it never was.
+    /// When it returned, or when it started if it never returned.
     pub(super) at: Duration,
     /// From the receipt.
     pub(super) position: Option<u64>,
@@ -76,7 +76,7 @@ pub(super) struct Settle {
     pub(super) fate: Fate,
 }
 
-/// A transaction whose contents the history has.
+/// A transaction whose contents are recorded in the history.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Transaction<'a> {
     pub(super) op: OpId,
@@ -88,36 +88,35 @@ pub(super) struct Transaction<'a> {
     pub(super) fate: Fate,
 }
 
-/// What the clients did to the queues of a name, one after the other, and saw of them.
+/// The client operations and observations for one queue name, across deletions and recreations.
 #[derive(Debug, Default)]
 pub(super) struct QueuePast<'a> {
     pub(super) name: &'a str,
     pub(super) total: bool,
-    /// It orders by key.
+    /// Whether the queue is ordered by key.
     pub(super) keyed: bool,
-    /// When a queue of the name may have been deleted: the places of the call's beginning and end among the
-    /// events.
+    /// The start and end event indexes of each call that may have deleted the queue.
     pub(super) deletes: Vec<(usize, usize)>,
     pub(super) sends: Vec<Send<'a>>,
     pub(super) settles: Vec<Settle>,
     pub(super) deliveries: Vec<Delivery<'a>>,
     /// Stats that were answered.
     pub(super) stats: Vec<(Op<'a>, &'a QueueStat)>,
-    /// When consumers ended their sessions in good order: place among the events, and who.
+    /// The event index and consumer of each clean detach.
     pub(super) detached: Vec<(usize, Who)>,
-    /// Messages that a peek has shown as parked: place of its answer among the events, and position.
+    /// The event index and position of each message that a peek showed as parked.
     pub(super) parked: Vec<(usize, u64)>,
-    /// When calls began that redrive parked messages: places among the events, in order.
+    /// The event indexes at which redrive calls began, in order.
     pub(super) redrives: Vec<usize>,
 }
 
 impl QueuePast<'_> {
-    /// Whether a queue of the name may have been deleted.
+    /// Whether the queue may have been deleted.
     pub(super) fn was_deleted(&self) -> bool {
         !self.deletes.is_empty()
     }
 
-    /// Whether a stat saw it empty after all receipts had been given, and when that stat returned.
+    /// The event index of the first stat response that shows the queue empty after the last receipt.
     pub(super) fn drained(&self) -> Option<usize> {
         let last = self
             .sends
@@ -138,7 +137,7 @@ pub(super) struct Past<'a> {
     /// In the order of their invocations.
     pub(super) ops: BTreeMap<OpId, Op<'a>>,
     pub(super) deliveries: Vec<Delivery<'a>>,
-    /// Names that a call to delete mentions.
+    /// The queue names that any client tried to delete.
     pub(super) deleted: BTreeSet<&'a str>,
     /// Queues and positions that were parked when a data loss cut the history short of the final peek.
     pub(super) parked_at_end: Vec<(String, u64)>,
@@ -205,7 +204,7 @@ impl<'a> Past<'a> {
         }
     }
 
-    /// The queues, by their names: a name may have had several.
+    /// Groups the history by queue name. A recreated queue shares its predecessor's group.
     pub(super) fn queues(&self) -> Vec<QueuePast<'a>> {
         let mut queues: BTreeMap<&'a str, QueuePast<'a>> = BTreeMap::new();
         for op in self.ops.values() {
@@ -280,7 +279,7 @@ impl<'a> Past<'a> {
         self.ops.values().filter_map(transaction)
     }
 
-    /// What is in a transaction, for its queues.
+    /// Adds a transaction's acks and publishes to the queues that they affect.
     fn transacted(&self, op: &Op<'a>, queues: &mut BTreeMap<&'a str, QueuePast<'a>>) {
         let Some(transaction) = transaction(op) else {
             return;
@@ -319,7 +318,7 @@ impl<'a> Past<'a> {
             let who = op.who;
             let body = *body;
             let bytes = *bytes;
-            // Each is a session of its own: transactions are not in the order of anything.
+            // Transactions belong to no producer session, so no session order applies.
             let session = "";
             named(queues, queue).sends.push(Send {
                 op: op_id,
@@ -338,8 +337,7 @@ impl<'a> Past<'a> {
 }
 
 impl QueuePast<'_> {
-    /// Where queues were deleted, a refusal says nothing of an earlier attempt: that may have been carried
-    /// out in the life before.
+    /// Marks rejected operations as unknown. If a queue was deleted, an earlier attempt may have succeeded before the deletion.
     fn doubt_refusals(&mut self, past: &Past<'_>) {
         let is_refused = |op: &OpId| {
             let op = past.ops.get(op);
@@ -429,7 +427,7 @@ pub(super) fn queue_of(call: &Call) -> Option<&str> {
 pub(super) fn fate_of_send(answer: Option<&Answer>) -> Fate {
     match answer {
         Some(Answer::Receipt { .. }) => Fate::Happened,
-        // The session was lost, and with it the word on what an earlier attempt did.
+        // The session was lost, and with it the outcome of any earlier attempt.
         Some(Answer::Refused(reason))
             if ["RECEIPT_FORGOTTEN", "PRODUCER_FENCED", "UNKNOWN_PRODUCER"]
                 .contains(&reason.as_str()) =>

@@ -13,11 +13,10 @@ use super::log_effects::Facts;
 use super::report::Report;
 
 const CHECK: &str = "handed-over";
-/// A leader that has just been elected may stamp a little behind what was stamped before, and leases end so
-/// much later.
+/// A newly elected leader's timestamps may lag its predecessor's, which delays lease expiry by up to this much.
 const SLACK: Duration = Duration::from_millis(300);
 
-/// Looks at each first handing out of a lease. Returns at how many.
+/// Checks the first delivery of each lease. Returns how many were checked.
 pub(super) fn check(
     past: &Past<'_>,
     log: &CommittedLog,
@@ -27,7 +26,7 @@ pub(super) fn check(
     let mut seen = BTreeSet::new();
     let mut judged = 0;
     for delivery in &past.deliveries {
-        // One that comes again may have been extended.
+        // A lease that is delivered again may have been extended.
         if !seen.insert((delivery.queue, delivery.token)) {
             continue;
         }
@@ -40,9 +39,9 @@ pub(super) fn check(
             .find(|lease| lease.position == delivery.position);
         let Some((lease, given)) = lease.and_then(|lease| Some((lease, log.get(lease.index)?)))
         else {
-            continue; // the witness says so
+            continue; // the linearizability check reports this
         };
-        // A new leader may be ahead of what the one before it told this client.
+        // A new leader's clock may be ahead of what the previous leader reported to this client.
         let term = log
             .last_at(delivery.at)
             .and_then(|index| log.get(index))
@@ -79,7 +78,7 @@ mod tests {
     const DEFAULT: &str = "default";
     const LEASE_MS: u64 = 900;
 
-    /// A message that was leased at 3 ms, and handed out so much later.
+    /// Runs the check on a message that is leased at 3 ms and last delivered `after_ms` later.
     fn found(after_ms: u64, times: usize) -> (u64, Vec<String>) {
         let mut written = Written::default();
         let at = Duration::from_millis;

@@ -20,11 +20,11 @@ pub(super) struct Entry {
     pub(super) bytes: Option<Bytes>,
     /// When the first node applied it.
     pub(super) at: Duration,
-    /// The digest after it, and who said so first.
+    /// The state digest after this entry, and the first node to report it.
     pub(super) digest: Option<([u8; 16], Node)>,
 }
 
-/// A node in one of its lives.
+/// One process of a node. `life` increases with each restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Node {
     pub(super) id: usize,
@@ -43,16 +43,16 @@ pub(super) struct CommittedLog {
     /// The entries from `first` on.
     entries: Vec<Entry>,
     first: u64,
-    /// What each node applied last in its current life.
+    /// Each node's process generation, and the last index that this process applied.
     last: BTreeMap<usize, (u32, Option<u64>)>,
     /// How many applications of an entry were compared.
     pub(super) applied: u64,
-    /// How often a node went on at a later index: it had installed a snapshot.
+    /// How often a node skipped to a later index by installing a snapshot.
     pub(super) jumps: u64,
 }
 
 impl CommittedLog {
-    /// A node applied an entry.
+    /// Records and checks an entry that a node applied.
     pub(super) fn applied(
         &mut self,
         node: Node,
@@ -108,12 +108,12 @@ impl CommittedLog {
         }
     }
 
-    /// A node has a new replica, which starts again.
+    /// Forgets a node's progress, because it has a new replica that starts from scratch.
     pub(super) fn forget(&mut self, node: usize) {
         self.last.remove(&node);
     }
 
-    /// Within a life a node applies one entry after another; a snapshot may take it further.
+    /// Checks that the indexes applied by one process increase, and counts the jumps that snapshots cause.
     fn follow(&mut self, node: Node, at: Duration, index: u64, report: &mut Report) {
         let slot = self.last.entry(node.id).or_insert((node.life, None));
         if slot.0 != node.life {
@@ -182,7 +182,7 @@ impl CommittedLog {
         self.entries.get(index.checked_sub(self.first)? as usize)
     }
 
-    /// The last entry that had been applied by somebody at that time.
+    /// The last entry that any node had applied by time `at`.
     pub(super) fn last_at(&self, at: Duration) -> Option<u64> {
         let count = self.entries.partition_point(|entry| entry.at <= at) as u64;
         (count > 0).then(|| self.first + count - 1)

@@ -26,7 +26,7 @@ pub(super) struct Published {
     pub(super) session: Option<String>,
     /// Length of the body.
     pub(super) bytes: usize,
-    /// Where it is, or why it was refused.
+    /// Where it was stored, or why it was rejected.
     pub(super) outcome: Result<Stored, &'static str>,
 }
 
@@ -34,16 +34,16 @@ pub(super) struct Published {
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Transacted {
     pub(super) index: u64,
-    /// What came of it, or why it was refused.
+    /// Its result, or why it was rejected.
     pub(super) outcome: Result<Happened, &'static str>,
 }
 
-/// A transaction that the log says has happened.
+/// A transaction that took effect according to the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Happened {
-    /// Of the key that tells it from others.
+    /// The version of its unique marker key.
     pub(super) version: u64,
-    /// By an earlier command.
+    /// Whether an earlier command had already applied it.
     pub(super) duplicate: bool,
 }
 
@@ -51,9 +51,9 @@ pub(super) struct Happened {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Stored {
     pub(super) position: u64,
-    /// By an earlier command.
+    /// Whether an earlier command had already stored it.
     pub(super) duplicate: bool,
-    /// Whether what is at the position is this message.
+    /// Whether the position really holds this message.
     pub(super) is_there: bool,
 }
 
@@ -61,15 +61,14 @@ pub(super) struct Stored {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Settled {
     pub(super) index: u64,
-    /// As the wire has it.
+    /// The outcome in its wire encoding.
     pub(super) outcome: i32,
     pub(super) delay_ms: u64,
-    /// Why it was refused. Unknown where one command named the message twice and only one of the two was
-    /// refused.
+    /// Why it was rejected, if it was. The outer `None` means unknown: the command named the message twice, and only one was rejected.
     pub(super) refusal: Option<Option<&'static str>>,
 }
 
-/// One lease that an entry gave out.
+/// One lease that an entry granted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Leased {
     pub(super) index: u64,
@@ -89,7 +88,7 @@ pub(super) struct Done<C> {
     pub(super) outcome: Outcome,
 }
 
-/// The queues there are, by name: settings of the `default` subscription and time of creation.
+/// The existing queues by name, each with its `default` subscription's settings and its creation time.
 pub(super) type Listing = BTreeMap<String, (Option<Settings>, u64)>;
 
 /// Effects of committed entries, indexed by the identifiers that clients know.
@@ -142,10 +141,10 @@ impl Facts {
         namespace.is_none_or(|namespace| stored(namespace) == self.namespace)
     }
 
-    /// Takes up an entry that the model has just applied with these answers.
+    /// Indexes an entry that the model has just applied with these results.
     pub(super) fn add(&mut self, index: u64, entry: &Batch, answers: &[Outcome], naive: &Naive) {
         for (command, outcome) in entry.commands.iter().zip(answers) {
-            // One whose user was changed meanwhile did nothing, and its client asks again.
+            // A command whose user changed in the meantime had no effect, and its client retries.
             if let Some(op) = command
                 .op
                 .as_ref()
@@ -170,7 +169,7 @@ impl Facts {
             Op::Relay(relay) => relay.cargo() == Cargo::Definitions,
             other => other.defines().is_some(),
         };
-        // Queues also end with their lifetime.
+        // Queues also disappear when their lifetime expires.
         let is_gone = |name: &String| !naive.queues.contains_key(&path(&namespace, name));
         let has_ended = |(_, last): &(u64, Listing)| last.keys().any(is_gone);
         if self.listings.last().is_some_and(has_ended)
@@ -273,7 +272,7 @@ impl Facts {
             | Op::RemoveExchange(_)
             | Op::SetSubOptions(_)
             | Op::Bind(_) => {}
-            // The check of relays follows these.
+            // The `relays` check covers these.
             Op::PartitionQueue(_) | Op::Relay(_) | Op::TrimRelayed(_) | Op::AvoidPartitions(_) => {}
             // Only a drill has Kafka clients.
             Op::CreateLog(_) | Op::UpdateLog(_) | Op::Append(_) | Op::Mark(_) | Op::TrimLog(_) => {}
@@ -337,7 +336,7 @@ impl Facts {
                         .ok_or("NO_POSITION")
                         .map(|(position, duplicate)| {
                             let there = stored.and_then(|queue| queue.find(position));
-                            // A queue that is gone after the same entry has nothing to compare with.
+                            // If the same entry deleted the queue, there is nothing to compare with.
                             let is_there = there.is_none_or(|row| is_same(row, &bytes, duplicate));
                             Stored {
                                 position,
@@ -447,7 +446,7 @@ impl Facts {
         }
     }
 
-    /// Whether the list of queues was, at some point from after `from` to after `to`, as asked.
+    /// Whether the list of queues satisfied `is` after any entry from `from` to `to`.
     pub(super) fn listed(&self, from: u64, to: u64, is: impl Fn(&Listing) -> bool) -> bool {
         let begin = self.listings.partition_point(|(index, _)| *index <= from);
         let before = match begin.checked_sub(1) {
@@ -462,7 +461,7 @@ impl Facts {
     }
 }
 
-/// The number in a message's body and the body's length; nothing if it has no number.
+/// The number at the start of a message's body and the body's length, or `None` if it has no number.
 pub(super) fn body(encoded: &Bytes) -> Option<(u64, usize)> {
     let body = Message::decode(encoded.clone()).ok()?.body;
     let number = body.first_chunk::<8>()?;
@@ -517,8 +516,7 @@ pub(super) fn reason(refusal: &Refusal) -> &'static str {
     }
 }
 
-/// Whether the message with these bytes is the one that is stored where its receipt says: itself, or another
-/// that had its id.
+/// Whether `stored` is the message with these bytes or, for a duplicate, another message with the same id.
 fn is_same(stored: &naive::Message, bytes: &Bytes, duplicate: bool) -> bool {
     let id = || {
         Message::decode(bytes.clone())

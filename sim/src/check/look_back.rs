@@ -1,5 +1,4 @@
-//! Judges the client history at the end of a run. Each namespace and partition has its own positions and its
-//! own place in one shard's log, so each is judged alone.
+//! Checks the client history at the end of a run. Each namespace and partition has its own positions and lives in one shard's log, so each is checked separately.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -17,7 +16,7 @@ impl Checker {
     pub(super) fn look_back(&mut self) {
         let history = Rc::clone(&self.history);
         let mut sites = history.by_site();
-        // An operator who gives up data takes back what clients were told.
+        // When an operator accepts data loss, the guarantees of earlier responses no longer hold.
         for (site, events) in &mut sites {
             let lost_at = self
                 .groups
@@ -45,7 +44,7 @@ impl Checker {
         history.look(|events| self.judge_whole(events));
     }
 
-    /// Holds every answer against the log of its shard.
+    /// Checks every response against its shard's log.
     fn witness(&mut self, pasts: &BTreeMap<&str, Past<'_>>) {
         let mut handed = 0;
         for group in self
@@ -70,7 +69,7 @@ impl Checker {
     fn judge_whole(&mut self, events: &[Event]) {
         self.shortages.check(events, &mut self.report);
         backups::check_readable(events, &mut self.report);
-        // Only the last group of a shard has served.
+        // Only a shard's most recent group has served clients.
         let mut groups = Vec::from_iter(&self.groups);
         groups.sort_by_key(|(_, group)| group.log.get(group.log.first()).map(|entry| entry.at));
         let logs = groups
@@ -113,7 +112,7 @@ impl Applying {
         found
     }
 
-    /// Whether it has stored this namespace or partition.
+    /// Whether this group has stored the namespace or partition.
     fn holds(&self, site: &str) -> bool {
         self.replay.facts.contains_key(site)
     }

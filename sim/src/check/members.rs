@@ -8,7 +8,7 @@ use super::report::Report;
 use crate::world::{Hosted, World};
 
 const CHECK: &str = "one-id-one-directory";
-/// Looked at once in so many ticks.
+/// Ticks between checks.
 const EVERY: u64 = 20;
 
 type Incarnation = [u8; 16];
@@ -21,7 +21,7 @@ pub(super) struct Ids {
 }
 
 impl Ids {
-    /// Looks at the members that every running node knows of.
+    /// Checks the membership as each running node sees it.
     pub(super) fn tick(&mut self, world: &World, replicas: &[Hosted], report: &mut Report) {
         self.ticks += 1;
         if !self.ticks.is_multiple_of(EVERY) {
@@ -29,7 +29,7 @@ impl Ids {
         }
         for Hosted { shard, .. } in replicas {
             let membership = shard.replica.membership();
-            // What only a leader that was lost had in mind counts for nothing.
+            // Ignore uncommitted memberships, which may exist only on a leader that has since failed.
             for member in membership.members.iter().filter(|_| membership.committed) {
                 self.see(member.id, member.peer.incarnation, world.elapsed(), report);
             }

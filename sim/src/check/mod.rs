@@ -60,9 +60,9 @@ use groups::Group;
 /// How much was checked.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct CheckStats {
-    /// What was judged, and whether that is enough.
+    /// What the checks examined, which decides whether coverage is sufficient.
     pub(crate) judged: Judged,
-    /// The most that a component of any host held, in bytes.
+    /// The peak bytes held by each component, over all hosts.
     pub(crate) held: Counts,
     /// The most rows that an entry touched.
     pub(crate) rows_most: u64,
@@ -70,15 +70,15 @@ pub(crate) struct CheckStats {
     pub(crate) upgraded: bool,
     /// Applications of an entry by a node that were compared.
     pub(crate) applied: u64,
-    /// How often a node went on after a snapshot.
+    /// How often a node skipped ahead by installing a snapshot.
     pub(crate) jumps: u64,
-    /// Scans that damage under a node's state prevented.
+    /// State scans that failed because of disk damage.
     pub(crate) unreadable: u64,
-    /// Violations, with those that are not kept.
+    /// The number of violations, including those that were not kept.
     pub(crate) violations: u64,
 }
 
-/// Definitions are compared once in so many ticks.
+/// Ticks between comparisons of queue definitions.
 const DEFINITIONS_EVERY: u128 = 50;
 
 /// All checks of one run.
@@ -99,7 +99,7 @@ pub(crate) struct Checker {
     finished: bool,
     by_check: Counts,
     rows: u64,
-    /// The most that any host's component held, and that an entry touched.
+    /// The peak bytes held by each component, over all hosts.
     held: Counts,
     rows_most: u64,
 }
@@ -117,7 +117,7 @@ fn by_group(replicas: Vec<Hosted>) -> BTreeMap<Group, Vec<Hosted>> {
 }
 
 impl Checker {
-    /// For a run that has not begun.
+    /// Creates the checker for a new run.
     pub(crate) fn new(history: Rc<History>) -> Self {
         Checker {
             history,
@@ -125,8 +125,7 @@ impl Checker {
         }
     }
 
-    /// A node, in one of its lives, applied an entry. Called from inside the node: nothing here runs the
-    /// machine.
+    /// Records that a node's process applied an entry. The node itself calls this, so it must not run the state machine.
     pub(crate) fn applied(&mut self, node: usize, life: u32, at: Duration, applied: &Applied<'_>) {
         let node = log::Node { id: node, life };
         self.report.shard = applied.shard;
@@ -145,7 +144,7 @@ impl Checker {
         log.applied(node, at, applied, &mut self.report);
     }
 
-    /// After every tick of the world.
+    /// Runs the continuous checks. Call it after every tick of the world.
     pub(crate) fn tick(&mut self, world: &World) {
         let at = world.elapsed();
         self.replay(at);
@@ -180,7 +179,7 @@ impl Checker {
         self.report.shard = 0;
     }
 
-    /// Lets the models follow what is new in all logs.
+    /// Replays the new entries of every log on its model.
     fn replay(&mut self, at: Duration) {
         let mut movements = Vec::new();
         for (&Group { shard, .. }, group) in &mut self.groups {
@@ -205,7 +204,7 @@ impl Checker {
         }
     }
 
-    /// An operator gives up entries of a shard, none of whose replicas runs.
+    /// Records that an operator accepted data loss in a shard, none of whose replicas is running.
     pub(crate) fn lose(&mut self, shard: u32, at: Duration) {
         self.replay(at);
         self.forked.entry(shard).or_default();
@@ -224,12 +223,12 @@ impl Checker {
         }
     }
 
-    /// Adds to what a check has looked at.
+    /// Adds to the number of items that a check has examined.
     pub(crate) fn count(&mut self, check: &str, count: u64) {
         *self.by_check.entry(check.to_owned()).or_default() += count;
     }
 
-    /// A component of a host was seen to hold this.
+    /// Records and checks the memory use of one of a host's components.
     pub(crate) fn held(
         &mut self,
         bounds: Bounds,
@@ -244,7 +243,7 @@ impl Checker {
         bounds.check(name, component, held, at, &mut self.report);
     }
 
-    /// After the faults are healed and the queues drained: looks at the whole run.
+    /// Runs the end-of-run checks, after the faults are healed and the queues drained.
     pub(crate) fn finish(&mut self, world: &World) {
         self.tick(world);
         let at = world.elapsed();
@@ -272,7 +271,7 @@ impl Checker {
         self.finished = true;
     }
 
-    /// What was found so far, the first of each check.
+    /// The first few violations of each check so far.
     pub(crate) fn violations(&self) -> &[Violation] {
         self.report.violations()
     }

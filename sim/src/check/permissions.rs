@@ -21,12 +21,12 @@ struct Users {
     copies: BTreeMap<(u64, u64), (String, User)>,
 }
 
-/// Looks at every command of the log. Returns how many were some user's.
+/// Checks every command in the log. Returns how many were sent by a known user.
 pub(super) fn check(log: &CommittedLog, report: &mut Report) -> u64 {
     let mut users = Users::default();
     let mut judged = 0;
     if log.first() > 1 {
-        return 0; // what came before is not known
+        return 0; // the earlier entries are unknown
     }
     for index in log.first()..log.end() {
         let Some(entry) = log.get(index) else {
@@ -114,7 +114,7 @@ impl Users {
             }
             None => drop(self.all.remove(&name)),
         }
-        // Somebody has to be left who may do everything; else nothing has happened.
+        // A change that would leave no administrator has no effect.
         if !self.all.values().any(|(_, _, user)| user.is_admin()) {
             self.last_id -= u64::from(revision == 0);
             self.all = before;
@@ -122,7 +122,7 @@ impl Users {
     }
 }
 
-/// What the guest does, by its name and in plain words; the rest is for who may do everything.
+/// Whether `user` may run `op`. Only the guest's operations are modelled in detail; the rest require a cluster administrator.
 fn may(user: &User, op: &Op) -> bool {
     let (permission, namespace, queue) = match op {
         Op::CreateQueue(one) => (Permission::Manage, &one.namespace, one.name.as_str()),
@@ -130,7 +130,7 @@ fn may(user: &User, op: &Op) -> bool {
         Op::Purge(one) => (Permission::Manage, &one.namespace, one.name.as_str()),
         Op::Publish(one) => (Permission::Publish, &one.namespace, one.queue.as_str()),
         Op::Attach(one) => (Permission::Consume, &one.namespace, one.queue.as_str()),
-        // Sessions of its own.
+        // A user may open its own producer sessions.
         Op::OpenProducer(one) => {
             return user
                 .grants
@@ -142,7 +142,7 @@ fn may(user: &User, op: &Op) -> bool {
                 });
         }
         Op::CloseProducer(_) | Op::Credit(_) | Op::Detach(_) | Op::Settle(_) => return true,
-        // Of the whole cluster.
+        // Everything else requires cluster-wide admin permission.
         _ => (Permission::Admin, &"*".to_owned(), ""),
     };
     user.grants

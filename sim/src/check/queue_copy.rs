@@ -21,7 +21,7 @@ pub(super) struct Copied {
 }
 
 impl Copied {
-    /// Takes up a transaction with its answer.
+    /// Records a transaction and its result.
     pub(super) fn add(&mut self, command: &Transact, outcome: &Outcome) {
         if !matches!(outcome, Ok(Reply::Transacted(done)) if !done.duplicate) {
             return;

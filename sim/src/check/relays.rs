@@ -31,7 +31,7 @@ struct Trip {
     target: u32,
 }
 
-/// The entries that moved it.
+/// The log entries that sent, received and deleted a relayed message.
 #[derive(Debug)]
 struct Stops {
     message: Bytes,
@@ -47,7 +47,7 @@ pub(super) struct Relays {
     trips: BTreeMap<Trip, Stops>,
     /// The partitions, as `namespace@partition`, that have lost data and are no longer followed.
     lost: Vec<String>,
-    /// How many messages were taken.
+    /// How many messages their target partitions have received.
     pub(super) taken: u64,
 }
 
@@ -77,14 +77,14 @@ impl Relays {
         !self.lost.is_empty() && self.lost.contains(&format!("{namespace}@{partition}"))
     }
 
-    /// Takes up what all shards did in one tick.
+    /// Records the relay activity of all shards in one tick.
     pub(super) fn add(
         &mut self,
         mut movements: Vec<(Place, Movement)>,
         at: Duration,
         report: &mut Report,
     ) {
-        // The shards are replayed one after the other, not in the order of time.
+        // Shards are replayed one after another, so restore the causal order.
         movements.sort_by_key(|(_, movement)| match movement {
             Movement::Sent { .. } => 0,
             Movement::Taken { .. } => 1,
@@ -181,8 +181,7 @@ impl Relays {
     }
 }
 
-/// Once partition 0 has no definition in transit, every partition has its definitions and no others. Returns
-/// how many were compared.
+/// Checks that every partition has exactly partition 0's definitions, once none is in transit. Returns how many were compared.
 pub(super) fn same_definitions(models: &[&Naive], at: Duration, report: &mut Report) -> u64 {
     let model_of = |namespace: &str| {
         let holds = |model: &&&Naive| match stored(namespace) {

@@ -25,8 +25,7 @@ const INVARIANT: &str = "invariant";
 const REFERENCE: &str = "reference";
 const WORK: &str = "work";
 
-/// A scan of the whole state is paid for by entries, each with so many rows: what is checked stays linear in
-/// the log.
+/// Each entry earns a budget of this many rows for full state scans, which keeps their cost linear in the length of the log.
 const ROWS_PER_ENTRY: u64 = 256;
 
 /// The in-memory state machine and the reference model that replay the log.
@@ -37,16 +36,16 @@ pub(super) struct Replay {
     pub(super) naive: Naive,
     /// By namespace or partition.
     pub(super) facts: BTreeMap<String, Facts>,
-    /// What the model needs to follow an entry again, by its index.
+    /// The hints that the model needs to replay each entry again, by index.
     pub(super) hints: BTreeMap<u64, Hints>,
-    /// What went between partitions since this was last emptied, with the index of each entry.
+    /// Relay activity since this was last drained, with the index of each entry.
     pub(super) movements: Vec<(u64, Movement)>,
-    /// Where to go on.
+    /// The next index to replay.
     next: Option<u64>,
     unchecked: u64,
-    /// The model no longer says what the machine has to do: they differ, or the log left what is modelled.
+    /// Set once the model cannot predict the state machine: they disagreed, or the log went beyond what is modelled.
     left: bool,
-    /// The last entry that it was asked about before.
+    /// The last index that the model followed before that.
     followed: u64,
     pub(super) entries: u64,
     pub(super) scans: u64,
@@ -55,7 +54,7 @@ pub(super) struct Replay {
 }
 
 impl Replay {
-    /// Carries out what is new in the log.
+    /// Replays the log's new entries.
     pub(super) fn advance(&mut self, log: &CommittedLog, report: &mut Report) {
         let mut index = self.next.unwrap_or_else(|| log.first());
         let begin = index;
@@ -84,7 +83,7 @@ impl Replay {
         }
     }
 
-    /// Every invariant and every read of the state as it is now.
+    /// Checks the invariants of the current state, and compares every query with the model.
     fn scan(&mut self, index: u64, log: &CommittedLog, report: &mut Report) {
         self.unchecked = 0;
         self.scans += 1;
@@ -92,7 +91,7 @@ impl Replay {
         if let Err(problem) = check::check(&self.store) {
             report.safety("P10", INVARIANT, at, format!("after {index}: {problem}"));
         }
-        // What the machine has left to ticks is still stored: nobody should ask where storage begins.
+        // Data that awaits a sweep by later ticks is still stored, so tell the model about it first.
         let same = compare::note_sweeps(&self.store, &mut self.naive)
             .and_then(|()| compare::reads(&self.store, &self.naive));
         if !self.left
@@ -109,7 +108,7 @@ impl Replay {
         let applied = match apply_as(NEXT, &mut self.store, bytes) {
             Ok(applied) => applied,
             Err(error) => {
-                self.left = true; // what follows is judged by nobody
+                self.left = true; // later entries cannot be checked
                 return report.safety("P10", REFERENCE, at, format!("at {index}: {error}"));
             }
         };
@@ -136,7 +135,7 @@ impl Replay {
         self.naive.entry_rows = Some(quorate_simpoint::entry_rows(ENTRY_ROWS));
         let hints = Hints::of(&applied);
         let answers = self.naive.follow_with(&batch, &hints);
-        // What is being swept is due at once, however many ticks it takes.
+        // A pending sweep is due immediately, however many ticks it takes.
         let same = compare::answers(&applied, &answers, &self.naive)
             .and_then(|()| compare::note_sweeps(&self.store, &mut self.naive))
             .and_then(|()| compare::deadline(&applied, &self.naive))
@@ -170,7 +169,7 @@ impl Replay {
             .for_each(|facts| facts.add(index, batch, answers, &self.naive));
     }
 
-    /// The index after the last that was carried out.
+    /// The index after the last replayed entry.
     pub(super) fn next(&self) -> u64 {
         self.next.unwrap_or(0)
     }
@@ -180,19 +179,18 @@ impl Replay {
         &self.store
     }
 
-    /// The entry at which the model and the log parted.
+    /// The index at which the model diverged from the log.
     pub(super) fn left_at(&self) -> u64 {
         self.followed + 1
     }
 
-    /// Whether the facts are those of the whole log.
+    /// Whether `facts` covers the whole log.
     pub(super) fn is_complete(&self, log: &CommittedLog) -> bool {
         !self.left && self.next() == log.end()
     }
 }
 
-/// Rows that applying an entry may touch: what it may before it leaves the rest, its commands, and what it
-/// has begun.
+/// The most rows that applying an entry may touch: its budget before it defers work, its commands, and the work that it has already begun.
 fn rows_max() -> u64 {
     quorate_simpoint::entry_rows(ENTRY_ROWS) + ENTRY_WEIGHT + ENTRY_ROWS
 }

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use crate::violation::{Sort, Violation};
 
-/// One broken thing breaks many: so many of a check are kept.
+/// How many violations to keep per check, since one bug causes many.
 const KEPT_PER_CHECK: u64 = 8;
-/// What a check saw may hold bodies.
+/// Descriptions are truncated, because they may include message bodies.
 const WHAT_CHARS_MAX: usize = 1200;
 
 /// The violations so far.
@@ -20,7 +20,7 @@ pub(super) struct Report {
 }
 
 impl Report {
-    /// Something happened that must never happen.
+    /// Reports something that must never happen.
     pub(super) fn safety(
         &mut self,
         promise: &'static str,
@@ -31,7 +31,7 @@ impl Report {
         self.add(Sort::Safety, promise, check, at, what.into());
     }
 
-    /// Something did not happen in time.
+    /// Reports something that did not happen in time.
     pub(super) fn liveness(
         &mut self,
         promise: &'static str,
@@ -72,12 +72,12 @@ impl Report {
         }
     }
 
-    /// The first of each check.
+    /// The first few violations of each check.
     pub(super) fn violations(&self) -> &[Violation] {
         &self.violations
     }
 
-    /// How many there were, with those that are not kept.
+    /// The number of violations, including those that were not kept.
     pub(super) fn found(&self) -> u64 {
         self.found.values().sum()
     }

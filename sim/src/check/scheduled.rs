@@ -14,12 +14,12 @@ use super::report::Report;
 
 const CHECK: &str = "scheduled-once";
 
-/// What schedules have published: the entries, by the name and the time for which it was.
+/// The entries that published scheduled messages, by schedule name and due time.
 #[derive(Debug, Default)]
 pub(super) struct Scheduled(BTreeMap<(String, String), Vec<u64>>);
 
 impl Scheduled {
-    /// Takes up a transaction with its answer.
+    /// Records a transaction and its result.
     pub(super) fn add(&mut self, index: u64, command: &Transact, outcome: &Outcome) {
         if !matches!(outcome, Ok(Reply::Transacted(done)) if !done.duplicate) {
             return;
@@ -34,7 +34,7 @@ impl Scheduled {
         }
     }
 
-    /// Returns for how many times something was published.
+    /// Reports duplicates, and returns the number of distinct due times.
     pub(super) fn check(&self, at: Duration, report: &mut Report) -> u64 {
         for ((name, due_ms), entries) in self.0.iter().filter(|(_, entries)| entries.len() > 1) {
             let what =
@@ -56,7 +56,7 @@ pub(super) fn messages(publish: &PublishTo) -> impl Iterator<Item = Message> {
     })
 }
 
-/// The schedule and the time that a message says it is for.
+/// The schedule name and due time in a message's headers.
 fn time(message: &Message) -> Option<(String, String)> {
     let header = |name: &str| {
         let found = message.headers.iter().find(|header| header.name == name)?;

@@ -16,7 +16,7 @@ use crate::world::{Hosted, World};
 pub(super) struct Applying {
     pub(super) log: CommittedLog,
     pub(super) replay: Replay,
-    /// Set when an operator gave up entries of this log. It has no further ones.
+    /// When an operator accepted the loss of this log's entries. The log ends there.
     pub(super) lost_at: Option<Duration>,
 }
 

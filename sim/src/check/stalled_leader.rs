@@ -10,24 +10,24 @@ use super::report::Report;
 use crate::world::{Hosted, World};
 
 const CHECK: &str = "standing-leader";
-/// After five seconds a log counts as stalled; then its node tries to hand over, twice if it must.
+/// Covers five seconds for the log to count as stalled, and up to two attempts to transfer leadership.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A log that waits for its disk.
+/// A leader's log that is waiting for its disk.
 #[derive(Clone, Copy)]
 struct Waits {
     durable: Option<LogId>,
     since: Duration,
-    /// The last entry that any other node had on its disk when the patience was at an end.
+    /// The highest durable entry on any other node when the timeout expired.
     others: Option<Option<LogId>>,
 }
 
-/// The logs of leaders that wait, by node.
+/// The leaders whose logs are waiting, by node.
 #[derive(Default)]
 pub(super) struct StalledLeader(BTreeMap<usize, Waits>);
 
 impl StalledLeader {
-    /// Looks at every node that leads.
+    /// Checks every node that considers itself the leader.
     pub(super) fn tick(&mut self, world: &World, replicas: &[Hosted], report: &mut Report) {
         let now = world.elapsed();
         let logs = Vec::from_iter(replicas.iter().map(|it| (it.node, &it.shard)));

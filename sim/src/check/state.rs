@@ -15,16 +15,16 @@ const BACK: &str = "nothing-goes-back";
 const MARKS: &str = "marks";
 const INVARIANT: &str = "invariant";
 
-/// How often the marks are compared; it costs more than the rest.
+/// Ticks between comparisons of the Raft indexes, which cost more than the other checks.
 const MARKS_EVERY: u64 = 10;
 /// How often one node's whole state is checked.
 const SCAN_EVERY_MS: u128 = 250;
 
-/// What a node shows at a moment of a life.
+/// One observation of a node's Raft and storage state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 struct Seen {
     term: u64,
-    /// Whom it takes for the leader of that term.
+    /// The leader that it knows for this term.
     leader: Option<u64>,
     purged: Option<u64>,
     flushed: Option<u64>,
@@ -32,7 +32,7 @@ struct Seen {
     durable_vote: u64,
 }
 
-/// What openraft says of the log, all at one moment.
+/// A consistent snapshot of openraft's log indexes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Marks {
     applied: u64,
@@ -43,22 +43,22 @@ struct Marks {
 /// The last observation of each node, for comparison with the next.
 #[derive(Default)]
 pub(super) struct Watch {
-    /// The current life of each node.
+    /// The current process generation of each node.
     lives: BTreeMap<usize, u32>,
-    /// What each node showed last in its current life.
+    /// The last observation of each node since its restart.
     seen: BTreeMap<usize, Seen>,
-    /// Replicated time as each node showed it last in its current life.
+    /// The last replicated time observed on each node since its restart.
     time_ms: BTreeMap<usize, u64>,
     ticks: u64,
     next_scan: u128,
     rotation: usize,
     pub(super) scans: u64,
-    /// States that could not be read: the disk under them is damaged.
+    /// The number of state scans that failed because of disk damage.
     pub(super) unreadable: u64,
 }
 
 impl Watch {
-    /// Looks at every running replica of a group.
+    /// Checks every running replica of a group.
     pub(super) fn tick(&mut self, world: &World, replicas: &[Hosted], report: &mut Report) {
         let at = world.elapsed();
         self.ticks += 1;
@@ -102,7 +102,7 @@ impl Watch {
         }
     }
 
-    /// A new life may show less. It may begin in the tick in which the former one ended.
+    /// Forgets a node's observations if it restarted, because its indexes may then go back. A restart can happen within one tick.
     fn in_life(&mut self, node: usize, life: u32) {
         if self.lives.insert(node, life) != Some(life) {
             self.seen.remove(&node);
@@ -113,8 +113,7 @@ impl Watch {
     fn look(&mut self, node: usize, seen: Seen, at: Duration, report: &mut Report) {
         let name = node + 1;
         let before = self.seen.insert(node, seen).unwrap_or_default();
-        // A leader is known by term and node: in one term a node of a greater number may take over from a
-        // smaller one.
+        // A leader is identified by term and node id. Within one term, a higher node id may take over from a lower one.
         if let (Some(now), Some(known)) = (seen.leader, before.leader)
             && seen.term == before.term
             && now < known
@@ -125,7 +124,7 @@ impl Watch {
             );
             report.safety("P2", LEADER, at, what);
         }
-        // A replica that has stopped says nothing of terms any more.
+        // A stopped replica reports term 0, so ignore that.
         let back = [
             (
                 "term",
@@ -166,7 +165,7 @@ impl Watch {
                 self.unreadable += 1;
                 return;
             }
-            // A damaged row is the storage's to report, and the node's to end over.
+            // The storage layer reports a damaged row, and the node then exits.
             (Ok(_), Err(problem)) if problem.starts_with("the state store failed") => {
                 self.unreadable += 1;
                 return;

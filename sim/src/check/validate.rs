@@ -11,7 +11,7 @@ use crate::world::NEXT;
 
 const CHECK: &str = "lawful-log";
 
-/// Looks at every command of the log.
+/// Checks every command in the log.
 pub(super) fn check(log: &CommittedLog, report: &mut Report) {
     for index in log.first()..log.end() {
         let Some(entry) = log.get(index) else {
@@ -29,7 +29,7 @@ pub(super) fn check(log: &CommittedLog, report: &mut Report) {
         let commands =
             versions::read(NEXT, bytes).map_or_else(|_| Vec::new(), |batch| batch.commands);
         let packed_max = Limits::default().entry_bytes;
-        // The proposer counts commands as they are before their messages are grouped.
+        // The proposer measures commands before their messages are grouped.
         let packed: usize = commands.iter().map(prost::Message::encoded_len).sum();
         if commands.len() > 1 && packed > packed_max {
             let what = format!(

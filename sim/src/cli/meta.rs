@@ -68,11 +68,10 @@ impl From<std::io::Error> for Differs {
     }
 }
 
-/// The trace has the history in it, and ends with the hash of everything and of the data files.
+/// Runs a seed twice and compares the traces. A trace includes the history, and ends with hashes of the run and of the data files.
 fn twice(seed: u64, seconds: u64) -> Result<Same, Differs> {
     let scratch = crate::scratch()?;
-    // The disks' place is part of what nodes say, so each run has it at the same place, below a root of its
-    // own.
+    // Nodes log their disk paths, so both runs use the same layout below separate roots.
     let task = |name: &str| Task {
         seed,
         seconds,
@@ -133,7 +132,7 @@ fn compare(one: &mut Child, other: &mut Child, places: &[PathBuf; 2]) -> Result<
     }
 }
 
-/// Reads on; false at the end. The root of the disks is cut out of what was read.
+/// Reads the next chunk and masks the disks' root path in it. Returns `false` at end of file.
 fn fill(
     from: &mut impl Read,
     into: &mut Vec<u8>,
@@ -142,7 +141,7 @@ fn fill(
     let mut chunk = vec![0; CHUNK];
     let read = from.read(&mut chunk)?;
     let place = place.as_os_str().as_encoded_bytes();
-    // What was looked through already may have its beginning at its end.
+    // The path may begin at the end of the previous chunk.
     let mut looked_through = into.len().saturating_sub(place.len());
     into.extend_from_slice(&chunk[..read]);
     while let Some(at) = memmem::find(&into[looked_through..], place) {
@@ -175,7 +174,7 @@ fn first_difference(before: usize, one: &[u8], other: &[u8]) -> Differs {
 mod tests {
     use super::*;
 
-    /// Wherever a read ends.
+    /// Covers every possible read boundary.
     #[test]
     fn disk_path_in_output_is_masked_even_when_split_across_reads() {
         let text = b"at /a/b/x and /a/b/y, not /a/c".as_slice();

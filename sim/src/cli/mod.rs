@@ -39,8 +39,7 @@ enum Cmd {
     Drill(drill::Args),
 }
 
-/// Runs the command line. Exit codes: 0 clean, 2 wrong command line, 10 safety, 11 liveness, 12 crash, 13 not
-/// deterministic, 14 not judged.
+/// Runs the command line. Exit codes: 0 clean, 2 usage error, 10 safety violation, 11 liveness violation, 12 crash, 13 nondeterminism, 14 inconclusive.
 pub fn main() -> ExitCode {
     match Cli::parse().subcommand {
         Cmd::Run(args) => run::run(args),
@@ -52,7 +51,7 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// Numbers from and up to, as `5..10` or `5`.
+/// Parses a seed range such as `5..10`, or a single seed.
 fn seeds(text: &str) -> Result<std::ops::Range<u64>, String> {
     let number = |part: &str| {
         part.parse::<u64>()
@@ -69,14 +68,14 @@ fn seeds(text: &str) -> Result<std::ops::Range<u64>, String> {
     }
 }
 
-/// A deliberate bug, by its name.
+/// Parses the name of a planted bug.
 fn bug(name: &str) -> Result<Bug, String> {
     Bug::from_name(name).ok_or_else(|| {
         "there is no such deliberate bug; `quorate-sim mutants --list` names them".into()
     })
 }
 
-/// What was judged, for people.
+/// Formats how much was checked.
 fn judged(figures: &Figures) -> String {
     let Figures {
         entries,
@@ -92,7 +91,7 @@ fn judged(figures: &Figures) -> String {
     )
 }
 
-/// Counts in one line.
+/// Formats counts on one line.
 fn each(counts: &Counts) -> String {
     counts
         .iter()
@@ -101,7 +100,7 @@ fn each(counts: &Counts) -> String {
         .join(", ")
 }
 
-/// Says what went wrong with the command itself.
+/// Reports an error in the command itself, as opposed to a failed simulation.
 fn fail(what: impl std::fmt::Display) -> ExitCode {
     eprintln!("quorate-sim: {what}");
     ExitCode::from(2)

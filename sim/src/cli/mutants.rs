@@ -14,7 +14,7 @@ use super::{fail, seeds};
 use crate::plan::Profile;
 use crate::summary::Verdict;
 
-/// A run that takes longer than this in real time hangs.
+/// The wall-clock time after which a run counts as hung.
 const LIMIT: Duration = Duration::from_secs(300);
 
 /// Plants each deliberate bug in turn and shows in how many seeds it is caught.
@@ -43,9 +43,9 @@ pub(super) struct Args {
     list: bool,
 }
 
-/// How a bug is caught.
+/// The simulation settings that detect a bug.
 struct Recipe {
-    /// One of them must fail. Empty: any.
+    /// One of these checks must fail. If empty, any check counts.
     checks: Vec<&'static str>,
     seconds: u64,
     profile: String,

@@ -11,10 +11,10 @@ use quorate_simpoint::Bug;
 use crate::interpose::real_now;
 use crate::summary::{Figures, Summary, Verdict};
 
-/// How often a running process is looked at.
+/// How often to poll child processes.
 const LOOK: Duration = Duration::from_millis(5);
 
-/// What a process shall run.
+/// The settings for one child process.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Task {
     pub(super) seed: u64,
@@ -23,11 +23,11 @@ pub(super) struct Task {
     pub(super) without: Vec<usize>,
     pub(super) bug: Option<Bug>,
     pub(super) calm: bool,
-    /// Below this directory it keeps its disks, in one that has the same name every time.
+    /// The parent directory of its disks. The subdirectory's name depends only on the seed.
     pub(super) scratch: PathBuf,
     /// Where its output goes.
     pub(super) output: PathBuf,
-    /// It is killed when it takes longer than this in real time.
+    /// The wall-clock time after which the process is killed.
     pub(super) limit: Duration,
 }
 
@@ -36,7 +36,7 @@ impl Task {
         self.scratch.join(format!("seed-{}", self.seed))
     }
 
-    /// The command that repeats it by hand.
+    /// The command line that reproduces this run.
     pub(super) fn command_line(&self) -> String {
         match self.profile.as_str() {
             "" => format!("quorate-sim {}", self.arguments()),
@@ -84,7 +84,7 @@ impl Task {
         })
     }
 
-    /// For a reader of its whole trace.
+    /// Starts the process with its full trace piped to the caller.
     pub(super) fn start_traced(&self) -> io::Result<Child> {
         self.command()?
             .arg("--trace")
@@ -94,7 +94,7 @@ impl Task {
     }
 }
 
-/// A process at work.
+/// A running child process.
 pub(super) struct Running {
     child: Child,
     started: Duration,
@@ -102,7 +102,7 @@ pub(super) struct Running {
 }
 
 impl Running {
-    /// The end, if it has come. A process over its limit is killed.
+    /// Returns the exit status if the process has ended. Kills it if it has exceeded its time limit.
     pub(super) fn poll(&mut self) -> io::Result<Option<ExitStatus>> {
         if real_now().saturating_sub(self.started) > self.task.limit {
             self.child.kill()?;
@@ -113,7 +113,7 @@ impl Running {
 
     pub(super) fn conclude(self, status: ExitStatus) -> Concluded {
         let output = std::fs::read_to_string(&self.task.output).unwrap_or_default();
-        let _ = std::fs::remove_file(&self.task.output); // a leftover disturbs nobody
+        let _ = std::fs::remove_file(&self.task.output); // a leftover file is harmless
         let _ = std::fs::remove_dir_all(self.task.dir());
         let said = output
             .lines()
@@ -153,8 +153,7 @@ fn crashed(task: &Task, status: ExitStatus, output: &str) -> Summary {
     }
 }
 
-/// Runs tasks, `jobs` at a time, and hands on what each came to, in the order in which they end. Ends early
-/// when `wanted` says so.
+/// Runs tasks, `jobs` at a time, and passes each result to `wanted` in completion order. Starts no more tasks once `wanted` returns `false`.
 pub(super) fn all(
     tasks: impl Iterator<Item = Task>,
     jobs: usize,

@@ -72,7 +72,7 @@ pub(super) fn on_layout(layout: &str, seed: u64, plant: Option<Bug>, trace: bool
 }
 
 pub(super) fn run(args: Args) -> ExitCode {
-    // Held until the end: it removes the directory.
+    // Keep the guard until the end: dropping it removes the directory.
     let (dir, _scratch) = match args.dir.clone() {
         Some(dir) => (dir, None),
         None => match crate::scratch() {
@@ -110,7 +110,7 @@ pub(super) fn run(args: Args) -> ExitCode {
         Err(e) => return fail(e),
     };
     report(&args, &finished);
-    let _ = std::fs::remove_dir_all(&dir); // what is left is in memory and small
+    let _ = std::fs::remove_dir_all(&dir); // any leftovers are small and in memory
     ExitCode::from(finished.summary.verdict.exit_code())
 }
 

@@ -14,9 +14,9 @@ use crate::interpose::real_now;
 use crate::plan::Profile;
 use crate::summary::{Counts, Figures, Verdict};
 
-/// One seed in so many is run twice and must say the same.
+/// One in this many seeds runs twice, to check determinism.
 const TWICE: u64 = 20;
-/// With so many seeds every check has had something to look at.
+/// In a sweep of at least this many seeds, every check must have examined something.
 const LARGE: u64 = 20;
 
 /// Runs many seeds, each in a process of its own.
@@ -51,16 +51,16 @@ pub(super) struct Args {
     json: bool,
 }
 
-/// What a sweep came to.
+/// The aggregated results of a sweep.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Totals {
     seeds: u64,
     /// Seeds whose second run was compared with the first.
     compared: u64,
     verdicts: Counts,
-    /// Seeds whose runs say something about the product: enough of them was checked, or something was found.
+    /// Seeds with a conclusive result: enough was checked, or a violation was found.
     judged: u64,
-    /// Checks that had nothing to look at in any of them.
+    /// Checks that examined nothing in any seed.
     idle: Vec<String>,
     /// The seeds that failed, with their verdicts.
     failed: Vec<(u64, String)>,
@@ -122,7 +122,7 @@ pub(super) fn run(args: Args) -> ExitCode {
     ExitCode::from(worst.exit_code())
 }
 
-/// The checks that had nothing to look at, in a sweep that is large enough to have something for each.
+/// The checks that examined nothing. Always empty for small sweeps.
 fn idle(totals: &Totals) -> Vec<String> {
     let by_check = totals
         .figures
@@ -137,7 +137,7 @@ fn idle(totals: &Totals) -> Vec<String> {
     }
 }
 
-/// Takes a run into the totals. A second run of a seed is only compared.
+/// Adds a run to the totals. A seed's second run is only compared with its first.
 fn judge(totals: &mut Totals, first_runs: &mut Counts, concluded: &Concluded) -> Verdict {
     let summary = &concluded.summary;
     let key = format!("{} {} {}", summary.seed, summary.trace, summary.data);

@@ -2,19 +2,19 @@
 
 use crate::seed::Rng;
 
-/// A disk writes so many bytes whole or not at all.
+/// The unit that a disk writes atomically.
 pub(super) const SECTOR: usize = 512;
 
 /// A change that no sync has covered yet.
 #[derive(Debug, Clone)]
 pub(super) enum Change {
-    /// These bytes go to this place.
+    /// Writes bytes at an offset.
     Put(u64, Vec<u8>),
-    /// The file gets this length.
+    /// Sets the file's length.
     Resize(u64),
 }
 
-/// A file as the medium has it: zeros follow the bytes, up to the length.
+/// A file's contents: `bytes`, padded with zeros up to `len`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Bytes {
     /// Up to the last byte that was ever written.
@@ -52,12 +52,12 @@ impl Bytes {
 pub(crate) struct Content {
     pub(super) durable: Bytes,
     pub(super) pending: Vec<Change>,
-    /// Nothing was ever written at or after this place, so that whoever copies the file needs not look there.
+    /// The end of the highest write so far. Copying the file can stop there.
     pub(super) extent: u64,
 }
 
 impl Content {
-    /// All of it is on the medium.
+    /// Creates a file whose contents are all durable.
     pub(super) fn settled(durable: Bytes) -> Self {
         Content {
             extent: durable.bytes.len() as u64,
@@ -66,15 +66,14 @@ impl Content {
         }
     }
 
-    /// A sync reached the medium.
+    /// Makes the pending changes durable, as a successful sync does.
     pub(super) fn settle(&mut self) {
         for change in std::mem::take(&mut self.pending) {
             self.durable.take(&change);
         }
     }
 
-    /// What the medium holds after a power loss that kept, lost or tore each of the pending changes. A change
-    /// of the length is kept or lost.
+    /// The file's contents after a power loss that keeps, loses or tears each pending write. A resize is either kept or lost.
     pub(super) fn torn(&self, rng: &mut Rng) -> Bytes {
         let mut file = self.durable.clone();
         for change in &self.pending {

@@ -48,7 +48,7 @@ impl Walk<'_> {
     fn dir(&mut self, inode: Inode, live: &Path, below: &Path) -> io::Result<()> {
         let now = list(live).unwrap_or_default();
         for (name, inode) in self.names(inode, now) {
-            // LMDB's lock file and ours say who has the files open, which is nobody after a crash.
+            // Skip lock files: no process has the files open after a crash.
             if name == "lock.mdb" || name == "LOCK" {
                 continue;
             }
@@ -67,7 +67,7 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// Names since the last sync of their directory are kept all or none: a journal keeps their order.
+    /// The directory's entries after the crash. Unsynced changes are all kept or all lost, because a journal preserves their order.
     fn names(&mut self, dir: Inode, now: BTreeMap<OsString, Inode>) -> BTreeMap<OsString, Inode> {
         let synced = self.medium.names.get(&dir).cloned().unwrap_or_default();
         let keep = match self.loss {
@@ -81,7 +81,7 @@ impl Walk<'_> {
 
     fn content(&mut self, inode: Inode, live: &Path) -> io::Result<Saved> {
         let Some(content) = self.medium.files.get(&inode) else {
-            return Ok(Saved::default()); // nothing of it was ever written
+            return Ok(Saved::default()); // the file was never written
         };
         let durable = match self.loss {
             Loss::Nothing if ino(live) == Some(inode) => {

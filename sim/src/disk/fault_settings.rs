@@ -2,42 +2,39 @@
 
 use super::Loss;
 
-/// When the power fails, or the process dies.
+/// A scheduled power failure or process crash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Failure {
-    /// The operation it happens at, counted from the mount, from 0.
+    /// The disk operation at which it happens, counted from 0 since the mount.
     pub(crate) op: u64,
-    /// Whether that operation is done before: only then does a commit stand whose callbacks never leave the
-    /// process.
+    /// Whether that operation completes first. Only then can a write be durable although its callbacks never have an effect outside the process.
     pub(crate) after: bool,
-    /// What becomes of what no sync covered.
+    /// What happens to unsynced writes.
     pub(crate) loss: Loss,
 }
 
 impl Failure {
-    /// Whether the power fails at the next operation, which follows `ops` others. Every second one that tears
-    /// waits for a batch of the log: a node does little else that is to be on the medium at once, and among
-    /// all operations such a write would rarely be met.
+    /// Whether the power fails at the next operation, which follows `ops` others. Half of the tearing failures wait for a log batch. Batches are almost the only synchronous writes, and a random operation would rarely be one.
     pub(super) fn is_at(self, ops: u64, is_batch: bool) -> bool {
         let waits = self.loss == Loss::Torn && self.op.is_multiple_of(2) && !is_batch;
         !self.after && ops >= self.op && !waits
     }
 }
 
-/// How a batch of the log begins, and at a multiple of how many bytes.
+/// The magic bytes of a log batch. Batches are aligned to `BLOCK`.
 pub(super) const BATCH: &[u8] = b"QBAT";
 pub(super) const BLOCK: u64 = 4096;
-/// How the footer of a segment's summary begins, and its length.
+/// The magic bytes of a segment summary's footer, which is `FOOTER_BYTES` long.
 const SUMMARY: &[u8] = b"QSUM";
 const FOOTER_BYTES: usize = 56;
 
-/// The three writes with which the log goes on in a segment that it has used before, in their order.
+/// The three writes, in order, with which the log switches to a recycled segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Turn {
-    /// Zeros over the first batch of the former use.
+    /// Zeroes the first batch of the segment's previous use.
     Erase,
     FirstBatch,
-    /// At the end of the segment before.
+    /// Ends the previous segment.
     Summary,
 }
 
@@ -54,24 +51,23 @@ impl Turn {
     }
 }
 
-/// What goes wrong with a disk from now on.
+/// The faults that are armed on a disk.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Trouble {
-    /// The end of everything.
+    /// A scheduled power failure or crash.
     pub(crate) failure: Option<Failure>,
-    /// The next sync fails, and what it was to cover never reaches the medium, though it can still be read.
+    /// The next sync fails. Its data stays readable but never becomes durable.
     pub(crate) fail_sync: bool,
-    /// So many of the coming writes are acknowledged by the medium and never get there. Of LMDB's pages only
-    /// the values do not get there: see [`super::pages`].
+    /// How many of the next writes are acknowledged but never stored. In LMDB pages, only the values are lost: see [`super::pages`].
     pub(crate) lose_writes: u32,
-    /// So many of the coming writes go to another place of the same file. Of LMDB's pages only the values do.
+    /// How many of the next writes land at the wrong offset in their file. In LMDB pages, only the values do.
     pub(crate) misdirect_writes: u32,
-    /// The next write of each of these kinds is acknowledged by the medium and never gets there.
+    /// The next write of each of these kinds is acknowledged but never stored.
     pub(crate) lose_at_turn: Vec<Turn>,
 }
 
 impl Trouble {
-    /// Whether this write is one of `lose_at_turn`, which it then leaves.
+    /// Whether to lose this write. If so, removes its kind from `lose_at_turn`.
     pub(super) fn loses(&mut self, bytes: &[u8], offset: u64) -> bool {
         let at = self
             .lose_at_turn
@@ -80,7 +76,7 @@ impl Trouble {
         at.map(|at| self.lose_at_turn.remove(at)).is_some()
     }
 
-    /// Whether the medium does not hold what it was told to.
+    /// Whether any writes are due to be lost or misdirected.
     pub(super) fn lies(&self) -> bool {
         self.lose_writes > 0 || self.misdirect_writes > 0
     }

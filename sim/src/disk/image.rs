@@ -11,14 +11,14 @@ use twox_hash::XxHash3_64;
 use super::content::{Bytes, Content};
 use super::pages;
 
-/// How much a crash takes with it.
+/// What a crash loses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Loss {
-    /// The process is gone, the machine is not: everything written stays.
+    /// Only the process dies, so all writes survive.
     Nothing,
-    /// The power is gone, and so is every write that no sync covered.
+    /// The power fails, and all unsynced writes are lost.
     Unsynced,
-    /// The power is gone: each write that no sync covered is lost, kept, or kept in some of its sectors.
+    /// The power fails, and each unsynced write is lost, kept, or kept in only some sectors.
     Torn,
 }
 
@@ -27,7 +27,7 @@ pub enum Loss {
 pub(crate) struct Saved {
     /// What a program would read.
     pub(crate) visible: Bytes,
-    /// What the medium holds: less, if the page cache outlived the process.
+    /// What is durable. It may lag `visible` if the page cache outlived the process.
     pub(super) content: Content,
 }
 
@@ -39,7 +39,7 @@ pub(crate) struct Image {
 }
 
 impl Image {
-    /// Puts the files below `root`.
+    /// Writes the files below `root`.
     pub(crate) fn restore(&self, root: &Path) -> io::Result<()> {
         fs::create_dir_all(root)?;
         for dir in &self.dirs {
@@ -53,13 +53,13 @@ impl Image {
         Ok(())
     }
 
-    /// Deletes a directory with all that is in it.
+    /// Deletes a directory and its contents.
     pub(crate) fn remove_dir(&mut self, dir: &Path) {
         self.files.retain(|path, _| !path.starts_with(dir));
         self.dirs.retain(|path| !path.starts_with(dir));
     }
 
-    /// Changes a file behind everybody's back. False if there is none.
+    /// Corrupts a file by applying `how`. Returns `false` if the file does not exist.
     pub(crate) fn damage(&mut self, path: &Path, how: impl FnOnce(&mut Bytes)) -> bool {
         let Some(saved) = self.files.get_mut(path) else {
             return false;
@@ -69,8 +69,7 @@ impl Image {
         true
     }
 
-    /// Identifies the content. Of an LMDB file only the values count: the rest of its pages may hold whatever
-    /// was in memory before, which is not the simulation's.
+    /// Hashes the contents. In an LMDB file only the values count, because the rest of a page may hold nondeterministic leftovers from memory.
     pub(crate) fn hash(&self) -> u64 {
         let mut hash = XxHash3_64::new();
         for (path, saved) in &self.files {
@@ -89,7 +88,7 @@ impl Image {
     }
 }
 
-/// A file that holds nothing but zeros from `extent` on.
+/// Reads a file that holds only zeros from `extent` on.
 pub(super) fn read(path: &Path, extent: u64) -> io::Result<Bytes> {
     let file = File::open(path)?;
     let len = file.metadata()?.len();

@@ -20,19 +20,19 @@ use crate::seed::Rng;
 pub(crate) struct Medium {
     pub(crate) root: PathBuf,
     pub(super) files: BTreeMap<Inode, Content>,
-    /// So many files have another number than they had, since another file has that.
+    /// How many files were renumbered because another file reused their inode number.
     formers: u64,
     /// Names as of the last sync of their directory.
     pub(super) names: BTreeMap<Inode, BTreeMap<OsString, Inode>>,
     pub(crate) trouble: Trouble,
     pub(crate) work: Work,
-    /// The power is off: nothing that is written any more counts, and nothing may leave the host.
+    /// Set once the power is off. Later writes do not count, and nothing may leave the host.
     pub(crate) dead: Arc<AtomicBool>,
-    /// What room there is.
+    /// The disk's free space.
     pub(crate) space: Arc<Space>,
-    /// What that took with it.
+    /// What the power failure lost, if there was one.
     lost: Option<Loss>,
-    /// The last batch of a log, which the drive has not written although it said so.
+    /// The last log batch, if the drive acknowledged it without writing it.
     withheld: Option<(Inode, Change)>,
     image: Option<Image>,
     rng: Rng,
@@ -63,12 +63,12 @@ impl Medium {
         Ok(medium)
     }
 
-    /// What goes wrong follows from this.
+    /// Sets the generator that drives this disk's faults.
     pub(crate) fn reseed(&mut self, rng: Rng) {
         self.rng = rng;
     }
 
-    /// All that is there is on the medium, but for what is known to be otherwise.
+    /// Registers a directory's contents as durable, except for files that are already tracked.
     fn take_in(&mut self, dir: &Path) -> io::Result<()> {
         let names = list(dir)?;
         for name in names.keys() {
@@ -88,13 +88,12 @@ impl Medium {
         self.dead.load(Ordering::Relaxed)
     }
 
-    /// How many operations there were.
+    /// The number of writes and syncs so far.
     pub(crate) fn ops(&self) -> u64 {
         self.work.writes + self.work.syncs
     }
 
-    /// Before an operation: the power may be off, or fail at it. A dead process is not told that it has
-    /// written anything, so that it does not go on in its last tick as if it had.
+    /// Call before an operation. Fails if the power is off or is due to fail now, so that a dead process does not spend its last tick acting as if the write had succeeded.
     fn before(&mut self) -> Result<(), c_int> {
         self.before_write(false)
     }
@@ -112,8 +111,7 @@ impl Medium {
         }
     }
 
-    /// After an operation, which was counted: the power may fail now. What was written is in the live file
-    /// only once this has returned, so that the image is taken later: until then nothing is written any more.
+    /// Call after an operation has been counted, since the power may be due to fail now. The write reaches the real file only after this returns, so the image is taken later. No other write is accepted meanwhile.
     fn after(&mut self) {
         if let Some(Failure {
             op,
@@ -128,7 +126,7 @@ impl Medium {
         }
     }
 
-    /// Takes the image and lets nothing happen after it.
+    /// Cuts the power: takes the crash image and rejects all later operations.
     pub(crate) fn lose_power(&mut self, loss: Loss) {
         if !self.is_dead() {
             self.lost = Some(loss);
@@ -153,12 +151,12 @@ impl Medium {
         self.image = crash::image(&self.root, synced, loss, &mut rng).ok();
     }
 
-    /// What was lost with the power, if that is off.
+    /// What the power failure lost, or `None` if the power is on.
     pub(crate) fn lost(&self) -> Option<Loss> {
         self.lost
     }
 
-    /// What is left after the power was lost.
+    /// Takes the files that survived the power failure.
     pub(crate) fn take_image(&mut self) -> Option<Image> {
         if let (Some(loss), None) = (self.lost, &self.image) {
             self.take(loss);
@@ -167,7 +165,7 @@ impl Medium {
     }
 
     fn content(&mut self, fd: c_int, stat: &libc::stat) -> &mut Content {
-        // It was cut to nothing when it was opened, or another file has a number that was free again.
+        // The file was truncated when opened, or a new file reuses a freed inode number.
         let is_new = stat.st_size == 0
             && self
                 .files
@@ -179,8 +177,7 @@ impl Medium {
         self.files.entry(stat.st_ino).or_default()
     }
 
-    /// What is gone, but not on the medium yet, comes back with the power: no file system gives its number
-    /// and its blocks to something else before that. Here it gets another number.
+    /// Preserves a deleted file whose deletion is not yet durable, because it reappears after a power failure. A real file system would not reuse its inode or blocks before then, so it gets another inode number here.
     fn keep_former(&mut self, fd: c_int, inode: Inode) {
         self.renumber(
             path_of(fd)
@@ -190,7 +187,7 @@ impl Medium {
         );
     }
 
-    /// Whatever had this number, but for what has the name `now`, gets another one.
+    /// Gives a new inode number to whatever had `inode`, except the entry named `now`.
     fn renumber(&mut self, now: Option<&OsString>, inode: Inode) {
         let number = Inode::MAX - self.formers;
         self.formers += 1;
@@ -210,8 +207,7 @@ impl Medium {
         self.names.extend(names.map(|names| (number, names)));
     }
 
-    /// The names in a directory are on the medium. A directory among them stays one, even if it is removed
-    /// before a sync of its own and comes back with the power.
+    /// Makes a directory's entries durable. A subdirectory stays a directory, even if it is removed before its own sync and reappears after a power failure.
     fn keep_names(&mut self, dir: &Path, number: Inode) {
         let Ok(names) = list(dir) else { return };
         for (name, &inode) in names.iter().filter(|(name, _)| dir.join(name).is_dir()) {
@@ -223,12 +219,12 @@ impl Medium {
         self.names.insert(number, names);
     }
 
-    /// How many of the bytes get there.
+    /// Records a write, and returns how many bytes were accepted.
     pub(super) fn write(&mut self, fd: c_int, bytes: &[u8], offset: u64) -> Result<usize, c_int> {
         // Safety: takes no pointer.
         let through = unsafe { libc::fcntl(fd, libc::F_GETFL) } & libc::O_DSYNC != 0;
         let is_batch = through && bytes.starts_with(BATCH);
-        // A disk would refuse it with O_DIRECT, and the log would then use the page cache unnoticed.
+        // A real disk would reject an unaligned `O_DIRECT` write, and the log would silently fall back to the page cache.
         let is_aligned =
             (bytes.as_ptr().addr() | bytes.len() | offset as usize).is_multiple_of(4096);
         assert!(
@@ -289,8 +285,7 @@ impl Medium {
         !self.is_dead() && self.trouble.failure.is_some_and(fails)
     }
 
-    /// The power fails during a write that was to be on the medium when it returns: some of its sectors may
-    /// have got there, within what the file has of the medium.
+    /// Tears a synchronous write during a power failure. Any of its sectors within the file's durable length may survive.
     fn tear(&mut self, fd: c_int, bytes: &[u8], offset: u64) {
         let Some(stat) = stat(fd) else { return };
         let content = self.content(fd, &stat);
@@ -308,8 +303,7 @@ impl Medium {
             .extend(sectors.map(|(sector, at)| Change::Put(at, sector.to_vec())));
     }
 
-    /// What the medium makes of a write that it loses or puts elsewhere. Of an LMDB page everything but the
-    /// values gets where it belongs.
+    /// The changes that result from a lost or misdirected write. In an LMDB page, everything but the values is written correctly.
     fn lie(&mut self, stat: &libc::stat, bytes: &[u8], offset: u64) -> Vec<Change> {
         let whole = || Change::Put(offset, bytes.to_vec());
         let is_lmdb = stat.st_size as usize > 2 * 4096;
@@ -352,8 +346,7 @@ impl Medium {
         changes
     }
 
-    /// What the medium makes of a batch of the log that it loses or puts over another one. The last one gets
-    /// there after all when the power fails: a node that lost it could not know.
+    /// The changes that result from a lost or misdirected log batch. The last batch is written after all when the power fails, because a node could not detect its loss.
     fn withhold(&mut self, stat: &libc::stat, bytes: &[u8], offset: u64) -> Vec<Change> {
         self.work.lies += 1;
         self.withheld = Some((stat.st_ino, Change::Put(offset, bytes.to_vec())));
@@ -380,7 +373,7 @@ impl Medium {
         Ok(())
     }
 
-    /// The file is to have all of its room up to there. Where it has that already, nothing happens.
+    /// Preallocates the file up to offset `to`. Does nothing if it is already that long.
     pub(super) fn allocate(&mut self, fd: c_int, to: u64) -> Result<(), c_int> {
         let Some(stat) = stat(fd).filter(|stat| to > stat.st_size as u64) else {
             return Ok(());
@@ -414,8 +407,7 @@ impl Medium {
         } else {
             let content = self.content(fd, &stat);
             if fails {
-                // The pages are marked clean and are never written. The length is the journal's and has its
-                // next try.
+                // The pages are marked clean and never written. The length is in the journal, so it is retried.
                 content
                     .pending
                     .retain(|change| matches!(change, Change::Resize(_)));
@@ -427,8 +419,7 @@ impl Medium {
         Ok(())
     }
 
-    /// Rot: changes bytes of a file on the medium and in the page cache alike. False if there is no such
-    /// file.
+    /// Simulates bit rot: overwrites bytes both on the disk and in the page cache. Returns `false` if the file does not exist.
     pub(crate) fn rot(&mut self, path: &Path, at: u64, bytes: &[u8]) -> bool {
         use std::os::unix::fs::FileExt;
         let done = crate::interpose::unseen(|| {
@@ -445,7 +436,7 @@ impl Medium {
         true
     }
 
-    /// What a program would read of a file.
+    /// Reads a file as a program would see it.
     pub(crate) fn look(&self, path: &Path) -> Option<Vec<u8>> {
         let path = self.root.join(path);
         let content = self.files.get(&fs::metadata(&path).ok()?.ino())?;
@@ -455,6 +446,6 @@ impl Medium {
 
 fn stat(fd: c_int) -> Option<libc::stat> {
     let mut stat = std::mem::MaybeUninit::<libc::stat>::uninit();
-    // Safety: the pointer is to a stat, which is whole if the call succeeded.
+    // Safety: the pointer is to a `stat`, which is initialized if the call succeeded.
     unsafe { (libc::fstat(fd, stat.as_mut_ptr()) == 0).then(|| stat.assume_init()) }
 }

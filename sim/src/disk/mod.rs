@@ -37,13 +37,13 @@ pub struct Work {
     pub writes: u64,
     /// Syncs.
     pub syncs: u64,
-    /// Writes that were cut short, since there was no more room.
+    /// Writes that were cut short because the disk was full.
     pub short_writes: u64,
     /// Bytes written.
     pub bytes: u64,
     /// Syncs that failed.
     pub failed_syncs: u64,
-    /// Writes that were lost or went elsewhere.
+    /// Writes that were lost or misdirected.
     pub lies: u64,
 }
 
@@ -54,7 +54,7 @@ pub(crate) struct Disks {
 }
 
 impl Disks {
-    /// A disk whose files are below `root`, which is empty or holds what `image` put there.
+    /// Mounts a disk at `root`, which must be empty or restored from `image`.
     pub(crate) fn mount(
         &self,
         root: &Path,
@@ -67,7 +67,7 @@ impl Disks {
         Ok(medium)
     }
 
-    /// Forgets a disk; what is still written below its root is nobody's.
+    /// Forgets a disk. Later writes below its root are not tracked.
     pub(crate) fn unmount(&self, root: &Path) {
         self.by_root.borrow_mut().remove(root);
     }

@@ -26,11 +26,11 @@ enum Step {
     Sync,
 }
 
-/// A file's story, and what it is called where.
+/// A file's history of operations, and its names.
 #[derive(Default)]
 struct Story {
     steps: Vec<Step>,
-    /// What was being written through when the power failed.
+    /// The synchronous write that was in progress when the power failed.
     torn: Option<Step>,
     /// Its name now.
     name: String,
@@ -46,7 +46,7 @@ fn put(file: &mut Vec<u8>, at: usize, bytes: &[u8]) {
 }
 
 impl Story {
-    /// With everything that was written.
+    /// The contents after all writes.
     fn visible(&self) -> Vec<u8> {
         let mut file = Vec::new();
         for step in &self.steps {
@@ -59,7 +59,7 @@ impl Story {
         file
     }
 
-    /// With what was synced, and what was written through, at the time it reached the medium.
+    /// The contents after only the synced and synchronous writes, applied in the order in which they became durable.
     fn durable(&self) -> Vec<u8> {
         let mut file = Vec::new();
         let mut from = 0;
@@ -121,7 +121,7 @@ impl Bench {
             .open(self.root.join(&self.stories[story].name))
     }
 
-    /// One operation on a file, and in its story.
+    /// Performs one random operation on the real files, and records it in the model.
     fn act(&mut self) -> io::Result<()> {
         let chosen = self.rng.below(self.stories.len() as u64 + 1) as usize;
         if chosen == self.stories.len() {
@@ -251,7 +251,7 @@ fn whole(saved: &super::image::Saved) -> Vec<u8> {
     bytes
 }
 
-/// Lets the hook go again.
+/// Removes the interposition hook when dropped.
 struct Hooked;
 
 impl Drop for Hooked {
@@ -260,11 +260,10 @@ impl Drop for Hooked {
     }
 }
 
-/// One story after the other under one seed, in `dir`, each with three crashes: the last two start from what
-/// the one before left.
+/// Runs random file operations in `dir` and crashes, then restores the surviving files and crashes again. Returns the number of operations.
 ///
 /// # Errors
-/// What the two models disagree about.
+/// Describes how the simulated disk and the model disagree.
 pub fn against_naive(seed: u64, dir: &Path) -> Result<u64, String> {
     let disks = Rc::new(Disks::default());
     interpose::set_hook(Some(Rc::clone(&disks) as Rc<dyn interpose::Hook>));
@@ -292,7 +291,7 @@ pub fn against_naive(seed: u64, dir: &Path) -> Result<u64, String> {
     };
     for _ in 0..rng.between(1, 120) {
         acts += 1;
-        // An operation that fails is not in the story. One after which the power failed is.
+        // A failed operation is not recorded. One that completed just before the power failed is.
         let done = bench.act();
         let lost = medium.borrow().lost().is_some();
         if let (Err(e), false) = (&done, lost) {
@@ -313,8 +312,7 @@ pub fn against_naive(seed: u64, dir: &Path) -> Result<u64, String> {
     Ok(acts)
 }
 
-/// What was kept is what the next life finds; and what a killed process had not synced is lost with the power
-/// later.
+/// Checks that a restart finds the surviving files, and that a later power failure loses what a killed process had not synced.
 fn survive(disks: &Rc<Disks>, image: &Image, root: &Path) -> Result<(), String> {
     image.restore(root).map_err(|e| e.to_string())?;
     let medium = disks.mount(root, Some(image)).map_err(|e| e.to_string())?;
@@ -340,11 +338,10 @@ fn survive(disks: &Rc<Disks>, image: &Image, root: &Path) -> Result<(), String> 
     }
 }
 
-/// A failed sync leaves what it was to cover readable, and takes it with the next power loss; a full disk
-/// refuses to let files grow and nothing else. A directory whose removal was not synced comes back.
+/// Tests injected failures. Data whose sync failed stays readable until the next power loss. A full disk rejects only growth. A directory whose removal was not synced reappears.
 ///
 /// # Errors
-/// What was otherwise.
+/// Describes the step that failed.
 pub fn failures(dir: &Path) -> Result<(), String> {
     let disks = Rc::new(Disks::default());
     interpose::set_hook(Some(Rc::clone(&disks) as Rc<dyn interpose::Hook>));

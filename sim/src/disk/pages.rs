@@ -12,13 +12,13 @@ const BRANCH: u16 = 0x01;
 const OVERFLOW: u16 = 0x04;
 const BIG: u16 = 0x01;
 const TREE: u16 = 0x02;
-/// Bytes of LMDB's description of a tree, and where its root stands in it.
+/// The size of LMDB's tree descriptor, and the offset of the root page number in it.
 const TREE_BYTES: usize = 48;
 const TREE_ROOT: usize = 40;
-/// Where the description of the main tree and the number of the transaction stand in a meta page.
+/// The offsets of the main tree's descriptor and of the transaction id in a meta page.
 const MAIN_TREE: usize = 88;
 const TXN: usize = 144;
-/// Deeper is no tree.
+/// No valid tree is deeper than this.
 const DEPTH_MAX: usize = 16;
 
 fn u16_at(bytes: &[u8], at: usize) -> Option<u16> {
@@ -66,8 +66,7 @@ fn nodes(page: &[u8]) -> impl Iterator<Item = (Node, u64)> + '_ {
     })
 }
 
-/// Where the values of the newest transaction of an LMDB file are, in the order of their keys, table by
-/// table.
+/// The byte ranges of the values in an LMDB file's newest transaction, table by table in key order.
 pub(crate) fn values(file: &[u8]) -> Vec<Range<usize>> {
     let txn = |page: usize| u64_at(file, page * PAGE + TXN).unwrap_or(0);
     let meta = if txn(0) > txn(1) { 0 } else { 1 };
@@ -120,15 +119,14 @@ fn walk(file: &[u8], number: u64, depth: usize, found: &mut Vec<Range<usize>>) {
     }
 }
 
-/// Where the values are in what is about to be written: pages of an LMDB file. LMDB's list of free pages is
-/// kept in such pages, too, and is none.
+/// The byte ranges of the values in LMDB pages that are about to be written. Excludes LMDB's free list, which uses the same kinds of page.
 pub(super) fn values_in_write(bytes: &[u8]) -> Vec<Range<usize>> {
     let flags = u16_at(bytes, 10).unwrap_or(0);
     if !bytes.len().is_multiple_of(PAGE) || bytes.is_empty() {
         return Vec::new();
     }
     if flags & OVERFLOW != 0 {
-        // A list of free pages begins with its small length, a row with a checksum, a record with its magic.
+        // A free list starts with its length, which is small. A row starts with a checksum, and a record with its magic bytes.
         let is_list = u64_at(bytes, HEADER).is_none_or(|first| first < 1 << 32);
         return if is_list {
             Vec::new()

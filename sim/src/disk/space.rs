@@ -4,20 +4,19 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use quorate_storage::disk::Volume;
 
-/// What a disk has left that is not short of room, whatever is written to it.
+/// The free space of a disk that is not limited. Writes never reduce it.
 const PLENTY_BYTES: u64 = 1 << 40;
-/// A write that is cut short ends where a block does.
+/// A short write ends on a block boundary.
 const BLOCK: u64 = 4096;
 
-/// The room of a disk, which outlives the processes that use it.
+/// A disk's free space. It persists across restarts of the node.
 #[derive(Debug)]
 pub(crate) struct Space {
-    /// Nothing is left, for as long as that lasts.
+    /// While set, the disk has no free space.
     full: AtomicBool,
-    /// So many bytes are left.
+    /// The free bytes.
     left: AtomicU64,
-    /// What was never written takes room only when it is: a file that was made longer ahead has none of it
-    /// yet.
+    /// Thin provisioning: space is used only when written, so preallocation reserves nothing.
     thin: bool,
 }
 
@@ -40,12 +39,12 @@ impl Space {
         self.full.store(full, Ordering::Relaxed);
     }
 
-    /// From now on there are at most so many bytes.
+    /// Limits the free space to at most `bytes`.
     pub(crate) fn leave(&self, bytes: u64) {
         self.left.fetch_min(bytes, Ordering::Relaxed);
     }
 
-    /// There is room again.
+    /// Removes the limit on free space.
     pub(crate) fn relieve(&self) {
         self.left.store(PLENTY_BYTES, Ordering::Relaxed);
     }
@@ -73,7 +72,7 @@ impl Space {
         }
     }
 
-    /// All of it or nothing.
+    /// Uses up `bytes`, or returns `false` and uses nothing if they do not fit.
     pub(super) fn take(&self, bytes: u64) -> bool {
         let is_there = bytes <= self.left_bytes();
         if is_there && self.left.load(Ordering::Relaxed) < PLENTY_BYTES {
@@ -82,7 +81,7 @@ impl Space {
         is_there
     }
 
-    /// How much gets there of a write of `len` bytes at `offset` to a file that has `held` bytes of its own.
+    /// Charges a write of `len` bytes at `offset` to a file that has `held` bytes allocated. Returns how many bytes fit.
     pub(super) fn write(&self, offset: u64, len: u64, held: u64) -> u64 {
         let new = (offset + len).saturating_sub(held.max(offset));
         if self.take(new) {

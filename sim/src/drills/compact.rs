@@ -17,6 +17,6 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
         }
         stage.heal()?;
     }
-    // The log drops what it had then.
+    // More work makes the log purge the entries that it held during compaction.
     stage.work(50)
 }

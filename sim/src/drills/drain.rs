@@ -11,7 +11,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     })?;
     for _ in 0..4 {
         stage.heal()?;
-        // It may have had the longest log, and so have to win first.
+        // It may have had the longest log, in which case it must first win an election.
         if stage.leader()? == drained {
             stage.wait(ms(6000))?;
         }

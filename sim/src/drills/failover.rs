@@ -11,11 +11,11 @@ use super::harness::{NODES, OPERATOR, Outcome, Stage, ms};
 use crate::disk::Loss;
 use crate::faults::leader;
 
-/// Until the next receipt. Below the election timeout, so the timers alone cannot meet it.
+/// Deadline for the next receipt. It is below the election timeout, so timers alone cannot meet it.
 const AT_ONCE: Duration = ms(700);
-/// Until the next leader, when the old one goes silent.
+/// Deadline for electing a new leader after the old one goes silent.
 const BY_THE_TIMERS: Duration = ms(2000);
-/// Until a producer's next receipt, then.
+/// Deadline for a producer's next receipt after the leader goes silent.
 const AFTER_SILENCE: Duration = ms(3000);
 
 pub(super) fn run(stage: &mut Stage) -> Outcome {
@@ -62,7 +62,7 @@ fn producer_after_silence(stage: &mut Stage) -> Outcome {
         let before = receipts.get();
         stage.kept_down.insert(old);
         stage.world.crash(old, Loss::Unsynced);
-        // One may have been on its way.
+        // One receipt may already have been in flight.
         stage.until("receipts from the next leader", |_| {
             receipts.get() > before + 1
         })?;

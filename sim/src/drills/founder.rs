@@ -5,12 +5,12 @@ use super::harness::{NODES, Outcome, Stage, ms};
 use super::restore::back_up;
 use crate::disk::Loss;
 
-/// The site at which a node answers its peers before its start has gone on.
+/// The hook that delays a node's startup while it already answers its peers.
 pub(super) const SLOW_START: &str = "node/node/asked_while_starting";
 
 pub(super) fn run(stage: &mut Stage) -> Outcome {
     lose_the_first(stage)?;
-    // A backup would make it a cluster of its own, which serves old data without any other node.
+    // Restoring the backup would create a separate one-node cluster that serves stale data.
     let backup = back_up(stage)?;
     stage.world.nodes[0].backup.replace(Some(backup.pieces));
     lose_the_first(stage)

@@ -27,13 +27,13 @@ pub(super) const NODES: Range<usize> = 0..3;
 /// The hosts of the two clients.
 pub(super) const LOAD: usize = 0;
 pub(super) const OPERATOR: usize = 1;
-/// All that has to happen happens within this.
+/// The timeout of every wait.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// Some twenty orders fill the log.
+/// About twenty orders fill the log.
 const LOG_BYTES: u64 = 128 << 10;
 
-/// The error says what went wrong, for people.
+/// A result whose error is a human-readable description.
 pub(super) type Outcome<T = ()> = Result<T, String>;
 
 pub(super) const fn ms(milliseconds: u64) -> Duration {
@@ -66,7 +66,7 @@ pub(super) struct Stage {
     pub rng: Rng,
     /// All other nodes are started again when they are down.
     pub kept_down: BTreeSet<usize>,
-    /// Those that met a disk operation.
+    /// How many power failures have occurred.
     pub power_failures: u64,
     /// The namespaces in data shards.
     pub tenants: Vec<Tenant>,
@@ -111,7 +111,7 @@ impl Stage {
             disk: DiskSpeed {
                 latency: (ms(1), ms(3)),
             },
-            // A node that finds damage must not get over it unseen.
+            // A node that finds damage must not hide it by rejoining.
             rejoin: false,
             nodes_move: true,
             program: Versions::OWN,
@@ -236,7 +236,7 @@ impl Stage {
         self.until("time passes", |stage| stage.world.elapsed() >= end)
     }
 
-    /// Waits until so many more orders are settled.
+    /// Waits until `orders` more orders are settled.
     pub fn work(&mut self, orders: u64) -> Outcome {
         let goal = self.books.published.get() + orders;
         self.until("the work goes on", |stage| {
@@ -244,7 +244,7 @@ impl Stage {
         })
     }
 
-    /// The operator does this until it succeeds.
+    /// Retries an operator call until it succeeds.
     pub fn ask<T: 'static, F>(
         &mut self,
         what: &str,
@@ -278,7 +278,7 @@ impl Stage {
         }
     }
 
-    /// The same about one node, by its name.
+    /// Retries an operator call that takes a node's name.
     pub fn ask_about<T: 'static, F>(
         &mut self,
         node: usize,
@@ -301,7 +301,7 @@ impl Stage {
         self.rng.below(NODES.len() as u64) as usize
     }
 
-    /// The power of a node fails at one of its next so many disk operations.
+    /// Schedules a power failure at one of the node's next `ops` disk operations.
     pub fn fail_power_within(&mut self, node: usize, ops: u64) {
         let disk = self.world.nodes[node].medium();
         let op = disk.borrow().ops() + self.rng.below(ops);
@@ -313,7 +313,7 @@ impl Stage {
         disk.borrow_mut().trouble.failure = Some(Failure { op, after, loss });
     }
 
-    /// Stops a node in good order, unless its power fails meanwhile. It starts again soon.
+    /// Stops a node gracefully, unless its power fails meanwhile. It restarts soon afterwards.
     pub fn stop(&mut self, node: usize) -> Outcome {
         self.fail_power_within(node, 20);
         self.world.nodes[node].ask_to_stop();
@@ -325,7 +325,7 @@ impl Stage {
         self.world.nodes[node].with_image(|image| *image = Image::default());
     }
 
-    /// Whether the nodes run, and know of each other as the only members, with votes.
+    /// Whether all members are running and agree that they are the only members, all of them voters.
     pub fn is_whole(&self) -> bool {
         let shards: Vec<_> = self
             .world
@@ -343,7 +343,7 @@ impl Stage {
             })
     }
 
-    /// Waits until the cluster is whole, works, and no node lags.
+    /// Waits until all members are voters, the workload progresses, and no node lags.
     pub fn heal(&mut self) -> Outcome {
         self.world
             .nodes
@@ -364,7 +364,7 @@ impl Stage {
         })
     }
 
-    /// Each node reads all of its files, and has the right orders as a leader.
+    /// Scrubs each node, makes it the leader, and checks the orders that it serves.
     pub fn audit(&mut self) -> Outcome {
         self.heal()?;
         self.books.is_closed.set(true);

@@ -40,7 +40,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     Ok(())
 }
 
-/// The directories of a node's state. That of a snapshot ends in `.new` until the switch.
+/// The names of a node's state directories. A snapshot's ends in `.new` until it is activated.
 fn states(stage: &Stage, node: usize) -> BTreeSet<String> {
     let entries = std::fs::read_dir(stage.world.nodes[node].root())
         .into_iter()

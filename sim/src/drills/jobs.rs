@@ -115,7 +115,7 @@ async fn prepare(client: Client) -> Result<(), Error> {
         .subscriptions("jobs")
         .set_options("default", &options)
         .await?;
-    // The ids make a repeat of this harmless.
+    // Message ids make this safe to retry.
     let message = |n: u32| {
         Message::new(n)
             .id(n.to_string())
@@ -261,7 +261,7 @@ fn check_outcomes(stage: &mut Stage, history: &History) -> Outcome {
     Ok(())
 }
 
-/// The trace has the times of the leases. Their arrival at a worker can bunch up after a failover.
+/// Checks a tenant's rate limit using the lease times in the trace, since arrivals at a worker can bunch up after a failover.
 fn check_rate(stage: &mut Stage, tenant: u32) -> Outcome {
     let mut times = stage.ask("read the traces", move |client| async move {
         let mut times = Vec::new();

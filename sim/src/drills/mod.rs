@@ -92,7 +92,7 @@ pub(crate) enum Drill {
     Year,
 }
 
-/// Runs one, once in a process. Returns what is to be said of it.
+/// Runs a drill and returns its report. Call it at most once per process.
 pub(crate) fn run(
     drill: Drill,
     seed: u64,

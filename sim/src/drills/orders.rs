@@ -16,29 +16,29 @@ use tokio::time::sleep;
 
 /// How many orders the archive keeps.
 const ARCHIVED: u64 = 100;
-/// Between two orders, and two attempts.
+/// The pause between orders and between retries.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// What was acknowledged. Only a drill that loses data takes any of it back.
+/// Tracks what the cluster has acknowledged. Only a drill that loses data may roll it back.
 #[derive(Default)]
 pub(super) struct Books {
     pub published: Cell<u64>,
     pub settled: Cell<u64>,
-    /// No further order is published.
+    /// While set, no more orders are published.
     pub is_closed: Cell<bool>,
-    /// The first thing that was wrong.
+    /// The first violation found.
     pub broken: RefCell<Option<String>>,
     position: Cell<u64>,
     token: Cell<u64>,
     version: Cell<u64>,
 }
 
-/// Long enough to stay in the log.
+/// An order's body, which is large enough to be stored in the log instead of the state.
 pub(super) fn body(number: u64) -> Bytes {
     format!("{number:08}").repeat(256).into()
 }
 
-/// Creates the queues, unless they are there.
+/// Creates the queues if they do not exist.
 pub(super) async fn open(client: Client) -> Result<(), Error> {
     let lease = Some(Duration::from_secs(1));
     let backoff = Some((PAUSE, PAUSE));
@@ -68,7 +68,7 @@ pub(super) async fn bodies(client: &Client, queue: &str) -> Result<Vec<Bytes>, E
 }
 
 impl Books {
-    /// Never ends. A call that fails changes nothing in the books.
+    /// Runs the workload forever. A failed call leaves the counts unchanged.
     pub async fn work(self: Rc<Self>, client: Client) {
         let publishing = async {
             loop {
@@ -87,7 +87,7 @@ impl Books {
         Box::pin(futures::future::join(publishing, settling)).await;
     }
 
-    /// Whether all orders are settled. Then the archive must have the last ones.
+    /// Returns whether all orders are settled. If so, checks that the archive has the latest ones.
     pub async fn balance(self: Rc<Self>, client: Client) -> Result<bool, Error> {
         let (settled, _) = self.count(&client, "settled", &self.settled).await?;
         let archive = bodies(&client, "archive").await?;

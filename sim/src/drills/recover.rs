@@ -7,7 +7,7 @@ use super::harness::{NODES, Outcome, Stage, ms};
 use crate::disk::Loss;
 use crate::faults::leader;
 
-/// An operator who sees no leader for so long asks again.
+/// How long the operator waits for a leader before retrying the recovery.
 const WAITS_MS: u64 = 4000;
 
 pub(super) fn run(stage: &mut Stage) -> Outcome {
@@ -48,7 +48,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
                 stage.fail_power_within(survivor, ops);
                 stage.ask_about(survivor, "recover", async |client, name| {
                     match client.cluster().recover(&name).await {
-                        // The first answer was lost, and it is a majority by now.
+                        // An earlier attempt succeeded but its response was lost, so the node is now a majority.
                         Err(error) if error.reason() == Some(&Reason::MemberUnfit) => Ok(()),
                         answer => answer,
                     }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::harness::{NODES, Outcome, Stage, ms};
 
-/// A backup, and what was acknowledged before it was asked for.
+/// A backup, with the order counts that were acknowledged before it was requested.
 pub(super) struct Kept {
     pub pieces: Vec<Bytes>,
     pub published: u64,
@@ -15,7 +15,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     let leader = stage.leader()?;
     stage.fail_power_within(leader, 15);
     let backup = back_up(stage)?;
-    // The second time the backup does not know of the cluster in between.
+    // The second restore uses a backup that predates the first restored cluster.
     for _ in 0..2 {
         stage.work(10)?;
         from(stage, &backup)?;
@@ -49,13 +49,13 @@ pub(super) fn from(stage: &mut Stage, backup: &Kept) -> Outcome {
             .backup
             .replace(Some(backup.pieces.clone()));
     }
-    // Answers that were on their way arrive.
+    // Let in-flight responses arrive.
     stage.wait(ms(100))?;
     stage.books.published.set(backup.published);
     stage.books.settled.set(backup.settled);
     // Data nodes start last, because the first nodes to join get the votes.
     stage.kept_down.retain(|node| !NODES.contains(node));
-    // The first node restores, and gets further each time.
+    // Interrupt the first node's restore at successively later points.
     for ops in [20, 40, 60, 80] {
         stage.world.start(0);
         stage.fail_power_within(0, ops);

@@ -13,7 +13,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     to(stage, own + 1)
 }
 
-/// An impatient operator tries to finalize after each node.
+/// Upgrades the nodes one by one, and tries to finalize after each, as an impatient operator would.
 pub(super) fn to(stage: &mut Stage, version: u32) -> Outcome {
     let mut is_active = false;
     for node in NODES {

@@ -18,7 +18,7 @@ use crate::interpose::heap_bytes;
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const MONTH_DAYS: u64 = 30;
 const ORDERS_A_DAY: u64 = 12;
-/// A reminder is due after so many days, and a note expires.
+/// The days until a reminder is due and a note expires.
 const KEPT_DAYS: u64 = 20;
 
 pub(super) fn run(stage: &mut Stage, days: u64) -> Outcome<String> {

@@ -21,30 +21,29 @@ const MIB: u64 = 1 << 20;
 const BYTES: usize = 64 << 10;
 /// The log's bound.
 const LOG_BYTES_MAX: u64 = MIB;
-/// From when a log stands still, and a tenth of it later another has to lead if it takes no more, with what
-/// handing over takes.
+/// How long a log write may block before the log counts as stalled. If the log also accepts no more entries, another node must lead within `BLOCKED_MAX`: a tenth of this, plus the time for a leadership transfer.
 const STALL: Duration = Duration::from_secs(5);
 const BLOCKED_MAX: Duration = Duration::from_millis(1500);
-/// How long the disk is ill.
+/// How long the disk fault lasts.
 const ILL: Duration = Duration::from_secs(20);
 
-/// What is wrong with the disk of whom.
+/// A disk fault scenario, with its expected result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ill {
-    /// The leader's hangs: another node leads.
+    /// The leader's disk hangs, and another node must take over.
     LeaderHangs,
-    /// The leader's hangs, and all that may wait for it does: another node leads at once.
+    /// The leader's disk hangs and its write queue fills up, and another node must take over at once.
     LeaderBlocked,
-    /// A follower's hangs: the leader's log stays within its bounds.
+    /// A follower's disk hangs, and the leader's log must stay within its limit.
     FollowerHangs,
-    /// A follower's has no more than its reserve: it is not filled up.
+    /// A follower has only its reserve left, and replication must not fill its disk.
     FollowerFull,
-    /// Those of both have little more than their reserves: the leader refuses in time.
+    /// Both followers have little more than their reserves, and the leader must reject publishes in time.
     FollowersFull,
 }
 
 impl Ill {
-    /// By its name.
+    /// Parses a scenario's name.
     pub fn named(name: &str) -> Option<Ill> {
         [
             ("leader-hangs", Ill::LeaderHangs),
@@ -57,8 +56,7 @@ impl Ill {
         .find_map(|(known, ill)| (known == name).then_some(ill))
     }
 
-    /// How many messages the queue keeps: where a log is not to grow, so few that what is in it is of no use
-    /// soon.
+    /// How many messages the queue keeps. Where the log must not grow, it keeps so few that entries can soon be purged.
     fn kept(self) -> Option<u64> {
         matches!(
             self,
@@ -67,7 +65,7 @@ impl Ill {
         .then_some(4)
     }
 
-    /// Leaves out what the product does about it.
+    /// The planted bug that disables the handling of this fault.
     fn bug(self) -> Bug {
         match self {
             Ill::LeaderHangs => Bug::StalledLeaderStays,
@@ -78,7 +76,7 @@ impl Ill {
         }
     }
 
-    /// Why all is not well.
+    /// Describes how the observations violate the scenario's expectation, if they do.
     fn problem(self, world: &World, seen: &Seen) -> Option<String> {
         let Seen {
             led,
@@ -106,17 +104,17 @@ impl Ill {
     }
 }
 
-/// What was seen while the disk was ill.
+/// Observations made during the disk fault.
 struct Seen {
-    /// Who led.
+    /// The leader when the fault began.
     led: usize,
     /// How long it went on leading.
     led_for: Option<Duration>,
-    /// Bytes of its log, at most.
+    /// The peak size of its log, in bytes.
     most: u64,
-    /// Bytes of room that a follower has left.
+    /// The follower's free bytes.
     left: u64,
-    /// Its log waits for room: it has less than it is to write at once.
+    /// Whether the follower's log is waiting for disk space for its next write.
     waits: bool,
 }
 
@@ -139,7 +137,7 @@ pub(super) async fn publish(host: Rc<ClientHost>, most: Option<u64>) {
         .is_err()
     {}
     loop {
-        // Leaders come and go; what is sent in vain is sent again.
+        // Reopen the producer after any error, such as a leader change.
         let Ok(producer) = client.queue::<String>("q").producer().open().await else {
             continue;
         };
@@ -151,14 +149,14 @@ pub(super) async fn publish(host: Rc<ClientHost>, most: Option<u64>) {
     }
 }
 
-/// Three nodes, one of whose disks is ill; `unseen`: nothing is done about it.
+/// Runs a scenario on three nodes. With `unseen`, the product's handling of the fault is disabled.
 ///
 /// # Errors
-/// If all is not well.
+/// If the cluster does not behave as the scenario expects.
 pub fn run(ill: Ill, unseen: bool, dir: &Path) -> Result<String, String> {
     interpose::arm(1).map_err(|e| e.to_string())?;
     let mut plan = Plan::of_kinds(1, 3, &[] as &[Kind], Duration::ZERO);
-    // How much such a disk has left says nothing about what it still takes.
+    // A thin-provisioned disk's free space does not predict how much it can still store.
     plan.thin_disks.clear();
     plan.raft.log_bytes_max = LOG_BYTES_MAX;
     plan.raft.log_stall_after = STALL;
@@ -171,7 +169,7 @@ pub fn run(ill: Ill, unseen: bool, dir: &Path) -> Result<String, String> {
     (0..3).for_each(|node| world.start(node));
     world.start_client(0);
     until(&mut world, "a leader", |world| leader(world).is_some())?;
-    // A new leader is not asked to leave at once.
+    // Wait, because a newly elected leader is not asked to step down right away.
     let began = world.elapsed() + STALL + Duration::from_secs(2);
     until(&mut world, "some work", |world| {
         world.elapsed() >= began && leader(world).is_some()

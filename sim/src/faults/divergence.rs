@@ -14,7 +14,7 @@ use crate::plan::{Kind, Plan};
 use crate::probe::Points;
 use crate::world::{Cause, ClientHost, Phase, World};
 
-/// All that has to happen happens within this.
+/// The timeout of every wait.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) async fn publish(host: Rc<ClientHost>) {
@@ -28,7 +28,7 @@ pub(super) async fn publish(host: Rc<ClientHost>) {
         .is_err()
     {}
     loop {
-        // Leaders come and go; what is sent in vain is sent again.
+        // Reopen the producer after any error, such as a leader change.
         let Ok(producer) = client.queue::<String>("q").producer().open().await else {
             continue;
         };
@@ -61,11 +61,10 @@ fn is_stopped(world: &World, node: usize) -> bool {
     matches!(world.nodes[node].phase(), Phase::Ended(ended) if ended.cause == Cause::Differs)
 }
 
-/// Three nodes, of which one begins to apply otherwise than the others: the leader, or one that follows.
-/// `unseen`: nobody compares.
+/// Makes one of three nodes apply entries differently: the leader if `leads` is set, otherwise a follower. With `unseen`, replicas do not compare digests.
 ///
 /// # Errors
-/// If another node stops than that one, or none.
+/// If no node stops, or the wrong one does.
 pub fn run(leads: bool, unseen: bool, dir: &Path) -> Result<String, String> {
     interpose::arm(1).map_err(|e| e.to_string())?;
     let plan = Plan::of_kinds(1, 3, &[] as &[Kind], Duration::ZERO);
@@ -73,7 +72,7 @@ pub fn run(leads: bool, unseen: bool, dir: &Path) -> Result<String, String> {
     let astray = Rc::new(Cell::new(None));
     let who = Rc::clone(&astray);
     let hosts = world.nodes.clone();
-    // What is applied depends on this clock, which is the same everywhere but on one node.
+    // The planted bug makes applying depend on this clock, which differs on one node.
     let clock_ms =
         move || 1 + u64::from(who.get().is_some_and(|node: usize| hosts[node].is_here()));
     let mut bugs = vec![Bug::NondeterministicApply];

@@ -20,7 +20,7 @@ pub mod smoke;
 pub mod spared;
 pub mod unanswered;
 
-// Released names.
+// Aliases for module names that have been released.
 #[doc(hidden)]
 pub use {disk_faults as ill, divergence as astray};
 
@@ -36,22 +36,22 @@ use crate::seed::Rng;
 use crate::violation::Violation;
 use crate::world::{DiskSpeed, Phase, World};
 
-/// What a fault works with.
+/// The context in which a fault runs.
 pub(crate) struct Site<'a> {
     pub(crate) world: &'a mut World,
     pub(crate) ledger: &'a mut Ledger,
-    /// What the operator is to do.
+    /// Pending requests for the operator.
     pub(crate) requests: &'a mut Vec<Request>,
-    /// The fault's own choices.
+    /// The fault's own random number generator.
     pub(crate) rng: &'a mut Rng,
     /// The fault's number.
     pub(crate) number: usize,
-    /// What is normal.
+    /// The plan, which holds the normal settings to restore.
     pub(crate) plan: &'a Plan,
 }
 
 impl Site<'_> {
-    /// One of the shards.
+    /// Picks a random shard.
     fn any_shard(&mut self) -> u32 {
         if self.plan.layout.is_sharded() {
             *self.rng.pick(&self.world.shard_ids())
@@ -60,7 +60,7 @@ impl Site<'_> {
         }
     }
 
-    /// Who that is right now, in any shard.
+    /// Resolves a target to a node, using the current leader of a random shard.
     fn find(&mut self, whom: Whom) -> usize {
         let nodes = self.world.nodes.len();
         let shard = self.any_shard();
@@ -85,7 +85,7 @@ impl Site<'_> {
     }
 }
 
-/// Whether the cluster has its first members in its log.
+/// Whether the cluster has applied its initial membership.
 fn has_formed(world: &World) -> bool {
     world
         .nodes
@@ -99,15 +99,15 @@ pub(crate) fn leader(world: &World) -> Option<usize> {
     world.leader_of(0)
 }
 
-/// A fault at work.
+/// The behaviour of an injected fault.
 pub(crate) trait Work {
-    /// It begins. What is returned is noted.
+    /// Starts the fault. Returns a description for the history.
     fn begin(&mut self, site: &mut Site<'_>) -> String;
 
-    /// Once per tick while it lasts.
+    /// Called once per tick while the fault lasts.
     fn tick(&mut self, _site: &mut Site<'_>) {}
 
-    /// It ends: whatever it did is undone.
+    /// Ends the fault and undoes its effects.
     fn end(&mut self, site: &mut Site<'_>);
 }
 
@@ -205,8 +205,7 @@ impl Faults {
         }
     }
 
-    /// One tick. The first call is when the plan's time begins. It is to be called after [`Faults::heal`],
-    /// too: a process that was asked to stop may still be at it and is started again when it is done.
+    /// Advances by one tick. The plan's time starts with the first call. Keep calling it after [`Faults::heal`], so that a process that is still shutting down gets restarted.
     pub(crate) fn step(&mut self, world: &mut World, history: &History) {
         let now = world.elapsed();
         let began = match self.began {
@@ -319,8 +318,7 @@ impl Faults {
         }
     }
 
-    /// Ends everything: links are whole, disks healthy, clocks as at the beginning, and every node is started
-    /// that may come back.
+    /// Ends all faults: repairs links and disks, resets clocks to their initial offsets, and starts every node that can recover.
     pub(crate) fn heal(&mut self, world: &mut World, history: &History) {
         history.note("all faults end");
         let is_stranded = Vec::from_iter(world.nodes.iter().map(|node| node.is_stranded()));
@@ -357,7 +355,7 @@ impl Faults {
         }
     }
 
-    /// What the operator has to do since the last call.
+    /// Takes the operator requests made since the last call.
     pub(crate) fn take_requests(&mut self) -> Vec<Request> {
         std::mem::take(&mut self.requests)
     }
@@ -367,12 +365,12 @@ impl Faults {
         &mut self.ledger
     }
 
-    /// Whether nothing is left to begin or to end.
+    /// Whether all faults have begun and ended.
     pub(crate) fn is_over(&self) -> bool {
         self.next == self.plan.faults.len() && self.active.is_empty()
     }
 
-    /// Whether a node may be away at the end of the run: it was damaged and has said so.
+    /// Whether a node may stay down at the end of the run, because it was damaged and reported that.
     pub(crate) fn is_out(&self, node: usize) -> bool {
         self.ledger.is_out(node)
     }
@@ -382,8 +380,7 @@ impl Faults {
         self.counts.clone()
     }
 
-    /// What is wrong with how nodes ended or did not come back. To be asked when there was time enough after
-    /// [`Faults::heal`].
+    /// Reports nodes that exited unexpectedly, failed to exit, or did not recover. Call it long enough after [`Faults::heal`].
     pub(crate) fn violations(&self, world: &World) -> Vec<Violation> {
         let mut found = self.ledger.violations().to_vec();
         found.extend(self.ledger.stayed(world));

@@ -11,7 +11,7 @@ pub(crate) struct Request {
     pub(crate) action: Action,
     /// The number of its fault.
     pub(crate) number: usize,
-    /// For its choices. `None` when it ends.
+    /// The generator for the action's random choices. `None` ends the action.
     pub(crate) rng: Option<Rng>,
 }
 

@@ -8,10 +8,10 @@ use crate::history::History;
 use crate::violation::{Sort, Violation};
 use crate::world::{Cause, Ended, Phase, World};
 
-/// A process that is down on nobody's account is started again after this.
+/// Delay before restarting a process that no fault keeps down.
 const RESTART_AFTER: Duration = Duration::from_secs(1);
 
-/// Whether a node that ended said that its disk is not what it was.
+/// Whether a node exited because it found its disk damaged or unusable.
 pub(super) fn is_of_the_disk(cause: Cause) -> bool {
     matches!(cause, Cause::Damaged | Cause::Later | Cause::SetAside)
 }
@@ -20,16 +20,16 @@ pub(super) fn is_of_the_disk(cause: Cause) -> bool {
 pub(crate) struct Ledger {
     /// How many faults want the node down.
     down: Vec<u32>,
-    /// Since when its process is down on nobody's account.
+    /// Since when each node has been down with no fault keeping it down.
     idle: Vec<Option<Duration>>,
     damaged: BTreeSet<usize>,
-    /// Nodes whose process may end itself in this life although nothing was taken from them.
+    /// Nodes whose current process may exit although their data is intact.
     excused: BTreeSet<usize>,
-    /// Nodes whose process may end itself in this life while it starts.
+    /// Nodes whose current process may exit during startup.
     excused_starts: BTreeSet<usize>,
-    /// Lives of nodes that must end themselves.
+    /// The processes that must exit, by node and generation.
     doomed: BTreeSet<(usize, u32)>,
-    /// Nodes that somebody has asked to be removed.
+    /// Nodes whose removal has been requested.
     removable: BTreeSet<usize>,
     seen: Vec<Phase>,
     violations: Vec<Violation>,
@@ -50,12 +50,12 @@ impl Ledger {
         }
     }
 
-    /// Nobody starts the node until as many [`Ledger::let_up`]s.
+    /// Keeps the node down until a matching call to [`Ledger::let_up`].
     pub(crate) fn keep_down(&mut self, node: usize) {
         self.down[node] += 1;
     }
 
-    /// Takes it back; the node is started if that was the last.
+    /// Undoes one [`Ledger::keep_down`], and starts the node if that was the last.
     pub(crate) fn let_up(&mut self, world: &mut World, node: usize) {
         self.down[node] = self.down[node].saturating_sub(1);
         if self.down[node] == 0 {
@@ -72,7 +72,7 @@ impl Ledger {
         }
     }
 
-    /// From now on the node may refuse to go on.
+    /// Marks the node as damaged, which allows it to exit from now on.
     pub(crate) fn damage(&mut self, node: usize) {
         self.damaged.insert(node);
     }
@@ -81,22 +81,22 @@ impl Ledger {
         self.damaged.contains(&node)
     }
 
-    /// The process of the node may end itself.
+    /// Allows the node's current process to exit.
     pub(crate) fn excuse(&mut self, node: usize) {
         self.excused.insert(node);
     }
 
-    /// The process of the node may end itself as long as it has not started.
+    /// Allows the node's current process to exit during startup.
     pub(crate) fn excuse_start(&mut self, node: usize) {
         self.excused_starts.insert(node);
     }
 
-    /// This life of the node must end itself, soon after all is healed at the latest.
+    /// Requires this process to exit, at the latest soon after the faults are healed.
     pub(crate) fn must_end(&mut self, node: usize, life: u32) {
         self.doomed.insert((node, life));
     }
 
-    /// Those that have not.
+    /// Reports the processes that had to exit but are still running.
     pub(super) fn stayed<'a>(&'a self, world: &'a World) -> impl Iterator<Item = Violation> + 'a {
         let stays = |(id, life): &&(usize, u32)| {
             world.nodes[*id].lives() == *life && world.nodes[*id].is_up()
@@ -113,13 +113,12 @@ impl Ledger {
         })
     }
 
-    /// From now on the cluster may let go of the node, also much later: a leader may take its time.
+    /// Allows the cluster to remove the node at any later time, since a leader may be slow to do so.
     pub(crate) fn may_be_removed(&mut self, node: usize) {
         self.removable.insert(node);
     }
 
-    /// A node that was removed gets an empty disk, as whoever runs it would see to. In another pod it does so
-    /// by itself.
+    /// Gives a removed node an empty disk, as its operator would. A node that restarts in a new pod does that itself.
     fn empty_if_removed(&self, world: &World, node: usize, history: &History) {
         let host = &world.nodes[node];
         if host.is_in_pods() {
@@ -135,7 +134,7 @@ impl Ledger {
         &self.violations
     }
 
-    /// Nobody keeps any node down any more.
+    /// Stops keeping nodes down, and starts all that can recover.
     pub(super) fn release_all(&mut self, world: &mut World, history: &History) {
         self.notice(world, history);
         for node in 0..self.down.len() {
@@ -147,16 +146,15 @@ impl Ledger {
         }
     }
 
-    /// It was damaged and has said so. One that ended for another reason, such as a full disk, is started
-    /// again.
+    /// Whether the node was damaged and has reported that. A node that exited for another reason, such as a full disk, is restarted.
     pub(super) fn is_out(&self, node: usize) -> bool {
-        // One that was set aside can be started again.
+        // A node whose data was set aside can be restarted.
         let says_so = |cause| is_of_the_disk(cause) && cause != Cause::SetAside;
         self.is_damaged(node)
             && matches!(&self.seen[node], Phase::Ended(ended) if says_so(ended.cause))
     }
 
-    /// Notes who came and went, and starts who is down on nobody's account.
+    /// Records starts and exits, and restarts nodes that no fault keeps down.
     pub(super) fn supervise(&mut self, world: &mut World, history: &History) {
         self.notice(world, history);
         let now = world.elapsed();

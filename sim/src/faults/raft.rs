@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{Site, Work};
 use crate::world::Order;
 
-/// Leadership moves.
+/// Frequent leadership transfers.
 pub(super) struct HandOver {
     every: Duration,
     next: Duration,
@@ -38,7 +38,7 @@ impl Work for HandOver {
     fn end(&mut self, _site: &mut Site<'_>) {}
 }
 
-/// States are brought to the disk, and snapshots taken.
+/// Frequent state flushes and snapshots.
 pub(super) struct Snapshots {
     every: Duration,
     next: Duration,

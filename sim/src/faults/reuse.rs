@@ -18,24 +18,24 @@ use crate::plan::Plan;
 use crate::probe::Points;
 use crate::world::{Cause, Ended, Phase, World, WorldOptions};
 
-/// A segment of a log of this bound holds several messages.
+/// With this log size limit, a segment holds several messages.
 const LOG_BYTES_MAX: u64 = 8 << 20;
-/// The log has been purged twice after so many entries, and uses its segments again.
+/// After this many entries, the log has been purged twice and is recycling segments.
 const ENTRIES_BEFORE: u64 = 400;
 
 /// Which write is lost besides the first batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lost {
-    /// The segment still begins as it did in its former use.
+    /// The segment keeps the first batch of its previous use.
     Erase,
-    /// The segment before it does not say that the log went on.
+    /// The previous segment does not record that the log continues.
     Summary,
 }
 
-/// What becomes of the node's next start.
+/// The result of the node's next start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
-    /// It ends, and reports damage.
+    /// It exits and reports damage.
     Refused,
     /// It runs, without records that were acknowledged.
     Shorter,
@@ -43,7 +43,7 @@ pub enum Start {
     Whole,
 }
 
-/// One node loses the writes, and then its power. `unseen`: the log lacks the means that is left.
+/// Makes a single node lose the writes, and then cuts its power. With `unseen`, the remaining safeguard is disabled.
 ///
 /// # Errors
 /// If the run does not get that far.
@@ -74,7 +74,7 @@ pub fn run(lost: Lost, unseen: bool, dir: &Path) -> Result<Start, String> {
     until(&mut world, "the writes are lost", |_| {
         disk.borrow().trouble.lose_at_turn.is_empty()
     })?;
-    // A node cannot know of a last batch that is lost.
+    // Write more batches, because a node cannot detect the loss of its last one.
     let acknowledged = durable(&world) + 2;
     until(&mut world, "later batches", |world| {
         durable(world) >= acknowledged
@@ -97,7 +97,7 @@ pub fn run(lost: Lost, unseen: bool, dir: &Path) -> Result<Start, String> {
     }
 }
 
-/// The index of the last record that the node takes to be on its disk.
+/// The index of the last record that the node considers durable.
 fn durable(world: &World) -> u64 {
     world.nodes[0]
         .shard()

@@ -13,16 +13,15 @@ use crate::interpose;
 use crate::plan::Plan;
 use crate::world::{ClientHost, World};
 
-/// The cluster has formed by then.
+/// Deadline for the cluster to form.
 const FORMS_WITHIN: Duration = Duration::from_secs(20);
-/// There is a leader by then after all faults have ended.
+/// Deadline for electing a leader after all faults have ended.
 const LEADS_WITHIN: Duration = Duration::from_secs(10);
-/// Who was damaged has said so by then.
+/// Deadline for damaged nodes to report their damage.
 const SETTLES_WITHIN: Duration = Duration::from_secs(20);
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Runs the plan of a seed, but for the faults of some numbers, with its disks below `dir`, and tells what
-/// happened. The program must have said [`interpose!`](crate::interpose!), and the thread must be new.
+/// Runs a seed's fault plan, minus the faults numbered in `without`, with the disks below `dir`. Returns a report. The binary must invoke [`interpose!`](crate::interpose!), and the thread must be new.
 ///
 /// # Errors
 /// What went wrong, with the plan and the history of the run.
@@ -59,7 +58,7 @@ pub fn run(
     tell(&faults, result)
 }
 
-/// Identifies what is on all disks; the nodes are gone afterwards.
+/// Kills all nodes and hashes their disks.
 fn disks(world: &mut World) -> u64 {
     (0..world.nodes.len()).fold(0u64, |all, node| {
         world.crash(node, Loss::Nothing);
@@ -134,7 +133,7 @@ fn phases(
     }
 }
 
-/// When it was done, if it was in time.
+/// Calls `step` until it returns `true`. Returns the time at which it did, or `None` on timeout.
 fn until(
     world: &mut World,
     limit: Duration,
@@ -149,7 +148,7 @@ fn until(
     Ok(None)
 }
 
-/// Makes work for the disks for ever: opens producers and publishes.
+/// Keeps the disks busy by creating and deleting queues forever.
 async fn ask(host: Rc<ClientHost>, history: Rc<History>) {
     use crate::history::{Answer, Call, Who};
     let who = Who {

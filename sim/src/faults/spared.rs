@@ -22,17 +22,16 @@ const MIB: u64 = 1 << 20;
 /// What happens to the follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Spared {
-    /// It was down, and lacks more than it has room for. All of that could arrive between two heartbeats.
+    /// It was down, and lacks more data than fits on its disk. All of it could arrive between two heartbeats.
     Behind,
-    /// It is behind like that, and the leader needs either it or the other follower, which is nearly full.
+    /// It lags as in `Behind`, and the leader needs either it or the other follower, which is nearly full.
     Needed,
-    /// Another node begins to lead, which never sends it an entry.
+    /// Leadership moves to a node that never sends it an entry.
     NewLeader,
 }
 
 impl Spared {
-    /// The free pages of a state count as room. Where the other follower is to be nearly full, the reserve is
-    /// well above them.
+    /// Free pages in the state count as free space. So where the other follower must be nearly full, the reserve is well above their size.
     fn reserve_bytes(self) -> u64 {
         if self == Spared::Needed {
             2 * DISK_RESERVE_BYTES
@@ -42,15 +41,15 @@ impl Spared {
     }
 }
 
-/// Three nodes, one of which has little room; `unseen`: nothing is done about it.
+/// Runs a scenario on three nodes, one of them low on disk space. With `unseen`, the protection is disabled.
 ///
 /// # Errors
-/// If all is not well.
+/// If the cluster does not behave as the scenario expects.
 pub fn run(spared: Spared, unseen: bool, dir: &Path) -> Result<String, String> {
     interpose::arm(1).map_err(|e| e.to_string())?;
     let mut plan = Plan::of_kinds(1, 3, &[] as &[Kind], Duration::ZERO);
     plan.thin_disks.clear();
-    // No purge for the sake of the log's bound may make the follower need a snapshot.
+    // Use a high log size limit, so that no purge makes the follower need a snapshot.
     plan.raft.log_bytes_max = 512 * MIB;
     if spared != Spared::NewLeader {
         // Simulated links and disks need a second for what fast ones carry between two heartbeats.
@@ -139,9 +138,9 @@ fn new_leader(world: &mut World, led: usize, follower: usize) -> Result<String, 
     until(world, "a snapshot of the first leader", |world| {
         purged(world).is_some()
     })?;
-    // So it answers no search that the new leader begins before it has the follower's report.
+    // Stall the follower, so that it answers no log probe that the new leader sends before it has the follower's disk report.
     world.nodes[follower].stall_disk(true);
-    // The leader hands over, because it is short of room.
+    // The leader steps down because it is low on disk space.
     world.nodes[led].space.leave(10 * MIB);
     until(world, "another leader", |world| {
         leader(world).is_some_and(|now| now != led)

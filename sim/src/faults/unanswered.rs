@@ -13,7 +13,7 @@ use crate::world::{ClientHost, World};
 
 const TRIES: u64 = 40;
 
-/// What the client was asked to do, and what it got.
+/// The commands for the client, and its results.
 #[derive(Default)]
 struct Desk {
     create: Option<String>,
@@ -58,11 +58,10 @@ fn until(world: &mut World, what: &str, is_done: impl Fn(&World) -> bool) -> Res
     Ok(())
 }
 
-/// One node; a queue is made while the power fails after the first, the second, … disk operation. How many of
-/// the queues were there afterwards although nobody was answered, and how many were not.
+/// Repeatedly creates a queue on a single node, and cuts the power after a different disk operation each time. Returns how many of the unconfirmed queues existed afterwards, and how many did not.
 ///
 /// # Errors
-/// An answer from a node that was dead, or what else went wrong.
+/// If a confirmed queue was lost, or the run failed for another reason.
 pub fn run(dir: &Path) -> Result<(u64, u64), String> {
     interpose::arm(1).map_err(|e| e.to_string())?;
     let plan = (0..)

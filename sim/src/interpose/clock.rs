@@ -40,7 +40,7 @@ pub(crate) fn real_now() -> Duration {
 /// As clock_gettime(2).
 pub unsafe fn clock_gettime(clock: c_int, time: *mut c_void) -> c_int {
     if !armed() {
-        // Safety: the caller's.
+        // Safety: the caller upholds this function's contract.
         return unsafe { raw::clock_gettime(clock, time) };
     }
     let ns = ELAPSED_NS.get();

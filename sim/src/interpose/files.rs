@@ -6,19 +6,18 @@ use std::rc::Rc;
 
 use super::{armed, raw};
 
-/// Sees what an armed thread does to its files. An error is an errno that the caller gets instead.
+/// Observes the simulation thread's file operations. An error is the errno that the caller receives.
 pub(crate) trait Hook {
-    /// `bytes` are about to be written. How many of them are.
+    /// Called before a write. Returns how many of the bytes to write.
     fn write(&self, fd: c_int, bytes: &[u8], offset: u64) -> Result<usize, c_int>;
 
-    /// The file is about to get all of its room up to there. True if it only has to be as long: the system
-    /// needs not take anything.
+    /// Called before preallocating up to offset `to`. Returns `true` if the real file only needs that length, without allocated space.
     fn allocate(&self, fd: c_int, to: u64) -> Result<bool, c_int>;
 
-    /// The file is about to have this length.
+    /// Called before a resize.
     fn resize(&self, fd: c_int, len: u64) -> Result<(), c_int>;
 
-    /// A sync. True if it is done with: the system needs not sync as well.
+    /// Called before a sync. Returns `true` if the real sync can be skipped.
     fn sync(&self, fd: c_int) -> Result<bool, c_int>;
 }
 
@@ -27,7 +26,7 @@ thread_local! {
     static LOOKS_AWAY: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Does something to files that the simulated disks do not see.
+/// Runs `work` with its file operations hidden from the simulated disks.
 pub(crate) fn unseen<T>(work: impl FnOnce() -> T) -> T {
     let before = LOOKS_AWAY.replace(true);
     let result = work();
@@ -53,10 +52,10 @@ fn place(fd: c_int) -> u64 {
     unsafe { libc::lseek(fd, 0, libc::SEEK_CUR) }.max(0) as u64
 }
 
-/// Asks the hook how many of the bytes are written. None if the write has failed.
+/// Asks the hook how many bytes to write. Returns `None` if the write fails.
 unsafe fn ask(fd: c_int, bytes: *const c_void, len: usize, offset: u64) -> Option<usize> {
     let Some(hook) = hook() else { return Some(len) };
-    // Safety: the caller's.
+    // Safety: the caller upholds this function's contract.
     let bytes = unsafe { std::slice::from_raw_parts(bytes.cast::<u8>(), len) };
     hook.write(fd, bytes, offset).map_err(raw::fail).ok()
 }
@@ -64,7 +63,7 @@ unsafe fn ask(fd: c_int, bytes: *const c_void, len: usize, offset: u64) -> Optio
 /// # Safety
 /// As write(2).
 pub unsafe fn write(fd: c_int, bytes: *const c_void, len: usize) -> isize {
-    // Safety: the caller's, here and below.
+    // Safety: the caller upholds this function's contract, which covers both calls.
     unsafe {
         let asked = if fd > 2 && armed() {
             ask(fd, bytes, len, place(fd))
@@ -78,7 +77,7 @@ pub unsafe fn write(fd: c_int, bytes: *const c_void, len: usize) -> isize {
 /// # Safety
 /// As pwrite(2).
 pub unsafe fn pwrite64(fd: c_int, bytes: *const c_void, len: usize, offset: i64) -> isize {
-    // Safety: the caller's, here and below.
+    // Safety: the caller upholds this function's contract, which covers both calls.
     unsafe {
         ask(fd, bytes, len, offset.max(0) as u64)
             .map_or(-1, |len| raw::pwrite(fd, bytes, len, offset))
@@ -88,7 +87,7 @@ pub unsafe fn pwrite64(fd: c_int, bytes: *const c_void, len: usize, offset: i64)
 /// # Safety
 /// As writev(2).
 pub unsafe fn writev(fd: c_int, parts: *const c_void, count: c_int) -> isize {
-    // Safety: the caller's, here and below.
+    // Safety: the caller upholds this function's contract, which covers the whole block.
     unsafe {
         if fd <= 2 || !armed() || hook().is_none() {
             return raw::writev(fd, parts, count);
@@ -146,10 +145,10 @@ pub unsafe fn fallocate64(fd: c_int, mode: c_int, offset: i64, len: i64) -> c_in
     }
 }
 
-/// Makes a file as long as it would be; the simulation's files take no more room than was written to them.
+/// Extends a file without allocating space, so that the real files use only what was written to them.
 fn lengthen(fd: c_int, to: u64) -> c_int {
     let mut stat = std::mem::MaybeUninit::<libc::stat>::uninit();
-    // Safety: the pointer is to a stat, which is whole if the call succeeded.
+    // Safety: the pointer is to a `stat`, which is initialized if the call succeeded.
     let size = unsafe {
         if libc::fstat(fd, stat.as_mut_ptr()) == 0 {
             stat.assume_init().st_size

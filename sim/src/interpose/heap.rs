@@ -2,7 +2,7 @@
 
 /// Bytes in use in the whole process: nodes, clients, and the simulated disks.
 pub(crate) fn heap_bytes() -> u64 {
-    // Safety: it has no conditions.
+    // Safety: `mallinfo2` has no preconditions.
     let heap = unsafe { libc::mallinfo2() };
     (heap.uordblks + heap.hblkhd) as u64
 }

@@ -47,7 +47,7 @@ pub fn arm(seed: u64) -> Result<(), NotInterposed> {
     ARMED.set(true);
     let mut probe = [0u8; 8];
     let asked = random::answered();
-    // Safety: the buffer is as long as is said.
+    // Safety: the length is that of the buffer.
     unsafe { libc::getrandom(probe.as_mut_ptr().cast(), probe.len(), 0) };
     if random::answered() == asked {
         ARMED.set(false);

@@ -32,7 +32,7 @@ fn next() -> u64 {
 /// As getrandom(2).
 pub unsafe fn getrandom(buffer: *mut c_void, len: usize, flags: u32) -> isize {
     if !armed() {
-        // Safety: the caller's.
+        // Safety: the caller upholds this function's contract.
         return unsafe { raw::getrandom(buffer, len, flags) };
     }
     ANSWERED.set(ANSWERED.get() + 1);
@@ -49,7 +49,7 @@ pub unsafe fn getrandom(buffer: *mut c_void, len: usize, flags: u32) -> isize {
 /// # Safety
 /// As getentropy(3).
 pub unsafe fn getentropy(buffer: *mut c_void, len: usize) -> c_int {
-    // Safety: the caller's.
+    // Safety: the caller upholds this function's contract.
     if unsafe { getrandom(buffer, len, 0) } == len as isize {
         0
     } else {

@@ -30,7 +30,7 @@ fn power_loss(rng: &mut Rng) -> Loss {
     *rng.pick(&[Loss::Unsynced, Loss::Torn])
 }
 
-/// Some of the nodes, at least one and not all.
+/// Picks a non-empty proper subset of the nodes, or the only node.
 fn part(rng: &mut Rng, nodes: usize) -> Vec<usize> {
     let mut all: Vec<usize> = (0..nodes).collect();
     rng.shuffle(&mut all);
@@ -110,7 +110,7 @@ fn at_rest(rng: &mut Rng, node: usize) -> Fault {
     }
 }
 
-/// A fault of that kind in a cluster of so many nodes, of which these may be damaged.
+/// Draws a fault of the given kind. Only the nodes in `damageable` may lose data.
 pub(super) fn fault(
     kind: Kind,
     rng: &mut Rng,
@@ -227,7 +227,7 @@ fn crash_installing(rng: &mut Rng, nodes: usize, target: Option<Whom>) -> Fault 
 
 fn slow_disk(rng: &mut Rng, nodes: usize, target: Option<Whom>) -> Fault {
     let least = ms(rng, 5, 5000);
-    // What begins on the slow disk has to be over when the healed nodes are to agree.
+    // Operations that start on the slow disk must finish before the healed nodes have to agree.
     Fault::SlowDisk {
         whom: target_or_random(rng, nodes, target),
         latency: (least, least + ms(rng, 1, 10_000)),

@@ -7,55 +7,55 @@ use super::Action;
 use crate::disk::Loss;
 use crate::world::Latency;
 
-/// Which node.
+/// The node that a fault targets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Whom {
-    /// This one.
+    /// A specific node.
     Node(usize),
-    /// Who leads when the fault begins; any node if nobody does.
+    /// The leader when the fault begins, or any node if there is none.
     Leader,
-    /// Somebody who does not.
+    /// Any node other than the leader.
     Follower,
 }
 
 /// How the nodes are cut off from one another.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Shape {
-    /// These from all others; each client sees one side, or both.
+    /// Separates these nodes from the others. Each client reaches one side or both.
     Halves(Vec<usize>),
-    /// One node from all others, clients included if so said.
+    /// Isolates one node from the others, and from the clients if `clients` is set.
     One { whom: Whom, clients: bool },
-    /// Each sees a majority, and no two the same one.
+    /// Each node reaches a majority, and no two reach the same one.
     Ring,
-    /// Two halves, and one node that sees both.
+    /// Two halves, and one node that reaches both.
     Bridge { bridge: usize, half: Vec<usize> },
-    /// All see one only. Nobody but that one could lead, and an old leader's heartbeats keep it from trying.
+    /// All nodes reach only this one. Only it could be elected, and the old leader's heartbeats keep it from trying.
     Star(Whom),
-    /// What one node sends arrives nowhere.
+    /// Drops everything that one node sends.
     Mute(Whom),
-    /// What is sent to one node does not arrive.
+    /// Drops everything that is sent to one node.
     Deaf(Whom),
-    /// Each client loses each node, in one direction or both, in so many of 100 cases.
+    /// Cuts each direction of each client-node link with this probability.
     Clients { percent: u64 },
 }
 
 /// What happens to the clock of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ClockFault {
-    /// It moves by so many milliseconds, and back when the fault ends.
+    /// Jumps by this many milliseconds, and back when the fault ends.
     Jump(i64),
-    /// It gains or loses so many parts in a million.
+    /// Drifts by this many parts per million.
     Drift(i64),
-    /// It jumps to and fro by so many milliseconds.
+    /// Jumps back and forth by `by_ms`.
     Strobe { by_ms: i64, every: Duration },
 }
 
-/// A file that damage can be done to.
+/// The files that a fault corrupts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Victim {
-    /// The environment of the log.
+    /// The log's segments.
     Log,
-    /// The environment of the state.
+    /// The state's database file.
     State,
     /// One copy of the identity.
     OneIdentity,
@@ -63,65 +63,64 @@ pub(crate) enum Victim {
     BothIdentities,
 }
 
-/// What becomes of bytes that lie on a disk while nothing runs.
+/// How a stopped node's files are corrupted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Damage {
-    /// So many bits are flipped.
+    /// Flips this many bits.
     Flip(u32),
-    /// The file ends after so many thousandths of what was written to it.
+    /// Truncates the file to this many thousandths of its written length.
     Truncate(u64),
-    /// Some of its values are as others are or were.
+    /// Overwrites some values or batches with others from the same file.
     Stale,
 }
 
 /// A fault.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// So many of a million messages are lost.
+    /// Drops this many messages per million.
     Loss { per_million: u32 },
     /// The links of one host are slow.
     Slow { whom: Whom, latency: Latency },
-    /// Each link has a latency of its own, so that messages overtake one another across connections.
+    /// Gives each link its own latency, which reorders messages across connections.
     Spread { greatest: Duration },
-    /// Some see some others not.
+    /// A network partition.
     Partition(Shape),
-    /// The same, on and off.
+    /// An intermittent partition.
     Flap { shape: Shape, every: Duration },
-    /// Messages wait until the end and arrive then: of one node, or of everybody.
+    /// Holds the messages of one node, or of all hosts, until the fault ends.
     Hold(Option<Whom>),
-    /// The process dies, or the power fails, at this disk operation from now; back at the end.
+    /// The process dies or the power fails after `ops` more disk operations. The node restarts when the fault ends.
     Crash {
         whom: Whom,
         ops: u64,
         after: bool,
         loss: Loss,
     },
-    /// All at once, each at a disk operation of its own.
+    /// All nodes crash, each at its own disk operation.
     CrashAll { ops_max: u64, loss: Loss },
-    /// It dies again and again while it starts.
+    /// A node crashes repeatedly during startup.
     CrashAtStart {
         whom: Whom,
         ops_max: u64,
         loss: Loss,
     },
-    /// One after the other is stopped in good order and started again.
+    /// The nodes restart gracefully, one at a time.
     Rolling { apart: Duration },
-    /// It does nothing for a while.
+    /// A node pauses.
     Pause(Whom),
     /// A clock goes wrong.
     Clock { node: usize, what: ClockFault },
-    /// The leader is told to let another lead, again and again.
+    /// The leader is repeatedly asked to transfer leadership.
     HandOver { every: Duration },
-    /// Nodes are told to take a snapshot, again and again.
+    /// Nodes are repeatedly asked to take a snapshot.
     Snapshots { every: Duration },
     /// A sync fails.
     FailSync(Whom),
     /// Files cannot grow.
     Full(Whom),
-    /// The disk takes its time.
+    /// A disk is slow.
     SlowDisk { whom: Whom, latency: Latency },
-    /// The node crashes, and its disk is damaged before it comes back. Only done to nodes that are set aside
-    /// for it, as all that follows.
+    /// The node crashes, and its disk is corrupted before it restarts. Like the next three faults, it targets only the plan's damageable nodes.
     AtRest {
         node: usize,
         victim: Victim,
@@ -140,46 +139,42 @@ pub(crate) enum Fault {
         lost: u32,
         misdirected: u32,
     },
-    /// The disk is replaced by an empty one when the node is one of the few that have the newest entries:
-    /// others were cut off for so long, and whoever has them, too, goes down at the same time.
+    /// A node's disk is wiped while few nodes have the newest entries. A minority is first cut off for `behind`, and other up-to-date nodes go down at the same time as the wipe.
     LostDisk {
         node: usize,
         behind: Duration,
         loss: Loss,
     },
-    /// The leader does not see the others, but its clients; the others forget what they granted it, and are
-    /// refused where they look for it.
+    /// The leader is cut off from its peers but not from clients. The peers restart, which makes them forget its lease, and their connections to it are refused.
     Depose { loss: Loss },
     /// The log's device stalls, the state's does not; then the power fails.
     LogStalls { whom: Whom, loss: Loss },
-    /// A member is removed, dead or alive. It comes back as a new one.
+    /// A running or crashed member is removed, and rejoins as a new one.
     Remove { whom: Whom, dead: Option<Loss> },
-    /// One after the other is stopped in good order and started with the next program. All the while the
-    /// leader is told to raise the active version.
+    /// The nodes restart gracefully with the next version, one at a time. Meanwhile the leader is repeatedly asked to raise the active version.
     Upgrade { apart: Duration },
-    /// The disk of each node has so many bytes left, and writes are cut short where they end.
+    /// Each node's disk has `left` bytes free, and the write that exceeds that is cut short.
     Scarce { left: Vec<u64> },
-    /// The disk of a node does not answer, while the node goes on.
+    /// A running node's disk stops responding.
     Hang(Whom),
-    /// The data directory of a node is removed under it.
+    /// A running node's data directory is deleted.
     Gone { node: usize },
-    /// It is away for so long, and dies again and again while a snapshot arrives, within so many disk
-    /// operations.
+    /// A node stays down for `away`, and then crashes repeatedly while it receives a snapshot, each time within `ops_max` disk operations.
     CrashInstalling {
         whom: Whom,
         away: Duration,
         ops_max: u64,
         loss: Loss,
     },
-    /// A client's process does nothing for a while: this one, modulo how many there are.
+    /// A client process pauses. `nth` is its index, modulo the number of clients.
     PauseClient { nth: u64 },
-    /// A node, or all of them, come back under other addresses.
+    /// One node or all nodes restart with new addresses.
     Move { whom: Option<Whom>, loss: Loss },
-    /// An operator does something.
+    /// An operator action.
     Operate(Action),
 }
 
-/// The sorts of faults, for switching them on and off and for counting.
+/// The kinds of fault, used to enable and count them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     /// Messages are lost.
@@ -189,9 +184,9 @@ pub enum Kind {
     /// Messages overtake one another across connections.
     #[deprecated = "use `Kind::UnevenLatency`"]
     Spread,
-    /// Some hosts do not see some others.
+    /// Some hosts cannot reach some others.
     Partition,
-    /// The same, on and off.
+    /// A partition appears and heals repeatedly.
     Flap,
     /// Messages wait and arrive late, all at once.
     Hold,
@@ -201,13 +196,13 @@ pub enum Kind {
     CrashAll,
     /// A process dies while it starts.
     CrashAtStart,
-    /// One node after the other is stopped and started.
+    /// The nodes restart one at a time.
     Rolling,
-    /// A process does nothing for a while.
+    /// A node pauses for a while.
     Pause,
-    /// A clock jumps, drifts, or jumps to and fro.
+    /// A clock jumps, drifts or oscillates.
     Clock,
-    /// The leader lets another lead.
+    /// The leader transfers leadership.
     HandOver,
     /// Nodes take snapshots.
     Snapshots,
@@ -224,7 +219,7 @@ pub enum Kind {
     /// Bits flip in files that are in use.
     #[deprecated = "use `Kind::BitRot`"]
     Rot,
-    /// A disk loses writes, or puts them elsewhere.
+    /// A disk loses or misdirects writes.
     #[deprecated = "use `Kind::LostWrites`"]
     Lies,
     /// A disk is replaced by an empty one.
@@ -235,21 +230,21 @@ pub enum Kind {
     LogStalls,
     /// A member is removed and comes back as a new one.
     Remove,
-    /// Nodes get the next program, one after the other.
+    /// The nodes are upgraded to the next version, one at a time.
     Upgrade,
-    /// Disks have little room left, each another amount, and writes are cut short.
+    /// Each disk has a different small amount of free space, and writes are cut short.
     #[deprecated = "use `Kind::LowDiskSpace`"]
     Scarce,
-    /// A disk does not answer for a long time, while its node goes on.
+    /// A running node's disk stops responding for a long time.
     Hang,
     /// A data directory is removed while it is in use.
     #[deprecated = "use `Kind::DeletedDirectory`"]
     Gone,
-    /// A node dies again and again while it installs a snapshot.
+    /// A node crashes repeatedly while it installs a snapshot.
     CrashInstalling,
-    /// A client's process does nothing for a while.
+    /// A client process pauses for a while.
     PauseClient,
-    /// Nodes come back under other addresses.
+    /// Nodes restart with new addresses.
     #[deprecated = "use `Kind::ChangeAddress`"]
     Move,
 }
@@ -265,18 +260,18 @@ impl Kind {
     pub const DamageAtRest: Self = Self::AtRest;
     /// Bits flip in files that are in use.
     pub const BitRot: Self = Self::Rot;
-    /// A disk loses writes, or puts them elsewhere.
+    /// A disk loses or misdirects writes.
     pub const LostWrites: Self = Self::Lies;
-    /// Disks have little room left, each another amount, and writes are cut short.
+    /// Each disk has a different small amount of free space, and writes are cut short.
     pub const LowDiskSpace: Self = Self::Scarce;
     /// A data directory is removed while it is in use.
     pub const DeletedDirectory: Self = Self::Gone;
-    /// Nodes come back under other addresses.
+    /// Nodes restart with new addresses.
     pub const ChangeAddress: Self = Self::Move;
 }
 
 impl Kind {
-    /// All of them. New ones go to the end, or old seeds would mean something else.
+    /// All kinds. Append new ones at the end, or existing seeds would change meaning.
     pub(crate) const ALL: [Kind; 31] = [
         Kind::Loss,
         Kind::Slow,
@@ -347,7 +342,7 @@ impl Kind {
         }
     }
 
-    /// Whether it takes from a node what that has promised to remember.
+    /// Whether it can destroy data that a node has made durable.
     pub(crate) fn damages(self) -> bool {
         matches!(
             self,
@@ -423,12 +418,12 @@ impl fmt::Display for Fault {
     }
 }
 
-/// A fault and when.
+/// A fault with its start and end times.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Scheduled {
-    /// Its number in the plan, which it keeps when others are left out. Its own choices follow from it.
+    /// Its number in the plan, which stays the same when others are left out. It seeds the fault's random choices.
     pub(crate) number: usize,
-    /// Since the faults began.
+    /// Measured from the start of the fault schedule.
     pub(crate) at: Duration,
     pub(crate) until: Duration,
     pub(crate) fault: Fault,

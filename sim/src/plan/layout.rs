@@ -35,11 +35,11 @@ pub(crate) enum Ending {
     Restore,
 }
 
-/// Limits that the clients of a run reach.
+/// Quotas low enough for a run's clients to reach.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Tight {
     pub(crate) quotas: Quotas,
-    /// KV keys; 0: the default.
+    /// The limit on KV keys; 0 means the default.
     pub(crate) keys: u64,
 }
 
@@ -49,7 +49,7 @@ pub(crate) struct Layout {
     pub(crate) spread: Spread,
     /// The namespaces that clients use, the busiest first. All but `default` are in data shards.
     pub(crate) namespaces: Vec<&'static str>,
-    /// Of the first namespace; 0: it has none.
+    /// The first namespace's partition count; 0 means unpartitioned.
     pub(crate) partitions: u32,
     /// The number of shards that those partitions use.
     pub(crate) shards: u32,
@@ -159,7 +159,7 @@ impl Layout {
         self.is_sharded() || self.tight.is_some() || self.has_flows
     }
 
-    /// With fewer nodes, its ending is impossible.
+    /// The fewest nodes with which the ending is possible.
     pub(crate) fn nodes_min(&self) -> usize {
         match self.ending {
             Ending::Calm | Ending::Full => 1,
@@ -179,7 +179,7 @@ impl Layout {
     }
 }
 
-/// Each limit is there or not.
+/// Draws quotas, each of which is set with a probability of one half.
 fn tight(rng: &mut Rng) -> Tight {
     let mut limit = |low, high| {
         if rng.percent(50) {

@@ -28,13 +28,13 @@ use crate::world::{DiskSpeed, Latency, WorldOptions};
 
 /// A clock is never off by more than this.
 pub(crate) const CLOCK_OFF_MS_MAX: u64 = 3_600_000;
-/// Clocks that nobody tampers with are off by this much at most.
+/// The largest offset of a clock that has no fault.
 const CLOCK_APART_MS_MAX: u64 = 500;
-/// Before any fault, so that clients have found the cluster.
+/// The delay before the first fault, which lets clients find the cluster.
 const LEAD_IN: Duration = Duration::from_millis(500);
-/// Faults of a kind are at most this far apart on average.
+/// The upper bound on the mean interval between faults of one kind.
 const EVERY_MS_MAX: u64 = 16_000;
-/// The same where somebody has asked for them.
+/// The upper bound for faults that were requested explicitly.
 const EVERY_MS_OFTEN: u64 = 3000;
 /// A disk hangs for this long at most.
 const LONGEST_HANG_MS: u64 = 120_000;
@@ -44,7 +44,7 @@ const SHARDS_VERSION: u32 = 6;
 const JOINS_VERSION: u32 = 7;
 const MIB: u64 = 1 << 20;
 
-/// Everything that a run's environment does.
+/// A run's cluster settings and fault schedule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Plan {
     pub(crate) seed: u64,
@@ -56,21 +56,21 @@ pub(crate) struct Plan {
     pub(crate) latency: Latency,
     pub(crate) disk: DiskSpeed,
     pub(crate) map_bytes_max: u64,
-    /// Nodes whose disks give room only for what is written.
+    /// Nodes with thin-provisioned disks, which allocate space only when it is written.
     pub(crate) thin_disks: Vec<usize>,
-    /// What a node admits of requests that have no answer.
+    /// A node's admission budget for unanswered requests.
     pub(crate) unanswered_bytes_max: u64,
-    /// Whether nodes set aside what they cannot use and come back as new members.
+    /// Whether nodes set aside unusable data and rejoin as new members.
     pub(crate) rejoin: bool,
-    /// Whether each life of a node is a pod of its own.
+    /// Whether a node restarts in a new pod each time.
     pub(crate) pods: bool,
     /// By how much each node's clock is off from the start, in milliseconds.
     pub(crate) clocks_off_ms: Vec<i64>,
-    /// The kinds of faults that are on.
+    /// The enabled kinds of fault.
     pub(crate) kinds: BTreeSet<Kind>,
-    /// The only nodes that may be damaged: always a minority, so that what was promised is still somewhere.
+    /// The only nodes that may be damaged. They are always a minority, so that committed data survives.
     pub(crate) damageable: Vec<usize>,
-    /// In the order of their beginnings.
+    /// Sorted by start time.
     pub(crate) faults: Vec<Scheduled>,
 }
 
@@ -151,7 +151,7 @@ impl Plan {
         self.layout = layout;
     }
 
-    /// A drawn upgrade often ends before its last node. This one has most of the run to finish.
+    /// Schedules one upgrade that spans most of the run, since a randomly drawn one often ends before its last node.
     fn draw_faults_around_an_upgrade(&mut self) {
         self.kinds
             .retain(|kind| !matches!(kind, Kind::Upgrade | Kind::Remove) && !kind.damages());
@@ -178,7 +178,7 @@ impl Plan {
             .for_each(|(number, scheduled)| scheduled.number = number);
     }
 
-    /// A plan for so many nodes, healthy but for faults of these kinds.
+    /// A plan for a cluster that is healthy except for faults of these kinds.
     pub(crate) fn of_kinds(seed: u64, nodes: usize, kinds: &[Kind], duration: Duration) -> Plan {
         let healthy = quorate_raft::Settings::default();
         let mut plan = Plan {
@@ -219,7 +219,7 @@ impl Plan {
                     16_000
                 },
             );
-            // Before that nobody else can lead.
+            // No other node can be elected in less time.
             let shortest = if kind == Kind::Depose { 1000 } else { 20 };
             let (shortest, longest) = profile
                 .lasts_ms
@@ -301,7 +301,7 @@ impl Plan {
         drawn
     }
 
-    /// The same without the faults of these numbers; everything else stays as it is.
+    /// A copy of the plan without the faults that have these numbers.
     pub(crate) fn without(&self, numbers: &BTreeSet<usize>) -> Plan {
         let mut plan = self.clone();
         plan.faults
@@ -309,7 +309,7 @@ impl Plan {
         plan
     }
 
-    /// What the world must be, with its disks in `dir`.
+    /// The options for this plan's world, with its disks in `dir`.
     pub(crate) fn world(&self, dir: &Path, clients: usize) -> WorldOptions {
         WorldOptions {
             seed: self.seed,
@@ -441,8 +441,7 @@ fn raft(rng: &mut Rng) -> quorate_raft::Settings {
     let election_ms_max = rng.between(election_ms_min + 100, 1500);
     let log_bytes_max = match rng.below(3) {
         0 => 64 << 20,
-        // A run writes some MiB, a block for each entry at least: with less, followers that come back need
-        // snapshots.
+        // A run writes a few MiB, at least a block per entry. With a lower limit than that, returning followers need snapshots.
         _ => rng.magnitude(16 << 10, 2 << 20),
     };
     quorate_raft::Settings {
@@ -487,7 +486,7 @@ fn thin_disks(rng: &mut Rng, nodes: usize) -> Vec<usize> {
     (0..nodes).filter(|_| rng.percent(50)).collect()
 }
 
-/// Mostly as little as the clients of a run reach.
+/// Usually low enough for a run's clients to reach.
 fn unanswered_bytes_max(rng: &mut Rng) -> u64 {
     match rng.below(4) {
         0 => 256 * MIB,
@@ -495,19 +494,17 @@ fn unanswered_bytes_max(rng: &mut Rng) -> u64 {
     }
 }
 
-/// A random part of the kinds, in some seeds none.
+/// Draws a random subset of the kinds, which is empty for some seeds.
 fn kinds(rng: &mut Rng) -> BTreeSet<Kind> {
     let percent = *rng.pick(&[0, 10, 20, 35, 35, 50, 50, 70, 100]);
-    // The draw is made for each kind, so that what is possible for one does not change the others.
+    // Draw for every kind, so that excluding one does not change the others.
     Kind::ALL
         .into_iter()
         .filter(|_| rng.percent(percent))
         .collect()
 }
 
-/// Of these kinds those that go together. A minority may be damaged, and while members are removed, that is
-/// nobody. Where a node may come back as a new member, all run one program: an old one would be refused when
-/// the version was raised without it.
+/// Removes kinds that conflict. Only a minority may be damaged, and no node while members are being removed. Upgrades exclude faults that make a node rejoin, because a node with the old version would be rejected if the active version was raised in its absence.
 fn together(seed: u64, nodes: usize, mut kinds: BTreeSet<Kind>) -> BTreeSet<Kind> {
     if kinds.contains(&Kind::Upgrade) {
         let has_conflict = kinds
@@ -537,7 +534,7 @@ fn damageable(rng: &mut Rng, nodes: usize) -> Vec<usize> {
     all
 }
 
-/// Times in which nothing goes wrong.
+/// Draws the periods in which no fault is active.
 fn quiet(rng: &mut Rng, duration: Duration) -> Vec<(Duration, Duration)> {
     let windows = rng.below(3);
     let from = |rng: &mut Rng| Duration::from_millis(rng.below(duration.as_millis().max(1) as u64));

@@ -12,7 +12,7 @@ use super::{Action, Ending, Kind, Spread, Whom};
 #[derive(Debug, Clone, Default, Parser)]
 #[command(name = "--profile", no_binary_name = true, disable_help_flag = true)]
 pub(crate) struct Profile {
-    /// As it was given.
+    /// The original profile string.
     #[arg(skip)]
     pub(crate) text: String,
     /// Starts from three healthy nodes and a few clients, instead of the seed's plan.

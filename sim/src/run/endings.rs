@@ -23,7 +23,7 @@ const FAILOVER: Duration = Duration::from_secs(3);
 const LOST: Duration = Duration::from_secs(1);
 /// Clients work for this long on the repaired shard.
 const AFTER_REPAIR: Duration = Duration::from_secs(2);
-/// The number of a stall that no fault causes.
+/// The fault number of the ending's stall. No real fault uses it.
 const STALL: usize = usize::MAX;
 
 /// The shard of each partition of the first namespace.
@@ -116,7 +116,7 @@ impl Run {
         Ok(true)
     }
 
-    /// Partition 0 and shard 0 keep their majorities.
+    /// Stops a shard's majority, such that partition 0 and shard 0 keep theirs. Returns `false` if that is impossible.
     fn stop_a_shard(&mut self, placement: &Placement, rng: &mut Rng) -> Result<bool, Stop> {
         let world = &self.world;
         let is_down = |shard: u32, stopped: &[usize]| {
@@ -149,7 +149,7 @@ impl Run {
         })
     }
 
-    /// The manual has other steps for partition 0 of a partitioned namespace.
+    /// Destroys and repairs a data shard. Spares partition 0 of a partitioned namespace, for which the manual has different steps.
     fn lose_a_shard(&mut self, placement: &Placement, rng: &mut Rng) -> Result<bool, Stop> {
         let is_spared = |shard: u32| shard == 0 || placement.0.len() > 1 && shard == placement.0[0];
         let mut shards = self.world.shard_ids();
@@ -177,7 +177,7 @@ impl Run {
         Ok(true)
     }
 
-    /// The first host survives, without the last entries.
+    /// Recovers the shard from the first host, which lacks the last entries.
     fn recover(&mut self, shard: u32, hosts: &[usize]) -> Result<(), Stop> {
         let survivor = self.world.nodes[hosts[0]].name();
         self.begin_ending("recover-shard", format!("shard {shard} from {survivor}"));

@@ -33,21 +33,21 @@ use crate::workload::flows::Book;
 use crate::workload::{Workload, WorkloadPlan};
 use crate::world::World;
 
-/// So much longer clients work at most where they have done little.
+/// The most extra time that clients get if they have completed too few operations.
 const WORK_ON_MAX: Duration = Duration::from_secs(120);
-/// How often it is looked whether they have done enough.
+/// How often to check whether they have completed enough.
 const WORK_ON_STEP: Duration = Duration::from_secs(5);
-/// At the end, the work is drained within this.
+/// Deadline for draining the queues at the end.
 const DRAIN_MAX: Duration = Duration::from_secs(120);
 /// The percentage of seeds in which `buggify` hooks may fire.
 const ODD_PERCENT: u64 = 60;
-/// Events of the history that are shown around a violation.
+/// How many history events to show around a violation.
 const SHOWN_EVENTS: usize = 40;
 
 /// What to run.
 #[derive(Debug, Clone)]
 pub struct RunOptions {
-    /// Everything follows from it.
+    /// Determines everything in the run.
     pub seed: u64,
     /// How long the cluster works before it is healed, in simulated seconds.
     pub seconds: u64,
@@ -68,15 +68,15 @@ pub struct RunOptions {
 pub struct Finished {
     /// Its figures and verdict.
     pub summary: Summary,
-    /// What was done, one line per fault.
+    /// The run's plan, with one line per fault.
     pub plan: String,
-    /// Everything that was wrong.
+    /// All violations found.
     pub violations: Vec<Violation>,
     /// The part of the history around the first violation, one line per event.
     pub excerpt: Vec<String>,
 }
 
-/// Runs a seed, on a thread that nothing else has used. Once per process.
+/// Runs a seed on a new thread. Call it at most once per process.
 ///
 /// # Errors
 /// [`NotInterposed`].
@@ -98,7 +98,7 @@ fn run_here(options: &RunOptions, profile: &Profile) -> Result<Finished, NotInte
     Ok(finished)
 }
 
-/// Why a run ends before its time.
+/// Why a run ended early.
 enum Stop {
     /// A check has failed.
     Violated,
@@ -228,7 +228,7 @@ impl Run {
         Ok(())
     }
 
-    /// The faults wait for this, because their plan's time begins with their first step.
+    /// Prepares the layout. No fault starts meanwhile, because the plan's time begins with the first `Faults::step`.
     fn set_up(&mut self) -> Result<(), Stop> {
         if !self.plan.layout.needs_setup() {
             return Ok(());
@@ -260,8 +260,7 @@ impl Run {
         self.await_operator()
     }
 
-    /// Where clients have little to do, or faults left them little time, they go on without faults until
-    /// there is something to judge.
+    /// Lets the clients continue without faults until there are enough operations to check. They may have been mostly idle, or held up by faults.
     fn work_on(&mut self) -> Result<(), Stop> {
         let end = self.world.elapsed() + WORK_ON_MAX;
         while self
@@ -274,7 +273,7 @@ impl Run {
         Ok(())
     }
 
-    /// Lets everybody work for a while.
+    /// Runs the simulation for the given time.
     fn pass(&mut self, time: Duration) -> Result<(), Stop> {
         let end = self.world.elapsed() + time;
         while self.world.elapsed() < end {
@@ -283,7 +282,7 @@ impl Run {
         Ok(())
     }
 
-    /// The faults take part after the heal too: a node may still end of one, and must be started again.
+    /// Advances everything by one tick. `Faults` is stepped even after healing, because a node may still exit from an earlier fault and need a restart.
     fn step_all(&mut self) -> Result<(), Stop> {
         self.faults.step(&mut self.world, &self.history);
         for request in self.faults.take_requests() {
@@ -293,7 +292,7 @@ impl Run {
         self.step()
     }
 
-    /// A tick, and what is checked at every tick.
+    /// Advances the world by one tick, and runs the continuous checks.
     fn step(&mut self) -> Result<(), Stop> {
         self.world.step().map_err(Stop::Crashed)?;
         let mut checker = self.checker.borrow_mut();
@@ -316,7 +315,7 @@ impl Run {
         }
     }
 
-    /// What only those who called could see.
+    /// Reports the violations that only clients can observe.
     fn judge_the_clients(&mut self) {
         let stats = self.workload.stats();
         let at = self.world.elapsed();
@@ -443,7 +442,7 @@ impl Run {
         trace.finish()
     }
 
-    /// Ends every process as a kill would, and identifies what is on the disks then.
+    /// Kills every node and hashes the disks.
     fn data_hash(&mut self) -> u64 {
         let mut hash = XxHash3_64::new();
         for id in 0..self.world.nodes.len() {
@@ -463,7 +462,7 @@ fn sum(counts: impl IntoIterator<Item = (&'static str, u64)>) -> Counts {
     sums
 }
 
-/// The events before and a few after a moment.
+/// The events before `at`, and a few after it.
 fn excerpt(events: &[Event], at: Duration) -> &[Event] {
     let after = events.partition_point(|event| event.at <= at);
     let to = (after + SHOWN_EVENTS / 4).min(events.len());

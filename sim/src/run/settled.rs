@@ -21,8 +21,7 @@ pub(super) fn have_applied_the_same(world: &World) -> bool {
     })
 }
 
-/// What every replica knows of its shard's members is in force, and names each running replica once, as a
-/// voter. Each data shard is on the nodes that the catalogue wants.
+/// Whether every replica has a committed membership that lists each running replica once, as a voter, and each data shard is on the nodes that the catalogue assigns.
 pub(super) fn has_members(world: &World) -> bool {
     let are_voters = |replicas: Vec<Hosted>| {
         replicas.iter().all(|replica| {
@@ -47,7 +46,7 @@ pub(super) fn has_members(world: &World) -> bool {
     by_shard(world).all(are_voters) && world.catalogue().layout.shards.iter().all(is_placed)
 }
 
-/// The replicas compare their states by themselves, not only here.
+/// Whether each leader has confirmed its followers' digests, using the product's own comparison.
 pub(super) fn have_compared(world: &World) -> bool {
     by_shard(world).all(|replicas| {
         let Some(leader) = leading(&replicas) else {

@@ -6,15 +6,15 @@ use super::{Run, Stop, settled};
 use crate::violation::{Sort, Violation};
 use crate::workload::flows;
 
-/// After the heal, every node that may come back serves within this.
+/// Deadline after healing for every recoverable node to serve.
 const CONVERGE_MAX: Duration = Duration::from_secs(30);
-/// After the drain, all nodes have applied the same within this.
+/// Deadline after the drain for all nodes to have applied the same entries.
 const SETTLE_MAX: Duration = Duration::from_secs(20);
-/// The same with data shards, whose replicas may have to be replaced first.
+/// That deadline with data shards, whose replicas may have to be replaced first.
 const SHARDS_SETTLE_MAX: Duration = Duration::from_secs(90);
-/// The operator's jobs end within this, if no fault is under way.
+/// Deadline for the operator's jobs when no fault is active.
 const OPERATOR_MAX: Duration = Duration::from_secs(60);
-/// While workflows are unfinished, one finishes within this.
+/// Deadline for the next workflow to finish, while any is unfinished.
 const FLOW_MAX: Duration = Duration::from_secs(20);
 /// Conditions that take long to evaluate are evaluated this often.
 const EVALUATE_EVERY: Duration = Duration::from_millis(100);
@@ -101,7 +101,7 @@ impl Run {
         })
     }
 
-    /// Goes on until something is true; a liveness violation if that takes too long.
+    /// Runs until a condition holds. Reports a liveness violation on timeout.
     pub(super) fn until(
         &mut self,
         most: Duration,
@@ -122,7 +122,7 @@ impl Run {
         Ok(())
     }
 
-    /// Goes on until nothing is overdue; reports what is if that takes too long.
+    /// Runs until `overdue` returns nothing. Reports what it returns on timeout.
     pub(super) fn until_none(
         &mut self,
         most: Duration,

@@ -15,9 +15,9 @@ use crate::history::What;
 use crate::interpose::{on_a_fresh_thread, real_now};
 use crate::shrink::shrink;
 
-/// Tells a process which seed is its own.
+/// The environment variable that gives a child process its seed.
 const SEED: &str = "QUORATE_SIM_SEED";
-/// The file in which it lists the faults that it injected, and names the kind of its failure.
+/// The environment variable that names the file in which a child lists its injected faults and its kind of failure.
 const RESULT: &str = "QUORATE_SIM_RESULT";
 const LOOK: Duration = Duration::from_millis(2);
 const SHOWN_LINES_MAX: usize = 100;
@@ -49,7 +49,7 @@ struct Running {
 struct Failed {
     seed: u64,
     output: String,
-    /// The same for the same bug; `None` if the process did not get to report one.
+    /// Identifies the bug, or `None` if the process died before reporting one.
     kind: Option<String>,
     faults: Vec<String>,
 }
@@ -197,7 +197,7 @@ impl Running {
         })
     }
 
-    /// Also true once it has run out of time.
+    /// Whether the process has exited or exceeded its timeout.
     fn has_ended(&mut self, timeout: Duration) -> io::Result<bool> {
         Ok(self.child.try_wait()?.is_some() || real_now() - self.began > timeout)
     }

@@ -46,7 +46,7 @@ struct Program {
     name: String,
     work: Work,
     kills_percent: u64,
-    /// The run does not wait for it.
+    /// The run does not wait for a worker to finish.
     is_worker: bool,
 }
 
@@ -287,7 +287,7 @@ impl Simulation {
     }
 }
 
-/// A simulation under way.
+/// The state of a running simulation.
 struct Stage {
     programs: Vec<Program>,
     limit: Duration,

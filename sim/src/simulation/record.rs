@@ -11,7 +11,7 @@ use crate::history::History;
 pub(super) const FAULTS: &str = "QUORATE_SIM_FAULTS";
 
 thread_local! {
-    /// That of the latest simulation on this thread.
+    /// The record of the latest simulation on this thread.
     static LATEST: RefCell<Option<Rc<Record>>> = const { RefCell::new(None) };
 }
 

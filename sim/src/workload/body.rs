@@ -7,12 +7,12 @@ use quorate_client::{Message, Meta};
 use crate::history::{is_keyed, key};
 use crate::seed::mix;
 
-/// The shortest body: the number, the length, and room for four bytes of filler.
+/// The shortest body: the number, the length and four bytes of padding.
 pub(crate) const BYTES_MIN: usize = 16;
 
 const HEAD_BYTES: usize = 12;
 
-/// The message of that number for a queue, with a body of that many bytes.
+/// Builds message `number` for a queue, with a body of `bytes` bytes.
 pub(crate) fn message(queue: &str, number: u64, bytes: usize) -> Message<Bytes> {
     Message {
         value: body(number, bytes),
@@ -20,7 +20,7 @@ pub(crate) fn message(queue: &str, number: u64, bytes: usize) -> Message<Bytes> 
     }
 }
 
-/// The number in a body, and its length; 0 if a publisher of this run made no such message for that queue.
+/// Returns a body's number and length. The length is 0 if the workload cannot have published this message to this queue.
 pub(crate) fn check(queue: &str, body: &Bytes, meta: &Meta) -> (u64, usize) {
     let Some((number, rest)) = body.split_first_chunk::<8>() else {
         return (0, 0);
@@ -52,7 +52,7 @@ fn body(number: u64, bytes: usize) -> Bytes {
     body.freeze()
 }
 
-/// Some messages have more than a body.
+/// Derives a message's key, id, subject and headers from its number.
 fn meta(queue: &str, number: u64) -> Meta {
     let mut message = Message::new(());
     if is_keyed(queue) {

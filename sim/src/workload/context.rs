@@ -19,13 +19,13 @@ use crate::history::{Answer, Call, History, OpId, What, Who};
 use crate::interpose;
 use crate::seed::Rng;
 
-/// How long an actor sleeps at most before it looks whether the work is over.
+/// The longest that an actor sleeps before checking whether the workload is stopping.
 pub(crate) const LOOK: Duration = Duration::from_millis(250);
 
 /// A host has fewer actors than this.
 const ACTORS_MAX: u32 = 100;
 
-/// What all actors share, and what outlives a client's process.
+/// The state that all actors share. It outlives client processes.
 pub(crate) struct Shared {
     pub(crate) plan: WorkloadPlan,
     pub(crate) history: Rc<History>,
@@ -56,7 +56,7 @@ impl Shared {
         })
     }
 
-    /// Whether the actors are to come to their end.
+    /// Whether the actors should stop.
     pub(crate) fn stopping(&self) -> bool {
         self.stopping.get()
     }
@@ -74,13 +74,13 @@ impl Shared {
         self.drained.set(true);
     }
 
-    /// A number that no body has had yet.
+    /// Returns a unique body number.
     pub(crate) fn next_body(&self) -> u64 {
         self.last_body.set(self.last_body.get() + 1);
         self.last_body.get()
     }
 
-    /// Calls that the client did not end within its own bounds.
+    /// The number of calls that outlasted the client's own timeouts.
     pub(crate) fn hung(&self) -> u64 {
         self.hung.get()
     }
@@ -109,19 +109,19 @@ pub(crate) struct Cx {
     pub(crate) who: Who,
     pub(crate) shared: Rc<Shared>,
     pub(crate) site: Site,
-    /// For its site.
+    /// A client for the actor's site.
     pub(crate) client: Client,
-    /// For the namespace `default`.
+    /// A client for the namespace `default`.
     pub(crate) root: Client,
-    /// One of a user that may not do everything, if there are users.
+    /// A client of a restricted user, for the actor that tests permissions.
     pub(crate) guest: Option<Client>,
-    /// The client's.
+    /// The client's random source.
     pub(crate) random: Foretold,
     pub(crate) quiet: Option<Quiet>,
 }
 
 impl Cx {
-    /// The same actor at another site. The history judges each site alone, so it has another identity there.
+    /// Returns this actor at another site. Each site's history is checked separately, so it has another identity there.
     pub(crate) fn at(&self, site: Site) -> Self {
         let namespace = self
             .shared
@@ -157,7 +157,7 @@ impl Cx {
         self.at(self.shared.plan.exact(self.site))
     }
 
-    /// Creates a queue with all the partitions that the layout has, or with fewer. Only the replay judges it.
+    /// Creates a queue with the layout's number of partitions, but at most `most`. Only the replay checks it.
     pub(crate) async fn create_spread(
         &self,
         name: &str,
@@ -178,12 +178,12 @@ impl Cx {
         self.shared.stopping()
     }
 
-    /// The call begins.
+    /// Records the start of a call.
     pub(crate) fn invoke(&self, call: Call) -> OpId {
         self.shared.history.invoke(self.who, call)
     }
 
-    /// The call has ended.
+    /// Records the end of a call.
     pub(crate) fn complete(&self, op: OpId, answer: Answer) {
         self.shared.history.complete(self.who, op, answer);
     }
@@ -192,7 +192,7 @@ impl Cx {
         self.shared.history.saw(self.who, what);
     }
 
-    /// Makes a call from its beginning to its end. A value that came of it is returned, else the answer.
+    /// Makes a call and records its start and end. Returns its value, or the recorded answer on failure.
     pub(crate) async fn call<T>(
         &self,
         call: Call,
@@ -205,7 +205,7 @@ impl Cx {
         result
     }
 
-    /// Makes a call whose only judge is the replay of the log.
+    /// Makes a call that only the log replay checks.
     pub(crate) async fn manage<T>(
         &self,
         queue: &str,
@@ -219,7 +219,7 @@ impl Cx {
         self.call(call, work, |_| Answer::Done).await.map(drop)
     }
 
-    /// Waits for the client. It keeps its own time; one that does not must not keep the actor for ever.
+    /// Awaits a client call. The client has its own timeouts; a longer one here catches calls that hang anyway.
     pub(crate) async fn bounded<T>(
         &self,
         work: impl Future<Output = Result<T, Error>>,
@@ -237,7 +237,7 @@ impl Cx {
         }
     }
 
-    /// Sleeps, or less if the work comes to its end.
+    /// Sleeps for `time`, or until the workload stops.
     pub(crate) async fn pause(&self, time: Duration) {
         let mut left = time;
         while !left.is_zero() && !self.stopping() {
@@ -247,7 +247,7 @@ impl Cx {
         }
     }
 
-    /// Sleeps for a time between two bounds in milliseconds, and through the actor's quiet times.
+    /// Sleeps for a random time within the bounds, and then until the actor's quiet period ends.
     pub(crate) async fn think(&self, rng: &mut Rng, bounds_ms: (u64, u64)) {
         self.pause(Duration::from_millis(rng.between(bounds_ms.0, bounds_ms.1)))
             .await;
@@ -261,7 +261,7 @@ fn is_quiet(quiet: Quiet) -> bool {
     interpose::elapsed().as_millis() as u64 % quiet.period_ms < quiet.quiet_ms
 }
 
-/// Reads an error as its documentation has it: only some say that nothing happened.
+/// Classifies an error according to its documentation. Only some errors guarantee that the call had no effect.
 pub(crate) fn answer(error: &Error) -> Answer {
     match error {
         _ if error.reason() == Some(&Reason::InTransit) => Answer::Unknown(error.to_string()),

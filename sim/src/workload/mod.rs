@@ -38,15 +38,15 @@ use crate::history::{History, Who};
 use crate::seed::Rng;
 use crate::world::{ClientHost, GUEST, ROOT, Seeded, World};
 
-/// How long actors may take to end. Whoever has not then is killed.
+/// How long actors get to stop before they are killed.
 const ENDING: Duration = Duration::from_secs(60);
-/// Of the client that drains.
+/// The call timeout of the client that drains the queues.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
     Working,
-    /// Since then.
+    /// The actors were asked to stop at this time.
     Fatal(Duration),
     Draining,
 }
@@ -56,7 +56,7 @@ struct Host {
     plan: HostPlan,
     rng: Rng,
     up: bool,
-    /// When it dies or comes back.
+    /// When it is next killed or restarted.
     next: Option<Duration>,
 }
 
@@ -79,7 +79,7 @@ impl Workload {
         plan.hosts.len() + 1
     }
 
-    /// Clients that have not started.
+    /// Creates the workload without starting its clients.
     pub(crate) fn new(plan: WorkloadPlan, history: &Rc<History>) -> Self {
         let mut rng = Rng::new(plan.seed, "client processes");
         let shared = Shared::new(plan, history);
@@ -124,8 +124,7 @@ impl Workload {
         self.shared.book.clone()
     }
 
-    /// Lets client processes die and come back, and after [`Workload::quiesce`] leads to the end. Once a
-    /// tick.
+    /// Kills and restarts client processes, or after [`Workload::quiesce`] advances the shutdown. Call it once per tick.
     pub(crate) fn step(&mut self, world: &mut World) {
         match self.phase {
             Phase::Working => {
@@ -143,8 +142,7 @@ impl Workload {
         }
     }
 
-    /// The work is over: producers wait for what they have sent, all others leave, and then what is left in
-    /// the queues is acknowledged. To be called when the cluster is healed; [`Workload::step`] does the rest.
+    /// Stops the workload: producers wait for their receipts, other actors exit, and the remaining messages are then acknowledged. Call it once the cluster is healed; [`Workload::step`] does the rest.
     pub(crate) fn quiesce(&mut self, world: &mut World) {
         if self.phase != Phase::Working {
             return;
@@ -160,7 +158,7 @@ impl Workload {
         self.shared.drained()
     }
 
-    /// What was done so far.
+    /// Statistics of the calls so far.
     pub(crate) fn stats(&self) -> WorkloadStats {
         self.shared
             .history
@@ -189,7 +187,7 @@ impl Workload {
         self.launch(world, id);
     }
 
-    /// Starts a client's process; what an earlier one was doing is dropped.
+    /// Starts a client's process, and drops any earlier one.
     fn launch(&mut self, world: &mut World, id: usize) {
         self.hosts[id].up = true;
         self.shared.set_ended(id, false);
@@ -230,12 +228,12 @@ impl Workload {
     }
 }
 
-/// A host's work is called only by the host.
+/// The upgrade cannot fail, because only the host itself calls its work.
 fn alive(host: &Weak<ClientHost>) -> Rc<ClientHost> {
     host.upgrade().expect("a host that runs is there")
 }
 
-/// One life of a client's process: all its actors.
+/// Runs all actors of one client process.
 fn process(
     host: &Weak<ClientHost>,
     shared: Rc<Shared>,

@@ -10,40 +10,40 @@ pub(crate) struct Letter {
     pub(crate) bytes: usize,
 }
 
-/// What is known of a letter.
+/// What is known about a sent message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fate {
-    /// No answer, or one that leaves it open.
+    /// It has no response, or its outcome is unknown.
     Open,
     /// It has a receipt.
     Stored,
-    /// It was refused, or never handed in, and so used up no sequence number.
+    /// It was rejected or never sent, so it used no sequence number.
     Out,
 }
 
 /// The messages sent in one producer session, in order.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
-    /// `last_seq` when the session was opened last; `None` before, and while it cannot be told.
+    /// `last_seq` when the session was last opened, or `None` if that is unknown.
     base: Option<u64>,
-    /// Handed in since then.
+    /// The messages sent since then.
     letters: Vec<(Letter, Fate)>,
 }
 
-/// What opening the session again has told.
+/// What reopening the session revealed.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Told {
-    /// The letters that had no answer and are stored, and those that are not and may be sent again.
+    /// The unconfirmed messages that were stored, and those that were not and may be resent.
     Resolved {
         stored: Vec<Letter>,
         again: Vec<Letter>,
     },
-    /// It was not the session that was left: it was forgotten, or another one used it.
+    /// The session's state does not match this outbox: it expired, or another producer used it.
     Foreign,
 }
 
 impl Outbox {
-    /// The session is open. Letters without an answer are told apart by how many it has stored.
+    /// Records that the session was opened, and uses `last_seq` to resolve the unconfirmed messages.
     pub(crate) fn opened(&mut self, last_seq: u64) -> Told {
         let letters = std::mem::take(&mut self.letters);
         let Some(base) = self.base.replace(last_seq) else {
@@ -78,19 +78,18 @@ impl Outbox {
         }
     }
 
-    /// The session was ended in good order: the next one of its name is new.
+    /// Records a clean close, after which a session with the same name starts afresh.
     pub(crate) fn closed(&mut self) {
         *self = Outbox::default();
     }
 
-    /// Hands a letter in. Returns its place.
+    /// Records a sent message and returns its index.
     pub(crate) fn push(&mut self, letter: Letter) -> usize {
         self.letters.push((letter, Fate::Open));
         self.letters.len() - 1
     }
 
-    /// The letter at that place got its answer. Answers that come after the session was opened again are
-    /// late: the letter was resolved, or its place is another's.
+    /// Records the response for the message at `place`. Ignores responses that arrive after the session was reopened, since the message is then resolved or its index reused.
     pub(crate) fn answered(&mut self, place: usize, body: u64, fate: Fate) {
         if let Some((_, known)) = self
             .letters
@@ -101,7 +100,7 @@ impl Outbox {
         }
     }
 
-    /// Whether it has letters without an answer.
+    /// Whether any message is unconfirmed.
     pub(crate) fn has_open(&self) -> bool {
         self.letters.iter().any(|(_, fate)| *fate == Fate::Open)
     }

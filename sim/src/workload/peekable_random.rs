@@ -25,7 +25,7 @@ impl Foretold {
         })))
     }
 
-    /// The name of the producer session that the client opens next, if it is to choose one.
+    /// Predicts the name that the client will choose for its next producer session.
     pub(crate) fn session(&self) -> String {
         let mut state = self.0.lock();
         let mut bytes = [0; 16];
@@ -35,7 +35,7 @@ impl Foretold {
     }
 }
 
-/// The client reads two words of the little-endian kind and writes them one after the other.
+/// The client reads two little-endian words and formats them one after the other.
 fn swapped(mut bytes: [u8; 16]) -> [u8; 16] {
     bytes[..8].reverse();
     bytes[8..].reverse();

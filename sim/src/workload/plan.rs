@@ -9,10 +9,10 @@ use super::flows::Duty;
 use crate::plan::Layout;
 use crate::seed::Rng;
 
-/// The longest that a producer session may be remembered: no clock that jumps lets it be forgotten.
+/// The longest TTL of a producer session. No clock jump can expire it.
 pub(crate) const TTL_LONG_MS: u64 = 30 * 24 * 60 * 60 * 1000;
 
-/// Messages that fall due together, at most.
+/// The most messages that fall due together.
 const CROWD_MAX: u64 = 900;
 
 /// A queue that lasts for the whole run.
@@ -20,33 +20,33 @@ const CROWD_MAX: u64 = 900;
 pub(crate) struct QueuePlan {
     pub(crate) name: String,
     pub(crate) total: bool,
-    /// 0 means the default, here and in the backoff.
+    /// 0 means the default, as it does for the backoff.
     pub(crate) lease_ms: u64,
-    /// First and longest.
+    /// The first and the longest backoff.
     pub(crate) backoff_ms: (u64, u64),
 }
 
 /// A client process: when it dies, and for how long.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct HostPlan {
-    /// Least and greatest time that it lives; `None` if nobody kills it.
+    /// The range of its lifetimes, or `None` if it is never killed.
     pub(crate) lives_ms: Option<(u64, u64)>,
-    /// Least and greatest time that it is gone; 0 restarts it in the same tick.
+    /// The range of its downtimes; 0 restarts it in the same tick.
     pub(crate) down_ms: (u64, u64),
 }
 
-/// A stretch without work, again and again.
+/// A recurring idle period.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Quiet {
     pub(crate) period_ms: u64,
     pub(crate) quiet_ms: u64,
 }
 
-/// One actor and where it lives.
+/// An actor and the host that runs it.
 #[derive(Debug, Clone)]
 pub(crate) struct ActorPlan {
     pub(crate) host: usize,
-    /// Of its client.
+    /// Its client's call timeout.
     pub(crate) timeout: Duration,
     pub(crate) quiet: Option<Quiet>,
     pub(crate) role: Role,
@@ -73,11 +73,11 @@ pub(crate) enum Role {
 /// See [`Role`].
 #[derive(Debug, Clone)]
 pub(crate) struct ProducerPlan {
-    /// Place among the queues.
+    /// An index into the plan's queues.
     pub(crate) queue: usize,
-    /// `None` takes the client's random name.
+    /// `None` lets the client choose a random name.
     pub(crate) session: Option<String>,
-    /// Another actor holds a session of the same name: neither can tell what the other's messages became of.
+    /// Whether another actor uses the same session name, so that neither can tell which messages were stored.
     pub(crate) shared_session: bool,
     pub(crate) ttl_ms: u64,
     pub(crate) window: u32,
@@ -86,37 +86,37 @@ pub(crate) struct ProducerPlan {
     pub(crate) bytes: (u64, u64),
     /// Messages in a burst.
     pub(crate) burst: (u64, u64),
-    /// Between two bursts.
+    /// The pause between bursts.
     pub(crate) every_ms: (u64, u64),
-    /// After a burst it waits for all receipts in so many of 100 cases.
+    /// The chance of waiting for all receipts after a burst.
     pub(crate) flush_percent: u64,
-    /// After a burst it ends the session, or lets go of it, in so many of 100 cases.
+    /// The chance of closing or abandoning the session after a burst.
     pub(crate) reopen_percent: u64,
 }
 
 /// See [`Role`].
 #[derive(Debug, Clone)]
 pub(crate) struct ConsumerPlan {
-    /// Place among the queues.
+    /// An index into the plan's queues.
     pub(crate) queue: usize,
     pub(crate) credit: u64,
     pub(crate) session_timeout_ms: u64,
-    /// How long it works on what it has in hand.
+    /// How long it takes to process a batch.
     pub(crate) think_ms: (u64, u64),
-    /// How many messages it takes in hand at once.
+    /// The largest batch that it takes at once.
     pub(crate) hand: u64,
     pub(crate) mix: Mix,
-    /// How many handfuls it takes before it leaves its session.
+    /// How many batches it processes per session.
     pub(crate) stay: (u64, u64),
-    /// It leaves without a word in so many of 100 cases.
+    /// The chance of abandoning a session instead of detaching.
     pub(crate) abandon_percent: u64,
-    /// It changes its credit after a handful in so many of 100 cases.
+    /// The chance of changing its credit after a batch.
     pub(crate) credit_percent: u64,
     /// Pause between two sessions.
     pub(crate) away_ms: (u64, u64),
 }
 
-/// How often, of 100 deliveries, something else happens than an acknowledgement.
+/// The percentages of deliveries that get something other than a prompt acknowledgement.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Mix {
     pub(crate) retry: u64,
@@ -137,7 +137,7 @@ pub(crate) struct ReaderPlan {
 #[derive(Debug, Clone)]
 pub(crate) struct AdminPlan {
     pub(crate) every_ms: (u64, u64),
-    /// How many names of scratch queues there are: few, so that names are used again.
+    /// The number of scratch queue names. It is small so that names are reused.
     pub(crate) scratch: u64,
 }
 
@@ -153,9 +153,9 @@ pub(crate) struct EverythingPlan {
 #[derive(Debug, Clone)]
 pub(crate) struct AgainPlan {
     pub(crate) every_ms: (u64, u64),
-    /// Of 100 acts, how many delete a queue.
+    /// The chance of deleting a queue in each round.
     pub(crate) delete_percent: u64,
-    /// How many deliveries it keeps in hand at most, to settle them late.
+    /// The most deliveries that it holds in order to settle them late.
     pub(crate) keep: u64,
 }
 
@@ -163,11 +163,11 @@ pub(crate) struct AgainPlan {
 #[derive(Debug, Clone)]
 pub(crate) struct CrowdPlan {
     pub(crate) every_ms: (u64, u64),
-    /// That have something in common.
+    /// How many messages are affected together.
     pub(crate) messages: u64,
-    /// It sends long requests instead in so many of 100 cases.
+    /// The chance of sending large requests instead.
     pub(crate) long_percent: u64,
-    /// Most of those at once, and most long parts in each.
+    /// The most concurrent large requests, and the most large parts in each.
     pub(crate) long_max: u64,
 }
 
@@ -192,18 +192,18 @@ pub(crate) struct CopyingPlan {
 /// All parameters of a run's clients.
 #[derive(Debug, Clone)]
 pub(crate) struct WorkloadPlan {
-    /// For choices made while it runs.
+    /// The seed for choices made during the run.
     pub(crate) seed: u64,
     pub(crate) layout: Layout,
     pub(crate) queues: Vec<QueuePlan>,
     pub(crate) hosts: Vec<HostPlan>,
     pub(crate) actors: Vec<ActorPlan>,
-    /// So many consumers in a row may die with a message before it is parked; `None` means the default.
+    /// How many consumers in a row may crash holding a message before it is parked; `None` means the default.
     pub(crate) max_deaths: Option<u32>,
 }
 
 impl WorkloadPlan {
-    /// A plan. Each part draws from a stream of its own.
+    /// Draws a plan. Each part uses its own random stream.
     pub(crate) fn from_seed(rng: &mut Rng) -> Self {
         let seed = rng.next();
         let [mut sizes, mut queues, mut hosts, mut actors] = std::array::from_fn(|_| rng.fork());
@@ -247,7 +247,7 @@ impl WorkloadPlan {
             role,
         };
         let mut actors: Vec<ActorPlan> = roles.into_iter().map(place).collect();
-        // From streams of their own behind all others: whoever else there is in a seed does what it did.
+        // These use their own streams, forked after all others, so that they do not change a seed's other actors.
         actors.extend(some_again(&mut rng.fork(), hosts.len() as u64));
         actors.extend(some_crowd(&mut rng.fork(), hosts.len()));
         actors.extend(some_users(&mut rng.fork(), hosts.len()));
@@ -271,7 +271,7 @@ impl WorkloadPlan {
     }
 }
 
-/// A run without reads cannot be judged.
+/// Draws a reader, since a run without reads is inconclusive.
 fn some_reader(rng: &mut Rng, hosts: usize) -> ActorPlan {
     let role = Role::Reader(ReaderPlan {
         every_ms: spread(rng, 1000, 3000),
@@ -284,7 +284,7 @@ fn some_reader(rng: &mut Rng, hosts: usize) -> ActorPlan {
     }
 }
 
-/// In some runs, a few that delete queues under each other's hands and make them again.
+/// In some runs, draws a few actors that delete and recreate each other's queues.
 fn some_again(rng: &mut Rng, hosts: u64) -> Vec<ActorPlan> {
     let count = if rng.percent(40) {
         rng.between(2, 3)
@@ -321,7 +321,7 @@ fn some_crowd(rng: &mut Rng, hosts: usize) -> Option<ActorPlan> {
     })
 }
 
-/// In some runs everybody has to say who asks, sooner or later.
+/// In some runs, draws an actor that creates users, after which every client must authenticate.
 fn some_users(rng: &mut Rng, hosts: usize) -> Option<ActorPlan> {
     let users = UsersPlan {
         every_ms: spread(rng, 30, 600),
@@ -351,7 +351,7 @@ fn some_scheduling(rng: &mut Rng, hosts: usize) -> Option<ActorPlan> {
     })
 }
 
-/// In some runs, one or two of them.
+/// In some runs, draws one or two actors that copy a queue.
 fn some_copying(rng: &mut Rng, hosts: usize) -> Vec<ActorPlan> {
     let count = if rng.percent(25) {
         rng.between(1, 2)
@@ -377,13 +377,13 @@ fn some_quiet(rng: &mut Rng) -> Quiet {
     }
 }
 
-/// Two bounds around a value of any magnitude.
+/// Draws a range around a log-uniform value.
 fn spread(rng: &mut Rng, low: u64, high: u64) -> (u64, u64) {
     let middle = rng.magnitude(low, high);
     (middle / 2, middle * 3 / 2)
 }
 
-/// Usually at least one of each order.
+/// Draws queues, usually with at least one ordered and one unordered.
 pub(super) fn some_queues(rng: &mut Rng, count: u64) -> Vec<QueuePlan> {
     let both = rng.percent(90);
     let queue = |n: u64| {
@@ -420,7 +420,7 @@ fn some_hosts(rng: &mut Rng, count: u64) -> Vec<HostPlan> {
 }
 
 fn some_producers(rng: &mut Rng, count: u64, queues: usize) -> Vec<Role> {
-    // Messages in ten seconds, by all of them: the volume of a run.
+    // The total number of messages that all producers send per ten seconds.
     let volume = rng.magnitude(60, 160);
     let mut made: Vec<ProducerPlan> = Vec::new();
     for n in 0..count {
@@ -497,7 +497,7 @@ impl ConsumerPlan {
 }
 
 impl Mix {
-    /// Each sort is there or not.
+    /// Draws each share independently, and often leaves it at zero.
     fn sample(rng: &mut Rng) -> Self {
         let mut share = |most| {
             if rng.percent(60) {

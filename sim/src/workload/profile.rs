@@ -196,7 +196,7 @@ impl WorkloadPlan {
             })],
             Actor::Copy => vec![Role::Copying(CopyingPlan { every_ms }); 2],
             Actor::Exchanges => vec![Role::Routing(every_ms); 3],
-            // The layout has them then.
+            // `Layout::has_flows` adds these roles.
             Actor::Flows => Vec::new(),
         }
     }

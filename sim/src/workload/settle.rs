@@ -30,7 +30,7 @@ pub(crate) async fn settle(
     }
 }
 
-/// A settle that nobody waits for on its own.
+/// A settle that is sent in a batch, and whose result [`settled`] records.
 pub(crate) struct Later {
     op: OpId,
     position: u64,
@@ -55,8 +55,7 @@ impl Later {
     }
 }
 
-/// Waits for all of them, which are all that the consumer was asked to settle later since the last time. True
-/// if each was carried out or refused, so that what became of every lease is known.
+/// Waits for `laters`, which must be all of the consumer's batched settles since the last call. Returns `true` if each succeeded or was rejected, so that every lease's state is known.
 pub(crate) async fn settled(cx: &Cx, consumer: &Consumer, laters: Vec<Later>) -> bool {
     let failures = cx.bounded(consumer.settled()).await;
     let mut certain = true;
@@ -79,7 +78,7 @@ pub(crate) async fn settled(cx: &Cx, consumer: &Consumer, laters: Vec<Later>) ->
     certain
 }
 
-/// Whether the lease is over, one way or the other.
+/// Whether a settle's outcome is known.
 pub(crate) fn is_certain(answer: &Answer) -> bool {
     matches!(answer, Answer::Done | Answer::Refused(_))
 }

@@ -30,7 +30,7 @@ impl Site {
         }
     }
 
-    /// A client for this site, from one for `default`.
+    /// Derives a client for this site from one for `default`.
     pub(crate) fn client(self, client: Client) -> Client {
         let whole = if self.namespace == "default" {
             client

@@ -8,13 +8,13 @@ use crate::history::{Answer, Call, Event, How, What};
 /// Calls by verb and by answer.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct WorkloadStats {
-    /// How often a call of that verb got an answer of that sort; `none` for those without one.
+    /// Counts by verb and kind of response; `none` counts calls without a response.
     pub(crate) calls: BTreeMap<(&'static str, &'static str), u64>,
-    /// Messages that consumers were handed.
+    /// Messages that consumers received.
     pub(crate) deliveries: u64,
-    /// Deliveries whose body was not what its publisher made.
+    /// Deliveries with a corrupt body.
     pub(crate) damaged: u64,
-    /// Calls that the client did not end within its own bounds.
+    /// Calls that outlasted the client's own timeouts.
     pub(crate) hung: u64,
 }
 
@@ -47,7 +47,7 @@ impl WorkloadStats {
         stats
     }
 
-    /// How many calls of a verb ended well.
+    /// How many calls of a verb succeeded.
     pub(crate) fn done(&self, verb: &'static str) -> u64 {
         self.calls.get(&(verb, "ok")).copied().unwrap_or_default()
     }
@@ -71,7 +71,7 @@ impl fmt::Display for WorkloadStats {
     }
 }
 
-/// The verb's file.
+/// The call's name in the statistics, which is usually that of its wrapper in `operations/`.
 fn verb(call: &Call) -> &'static str {
     match call {
         Call::CreateQueue { .. } => "create_queue",

@@ -15,27 +15,27 @@ use crate::seed::Rng;
 use crate::world::{DiskSpeed, NodeHost, World, WorldOptions};
 
 const NODES: usize = 3;
-/// Until the cluster has formed.
+/// The time allowed for the cluster to form.
 const FORMING: Duration = Duration::from_secs(3);
-/// The longest that ending and draining may take: the longest lease, and the actors' time to end.
+/// Deadline for stopping and draining. It covers the longest lease and the actors' time to stop.
 const DRAINING: Duration = Duration::from_secs(120);
 
-/// What came of it.
+/// The result of a trial.
 pub struct Trial {
     /// The same for two runs of a seed.
     pub summary: String,
     /// What is wrong with the workload; empty if nothing is.
     pub problems: Vec<String>,
-    /// Calls that were done, by verb.
+    /// Successful calls, by verb.
     pub done: BTreeMap<&'static str, u64>,
-    /// Every event, a line each.
+    /// Every event, one per line.
     pub history: String,
 }
 
-/// Runs the workload of a seed for so many seconds, then until it is drained. `dir` is an empty directory.
+/// Runs a seed's workload for `seconds`, and then until it is drained. `dir` must be an empty directory.
 ///
 /// # Errors
-/// What ended the run before its time.
+/// Describes what ended the run early.
 pub fn run(seed: u64, seconds: u64, crashes: bool, dir: &Path) -> Result<Trial, String> {
     interpose::arm(seed).map_err(|e| e.to_string())?;
     let began = interpose::real_now();
@@ -120,7 +120,7 @@ fn applied(node: &NodeHost) -> Option<u64> {
         .map(|replica| replica.applied)
 }
 
-/// Takes one node after the other down.
+/// Crashes one node at a time.
 struct Crashing {
     rng: Rng,
     next: Duration,
@@ -187,7 +187,7 @@ fn report(workload: &Workload, history: &History, elapsed: Duration, applied: u6
     }
 }
 
-/// A name that a call to delete mentions.
+/// The queue that this event tries to delete, if any.
 fn deleted(event: &crate::history::Event) -> Option<&str> {
     match &event.what {
         What::Invoke(_, Call::DeleteQueue { queue }) => Some(queue),
@@ -195,7 +195,7 @@ fn deleted(event: &crate::history::Event) -> Option<&str> {
     }
 }
 
-/// Messages with a receipt that no consumer was handed, in queues that were not deleted.
+/// Describes confirmed messages that were never delivered, in queues that were not deleted.
 fn lost(events: &[crate::history::Event]) -> Option<String> {
     let deleted: BTreeSet<&str> = events.iter().filter_map(deleted).collect();
     let mut open = BTreeMap::new();

@@ -19,9 +19,9 @@ use crate::seed::Rng;
 
 type Work = Pin<Box<dyn Future<Output = ()>>>;
 
-/// The user that may do everything, if there are users. All clients show themselves as it.
+/// The administrator, as whom clients authenticate by default once users exist.
 pub(crate) const ROOT: &str = "root";
-/// Another one.
+/// A user with restricted permissions.
 pub(crate) const GUEST: &str = "guest";
 
 /// The token of a user, which is no secret here.
@@ -40,11 +40,11 @@ pub(crate) struct ClientHost {
     rng: RefCell<Rng>,
     work: RefCell<Option<Box<dyn Fn() -> Work>>>,
     lives: Cell<u32>,
-    /// What this life runs on.
+    /// The runtime of the current process.
     runtime: Cell<Option<tokio::runtime::Id>>,
-    /// How many want it to be.
+    /// How many faults are pausing it.
     paused: Cell<u32>,
-    /// Goes on with the work.
+    /// Wakes the work when the pause ends.
     waker: RefCell<Option<Waker>>,
 }
 
@@ -71,9 +71,7 @@ impl ClientHost {
         })
     }
 
-    /// Stops its work where it is, or lets it go on. Time goes on meanwhile, and so do the timers of the
-    /// client that it uses, as those of a node do (see [`Fault::Pause`](crate::plan::Fault::Pause)): whoever
-    /// pauses the host holds what it sends and is sent.
+    /// Pauses or resumes the host's work. As for a node (see [`Fault::Pause`](crate::plan::Fault::Pause)), time and the client library's timers keep running, so the caller must also hold the host's network traffic.
     pub(crate) fn pause(&self, paused: bool) {
         let by = self.paused.get();
         self.paused
@@ -83,7 +81,7 @@ impl ClientHost {
         }
     }
 
-    /// Does the work, but for the time in which the host is paused.
+    /// Polls `work`, except while the host is paused.
     async fn work_on(&self, mut work: Work) {
         std::future::poll_fn(|context| {
             if self.paused.get() > 0 {
@@ -99,7 +97,7 @@ impl ClientHost {
         client_name(self.id)
     }
 
-    /// Says what the host does from its next start on.
+    /// Sets the work that the host runs from its next start on.
     pub(crate) fn assign<F: Future<Output = ()> + 'static>(&self, work: impl Fn() -> F + 'static) {
         *self.work.borrow_mut() = Some(Box::new(move || Box::pin(work())));
     }
@@ -108,7 +106,7 @@ impl ClientHost {
         *self.work.borrow_mut() = None;
     }
 
-    /// What it runs on.
+    /// The runtime of the current process.
     pub(crate) fn runtime(&self) -> Option<tokio::runtime::Id> {
         self.runtime.get()
     }
@@ -118,7 +116,7 @@ impl ClientHost {
         self.lives.get()
     }
 
-    /// Choices for what runs on it.
+    /// Forks a random number generator for code on this host.
     pub(crate) fn rng(&self) -> Rng {
         self.rng.borrow_mut().fork()
     }
@@ -128,7 +126,7 @@ impl ClientHost {
         self.connect_with(timeout, Seeded::new(self.rng()), ROOT)
     }
 
-    /// As [`ClientHost::connect`], with a randomness of the caller's, as another user.
+    /// Like [`ClientHost::connect`], but with the given random source and user.
     pub(crate) fn connect_with(
         &self,
         timeout: Duration,
@@ -138,7 +136,7 @@ impl ClientHost {
         let mut rng = self.rng();
         let mut known: Vec<usize> = (0..self.nodes).collect();
         rng.shuffle(&mut known);
-        // A majority, since a minority may be gone for good.
+        // Keep a majority, since a minority may be lost permanently.
         known.truncate(rng.between(self.nodes as u64 / 2 + 1, self.nodes as u64) as usize);
         self.connect_to(known, timeout, random, user)
     }
@@ -156,7 +154,7 @@ impl ClientHost {
         )
     }
 
-    /// How a gateway on this host reaches all nodes.
+    /// A factory of client builders that know all nodes, for a gateway on this host.
     pub(crate) fn builders(
         &self,
     ) -> impl Fn() -> quorate_client::ClientBuilder + Send + Sync + use<> {
@@ -215,7 +213,7 @@ impl ClientHost {
             .build()
     }
 
-    /// Where the node may be.
+    /// All addresses that the node may have.
     fn endpoints(&self, node: usize) -> impl Iterator<Item = String> + use<> {
         PORTS
             .into_iter()

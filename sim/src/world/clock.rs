@@ -11,9 +11,9 @@ pub(crate) struct HostClock {
     elapsed_ms: AtomicU64,
     skipped_ms: AtomicU64,
     offset_ms: AtomicI64,
-    /// Gains so many milliseconds per thousand seconds.
+    /// The drift rate, in parts per million.
     drift_ppm: AtomicI64,
-    /// Since when it does.
+    /// When the drift was last folded into the offset.
     drift_since_ms: AtomicU64,
 }
 
@@ -23,25 +23,25 @@ impl HostClock {
             .store(elapsed.as_millis() as u64, Ordering::Relaxed);
     }
 
-    /// So much time has passed for the wall clock and for replicated time, and none for timers.
+    /// Advances the wall clock and replicated time, but not the timers.
     pub(crate) fn skip(&self, time: Duration) {
         self.skipped_ms
             .fetch_add(time.as_millis() as u64, Ordering::Relaxed);
     }
 
-    /// Sets it off by this much, from the true time.
+    /// Sets the offset from true time.
     pub(crate) fn set_offset(&self, offset_ms: i64) {
         self.offset_ms.store(offset_ms, Ordering::Relaxed);
         self.drift_since_ms
             .store(self.elapsed_ms.load(Ordering::Relaxed), Ordering::Relaxed);
     }
 
-    /// By how much it is off.
+    /// The current offset from true time, including drift.
     pub(crate) fn offset_ms(&self) -> i64 {
         self.offset_ms.load(Ordering::Relaxed) + self.gained_ms()
     }
 
-    /// Lets it gain (or lose) this many parts in a million from now on. What it has gained stays.
+    /// Sets the drift rate in parts per million, and keeps the drift accumulated so far.
     pub(crate) fn set_drift(&self, drift_ppm: i64) {
         self.set_offset(self.offset_ms());
         self.drift_ppm.store(drift_ppm, Ordering::Relaxed);
@@ -57,7 +57,7 @@ impl HostClock {
             as i64
     }
 
-    /// Milliseconds since 1970, as the host believes.
+    /// Milliseconds since 1970, according to this clock.
     pub(crate) fn now_ms(&self) -> u64 {
         let elapsed =
             self.elapsed_ms.load(Ordering::Relaxed) + self.skipped_ms.load(Ordering::Relaxed);
@@ -65,7 +65,7 @@ impl HostClock {
     }
 }
 
-/// The clock, for a node.
+/// Adapts a [`HostClock`] to the node's clock trait.
 pub(super) struct Shown(pub(super) std::sync::Arc<HostClock>);
 
 impl quorate_node::clock::Clock for Shown {

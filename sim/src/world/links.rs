@@ -15,7 +15,7 @@ use turmoil::net::{TcpListener, TcpStream};
 use super::Gate;
 use super::reachability::{RESEND, Reach};
 
-/// A transport over simulated links, for one life of a process.
+/// One process's transport over the simulated network.
 #[derive(Clone)]
 pub(crate) struct Links {
     pub(super) gate: Gate,
@@ -116,7 +116,7 @@ impl Drop for GatedListener {
     }
 }
 
-/// A connection that falls silent with its process.
+/// A connection that stops sending when its process dies.
 pub(crate) struct Gated {
     stream: TcpStream,
     gate: Gate,

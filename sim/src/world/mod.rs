@@ -36,12 +36,12 @@ use reachability::Reach;
 
 pub(crate) const KAFKA_PORT: u16 = 9092;
 
-/// How long a tick is. Messages and timers are no finer.
+/// The length of a tick, which is the resolution of message delivery and timers.
 pub(crate) const TICK: Duration = Duration::from_millis(1);
 /// A node whose disk has less than this left admits nothing.
 pub(crate) const DISK_RESERVE_BYTES: u64 = 16 << 20;
 
-/// What a world is made of.
+/// The configuration of a [`World`].
 #[derive(Debug, Clone)]
 pub(crate) struct WorldOptions {
     pub(crate) seed: u64,
@@ -57,21 +57,21 @@ pub(crate) struct WorldOptions {
     pub(crate) raft: quorate_raft::Settings,
     pub(crate) map_bytes_max: u64,
     pub(crate) disk_reserve_bytes: u64,
-    /// Nodes whose disks give room only for what is written: see [`crate::disk::Space`].
+    /// Nodes with thin-provisioned disks: see [`crate::disk::Space`].
     pub(crate) thin_disks: Vec<usize>,
-    /// What a node admits of requests that have no answer.
+    /// A node's admission budget for unanswered requests.
     pub(crate) unanswered_bytes_max: u64,
-    /// Whether nodes set aside what they cannot use and come back as new members.
+    /// Whether nodes set aside unusable data and rejoin as new members.
     pub(crate) rejoin: bool,
-    /// Whether each life of a node is a pod of its own: one that was removed clears its disk by itself.
+    /// Whether a node restarts in a new pod each time. A removed node then clears its disk by itself.
     pub(crate) pods: bool,
-    /// Whether nodes may come back under other addresses.
+    /// Whether nodes may restart with new addresses.
     pub(crate) nodes_move: bool,
     /// The format versions of the program that the nodes begin with.
     pub(crate) program: quorate_machine::Versions,
 }
 
-/// Nodes, clients, and what is between them.
+/// The nodes, the clients and the network between them.
 pub(crate) struct World {
     pub(crate) sim: turmoil::Sim<'static>,
     pub(crate) nodes: Vec<Rc<NodeHost>>,
@@ -133,10 +133,10 @@ impl World {
         self.sim.elapsed()
     }
 
-    /// One tick for everybody, then the end of those that died in it.
+    /// Advances every host by one tick, and then crashes the nodes that died during it.
     ///
     /// # Errors
-    /// A panic in a host, or its software's own end, neither of which may happen.
+    /// If a host panics or its main task returns, neither of which may happen.
     pub(crate) fn step(&mut self) -> Result<(), String> {
         interpose::set_elapsed(self.sim.elapsed());
         for host in &self.nodes {
@@ -171,7 +171,7 @@ impl World {
             return;
         }
         match loss {
-            Loss::Nothing => self.sim.bounce(node.name()), // drops all that ran; what runs now only waits
+            Loss::Nothing => self.sim.bounce(node.name()), // drops all tasks; the new main task only waits
             Loss::Unsynced | Loss::Torn => {
                 self.net.power_off(&mut self.sim, id);
                 self.sim.crash(node.name());
@@ -179,12 +179,12 @@ impl World {
         }
     }
 
-    /// Starts the work of a client; what it was doing is dropped.
+    /// Starts a client's work, and drops whatever it was running.
     pub(crate) fn start_client(&mut self, id: usize) {
         self.sim.bounce(self.clients[id].name());
     }
 
-    /// A client's process is gone.
+    /// Kills a client's process.
     pub(crate) fn kill_client(&mut self, id: usize) {
         self.clients[id].stop();
         self.sim.bounce(self.clients[id].name());

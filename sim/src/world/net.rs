@@ -19,21 +19,21 @@ pub(crate) fn client_name(id: usize) -> String {
     format!("c{}", id + 1)
 }
 
-/// Least and greatest latency.
+/// The minimum and maximum latency.
 pub(crate) type Latency = (Duration, Duration);
 
-/// What is wanted of the link between two hosts. The lower number is the first.
+/// The faults active on the link between two hosts. The first host is the one with the lower index.
 #[derive(Debug, Clone, Default)]
 struct Link {
-    /// How many want nothing to pass from the first to the second.
+    /// How many faults cut the direction from the first host to the second.
     cut_there: u32,
-    /// And back.
+    /// How many faults cut the opposite direction.
     cut_back: u32,
-    /// How many want everything to wait.
+    /// How many faults hold back its messages.
     held: u32,
-    /// Lost messages in a million, by who wants it.
+    /// Loss rates in messages per million, by fault number.
     losses: BTreeMap<usize, u32>,
-    /// By who wants it.
+    /// Latencies, by fault number.
     latencies: BTreeMap<usize, Latency>,
 }
 
@@ -88,35 +88,32 @@ impl Net {
         &self.hosts[host]
     }
 
-    /// Lets nothing pass from one host to another. What is under way is lost. Each cut needs its own
-    /// [`Net::mend`].
+    /// Cuts the link from one host to another, which loses the messages in flight. Each cut needs its own [`Net::mend`].
     pub(crate) fn cut(&mut self, sim: &mut turmoil::Sim<'_>, from: usize, to: usize) {
         self.change(sim, from, to, |link| *link.cut(from, to) += 1);
     }
 
-    /// Takes a cut back.
+    /// Undoes one cut.
     pub(crate) fn mend(&mut self, sim: &mut turmoil::Sim<'_>, from: usize, to: usize) {
         self.change(sim, from, to, |link| *link.cut(from, to) -= 1);
     }
 
-    /// Lets connections from one host to another be refused where the link is cut, or no more. Each needs its
-    /// end.
+    /// Makes connection attempts from one host to another fail with a refusal instead of silence. Each call with `true` needs one with `false`.
     pub(crate) fn reject(&self, from: usize, to: usize, rejected: bool) {
         self.reach.set_rejected(from, to, rejected);
     }
 
-    /// Lets everything between two hosts wait. Each hold needs its own [`Net::release`].
+    /// Holds back all messages between two hosts. Each hold needs its own [`Net::release`].
     pub(crate) fn hold(&mut self, sim: &mut turmoil::Sim<'_>, a: usize, b: usize) {
         self.change(sim, a, b, |link| link.held += 1);
     }
 
-    /// Takes a hold back; what has waited arrives at once when it was the last.
+    /// Undoes one hold. After the last, the held messages arrive at once.
     pub(crate) fn release(&mut self, sim: &mut turmoil::Sim<'_>, a: usize, b: usize) {
         self.change(sim, a, b, |link| link.held -= 1);
     }
 
-    /// Loses so many of a million messages, for `who`; none takes it back. Turmoil sends nothing again: a
-    /// connection that lost a segment stalls until a deadline ends it.
+    /// Sets the loss rate per million messages for fault `who`, or clears it with `None`. Turmoil does not retransmit, so a connection that loses a segment stalls until a timeout closes it.
     pub(crate) fn lose(
         &mut self,
         sim: &mut turmoil::Sim<'_>,
@@ -130,7 +127,7 @@ impl Net {
         });
     }
 
-    /// Sets the latency, for `who`; none takes it back.
+    /// Sets the latency for fault `who`, or clears it with `None`.
     pub(crate) fn slow(
         &mut self,
         sim: &mut turmoil::Sim<'_>,
@@ -160,13 +157,12 @@ impl Net {
         }
     }
 
-    /// Whether nothing is wrong with any link, but for hosts without power.
+    /// Whether no link has a fault. Hosts without power do not count.
     pub(crate) fn is_whole(&self) -> bool {
         self.links.values().all(Link::is_whole)
     }
 
-    /// Whether the nodes see one another as well as ever, and so well that their heartbeats are answered in
-    /// time.
+    /// Whether the links between nodes have no faults, and are fast enough for heartbeats to be answered in time.
     pub(crate) fn lets_nodes_talk(&self, heartbeat: Duration) -> bool {
         let between_nodes = self.links.iter().filter(|((_, b), _)| *b < self.nodes);
         self.latency.1 * 4 < heartbeat && between_nodes.map(|(_, link)| link).all(Link::is_whole)
@@ -185,7 +181,7 @@ impl Net {
         }
     }
 
-    /// Sets the link between two hosts to what is wanted of it.
+    /// Applies a link's combined faults to Turmoil.
     fn apply(&self, sim: &mut turmoil::Sim<'_>, a: usize, b: usize) {
         let pair @ (a, b) = (a.min(b), a.max(b));
         let Some(link) = self.links.get(&pair) else {

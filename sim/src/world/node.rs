@@ -30,17 +30,17 @@ use super::{DiskSpeed, Gate, HostClock, TICK, WorldOptions};
 use crate::disk::{Disks, Image, Loss, Medium, Space};
 use crate::seed::Rng;
 
-/// What a node's log takes before it is on disk: little, since a run writes little.
+/// The limit on a log's unwritten bytes. It is small because a run writes little.
 pub(crate) const LOG_QUEUE_BYTES: u64 = 64 << 10;
 
-/// The program that follows this one: it reads and writes one more version.
+/// The next release, which reads and writes one more format version.
 pub(crate) const NEXT: Versions = Versions {
     reads_from: Versions::OWN.reads_from,
     reads_to: Versions::OWN.reads_to + 1,
     writes: Versions::OWN.writes + 1,
 };
 
-/// A node's host: its clock and disk, and the process that runs on it or does not.
+/// A node's host: its clock, its disk and its process, if one is running.
 pub(crate) struct NodeHost {
     id: usize,
     options: WorldOptions,
@@ -49,31 +49,31 @@ pub(crate) struct NodeHost {
     pub(crate) space: Arc<Space>,
     rng: RefCell<Rng>,
     lives: Cell<u32>,
-    /// What the program of the next life reads and writes.
+    /// The format versions of the release that runs from the next start on.
     program: Cell<Versions>,
-    /// The backup that its next lives are given, to found a cluster with.
+    /// The backup from which later starts found a cluster.
     pub(crate) backup: RefCell<Option<Vec<Bytes>>>,
-    /// A shard that is restored from a backup before its next life starts.
+    /// A shard to restore from a backup before the next start.
     pub(crate) shard_backup: RefCell<Option<(u32, Vec<Bytes>)>>,
-    /// Whether its next lives serve Kafka clients.
+    /// Whether it serves Kafka clients from its next start on.
     pub(crate) has_kafka: Cell<bool>,
     /// The backups that it writes from its next start on.
     pub(crate) scheduled_backups: RefCell<Option<Schedule>>,
-    /// What this life runs on.
+    /// The runtime of the current process.
     runtime: Cell<Option<tokio::runtime::Id>>,
     phase: RefCell<Phase>,
-    /// The reason of a store that has ended the process.
+    /// The fatal storage error that ended the process, if any.
     fatal: Arc<Mutex<Option<Ended>>>,
     gate: RefCell<Gate>,
     medium: RefCell<Rc<RefCell<Medium>>>,
-    /// What the disk holds while nothing runs.
+    /// The disk's contents while no process runs.
     image: RefCell<Option<Image>>,
-    /// While it runs.
+    /// The replica of shard 0, the service and the runtime, while the node runs.
     shard: RefCell<Option<(Option<Shard>, Service, tokio::runtime::Handle)>>,
     stop: RefCell<Rc<Notify>>,
     orders: RefCell<Option<mpsc::UnboundedSender<Order>>>,
     reach: Arc<Reach>,
-    /// The other members in this life's `--bootstrap`, with their ports.
+    /// The other members in this process's `--bootstrap`, with their ports.
     listed: RefCell<Vec<(usize, u16)>>,
 }
 
@@ -122,7 +122,7 @@ impl NodeHost {
         self.lives.get()
     }
 
-    /// What it runs on.
+    /// The runtime of the current process.
     pub(crate) fn runtime(&self) -> Option<tokio::runtime::Id> {
         self.runtime.get()
     }
@@ -135,7 +135,7 @@ impl NodeHost {
         caller.is_some() && caller == self.runtime.get()
     }
 
-    /// Whether each of its lives is a pod of its own.
+    /// Whether it restarts in a new pod each time.
     pub(crate) fn is_in_pods(&self) -> bool {
         self.options.pods
     }
@@ -184,7 +184,7 @@ impl NodeHost {
             .map(|(_, service, runtime)| runtime.spawn(task(service.clone())))
     }
 
-    /// Where this life keeps its data.
+    /// The current process's data directory.
     pub(crate) fn root(&self) -> PathBuf {
         self.options
             .dir
@@ -192,28 +192,27 @@ impl NodeHost {
             .join(self.lives.get().to_string())
     }
 
-    /// The disk of this life.
+    /// The current process's disk.
     pub(crate) fn medium(&self) -> Rc<RefCell<Medium>> {
         Rc::clone(&self.medium.borrow())
     }
 
-    /// What the disk holds, while nothing runs.
+    /// Accesses the disk's contents. Returns `None` while a process is running.
     pub(crate) fn with_image<T>(&self, look: impl FnOnce(&mut Image) -> T) -> Option<T> {
         self.image.borrow_mut().as_mut().map(look)
     }
 
-    /// The device of its log does nothing; a restart finds it well.
+    /// Stalls or resumes the log's device. A restart clears the stall.
     pub(crate) fn stall_log(&self, stalled: bool) {
         self.gate.borrow().stall_log(stalled);
     }
 
-    /// Its whole disk does nothing: what was begun does not return, and the process goes on. A restart finds
-    /// it well.
+    /// Stalls or resumes the whole disk. Pending operations block while the process keeps running. A restart clears the stall.
     pub(crate) fn stall_disk(&self, stalled: bool) {
         self.gate.borrow().stall_disk(stalled);
     }
 
-    /// Removes everything from the disk, under the process that uses it.
+    /// Deletes all files while the process is using them.
     pub(crate) fn remove_files(&self) {
         let root = self.root();
         match crate::interpose::unseen(|| std::fs::remove_dir_all(root)) {
@@ -233,12 +232,12 @@ impl NodeHost {
             && listed.iter().all(has_moved)
     }
 
-    /// From its next start on it has other addresses.
+    /// Gives the node new addresses from its next start on.
     pub(crate) fn relocate(&self) {
         self.reach.relocate(self.id);
     }
 
-    /// Whether its process runs and its disk works, as far as the world can tell.
+    /// Whether the node is running and not paused, and its disk is not stalled, slow or full.
     pub(crate) fn is_at_ease(&self) -> bool {
         let gate = self.gate.borrow();
         let is_slow = *self.speed.lock() != self.options.disk;
@@ -246,7 +245,7 @@ impl NodeHost {
         self.is_running() && !in_trouble && !self.is_full()
     }
 
-    /// Whether the device of its log does nothing.
+    /// Whether log writes are stalled.
     pub(crate) fn is_log_stalled(&self) -> bool {
         let gate = self.gate.borrow();
         gate.is_log_stalled() || gate.is_disk_stalled()
@@ -257,40 +256,39 @@ impl NodeHost {
         self.space.left_bytes() == 0
     }
 
-    /// How the nodes of this world replicate.
+    /// The Raft settings of this world's nodes.
     pub(crate) fn raft(&self) -> &quorate_raft::Settings {
         &self.options.raft
     }
 
-    /// A process that is paused keeps its connections and does nothing.
+    /// Pauses or resumes the process. It keeps its connections while paused.
     pub(crate) fn pause(&self, paused: bool) {
         self.gate.borrow().pause(paused);
     }
 
-    /// From its next life on the host runs another program.
+    /// Installs another release, which runs from the next start on.
     pub(crate) fn install(&self, program: Versions) {
         self.program.set(program);
     }
 
-    /// Asks the process to end in good order.
+    /// Asks the process to shut down gracefully.
     pub(crate) fn ask_to_stop(&self) {
         self.stop.borrow().notify_one();
     }
 
-    /// Gives an order to the process; one that does not run yet, or any more, does not hear it.
+    /// Sends a command to the node. It is ignored unless the node is running.
     pub(crate) fn order(&self, order: Order) {
         if let Some(orders) = self.orders.borrow().as_ref() {
-            let _ = orders.send(order); // it may be at its end
+            let _ = orders.send(order); // the node may be shutting down
         }
     }
 
-    /// Whether nothing that the process does counts any more: its power is off or it has ended itself, and
-    /// the rest of its last tick goes by.
+    /// Whether the process has lost power or exited. It runs until the end of the tick, but nothing that it does counts.
     pub(crate) fn is_gone(&self) -> bool {
         self.gate.borrow().is_closed()
     }
 
-    /// Prepares the next life. False if one is under way.
+    /// Prepares a new process. Returns `false` if one is already running.
     pub(super) fn begin(&self, disks: &Disks) -> bool {
         let Some(image) = self.image.borrow_mut().take() else {
             return false;
@@ -315,7 +313,7 @@ impl NodeHost {
         true
     }
 
-    /// What the process has died of in this tick, if it has.
+    /// If the process died in this tick, returns what its disk loses.
     pub(super) fn died(&self) -> Option<Loss> {
         if self.image.borrow().is_some() {
             return None;
@@ -325,8 +323,7 @@ impl NodeHost {
         if gate.is_dead() {
             return Some(medium.borrow().lost().unwrap_or(Loss::Torn));
         }
-        // A store that failed leaves pages that look written and are not: they are gone with the next power
-        // loss, so half of the time the power goes, too.
+        // After a storage failure, some pages look written but are not. Only a power loss reveals that, so cut the power half of the time.
         let by_store = self.fatal.lock().is_some();
         let after_failure = || match by_store && self.rng.borrow_mut().percent(50) {
             true => Loss::Unsynced,
@@ -335,15 +332,15 @@ impl NodeHost {
         gate.has_aborted().then(after_failure)
     }
 
-    /// Takes the process's end down. False if there is none.
+    /// Records the end of the process and saves its disk image. Returns `false` if none was running.
     pub(super) fn end(&self, disks: &Disks, loss: Loss) -> bool {
         if self.image.borrow().is_some() {
             return false;
         }
         let medium = self.medium();
-        // What a process without power has met is not why it ended.
+        // Errors that follow a power failure are not the cause of the exit.
         let by_power = medium.borrow().lost().is_some();
-        medium.borrow_mut().lose_power(loss); // if it was lost before, that image counts
+        medium.borrow_mut().lose_power(loss); // keeps the earlier image if the power was already off
         // There is no image of a disk whose files were removed.
         *self.image.borrow_mut() = Some(medium.borrow_mut().take_image().unwrap_or_default());
         disks.unmount(&self.root());
@@ -357,7 +354,7 @@ impl NodeHost {
             (None, Phase::Ended(ended)) => Some(ended.clone()),
             (None, _) => None,
         };
-        // Where the simulation keeps its files is no part of it.
+        // Remove the simulation's directory from the message, since it differs between runs.
         let root = self.root().display().to_string();
         *phase = reason.map_or(Phase::Down, |Ended { cause, says }| {
             Phase::Ended(Ended {
@@ -368,7 +365,7 @@ impl NodeHost {
         true
     }
 
-    /// The software of the host: one life of the process, then nothing until the next start.
+    /// The host's main task: runs the process once, and then idles until the next start.
     pub(super) async fn live(self: Rc<Self>) -> turmoil::Result {
         self.runtime
             .set(Some(tokio::runtime::Handle::current().id()));
@@ -417,7 +414,7 @@ impl NodeHost {
             .as_ref()
             .is_err_and(|ended| ended.cause == Cause::Removed)
         {
-            // What the disk says to it shows at the next start.
+            // A disk error here shows up at the next start.
             drop(pod::begin_anew(&config));
         }
         while ended

@@ -1,24 +1,24 @@
-//! Orders that a fault gives to a running node.
+//! Commands that a fault sends to a running node.
 
 use quorate_node::service::Service;
 use tokio::sync::mpsc;
 
-/// What a running node can be told to do at once.
+/// A command for a running node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Order {
-    /// If it leads this shard, to let another lead.
+    /// Transfers this shard's leadership, if the node has it.
     HandOver(u32),
-    /// To bring its states to the disk.
+    /// Flushes every replica's state to disk.
     Flush,
-    /// To take snapshots, which nobody fetches.
+    /// Takes snapshots, which nobody fetches.
     Snapshot,
-    /// If it leads, to remove the member of this name.
+    /// Removes the member with this name, if the node is the leader.
     Remove(String),
-    /// If it leads, to raise the active version as far as the members read.
+    /// Raises the active version as far as the members support, if the node is the leader.
     Raise,
 }
 
-/// Carries out orders, one after the other, until there will be none any more.
+/// Runs commands one at a time until the channel closes.
 pub(super) async fn obey(service: Service, mut orders: mpsc::UnboundedReceiver<Order>) {
     while let Some(order) = orders.recv().await {
         match order {
@@ -30,7 +30,7 @@ pub(super) async fn obey(service: Service, mut orders: mpsc::UnboundedReceiver<O
                         .await;
                 }
             }
-            // A store that has stopped says so by itself.
+            // Ignore errors: a failed store reports that itself.
             Order::Flush => {
                 for shard in service.directory().replicas() {
                     drop(shard.state().flush().await);
@@ -41,13 +41,13 @@ pub(super) async fn obey(service: Service, mut orders: mpsc::UnboundedReceiver<O
                     drop(shard.state().snapshot().await);
                 }
             }
-            // What came of it shows in the membership.
+            // Ignore the result: it shows in the membership.
             Order::Remove(name) => {
                 if let Ok(context) = service.admit_node(String::new()) {
                     drop(service.remove_member(&context, name).await);
                 }
             }
-            // Nor does it matter whether it was too early.
+            // Ignore the result: the request may be too early.
             Order::Raise => {
                 if let Ok(context) = service.admit_node(String::new()) {
                     drop(service.raise_version(&context, 0).await);

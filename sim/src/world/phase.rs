@@ -3,41 +3,41 @@
 use quorate_node::StartError;
 use quorate_raft::Fatal;
 
-/// Where a node's process is in its life.
+/// The lifecycle state of a node's process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// There is none.
+    /// No process is running.
     Down,
-    /// It has not said yet that it is ready.
+    /// It has not yet reported that it is ready.
     Starting,
     /// It serves.
     Running,
-    /// It has ended itself.
+    /// It has exited by itself.
     Ended(Ended),
 }
 
-/// Why a node has ended itself.
+/// Why a node exited by itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Ended {
     pub(crate) cause: Cause,
-    /// In the node's words, for people.
+    /// The node's error message.
     pub(crate) says: String,
 }
 
-/// What a node's end comes of.
+/// The cause of a node's exit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Cause {
-    /// What its disk has is not what was written, or not its own.
+    /// Its data is corrupt or belongs to another node.
     Damaged,
-    /// Its disk was written by a later program.
+    /// Its data was written by a newer release.
     Later,
-    /// It is no member any more.
+    /// It was removed from the cluster.
     Removed,
-    /// It has put its data out of the way.
+    /// It has set its data aside.
     SetAside,
-    /// Its state is not that of the others.
+    /// Its state diverged from the other replicas'.
     Differs,
-    /// It is to go on alone from its next start.
+    /// A forced recovery was requested, so it continues alone from its next start.
     Recovers,
     /// Anything else.
     Other,

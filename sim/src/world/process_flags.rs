@@ -3,23 +3,23 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// One per life of a process.
+/// The flags of one process. A restart creates new ones.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Gate {
     /// The power of its host is off.
     dead: Arc<AtomicBool>,
-    /// It has ended itself.
+    /// It has exited by itself.
     aborted: Arc<AtomicBool>,
-    /// It does not get to run.
+    /// It is paused.
     paused: Arc<AtomicBool>,
-    /// The device of its log does nothing.
+    /// The log's device is stalled.
     log_stalled: Arc<AtomicBool>,
-    /// Its disk does nothing, while it goes on itself.
+    /// The whole disk is stalled, while the process keeps running.
     disk_stalled: Arc<AtomicBool>,
 }
 
 impl Gate {
-    /// For a process on the host whose power is off when `dead` says so.
+    /// Creates the flags for a process. `dead` is set when its host loses power.
     pub(crate) fn of_host(dead: Arc<AtomicBool>) -> Self {
         Gate {
             dead,

@@ -4,7 +4,7 @@ use parking_lot::Mutex;
 
 use crate::seed::Rng;
 
-/// A stream of the seed.
+/// A random source derived from the seed.
 pub(crate) struct Seeded(Mutex<Rng>);
 
 impl Seeded {

@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
 
-/// Between two attempts at a connection that nothing answers, as TCP does at first.
+/// The delay before retrying an unanswered connection attempt, like TCP's first SYN retransmission.
 pub(super) const RESEND: std::time::Duration = std::time::Duration::from_secs(1);
 
-/// Which host can be reached from where, and who listens.
+/// Which hosts can reach which, and which ports are listening.
 #[derive(Debug, Default)]
 pub(crate) struct Reach(Mutex<State>);
 
@@ -19,19 +19,19 @@ pub(crate) struct Reach(Mutex<State>);
 struct State {
     /// From, to.
     cut: BTreeSet<(usize, usize)>,
-    /// A firewall answers in the host's place.
+    /// How many faults make a firewall refuse connections, by source and destination.
     rejected: BTreeMap<(usize, usize), u32>,
     /// Host, port.
     listening: BTreeSet<(usize, u16)>,
-    /// Nodes that are at their other ports.
+    /// Nodes that use their alternate ports.
     moved: BTreeSet<usize>,
 }
 
-/// Ports for clients and for peers where a node begins, and its other ones.
+/// A node's client and peer ports: the initial pair, and the alternate pair.
 pub(super) const PORTS: [(u16, u16); 2] = [(7400, 7401), (7410, 7411)];
 
 impl Reach {
-    /// From its next start on the node is at its other ports.
+    /// Switches the node to its other pair of ports from its next start on.
     pub(super) fn relocate(&self, node: usize) {
         let mut state = self.0.lock();
         if !state.moved.remove(&node) {
@@ -39,7 +39,7 @@ impl Reach {
         }
     }
 
-    /// The ports of a node for clients and for peers, as whoever runs it knows them.
+    /// The node's currently configured client and peer ports.
     pub(super) fn ports(&self, node: usize) -> (u16, u16) {
         PORTS[usize::from(self.0.lock().moved.contains(&node))]
     }
@@ -72,7 +72,7 @@ impl Reach {
         }
     }
 
-    /// Whether an attempt that was not accepted was really refused.
+    /// Whether a failed connection attempt was refused, as opposed to lost.
     pub(super) fn refuses(&self, from: usize, to: usize, port: u16) -> bool {
         let state = self.0.lock();
         if state

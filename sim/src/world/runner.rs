@@ -20,19 +20,19 @@ use crate::seed::Rng;
 /// The disk actor that writes the log.
 const LOG_ACTOR: &str = "quorate-log";
 
-/// How long a disk takes.
+/// A disk's latency.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct DiskSpeed {
-    /// Least and greatest time from when work is there to when it is done.
+    /// The minimum and maximum time from submitting work to its completion.
     pub(crate) latency: (Duration, Duration),
 }
 
-/// Runs the disk actors of one life of a node.
+/// Runs the disk actors of one node process.
 pub(super) struct SlowRunner {
     pub(super) speed: Arc<Mutex<DiskSpeed>>,
     pub(super) gate: Gate,
     pub(super) rng: Arc<Mutex<Rng>>,
-    /// What room the disk has.
+    /// The disk's free space.
     pub(super) space: Arc<Space>,
 }
 
@@ -58,7 +58,7 @@ impl DiskRunner for SlowRunner {
     }
 }
 
-/// An actor that gets to its work only some time after it was woken, so that more of it gathers.
+/// Delays an actor after each wake-up, so that work accumulates as it would on a real disk.
 struct Slow {
     actor: BoxFuture<'static, ()>,
     is_log: bool,

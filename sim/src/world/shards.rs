@@ -72,7 +72,7 @@ impl World {
             .collect()
     }
 
-    /// The nodes that are to hold a shard; for shard 0, the running ones that do.
+    /// The nodes to which a shard is assigned. For shard 0, the running nodes that have a replica.
     pub(crate) fn hosts_of(&self, shard: u32) -> Vec<usize> {
         if shard == 0 {
             return self.replicas_of(0).iter().map(|it| it.node).collect();

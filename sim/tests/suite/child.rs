@@ -52,7 +52,7 @@ pub fn sim(args: &str) -> Output {
     run(Path::new(env!("CARGO_BIN_EXE_quorate-sim")), args)
 }
 
-/// The same for any program.
+/// Like [`sim`], but runs any program.
 pub fn run(program: &Path, args: &str) -> Output {
     let (args, profile) = args
         .split_once(" --profile ")
@@ -64,7 +64,7 @@ pub fn run(program: &Path, args: &str) -> Output {
     command.output().expect("quorate-sim runs")
 }
 
-/// The same for a run that must succeed; returns its output.
+/// Like [`sim`], but asserts success and returns the output.
 pub fn sim_ok(args: &str) -> String {
     let output = sim(args);
     assert!(

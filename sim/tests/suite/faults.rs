@@ -76,7 +76,7 @@ pub fn run(words: &[&str], dir: &Path) -> Result<String, String> {
     }
 }
 
-/// The simulated disk against a naive one, on real files.
+/// Compares the simulated disk with a naive model, using real files.
 fn disks_match_the_oracle(dir: &Path) -> Result<String, String> {
     quorate_sim::interpose::arm(1).expect("this program defines the symbols");
     let operations = (0..600)
@@ -98,7 +98,7 @@ fn unanswered(dir: &Path) -> Result<String, String> {
     }
 }
 
-/// Who goes astray, the leader or a follower; and whether anybody looks.
+/// Runs the divergence scenario. `how` says which node diverges, and whether digest comparison is disabled.
 fn divergence(how: &[&str], dir: &Path) -> Result<String, String> {
     let leads = how.contains(&"leader");
     let planted = how.contains(&"planted");
@@ -111,7 +111,7 @@ fn divergence(how: &[&str], dir: &Path) -> Result<String, String> {
     }
 }
 
-/// Which disk is ill; and whether nothing is done about it.
+/// Runs a disk fault scenario. `how` names the fault, and says whether its handling is disabled.
 fn disk_fault(how: &[&str], dir: &Path) -> Result<String, String> {
     let ill = how
         .first()
@@ -123,7 +123,7 @@ fn disk_fault(how: &[&str], dir: &Path) -> Result<String, String> {
     )
 }
 
-/// What happens to the follower; and whether nothing is done about it.
+/// Runs a scenario with a follower that is low on disk space. `how` names it, and says whether the protection is disabled.
 fn spared(how: &[&str], dir: &Path) -> Result<String, String> {
     let spared = match how.first().copied() {
         Some("during-catch-up") => Spared::Behind,
@@ -145,7 +145,7 @@ fn fails_if_planted(result: Result<String, String>, planted: bool) -> Result<Str
     }
 }
 
-/// Which write is lost besides the first batch; and whether the log lacks its means against that.
+/// Runs the segment reuse scenario. `how` says which other write is lost, and whether the safeguard is disabled.
 fn reuse(how: &[&str], dir: &Path) -> Result<String, String> {
     let lost = if how.contains(&"without-erase") {
         Lost::Erase

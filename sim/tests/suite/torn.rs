@@ -64,7 +64,7 @@ fn a_torn_batch_is_discarded(dir: &Path) -> bool {
     life(dir, &[]).is_ok_and(|found| found == [record(0, 100_000)])
 }
 
-/// A long next batch goes to another segment.
+/// If `next_bytes` is large, the next batch goes to another segment.
 fn the_log_goes_on_after_a_torn_batch(dir: &Path, next_bytes: usize) -> bool {
     tear_second_batch(dir);
     let went_on = life(dir, &[record(1, next_bytes)]).is_ok();

@@ -86,7 +86,7 @@ mod tests {
         story.delivered(5, 1, 2, 2, 7);
         story.settled(5, 1, 2, How::Release(None), Answer::Done);
         story.delivered(5, 1, 3, 2, 7);
-        story.delivered(6, 1, 5, 4, 7); // token 4 was its too, and nobody saw it
+        story.delivered(6, 1, 5, 4, 7); // token 4 was for this message too, unobserved
         assert_eq!(story.found(check), Vec::<String>::new());
     }
 

@@ -44,7 +44,7 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
     }
 }
 
-/// Counts by place, with sums in logarithmic time.
+/// A Fenwick tree: counts by index, with prefix sums in logarithmic time.
 struct Counts(Vec<u64>);
 
 impl Counts {
@@ -86,7 +86,7 @@ mod tests {
     #[test]
     fn fifo_check_accepts_reordering_explained_by_unobserved_deliveries() {
         let mut story = Story::default();
-        story.delivered(5, 3, 3, 1, 3); // 1 and 2 went to somebody who died
+        story.delivered(5, 3, 3, 1, 3); // 1 and 2 went to a consumer that crashed
         story.delivered(5, 1, 4, 1, 1);
         story.delivered(5, 4, 5, 1, 4);
         story.delivered(6, 2, 6, 1, 2);

@@ -24,7 +24,7 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
         return;
     }
     let mut open = places(queue);
-    // What each consumer was handed, and under which token.
+    // The positions delivered to each consumer, with their tokens.
     let mut handed: BTreeMap<Who, BTreeMap<u64, u64>> = BTreeMap::new();
     for (_, seen) in events(queue) {
         match seen {
@@ -57,7 +57,7 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
     }
 }
 
-/// Where the messages of each key are, as far as that was seen, and when they were sent.
+/// For each key, the known positions of its messages and the index of the event that sent each.
 fn places(queue: &QueuePast<'_>) -> BTreeMap<u64, BTreeMap<u64, usize>> {
     let delivered: BTreeMap<u64, u64> = queue
         .deliveries
@@ -76,7 +76,7 @@ fn places(queue: &QueuePast<'_>) -> BTreeMap<u64, BTreeMap<u64, usize>> {
     places
 }
 
-/// What happened, in order.
+/// The acks, requeues, deliveries and detaches, in history order.
 fn events(queue: &QueuePast<'_>) -> Vec<(usize, Seen)> {
     let mut events: Vec<(usize, Seen)> = Vec::new();
     for settle in &queue.settles {
@@ -108,7 +108,7 @@ fn events(queue: &QueuePast<'_>) -> Vec<(usize, Seen)> {
     events
 }
 
-/// Whether the queue of the name may have been deleted between two events.
+/// Whether the queue may have been deleted between two events.
 fn went_with_its_queue(queue: &QueuePast<'_>, from: usize, to: usize) -> bool {
     queue
         .deletes
@@ -137,7 +137,7 @@ mod tests {
             .for_each(|queue| super::check(queue, report));
     }
 
-    /// The bodies 1, 4 and 7 have the same key, 2 has another; and 1 is in somebody's hands.
+    /// Bodies 1, 4 and 7 share a key, and 2 has another. A consumer holds 1.
     fn story() -> Story {
         let mut story = Story::of("keyed-1");
         for (position, body) in [(1, 1), (2, 2), (3, 4), (4, 7)] {
@@ -165,7 +165,7 @@ mod tests {
         let mut story = story();
         story.delivered(6, 3, 2, 1, 4);
         assert!(story.found(check)[0].contains("before 1 of the same key"));
-        // Another order of the same queue knows no keys.
+        // The check skips queues that are not ordered by key.
         story.queue = "q";
         story.events.clear();
         story.delivered(6, 3, 2, 1, 4);

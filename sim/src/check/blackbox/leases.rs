@@ -41,7 +41,7 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
     grows(queue, report);
 }
 
-/// From when a lease was seen, and until when it certainly lasted.
+/// The event at which a lease was first seen, and the last at which it was certainly valid.
 struct Span {
     from: usize,
     until: Option<(usize, OpId)>,
@@ -70,7 +70,7 @@ fn overlaps(queue: &QueuePast<'_>, report: &mut Report) {
             span.until = span.until.max(Some((settle.invoked, settle.op)));
         }
     }
-    // From the newest lease of a message to its first.
+    // Visit each message's leases from newest to oldest.
     let mut newer: Option<(u64, u64, usize)> = None;
     for ((position, token), span) in spans.iter().rev() {
         let later = newer.filter(|(of, ..)| of == position);
@@ -96,7 +96,7 @@ fn overlaps(queue: &QueuePast<'_>, report: &mut Report) {
 }
 
 fn grows(queue: &QueuePast<'_>, report: &mut Report) {
-    // The first time counts: a message may be sent again when it is known not to be stored.
+    // Use the first send: a message may be resent once it is known not to be stored.
     let sent: BTreeMap<u64, usize> = queue
         .sends
         .iter()
@@ -167,7 +167,7 @@ mod tests {
             story.delivered(5, 1, 1, 1, 7);
             story.delivered(5, 2, 2, 1, 8);
             story.delivered(6, 1, 3, 1, 7);
-            // It may not know yet that it has lost it. But then it cannot extend it.
+            // The consumer may not know yet that it lost the lease, but extending it must fail.
             let answer = if settled {
                 Answer::Done
             } else {
@@ -188,7 +188,7 @@ mod tests {
         story.delivered(5, 1, 4, 1, 7);
         story.receipt(1, under_way, 2);
         story.published(1, 9, 3);
-        story.delivered(6, 2, 3, 1, 8); // it may have been leased before the first was seen
+        story.delivered(6, 2, 3, 1, 8); // may have been leased before the first was seen
         assert_eq!(story.found(check), Vec::<String>::new());
         story.delivered(6, 3, 2, 1, 9);
         assert!(story.found(check)[0].contains("was published when token 4 was out"));

@@ -42,7 +42,7 @@ use super::history_index::Past;
 use super::report::Report;
 use crate::history::is_followed;
 
-/// All of them, over a whole run.
+/// Runs all black-box checks on a complete history.
 pub(super) fn check(past: &Past<'_>, report: &mut Report) {
     let queues = past.queues();
     let routed = routed::queues(past);
@@ -72,7 +72,7 @@ mod tests {
     use crate::check::fixtures::Story;
     use crate::history::How;
 
-    /// A plain day: every check accepts it.
+    /// A valid history, which every check accepts.
     pub(super) fn plain() -> Story {
         let mut story = Story::default();
         story.create(true);
@@ -97,7 +97,7 @@ mod tests {
         assert_eq!(plain().found(super::check), Vec::<String>::new());
     }
 
-    /// Deleted with a message in somebody's hand, and made again.
+    /// A history whose queue is deleted while a message is leased, and then recreated.
     fn made_again() -> Story {
         let mut story = plain();
         story.published(1, 4, 4);

@@ -18,7 +18,7 @@ enum Seen {
     Detached(Who),
 }
 
-/// Positions, those without a gap from 1 on as a number.
+/// A set of positions. The contiguous run from 1 is stored as one number.
 #[derive(Default)]
 struct Covered {
     up_to: u64,
@@ -68,7 +68,7 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
 
     let mut acked = Covered::default();
     let parked = Parked::of(queue);
-    // What each consumer was handed, and up to where it or the acks leave no gap.
+    // For each consumer: the positions it received, and how far those and the acks cover the queue without a gap.
     let mut handed: BTreeMap<Who, (Covered, u64)> = BTreeMap::new();
     for (_, seen) in events {
         let delivery = match seen {
@@ -137,7 +137,7 @@ mod tests {
     fn detects_out_of_order_delivery() {
         for total in [true, false] {
             let mut story = story(total);
-            story.delivered(6, 4, 5, 1, 4); // 2 is still with the other
+            story.delivered(6, 4, 5, 1, 4); // the other consumer still holds 2
             assert_eq!(story.found(check).len(), usize::from(total));
         }
     }

@@ -11,7 +11,7 @@ use std::ops::Range;
 
 use crate::check::history_index::QueuePast;
 
-/// By position: from the token of the last lease before it was parked to that of the next one.
+/// For each position, the token ranges during which it was parked: from its last lease before to its first lease after.
 pub(super) struct Parked(BTreeMap<u64, Vec<Range<u64>>>);
 
 impl Parked {
@@ -51,7 +51,7 @@ impl Parked {
         self.spells(position).any(|spell| spell.contains(&token))
     }
 
-    /// Whether this is the first lease of a message that was seen after its redrive.
+    /// Whether `token` is the message's first observed lease after a redrive.
     pub(super) fn ends_with(&self, position: u64, token: u64) -> bool {
         self.spells(position).any(|spell| spell.end == token)
     }

@@ -8,7 +8,7 @@ use crate::check::report::Report;
 const CHECK: &str = "B1-phantom";
 
 pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
-    // The first operation of a body counts: it may be sent again when it is known not to be stored.
+    // Use a body's first send: it may be resent once it is known not to be stored.
     let sends: BTreeMap<u64, _> = queue
         .sends
         .iter()

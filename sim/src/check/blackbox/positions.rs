@@ -45,7 +45,7 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
     in_time(queue, &placed, report);
 }
 
-/// A position that nobody has seen belongs to a send whose fate nobody knows.
+/// Checks that each unobserved position can be explained by a send with an unknown outcome.
 fn gaps(queue: &QueuePast<'_>, placed: &[Placed<'_>], report: &mut Report) {
     let mut seen: BTreeSet<u64> = placed.iter().map(|row| row.position).collect();
     seen.extend(queue.deliveries.iter().map(|delivery| delivery.position));
@@ -77,7 +77,7 @@ fn gaps(queue: &QueuePast<'_>, placed: &[Placed<'_>], report: &mut Report) {
     }
 }
 
-/// A session's sends keep their order, whenever they return.
+/// Checks that a session's messages are stored in send order, regardless of when the sends return.
 fn in_session(queue: &QueuePast<'_>, placed: &[Placed<'_>], report: &mut Report) {
     let mut last: BTreeMap<_, (u64, &Send<'_>)> = BTreeMap::new();
     for Placed {
@@ -98,9 +98,9 @@ fn in_session(queue: &QueuePast<'_>, placed: &[Placed<'_>], report: &mut Report)
     }
 }
 
-/// A send that began after another was over comes behind it.
+/// Checks that a send that starts after another returns gets a later position.
 fn in_time(queue: &QueuePast<'_>, placed: &[Placed<'_>], report: &mut Report) {
-    // At its invocation a send looks how far the queue was known to be; a return says how far it is.
+    // Each return raises the highest known position, which every send that starts later must exceed.
     let mut events: Vec<(usize, bool, &Send<'_>, u64)> = Vec::new();
     for Placed {
         first,

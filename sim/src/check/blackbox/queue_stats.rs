@@ -12,7 +12,7 @@ use crate::history::How;
 
 const CHECK: &str = "B11-figures";
 
-/// How many of some ordered places are below one.
+/// Counts the elements of the sorted slice `places` that are below `end`.
 fn below(places: &[usize], end: usize) -> u64 {
     places.partition_point(|place| *place < end) as u64
 }
@@ -87,7 +87,7 @@ pub(super) fn judge(
             stat.length
         )
     } else if stat.delayed > 0 {
-        // Parked may be what several consumers in a row died with.
+        // Parked messages are allowed: several consumers in a row may crash while holding one.
         format!("{} delayed, and nothing delays", stat.delayed)
     } else if (stat.length == 0) != (stat.first_position == 0)
         || stat.first_position > stat.last_position

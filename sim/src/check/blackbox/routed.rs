@@ -13,7 +13,7 @@ use crate::check::history_index::{Op, Past};
 use crate::check::report::Report;
 use crate::history::{Answer, Call};
 
-/// The names that were declared for exchanges.
+/// The names of the queues that were declared as exchange targets.
 pub(super) fn queues<'a>(past: &Past<'a>) -> BTreeSet<&'a str> {
     let declared = past.ops.values().filter_map(|op| match op.call {
         Call::DeclareQueue { queue } => Some(queue.as_str()),
@@ -25,7 +25,7 @@ pub(super) fn queues<'a>(past: &Past<'a>) -> BTreeSet<&'a str> {
 pub(super) fn check(past: &Past<'_>, report: &mut Report) {
     let queues = queues(past);
     for queue in &queues {
-        // By position: the event that confirmed it.
+        // The index of the event that confirmed each position.
         let mut confirmed = BTreeMap::new();
         for op in past.ops.values() {
             let Some((returned, at, answer)) = op.returned else {
@@ -61,7 +61,7 @@ pub(super) fn check(past: &Past<'_>, report: &mut Report) {
 
 /// The most messages that a call can add to `queue`, directly or as dead letters.
 fn copies_max(op: &Op<'_>, queue: &str, queues: u64) -> u64 {
-    // Until it is rejected, a message passes each queue once. This counts such paths between two queues.
+    // Until it is rejected, a message visits each queue at most once. Count such paths between two queues.
     let paths = (0..queues - 1).fold(0, |longer, others| 1 + others * longer);
     let through_any = 1 + (queues - 1) * paths;
     match (op.call, op.returned.map(|(_, _, answer)| answer)) {

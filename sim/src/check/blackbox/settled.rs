@@ -53,8 +53,7 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
     stale(queue, &happened, &ended, report);
 }
 
-/// What was seen of a message before a settle of it began: its token must not be older, and its lease not
-/// over.
+/// Checks that no settle succeeded with a token that was already known to be superseded or ended when the settle began.
 fn stale(
     queue: &QueuePast<'_>,
     happened: &[&Settle],

@@ -3,7 +3,7 @@
 
 use crate::check::history_index::QueuePast;
 
-/// The tokens of all deliveries, in order, each once.
+/// The tokens of all deliveries, sorted and deduplicated.
 pub(super) struct Tokens(Vec<u64>);
 
 impl Tokens {
@@ -18,7 +18,7 @@ impl Tokens {
         Tokens(tokens)
     }
 
-    /// How many leases between two tokens, both excluded, nobody saw.
+    /// Counts the unobserved leases strictly between two tokens.
     pub(super) fn unseen(&self, after: u64, before: u64) -> u64 {
         let from = self.0.partition_point(|token| *token <= after);
         let to = self.0.partition_point(|token| *token < before);

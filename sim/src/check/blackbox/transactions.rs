@@ -18,7 +18,7 @@ type Queues<'q, 'a> = BTreeMap<&'q str, (&'q QueuePast<'a>, BTreeMap<u64, &'q De
 pub(super) fn check(past: &Past<'_>, queues: &[QueuePast<'_>], report: &mut Report) {
     let mut known: Queues<'_, '_> = BTreeMap::new();
     for queue in queues {
-        // The first delivery of a message counts.
+        // Keep each message's first delivery.
         let bodies = queue
             .deliveries
             .iter()
@@ -37,7 +37,7 @@ pub(super) fn check(past: &Past<'_>, queues: &[QueuePast<'_>], report: &mut Repo
     }
 }
 
-/// What says that it happened.
+/// Describes evidence that the transaction took effect, if there is any.
 fn done(transaction: &Transaction<'_>, known: &Queues<'_, '_>) -> Option<String> {
     if transaction.fate == Fate::Happened {
         return Some("it was answered".into());
@@ -46,7 +46,7 @@ fn done(transaction: &Transaction<'_>, known: &Queues<'_, '_>) -> Option<String>
     Some(format!("its body {} came from {queue}", delivery.body))
 }
 
-/// The first of its messages that somebody was handed.
+/// The first delivery of any message that the transaction published.
 fn first_delivered<'q, 'a>(
     transaction: &Transaction<'a>,
     known: &Queues<'q, 'a>,
@@ -58,7 +58,7 @@ fn first_delivered<'q, 'a>(
     delivered.min_by_key(|(delivery, _)| delivery.event)
 }
 
-/// What says that it did not, or not all of it.
+/// Describes evidence that all or part of the transaction did not take effect, if there is any.
 fn undone(transaction: &Transaction<'_>, known: &Queues<'_, '_>) -> Option<String> {
     match transaction.answer {
         Some(answer @ (Answer::Refused(_) | Answer::NotDone(_))) => {
@@ -74,7 +74,7 @@ fn undone(transaction: &Transaction<'_>, known: &Queues<'_, '_>) -> Option<Strin
     not_acknowledged(transaction, known).or_else(|| not_published(transaction, known))
 }
 
-/// A message that it was to acknowledge, and that was not done, or by somebody else.
+/// Describes a message that the transaction should have acknowledged, but that was leased again or acknowledged by another call.
 fn not_acknowledged(transaction: &Transaction<'_>, known: &Queues<'_, '_>) -> Option<String> {
     for ack in transaction.acks {
         let Some((queue, _)) = known.get(ack.queue.as_str()) else {
@@ -102,8 +102,7 @@ fn not_acknowledged(transaction: &Transaction<'_>, known: &Queues<'_, '_>) -> Op
     None
 }
 
-/// A message that it was to publish, and that was not there when its queue was seen empty after another of
-/// them had come.
+/// Describes a message that the transaction should have published, but that was never delivered although its queue was seen empty after another of its messages arrived.
 fn not_published(transaction: &Transaction<'_>, known: &Queues<'_, '_>) -> Option<String> {
     let (first, _) = first_delivered(transaction, known)?;
     for sent in transaction.sends {
@@ -144,7 +143,7 @@ mod tests {
         Answer::Unknown("…".into())
     }
 
-    /// A message in hand, and a transaction that is to end it and publish two.
+    /// A history with one leased message, and a transaction that acknowledges it and publishes two more.
     fn story(answer: Answer) -> Story {
         let mut story = Story::default();
         story.published(1, 7, 1);

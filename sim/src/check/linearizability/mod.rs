@@ -53,7 +53,7 @@ pub(super) struct Witness<'a, 'r> {
     log: &'a CommittedLog,
     facts: &'a Facts,
     report: &'r mut Report,
-    /// The latest witness of an operation that is over, by when each operation began.
+    /// For each operation, the latest witness among those that had completed when it began.
     floors: BTreeMap<crate::history::OpId, u64>,
     /// Reads to be compared with the model after an entry.
     asked: Vec<Asked<'a>>,
@@ -61,7 +61,7 @@ pub(super) struct Witness<'a, 'r> {
     checked: Checked,
 }
 
-/// Checks all but the contents of the reads, which come back as what to ask the model.
+/// Checks everything except the contents of reads, which it returns for comparison with the model.
 pub(super) fn check<'a>(
     past: &'a Past<'a>,
     log: &'a CommittedLog,
@@ -83,7 +83,7 @@ pub(super) fn check<'a>(
     (witness.asked, witness.checked)
 }
 
-/// Answers the contents of the reads from a replay of the log.
+/// Compares the contents of the reads with a replay of the log.
 pub(super) fn compare_reads(
     log: &CommittedLog,
     replay: &Replay,
@@ -94,7 +94,7 @@ pub(super) fn compare_reads(
 }
 
 impl<'a> Witness<'a, '_> {
-    /// Goes through the history, in its order.
+    /// Processes the history's events in order.
     fn sweep(&mut self) {
         let past = self.past;
         let mut floor = 0;
@@ -120,7 +120,7 @@ impl<'a> Witness<'a, '_> {
         self.floors.get(&op.id).copied().unwrap_or(0)
     }
 
-    /// An operation is over. Its witness, if it has one.
+    /// Checks a completed operation, and returns its witness if it has one.
     fn returned(&mut self, op: &Op<'a>) -> Option<u64> {
         let (_, at, answer) = op.returned?;
         if let Answer::Refused(reason) = answer
@@ -142,7 +142,7 @@ impl<'a> Witness<'a, '_> {
         self.write(op, at, answer)
     }
 
-    /// A read that says after which entry it looked.
+    /// Checks a read whose response includes the index at which it was served.
     fn read(&mut self, op: &Op<'a>, index: u64, at: Duration, answer: &'a Answer) -> Option<u64> {
         self.checked.reads += 1;
         let floor = self.floor(op);
@@ -153,8 +153,7 @@ impl<'a> Witness<'a, '_> {
             );
             self.report.safety("P7", READ, at, what);
         }
-        // A barrier asks for more than real time does: who leads knows of all that was committed before, also
-        // of what nobody was told.
+        // A read barrier is stricter than real-time order: the leader knows every committed entry, even those whose result no client received.
         let known = op
             .invoked_at
             .checked_sub(Duration::from_nanos(1))
@@ -186,7 +185,7 @@ impl<'a> Witness<'a, '_> {
         Some(index)
     }
 
-    /// The range of entries after which a read may have looked.
+    /// The range of indexes at which a read may have been served.
     fn window(&self, op: &Op<'_>, at: Duration) -> (u64, u64) {
         (self.floor(op), self.log.last_at(at).unwrap_or(0))
     }
@@ -221,7 +220,7 @@ impl<'a> Witness<'a, '_> {
         }
     }
 
-    /// A delivery is a lease that an entry gave to this consumer and no other.
+    /// Checks that a delivery matches a lease that the log granted to this consumer and no other.
     fn delivered(&mut self, delivery: &Delivery<'_>) {
         self.checked.deliveries += 1;
         let queue = delivery.queue;

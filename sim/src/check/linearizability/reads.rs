@@ -25,13 +25,13 @@ use crate::history::{Answer, Call, OpId};
 use crate::world::NEXT;
 
 const CHECK: &str = "read";
-/// What an age may count beyond the last stamp, by docs/semantics.md.
+/// How far a reported age may run ahead of the last entry's timestamp, according to docs/semantics.md.
 const AGE_MS_MAX: u64 = 20_000;
 
-/// A peek for no number of messages means so many.
+/// The number of messages that a peek returns if its count is zero.
 const PEEK_DEFAULT: usize = 20;
 
-/// A read that looked after an entry.
+/// A read, with the log index at which it was served.
 pub(in crate::check) struct Asked<'a> {
     pub(super) namespace: &'a str,
     pub(super) index: u64,
@@ -41,7 +41,7 @@ pub(in crate::check) struct Asked<'a> {
     pub(super) answer: &'a Answer,
 }
 
-/// The entry after which a read looked, if it says so.
+/// The index at which a read was served, if the response includes it.
 pub(super) fn applied_index(answer: &Answer) -> Option<u64> {
     match answer {
         Answer::Stat(stat) => Some(stat.applied_index),
@@ -53,7 +53,7 @@ pub(super) fn applied_index(answer: &Answer) -> Option<u64> {
     }
 }
 
-/// Replays the log and compares each read at its place.
+/// Replays the log and compares each read with the model at its index.
 pub(super) fn compare(
     log: &CommittedLog,
     replay: &Replay,
@@ -98,7 +98,7 @@ fn same(asked: &Asked<'_>, naive: &Naive) -> Result<(), String> {
         Ok((queue, sub))
     };
     match (asked.call, asked.answer) {
-        (Call::Backup, _) => Ok(()), // by its digest: see `check/backups.rs`
+        (Call::Backup, _) => Ok(()), // checked by its digest in `check/backups.rs`
         (Call::GetKv { key }, Answer::Kv(given)) => {
             same_kv(given, naive.kv.get(&path(asked.namespace, key)))
         }
@@ -157,7 +157,7 @@ fn same_kv(given: &Snapshot, expected: Option<&Kept>) -> Result<(), String> {
 
 fn same_stat(given: &QueueStat, expected: &Stat) -> Result<(), String> {
     let oldest_age_ms = u64::try_from(given.oldest_age.as_millis()).map_err(|e| e.to_string())?;
-    // Time passes between two entries, too; a leader lets no long time pass without one.
+    // Time also passes between entries, but the leader keeps those gaps short.
     let age = expected.oldest_age_ms..=expected.oldest_age_ms + AGE_MS_MAX;
     let aged = if given.first_position == 0 {
         oldest_age_ms == 0
@@ -203,7 +203,7 @@ fn same_stat(given: &QueueStat, expected: &Stat) -> Result<(), String> {
     }
 }
 
-/// A page may end early, but not leave anything out before its end.
+/// Compares a peek with the model. A page may end early, but must not skip a message.
 fn same_peek(
     given: &quorate_client::Peeked,
     naive: &Naive,
@@ -220,7 +220,7 @@ fn same_peek(
         Some(MessageState::Delayed) => Some(State::Delayed),
         Some(MessageState::Retrying) => Some(State::Retrying),
         Some(MessageState::Parked) => Some(State::Parked),
-        Some(MessageState::Done) => return Ok(()), // of what is done, nothing says how long it stays
+        Some(MessageState::Done) => return Ok(()), // retention of done messages is unspecified
         Some(other) => return Err(format!("nobody asks for {other:?}")),
     };
     let count = if count == 0 {
@@ -301,7 +301,7 @@ fn same_message(given: &PeekedMessage, expected: &Peeked) -> Result<bool, String
             .eq(headers))
 }
 
-/// A zero stands for nothing in the machine, as it does on the wire.
+/// Maps zero to `None`. Zero means unset, both in the state machine and on the wire.
 fn told<T: Default + PartialEq>(number: T) -> Option<T> {
     (number != T::default()).then_some(number)
 }
@@ -310,8 +310,7 @@ fn told_ms(ms: u64) -> Option<Duration> {
     told(ms).map(Duration::from_millis)
 }
 
-/// What a subscription takes and what it forwards are not among its settings in the log's facts, and are left
-/// out.
+/// Compares the default subscription's settings. Ignores its filter and forward rules, which the recorded settings lack.
 pub(super) fn same_settings(given: &QueueInfo, expected: Option<&Settings>) -> bool {
     let given = given.default_subscription.clone();
     let given = given.map(|settings| SubscriptionSettings {
@@ -322,7 +321,7 @@ pub(super) fn same_settings(given: &QueueInfo, expected: Option<&Settings>) -> b
     given == expected.map(as_told)
 }
 
-/// As a client is told of them.
+/// Converts stored settings to the form that clients see.
 fn as_told(settings: &Settings) -> SubscriptionSettings {
     let order = match settings.order() {
         command::Order::Total => DeliveryOrder::Total,

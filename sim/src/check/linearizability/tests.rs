@@ -35,7 +35,7 @@ impl Day {
         Duration::from_millis(self.story.events.len() as u64)
     }
 
-    /// Begins a call, commits its entry, and lets it be over.
+    /// Records a call, commits its entry, and records the response.
     fn carry_out(
         &mut self,
         actor: u32,
@@ -406,7 +406,7 @@ fn unknown_outcomes_are_not_violations() {
 fn detects_a_stale_read() {
     let mut day = day();
     if let Answer::Stat(stat) = day.answer_of(7) {
-        stat.applied_index -= 1; // the state before the release, which was over
+        stat.applied_index -= 1; // the state before the completed release
     }
     let found = day.violations();
     assert!(
@@ -472,7 +472,7 @@ fn detects_a_message_stored_twice() {
 }
 
 impl Day {
-    /// The same message under another session: nothing tells the machine that it is the same.
+    /// Publishes the same message in another session, so that the state machine cannot deduplicate it.
     fn publish_again(&mut self) {
         let (lengths, messages) = Publish::pack(&[message(1).encode_to_vec()]);
         let publish = Publish {
@@ -505,8 +505,7 @@ fn detects_a_delivery_missing_from_the_log() {
 
 #[test]
 fn enforces_real_time_order() {
-    // The entry of an operation that began after another was over stands before it: the clocks agree, the
-    // order does not.
+    // An operation that began after another completed gets an earlier log entry. The timestamps are consistent, but the order is not.
     let mut day = Day::default();
     day.create();
     let late = day.story.invoke(
@@ -552,7 +551,7 @@ fn enforces_real_time_order() {
         .answer(2, late, Answer::Created(Box::new(created)));
     assert_eq!(day.violations(), Vec::<String>::new());
 
-    // A read of a later state, over before the call began.
+    // Insert a read of a later state that completed before the call began.
     let call = Call::Stat { queue: "q".into() };
     let read = [
         crate::history::Event {

@@ -15,11 +15,11 @@ use crate::history::{Answer, Call, How};
 const ABSENT: &str = "absent";
 const ONCE: &str = "once";
 
-/// An entry that may be the witness, and whether it was answered like the operation.
+/// The index of a possible witness, and whether its result matches the operation's response.
 type Candidate = (u64, bool);
 
 impl<'a> Witness<'a, '_> {
-    /// A write is over. Its witness, if its answer says that there is one.
+    /// Checks a completed write. Returns its witness, if the response implies that there is one.
     pub(super) fn write(&mut self, op: &Op<'a>, at: Duration, answer: &Answer) -> Option<u64> {
         let candidates = self.candidates(op, answer)?;
         self.checked.writes += 1;
@@ -88,7 +88,7 @@ impl<'a> Witness<'a, '_> {
                     _ => return None,
                 }
             }
-            // A repeated delete that finds the queue gone is a delete.
+            // A retried delete succeeds even if the queue no longer exists.
             (Call::DeleteQueue { queue }, Answer::Done) => {
                 plain(&facts.deletes, queue, |outcome| {
                     matches!(outcome, Ok(_) | Err(Refusal::UnknownQueue(_)))
@@ -99,8 +99,7 @@ impl<'a> Witness<'a, '_> {
                 session,
                 |outcome| matches!(outcome, Ok(Reply::ProducerOpened(opened)) if opened.last_seq == *last_seq),
             ),
-            // What is forgotten already, or somebody else's by now, is as good as closed; and so is what
-            // cannot be resumed, which is how a client asks when the answer to its close was lost.
+            // A session also counts as closed if it has expired or been fenced, or if it cannot be resumed. A client whose close response was lost finds out by trying to resume.
             (Call::CloseProducer { session }, Answer::Done) => {
                 let mut candidates = plain(&facts.closes, session, |outcome| {
                     matches!(
@@ -126,7 +125,7 @@ impl<'a> Witness<'a, '_> {
             Answer::Transacted { version, .. } => {
                 Some(row.outcome.is_ok_and(|done| done.version == *version))
             }
-            // A full disk is told by the server, before anything is in the log.
+            // The server rejects for lack of disk space before writing to the log.
             Answer::Refused(reason) if reason != "NO_SPACE" => {
                 Some(row.outcome == Err(reason.as_str()))
             }
@@ -138,7 +137,7 @@ impl<'a> Witness<'a, '_> {
             .get(&number)
             .map_or(&[][..], Vec::as_slice);
         if let (true, Answer::Transacted { .. }) = (rows.is_empty(), answer) {
-            return Some(Vec::new()); // done, and nowhere in the log
+            return Some(Vec::new()); // reported as committed, but not in the log
         }
         let found = rows
             .iter()
@@ -147,8 +146,7 @@ impl<'a> Witness<'a, '_> {
         (!found.is_empty()).then_some(found)
     }
 
-    /// The earliest entry that fits: applied while the operation was under way, answered like it, and later
-    /// than what was over before it began.
+    /// Picks the earliest entry that was applied during the operation, matches its response, and follows every operation that completed before it began.
     fn pick(
         &mut self,
         op: &Op<'_>,
@@ -190,8 +188,7 @@ impl<'a> Witness<'a, '_> {
         None
     }
 
-    /// The other way round: what the log did was asked for, happened once, and is not what somebody was told
-    /// had not happened.
+    /// Checks the reverse direction: each effect in the log was requested, happened once, and was not reported to the client as failed.
     pub(super) fn log_follows_history(&mut self) {
         self.publishes_once();
         self.publishes_asked();
@@ -199,7 +196,7 @@ impl<'a> Witness<'a, '_> {
         self.transactions();
     }
 
-    /// A transaction happens once, if it was asked for and not said to be refused.
+    /// Checks that each transaction in the log was requested, took effect at most once, and was not reported as rejected.
     fn transactions(&mut self) {
         let mut asked = BTreeMap::new();
         for op in self.past.ops.values() {
@@ -270,7 +267,7 @@ impl<'a> Witness<'a, '_> {
     }
 
     fn publishes_asked(&mut self) {
-        // A body may be sent again when it is known not to be stored: it is absent if it is after every time.
+        // A body may be resent once it is known not to be stored, so it must be absent only if every attempt failed.
         let mut asked = BTreeMap::new();
         for op in self.past.ops.values() {
             if let Call::Publish {
@@ -317,7 +314,7 @@ impl<'a> Witness<'a, '_> {
         }
     }
 
-    /// A settle that did not happen has no effect, unless somebody else asked for the same.
+    /// Checks that a settle reported as failed had no effect, unless another call requested the same.
     fn settles_absent(&mut self) {
         let mut asked: BTreeMap<_, (bool, &Op<'_>)> = BTreeMap::new();
         for op in self.past.ops.values() {
@@ -356,8 +353,7 @@ fn is_of_lease(reason: &str) -> bool {
     ["STALE_LEASE", "NEVER_LEASED"].contains(&reason)
 }
 
-/// A publish that is repeated when its queue is gone, or is another one: what an earlier attempt did is not
-/// said.
+/// Whether a retried publish was rejected because its queue was deleted or recreated. An earlier attempt's outcome is then unknown.
 fn is_of_another_life(answer: Option<&Answer>) -> bool {
     let reasons = ["UNKNOWN_QUEUE", "INVALID"];
     matches!(answer, Some(Answer::Refused(reason)) if reasons.contains(&reason.as_str()))
@@ -383,8 +379,7 @@ struct WireSettle {
     delay_ms: Option<u64>,
 }
 
-/// Outcome and delay as the client sends them: on the wire a zero means the subscription's own. For an
-/// extension by that the client says how long it takes that to be, so that it knows when the lease ends.
+/// The outcome and delay that the client sends. On the wire, zero means the subscription's default. For a default extension, the client sends what it believes the default to be, so that it knows when the lease ends.
 fn wire_of(how: How) -> WireSettle {
     let delay = |given: Option<u64>| given.map_or(0, |ms| ms.max(1));
     let (outcome, delay_ms) = match how {

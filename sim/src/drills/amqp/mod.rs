@@ -54,7 +54,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
         stage.heal()?;
         advance(stage, 30)?;
         if loss == Loss::Unsynced {
-            // The gateway dies with publishes that no leader has.
+            // The gateway dies while it holds publishes that no leader has received.
             let leader = stage.leader()?;
             stage.world.crash(leader, loss);
             progress.goal.update(|goal| goal + 10);

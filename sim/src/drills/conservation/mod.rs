@@ -32,7 +32,7 @@ const WITH_EXCHANGE: &str = "with-exchange";
 const GATE: &str = "gate";
 const FAN_OUT: [&str; 2] = ["fan-a", "fan-b"];
 const TARGETS: [&str; 3] = [FORWARDED, FAN_OUT[0], FAN_OUT[1]];
-/// Get each message directly from an exchange.
+/// These queues receive each message directly from an exchange.
 const DIRECT: [&str; 4] = ["direct-a", "direct-b", "direct-c", "direct-d"];
 const ROUNDS: u64 = 24;
 
@@ -166,7 +166,7 @@ fn gate() -> Binding {
     binding
 }
 
-/// A forward rule stops with its owner, so that one is the administrator's.
+/// A forward rule stops working when its owner is deleted, so the administrator declares that queue.
 async fn declare(root: Client, owner: Client) -> Result<(), Error> {
     let topology = owner.topology();
     for queue in DIRECT {

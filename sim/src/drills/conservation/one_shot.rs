@@ -21,7 +21,7 @@ use crate::seed::Rng;
 use crate::world::{NodeHost, ROOT, token_of};
 
 const QUEUE: &str = "requests";
-/// One peek shows them all.
+/// Small enough for one peek to return them all.
 const MESSAGES_MAX: u64 = 900;
 
 /// What the callers saw, by the number in each message.

@@ -36,7 +36,7 @@ const PLAIN: Place = ("plain", 2);
 /// What each transaction writes to.
 const PLACES: [Place; 4] = [(EVENTS, 0), (EVENTS, 1), (EVENTS, 2), COMPACTED];
 const WRITERS: usize = 4;
-/// By the operator.
+/// How many transactions the operator aborts.
 const ABORTS: usize = 2;
 
 /// Only backups are delayed.
@@ -320,7 +320,7 @@ fn check_group(stage: &mut Stage, first: Member) -> Outcome {
     })
 }
 
-/// Each transaction is in all partitions and offsets, or in none. With `is_whole`, nothing confirmed is lost.
+/// Checks that each transaction is in all partitions and offsets, or in none. With `is_whole`, also checks that nothing confirmed is lost.
 fn check(stage: &mut Stage, history: &Rc<History>, is_whole: bool) -> Outcome {
     stage.wait(ms(500))?;
     let (logs, (start, plain), offsets) = ask(stage, "read everything", async |mut peer| {

@@ -67,7 +67,7 @@ impl Peer {
         }
     }
 
-    /// Repeats a request until its answer has no error that clients retry.
+    /// Retries a request until its response is a success or a non-retriable error.
     pub(in crate::drills) async fn call<R: Request>(
         &mut self,
         request: &R,
@@ -251,7 +251,7 @@ impl Peer {
         .map(drop)
     }
 
-    /// Reads committed numbers from an offset, and advances that. Returns whether the log has nothing more.
+    /// Reads committed numbers from `offset`, and advances it. Returns whether the end of the log was reached.
     pub(in crate::drills) async fn fetch(
         &mut self,
         (name, index): Place,

@@ -84,7 +84,7 @@ fn check_restored_commit(stage: &mut Stage) -> Outcome {
     }
 }
 
-/// Returns the other nodes.
+/// Crashes one of `nodes`, keeps it down, and returns the others.
 fn stop_one_of(stage: &mut Stage, nodes: Range<usize>) -> Outcome<Vec<usize>> {
     // The survivor must not miss orders too.
     stage.books.is_closed.set(true);

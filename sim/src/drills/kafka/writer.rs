@@ -50,7 +50,7 @@ impl Writer<'_> {
         TransactionalId(name(self.nth).into())
     }
 
-    /// Runs transactions, with `choose` deciding each, until that says to stop.
+    /// Runs transactions until `choose` returns `None`. It returns `true` to commit and `false` to abort.
     pub(super) async fn run(
         mut self,
         mut choose: impl FnMut() -> Option<bool>,
@@ -137,7 +137,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// The writer's group gets the number as its offset.
+    /// Commits the number as the offset of the writer's group, within the transaction.
     async fn send_offset(&mut self, by: Producer, number: u64) -> Result<(), Code> {
         let id = self.id();
         let group = group(&name(self.nth));

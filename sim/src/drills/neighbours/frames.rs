@@ -1,15 +1,15 @@
 //! Encodes raw HTTP/2 frames, so that tests can send requests that no HTTP library would. The tests in
 //! `tests/blackbox` also use this file.
 
-/// A connection begins with it, and with the client's settings.
+/// The connection preface, which the client's settings follow.
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// Kinds of frames, as RFC 9113 numbers them.
+/// Frame types, from RFC 9113.
 pub const DATA: u8 = 0;
 pub const HEADERS: u8 = 1;
 pub const SETTINGS: u8 = 4;
 pub const CONTINUATION: u8 = 9;
-/// Flags of them.
+/// The flag that ends a header block.
 pub const END_HEADERS: u8 = 4;
 
 /// One frame.
@@ -21,7 +21,7 @@ pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     frame
 }
 
-/// What a call of gRPC begins with, without an index or Huffman (RFC 7541).
+/// Encodes the headers of a gRPC call, without indexing or Huffman coding (RFC 7541).
 pub fn headers(path: &str, more: &[(&str, &str)]) -> Vec<u8> {
     let mut block = vec![0x83, 0x86]; // POST, http
     let all = [
@@ -40,7 +40,7 @@ pub fn headers(path: &str, more: &[(&str, &str)]) -> Vec<u8> {
     block
 }
 
-/// A length before its text: seven bits, then the rest in sevens.
+/// Encodes a string's length as an HPACK integer with a 7-bit prefix.
 fn length(length: usize, block: &mut Vec<u8>) {
     let Some(mut rest) = length.checked_sub(127) else {
         return block.push(length as u8);

@@ -121,7 +121,7 @@ fn move_to_a_node_that_is_down(stage: &mut Stage, shard: u32) -> Outcome {
     settle(stage)
 }
 
-/// A namespace exists as soon as its creation is confirmed, though its shard is slow to copy that.
+/// A namespace must exist once its creation is confirmed, even if its shard is slow to copy the catalogue.
 fn new_namespace_on_slow_disks(stage: &mut Stage) -> Outcome {
     let shard = stage.ask("place a namespace", async |client| {
         place(&client, "trial").await

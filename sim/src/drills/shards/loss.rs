@@ -40,7 +40,7 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
 
 /// Loses the disks of these nodes, and recovers each shard that has no majority left.
 pub(in crate::drills) fn recover_from(stage: &mut Stage, lost: &[usize]) -> Outcome {
-    // A survivor has every order only if none is under way.
+    // A survivor has every order only if none is in flight.
     let all: Vec<_> = stage
         .tenants
         .iter()
@@ -112,7 +112,7 @@ pub(in crate::drills) fn restore_all(
         stage.kept_down.insert(node);
         stage.lose_disk(node);
     }
-    // Answers that were on their way arrive.
+    // Let in-flight responses arrive.
     stage.wait(ms(100))?;
     for (Tenant { books, .. }, (published, settled)) in stage.tenants.iter().zip(before) {
         books.published.set(*published);

@@ -33,7 +33,7 @@ const NAMES: [&str; 3] = ["shop", "bank", "mail"];
 /// For calls that wait for other shards.
 pub(super) const SLOW: Duration = ms(20_000);
 
-/// Creates the administrator whose token all clients show.
+/// Creates the administrator whose token all clients use.
 fn secure(stage: &mut Stage) -> Outcome {
     stage.ask("create the first user", async |client| {
         let user = NewUser {
@@ -48,7 +48,7 @@ fn secure(stage: &mut Stage) -> Outcome {
     })
 }
 
-/// Takes an error with this reason for the result of an earlier attempt.
+/// Treats an error with this reason as success, since an earlier attempt caused it.
 fn unless<T>(reason: Reason, result: Result<T, Error>) -> Result<(), Error> {
     match result {
         Err(error) if error.reason() != Some(&reason) => Err(error),
@@ -122,7 +122,7 @@ fn replica(stage: &Stage, node: usize, id: u32) -> Option<Shard> {
     stage.world.nodes[node].service()?.directory().replica(id)
 }
 
-/// The nodes that are to hold a shard.
+/// The nodes to which a shard is assigned.
 fn hosts(stage: &Stage, id: u32) -> Vec<usize> {
     layout(stage)
         .shard(id)
@@ -158,7 +158,7 @@ fn has_converged(stage: &Stage) -> bool {
     stage.is_whole() && layout.shards.iter().all(is_met)
 }
 
-/// Waits until all shards are whole and the planner has nothing left to do.
+/// Waits until all shards have their assigned members and the planner has nothing left to do.
 pub(super) fn settle(stage: &mut Stage) -> Outcome {
     stage
         .world

@@ -56,7 +56,7 @@ fn spoil(path: &Path, file: &mut Bytes, damage: Damage, rng: &mut Rng) {
     }
 }
 
-/// Length of the part that begins there.
+/// The length of the part that begins at `start`.
 fn parts_len(parts: &[std::ops::Range<usize>], start: usize) -> usize {
     parts
         .iter()

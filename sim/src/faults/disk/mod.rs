@@ -32,12 +32,12 @@ use crate::disk::pages;
 use crate::plan::Victim;
 use crate::seed::Rng;
 
-/// Where the batches of a segment begin, and what stands before their content.
+/// Log batches are aligned to `BLOCK`, and start with a header of `BATCH_HEADER_BYTES`.
 const BLOCK: usize = 4096;
 const BATCH_HEADER_BYTES: usize = 48;
-/// More snapshots than this no node installs in a run.
+/// An upper bound on the snapshots that a node installs in one run.
 const GENERATIONS_MAX: u64 = 4096;
-/// Nor does it make more files for its log.
+/// An upper bound on the log segments that a node creates in one run.
 const SEGMENTS_MAX: u64 = 4096;
 
 /// The directory of one of a node's replicas, below its data directory.
@@ -47,7 +47,7 @@ fn any_replica(site: &mut Site<'_>, node: usize) -> PathBuf {
     quorate_storage::shard_dirs::path(Path::new(""), if is_held { shard } else { 0 })
 }
 
-/// The files of a victim in a replica's directory: of the generations of a state the one that counts.
+/// The files that `victim` refers to in a replica's directory. For the state, only the current generation.
 fn paths(replica: &Path, victim: Victim, exists: impl Fn(&Path) -> bool) -> Vec<PathBuf> {
     match victim {
         Victim::Log => {
@@ -68,7 +68,7 @@ fn paths(replica: &Path, victim: Victim, exists: impl Fn(&Path) -> bool) -> Vec<
     }
 }
 
-/// The parts of a file that damage may hit: of an LMDB file its values, of the log its batches.
+/// The byte ranges that may be corrupted: the values of an LMDB file, the batches of a log segment, or all of any other file.
 fn parts(path: &Path, file: &[u8]) -> Vec<Range<usize>> {
     if path.extension().is_some_and(|e| e == "mdb") {
         return pages::values(file);
@@ -81,8 +81,7 @@ fn parts(path: &Path, file: &[u8]) -> Vec<Range<usize>> {
         .collect()
 }
 
-/// The batches of a segment, but for the last: that one cannot be told from a write that was torn, and a
-/// drive reads back what it has just written through.
+/// The batches of a segment, except the last. Damage there is indistinguishable from a torn write, and a drive reads back what it has just written synchronously.
 fn batches(file: &[u8]) -> Vec<Range<usize>> {
     let u32_at = |at: usize| {
         file.get(at..at + 4)
@@ -100,7 +99,7 @@ fn batches(file: &[u8]) -> Vec<Range<usize>> {
     found
 }
 
-/// Flips a bit in one of the parts. Where, and what the byte is now.
+/// Flips a random bit in one of the ranges. Returns the byte's offset and new value.
 fn flip(file: &mut [u8], parts: &[Range<usize>], rng: &mut Rng) -> Option<(usize, u8)> {
     let full: Vec<&Range<usize>> = parts.iter().filter(|part| !part.is_empty()).collect();
     if full.is_empty() {

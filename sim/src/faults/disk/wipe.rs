@@ -18,7 +18,7 @@ pub(in crate::faults) struct Lost {
     loss: Loss,
     since: Duration,
     cuts: Vec<(usize, usize)>,
-    /// Down until the end.
+    /// The nodes that stay down until the fault ends.
     down: Vec<usize>,
     is_lost: bool,
 }
@@ -59,7 +59,7 @@ impl Work for Lost {
             .filter(|node| *node != self.node)
             .collect();
         site.rng.shuffle(&mut others);
-        // Who leads stays, or nothing would be committed for a while.
+        // Keep the leader out of the minority, or nothing would be committed for a while.
         let leader = crate::faults::leader(site.world);
         others.sort_by_key(|node| Some(*node) == leader);
         let minority = others.len() / 2;

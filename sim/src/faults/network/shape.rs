@@ -13,19 +13,19 @@ fn both_ways(pairs: impl IntoIterator<Item = (usize, usize)>) -> Cuts {
         .collect()
 }
 
-/// All pairs of nodes of which this is true.
+/// Cuts both directions between each pair of nodes for which `is_cut` is true.
 fn among_nodes(nodes: usize, is_cut: impl Fn(usize, usize) -> bool) -> Cuts {
     let pairs = (0..nodes).flat_map(|a| (a + 1..nodes).map(move |b| (a, b)));
     both_ways(pairs.filter(|(a, b)| is_cut(*a, *b)))
 }
 
-/// Neighbours on a ring see each other, so that each node sees a majority, its own.
+/// Leaves each node connected to its neighbours on a ring, so that each reaches a different majority.
 pub(super) fn ring(nodes: usize) -> Cuts {
     let reach = (nodes / 2).div_ceil(2);
     among_nodes(nodes, |a, b| (b - a).min(nodes - (b - a)) > reach)
 }
 
-/// What is cut, each direction by itself, and what to say about it.
+/// Returns the directed links to cut, and a description.
 pub(super) fn cuts(shape: &Shape, site: &mut Site<'_>) -> (Cuts, String) {
     let nodes = site.world.net.nodes();
     let hosts = site.world.net.hosts();
@@ -35,7 +35,7 @@ pub(super) fn cuts(shape: &Shape, site: &mut Site<'_>) -> (Cuts, String) {
         Shape::Halves(half) => {
             let mut cuts = among_nodes(nodes, |a, b| half.contains(&a) != half.contains(&b));
             for client in nodes..hosts {
-                let side = site.rng.below(3); // 0 sees both
+                let side = site.rng.below(3); // 0: the client reaches both sides
                 let hidden =
                     (0..nodes).filter(|node| side > 0 && half.contains(node) == (side == 1));
                 cuts.extend(both_ways(hidden.map(|node| (client, node))));

@@ -8,7 +8,7 @@ use crate::plan::Whom;
 
 /// A change of node addresses.
 pub(in crate::faults) struct Move {
-    /// Nobody: all at once.
+    /// `None` moves all nodes at once.
     whom: Option<Whom>,
     loss: Loss,
     nodes: Vec<usize>,
@@ -26,7 +26,7 @@ impl Move {
 
 impl Work for Move {
     fn begin(&mut self, site: &mut Site<'_>) -> String {
-        // New nodes know each other only by the list, so all of them have to start with the new one.
+        // Until the cluster has formed, nodes know each other only from the address list, so all must restart with the new one.
         self.nodes = match self.whom.filter(|_| has_formed(site.world)) {
             Some(whom) => vec![site.find(whom)],
             None => (0..site.world.nodes.len()).collect(),

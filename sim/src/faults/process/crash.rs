@@ -8,7 +8,7 @@ use crate::plan::Whom;
 /// A process crash or power failure on one node.
 pub(in crate::faults) struct Crash {
     whom: Whom,
-    /// 0: between two ticks.
+    /// The disk operation at which to crash. 0 means between two ticks.
     ops: u64,
     after: bool,
     loss: Loss,
@@ -52,7 +52,7 @@ impl Work for Crash {
     }
 
     fn end(&mut self, site: &mut Site<'_>) {
-        // A node that had nothing to write has not come to that operation.
+        // An idle node may not have reached that disk operation.
         site.world.crash(self.node, self.loss);
         site.ledger.let_up(site.world, self.node);
     }

@@ -32,7 +32,7 @@ impl CrashInstalling {
         }
     }
 
-    /// Whether a snapshot is on its way into the node.
+    /// Whether the node is receiving a snapshot.
     fn is_installing(&self, site: &Site<'_>) -> bool {
         let root = site.world.nodes[self.node].medium().borrow().root.clone();
         let arriving = |name: std::ffi::OsString| {

@@ -25,7 +25,7 @@ pub(super) use rolling::Rolling;
 use super::Site;
 use crate::disk::{Failure, Loss};
 
-/// Lets a node die at a disk operation, so many from now. What is torn is torn in the middle.
+/// Schedules a crash `ops` disk operations from now. A tearing crash always happens during the operation.
 fn fail_at(site: &Site<'_>, node: usize, ops: u64, after: bool, loss: Loss) {
     let medium = site.world.nodes[node].medium();
     let mut medium = medium.borrow_mut();

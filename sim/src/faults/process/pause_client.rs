@@ -7,7 +7,7 @@ use crate::faults::Work;
 
 /// A temporary pause of a client.
 pub(in crate::faults) struct PauseClient {
-    /// Modulo how many there are.
+    /// The client's index, modulo the number of clients.
     nth: u64,
     client: usize,
 }

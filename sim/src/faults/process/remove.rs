@@ -9,7 +9,7 @@ use crate::faults::{Work, leader};
 use crate::plan::Whom;
 use crate::world::Order;
 
-/// The leader is told again after this: it may have died, or refused.
+/// How often to repeat the request, since the leader may have crashed or rejected it.
 const AGAIN: Duration = Duration::from_secs(1);
 
 /// Removal of a cluster member.

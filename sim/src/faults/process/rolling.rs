@@ -7,16 +7,16 @@ use super::Site;
 use crate::faults::{Work, leader};
 use crate::world::{NEXT, Order};
 
-/// The leader is told again after this: it may have died, or refused.
+/// How often to repeat the request, since the leader may have crashed or rejected it.
 const AGAIN: Duration = Duration::from_millis(500);
 
 /// A rolling restart or upgrade.
 pub(in crate::faults) struct Rolling {
     apart: Duration,
     upgrade: bool,
-    /// Those still to come, the next one last.
+    /// The nodes still to restart, in reverse order.
     waiting: Vec<usize>,
-    /// Asked to stop.
+    /// The node that was asked to stop.
     stopping: Option<usize>,
     next: Duration,
     next_raise: Duration,
@@ -43,7 +43,7 @@ impl Rolling {
         }
     }
 
-    /// It is down: it comes back, with the next program if it is time.
+    /// Lets a stopped node restart, with the next version if this is an upgrade.
     fn bring_back(&self, site: &mut Site<'_>, node: usize) {
         if self.upgrade && !site.world.nodes[node].is_up() {
             site.world.nodes[node].install(NEXT);
@@ -98,7 +98,7 @@ impl Work for Rolling {
     }
 
     fn end(&mut self, site: &mut Site<'_>) {
-        // It may still be at it; whoever finds it down then starts it again.
+        // It may still be shutting down. The supervisor then restarts it later.
         if let Some(node) = self.stopping.take() {
             self.bring_back(site, node);
         }

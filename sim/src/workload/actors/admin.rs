@@ -22,7 +22,7 @@ const WAIT: Duration = Duration::from_millis(300);
 pub(super) async fn run(cx: Cx, plan: AdminPlan, mut rng: Rng) {
     while !cx.stopping() {
         let name = format!("scratch-{}", rng.between(1, plan.scratch));
-        // What a call answers stands in the history.
+        // Results are dropped here, because the history records them.
         match rng.below(16) {
             0 => {
                 drop(simple::members(&cx).await);
@@ -64,7 +64,7 @@ pub(super) async fn run(cx: Cx, plan: AdminPlan, mut rng: Rng) {
     }
 }
 
-/// A queue's life in short: made, used, and sometimes deleted under whoever uses it.
+/// Creates a temporary queue, uses it, and sometimes deletes it while it is in use.
 async fn use_scratch(cx: &Cx, rng: &mut Rng, name: &str) {
     let settings = QueuePlan {
         name: name.to_owned(),
@@ -72,9 +72,9 @@ async fn use_scratch(cx: &Cx, rng: &mut Rng, name: &str) {
         lease_ms: 2000,
         backoff_ms: (0, 0),
     };
-    let _ = create_queue::call(cx, &settings).await; // it may be there with other settings, which will do
+    let _ = create_queue::call(cx, &settings).await; // it may exist with other settings, which is fine
     let plan = ProducerPlan {
-        queue: 0, // not one of the plan's
+        queue: 0, // unused: the queue is not in the plan
         session: None,
         shared_session: false,
         ttl_ms: 10_000,
@@ -99,7 +99,7 @@ async fn use_scratch(cx: &Cx, rng: &mut Rng, name: &str) {
         in_order = take(cx, rng, name, consumer).await;
     }
     if rng.percent(60) {
-        let _ = simple::delete_queue(cx, name).await; // the history has it
+        let _ = simple::delete_queue(cx, name).await; // the history records the result
     }
     if rng.percent(60) {
         send(cx, rng, &open, &plan).await;
@@ -118,7 +118,7 @@ async fn use_scratch(cx: &Cx, rng: &mut Rng, name: &str) {
 }
 
 async fn send(cx: &Cx, rng: &mut Rng, open: &Open, plan: &ProducerPlan) {
-    let outbox: Rc<RefCell<Outbox>> = Rc::default(); // nobody comes back for these
+    let outbox: Rc<RefCell<Outbox>> = Rc::default(); // these messages are never resent
     for _ in 0..rng.between(plan.burst.0, plan.burst.1) {
         let letter = publish::sample(cx, rng, plan.bytes);
         if publish::call(cx, open, letter, &outbox).await.is_err() {
@@ -127,8 +127,7 @@ async fn send(cx: &Cx, rng: &mut Rng, open: &Open, plan: &ProducerPlan) {
     }
 }
 
-/// Acknowledges a few, in their order. False if one was left, after which none may be taken: the queue's
-/// order may be total.
+/// Acknowledges a few messages in order. Returns `false` if it skipped one. No more may be taken then, since the queue may be totally ordered.
 async fn take(cx: &Cx, rng: &mut Rng, name: &str, consumer: &mut Consumer) -> bool {
     for _ in 0..rng.between(1, 4) {
         let Ok(delivery) = next(cx, name, consumer, WAIT).await else {

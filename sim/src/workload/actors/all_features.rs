@@ -24,7 +24,7 @@ use crate::workload::site::Site;
 const WAIT: Duration = Duration::from_millis(200);
 const SUBS: [&str; 3] = ["default", "one", "two"];
 const KEYS: [&str; 3] = ["", "red", "green"];
-/// Gets what the subscriptions of the others forward, and forwards to them.
+/// Receives what the other queues' subscriptions forward, and forwards to them.
 const DEAD: &str = "model-dead";
 
 /// Whether a queue is one of this actor's.
@@ -34,7 +34,7 @@ pub(super) fn is_everything(queue: &str) -> bool {
 
 pub(super) async fn run(cx: Cx, plan: EverythingPlan, mut rng: Rng) {
     let mut producer = None;
-    // A queue is there before another forwards to it.
+    // Create this queue first, since the others forward to it.
     let queues = cx.client.queues();
     drop(
         Box::pin(cx.manage(
@@ -47,7 +47,7 @@ pub(super) async fn run(cx: Cx, plan: EverythingPlan, mut rng: Rng) {
     while !cx.stopping() {
         let queue = if rng.percent(10) { DEAD } else { &plan.queue };
         let other = if queue == DEAD { &plan.queue } else { DEAD };
-        // What a call answers stands in the history.
+        // Results are dropped here, because the history records them.
         match rng.below(40) {
             0 if cx.shared.plan.layout.partitions > 0 && rng.percent(30) => {
                 drop(raise(&cx, queue).await)
@@ -129,12 +129,12 @@ fn some_sub(rng: &mut Rng) -> &'static str {
     SUBS[rng.below(SUBS.len() as u64) as usize]
 }
 
-/// An id that other messages have too.
+/// Draws a message id from a small set, so that ids collide.
 fn id(rng: &mut Rng) -> String {
     format!("id-{}", rng.below(8))
 }
 
-/// `other`: the queue that its default subscription may forward to.
+/// Creates a queue with random settings. Its default subscription may forward to `other`.
 async fn create(cx: &Cx, rng: &mut Rng, queue: &str, other: &str) -> Result<(), Answer> {
     let priorities = rng.percent(30);
     let default_subscription = match priorities {
@@ -154,7 +154,7 @@ async fn create(cx: &Cx, rng: &mut Rng, queue: &str, other: &str) -> Result<(), 
     } else {
         Vec::new()
     };
-    // Mostly so much that nothing of it is forgotten.
+    // Usually large enough to keep the whole trace.
     let trace_bytes = match (ttl, limited) {
         (None, false) => Some(1 << 30),
         (None, true) => Some(1 << 16),
@@ -177,7 +177,7 @@ async fn create(cx: &Cx, rng: &mut Rng, queue: &str, other: &str) -> Result<(), 
     cx.create_spread(queue, any_count(cx, rng), new).await
 }
 
-/// A number of partitions; 1 stands for none.
+/// Draws a partition count; 1 means unpartitioned.
 fn any_count(cx: &Cx, rng: &mut Rng) -> u32 {
     match cx.shared.plan.layout.partitions {
         0 => 1,
@@ -204,7 +204,7 @@ async fn raise(cx: &Cx, queue: &str) -> Result<(), Answer> {
     .await
 }
 
-/// Bounds of any kind, alone and together; mostly none.
+/// Draws any combination of retention limits, or none at all half of the time.
 fn retain(rng: &mut Rng) -> Retain {
     if rng.percent(50) {
         return Retain::default();
@@ -220,7 +220,7 @@ fn retain(rng: &mut Rng) -> Retain {
     }
 }
 
-/// Settings of any kind; some contradict each other, and are refused.
+/// Draws subscription settings. Some combinations are contradictory and get rejected.
 fn settings(rng: &mut Rng, other: &str) -> SubscriptionSettings {
     let order = *rng.pick(&[
         DeliveryOrder::None,
@@ -291,8 +291,7 @@ fn which(rng: &mut Rng) -> Selector {
 
 type Producer = quorate_client::Producer<Bytes, Raw>;
 
-/// Messages with everything that a message may have. Their bodies are too short for a number: nobody looks
-/// for them.
+/// Publishes messages with random attributes. Their bodies are too short to hold a number, so the history checks ignore them.
 async fn publish(cx: &Cx, rng: &mut Rng, queue: &str, open: &mut Option<Producer>) {
     if open.is_none() {
         let opening = cx
@@ -305,7 +304,7 @@ async fn publish(cx: &Cx, rng: &mut Rng, queue: &str, open: &mut Option<Producer
     }
     let Some(producer) = open else { return };
     let mut failed = false;
-    // A queue that retains the latest of each key takes no others.
+    // A queue that retains the latest message per key rejects messages without a key.
     let keys = if rng.percent(50) { &KEYS[1..] } else { &KEYS };
     for _ in 0..rng.between(1, 6) {
         let mut message = Message::new(Bytes::from_static(b"m")).key(*rng.pick(keys));
@@ -335,7 +334,7 @@ async fn publish(cx: &Cx, rng: &mut Rng, queue: &str, open: &mut Option<Producer
     }
 }
 
-/// Takes a few messages and does anything with them.
+/// Receives a few messages and settles them at random.
 async fn work(cx: &Cx, rng: &mut Rng, queue: &str) {
     let attaching = cx
         .client
@@ -367,7 +366,7 @@ async fn work(cx: &Cx, rng: &mut Rng, queue: &str) {
         let some = rng.below(hand.len() as u64 + 1) as usize;
         let rest = hand.split_off(some);
         let partition = hand.first().and_then(Delivery::partition);
-        // Now and then it has leases of several partitions, and is refused.
+        // Sometimes keep leases from several partitions, which gets the transaction rejected.
         if partition.is_some() && rng.percent(90) {
             hand.retain(|delivery| delivery.partition() == partition);
         }
@@ -395,7 +394,7 @@ async fn settle(cx: &Cx, rng: &mut Rng, queue: &str, delivery: Delivery) {
     let after = rng
         .percent(30)
         .then(|| Duration::from_millis(rng.magnitude(1, 1000)));
-    // What the answer is, the replay knows better.
+    // Results are dropped here, because the replay checks them.
     match rng.below(10) {
         0..=2 => drop(cx.bounded(delivery.ack()).await),
         3..=5 => {
@@ -417,6 +416,6 @@ async fn settle(cx: &Cx, rng: &mut Rng, queue: &str, delivery: Delivery) {
 
 async fn leave(cx: &Cx, rng: &mut Rng, consumer: Consumer) {
     if rng.percent(70) {
-        let _ = cx.bounded(consumer.detach()).await; // it ends by itself otherwise
+        let _ = cx.bounded(consumer.detach()).await; // otherwise the session times out
     }
 }

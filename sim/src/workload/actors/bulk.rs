@@ -19,12 +19,12 @@ use crate::workload::plan::CrowdPlan;
 
 /// Used only by this actor. The end of a run deletes it, like those of [`super::all_features`].
 const QUEUE: &str = "model-crowd";
-/// Gets copies of what the queue gives up, as many at once.
+/// Receives the messages that the queue forwards, also in bulk.
 const DEAD: &str = "model-crowd-dead";
 const WAIT: Duration = Duration::from_millis(300);
-/// A header may have 64 KiB with its name, and a value of the state as much.
+/// Just under 64 KiB, the limit for a header with its name and for a KV value.
 const LONG: usize = 60 << 10;
-/// Keys that long values go to: the state is not to grow with the run.
+/// The number of keys for large values. They are reused so that the state does not grow during a run.
 const PLACES: u64 = 8;
 
 pub(super) async fn run(cx: Cx, plan: CrowdPlan, mut rng: Rng) {
@@ -38,7 +38,7 @@ pub(super) async fn run(cx: Cx, plan: CrowdPlan, mut rng: Rng) {
     }
 }
 
-/// Fills the queue with messages that have something in common, and lets it happen to all of them.
+/// Fills the queue, and then makes all messages fall due, expire, or be purged, skipped, deleted or unparked together.
 async fn crowd(cx: &Cx, plan: &CrowdPlan, rng: &mut Rng) {
     let order = *rng.pick(&[DeliveryOrder::None, DeliveryOrder::Key]);
     let dead = rng.percent(50).then(|| DEAD.to_owned());
@@ -90,7 +90,7 @@ async fn crowd(cx: &Cx, plan: &CrowdPlan, rng: &mut Rng) {
 
 async fn create(cx: &Cx, settings: SubscriptionSettings) {
     let queues = cx.client.queues();
-    // What is there from before will do.
+    // An existing queue is fine.
     let _ = Box::pin(cx.manage(
         DEAD,
         "create_queue",
@@ -100,7 +100,7 @@ async fn create(cx: &Cx, settings: SubscriptionSettings) {
     let _ = cx.create_spread(QUEUE, u32::MAX, settings.into()).await;
 }
 
-/// Batches large and small: a message that is a batch of its own costs more than one among many.
+/// Publishes with a random batch size, since a message costs more alone in a batch than among many.
 async fn publish(
     cx: &Cx,
     plan: &CrowdPlan,
@@ -125,15 +125,15 @@ async fn publish(
         if keyed {
             message = message.key(rng.below(keys).to_string());
         }
-        // Receipts are not waited for one by one.
+        // Do not wait for each receipt.
         if cx.stopping() || cx.bounded(producer.send(message)).await.is_err() {
             return;
         }
     }
-    let _ = cx.bounded(producer.close()).await; // the replay knows what came of it
+    let _ = cx.bounded(producer.close()).await; // the replay checks the result
 }
 
-/// Takes as many as come at once and parks most of them.
+/// Receives messages until none arrives in time, and parks most of them.
 async fn take(cx: &Cx, plan: &CrowdPlan, rng: &mut Rng) {
     let attaching = cx
         .client
@@ -151,11 +151,10 @@ async fn take(cx: &Cx, plan: &CrowdPlan, rng: &mut Rng) {
             _ => delivery.settle_later(Outcome::park("one of many")),
         }
     }
-    let _ = cx.bounded(consumer.detach()).await; // it ends by itself otherwise
+    let _ = cx.bounded(consumer.detach()).await; // otherwise the session times out
 }
 
-/// Long requests at once: messages with headers as long as they may be, and transactions with values as long
-/// as they may be.
+/// Sends large requests concurrently: messages with headers, and transactions with values, close to the size limit.
 async fn long(cx: &Cx, plan: &CrowdPlan, rng: &mut Rng) {
     create(cx, SubscriptionSettings::default()).await;
     let value = Bytes::from(vec![b'v'; LONG]);
@@ -191,7 +190,7 @@ async fn long(cx: &Cx, plan: &CrowdPlan, rng: &mut Rng) {
                 return;
             }
         }
-        let _ = cx.bounded(producer.close()).await; // the replay knows what came of it
+        let _ = cx.bounded(producer.close()).await; // the replay checks the result
     };
     futures::join!(join_all(transactions), sends);
     drop(simple::purge(cx, QUEUE).await);

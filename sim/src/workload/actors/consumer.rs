@@ -10,11 +10,11 @@ use crate::workload::context::{Cx, LOOK};
 use crate::workload::operations::{Consumer, attach, create_queue, credit, simple};
 use crate::workload::plan::{ConsumerPlan, QueuePlan};
 
-/// How it leaves a session.
+/// How the consumer ends a session.
 enum Left {
-    /// With a word, or without.
+    /// Detaches or abandons the session, as the plan decides.
     ByPlan,
-    /// Without a word: what it holds is unclear, or the session is over.
+    /// Abandons it, because the state of its leases is unknown or the session has ended.
     AtOnce,
 }
 
@@ -24,14 +24,14 @@ pub(super) async fn run(cx: Cx, plan: ConsumerPlan, mut rng: Rng) {
         if let Some(mut consumer) = begin(&cx, &queue, &plan, &mut rng).await {
             let left = session(&cx, &queue, &plan, &mut rng, &mut consumer).await;
             if matches!(left, Left::ByPlan) && !rng.percent(plan.abandon_percent) {
-                let _ = simple::detach(&cx, &queue.name, consumer).await; // the history has it
+                let _ = simple::detach(&cx, &queue.name, consumer).await; // the history records the result
             }
         }
         cx.think(&mut rng, plan.away_ms).await;
     }
 }
 
-/// Attaches. A queue that is not there is created for the next time.
+/// Attaches a consumer. If the queue is missing, creates it for the next attempt.
 async fn begin(cx: &Cx, queue: &QueuePlan, plan: &ConsumerPlan, rng: &mut Rng) -> Option<Consumer> {
     let timeout_ms = if rng.percent(2) {
         1
@@ -41,7 +41,7 @@ async fn begin(cx: &Cx, queue: &QueuePlan, plan: &ConsumerPlan, rng: &mut Rng) -
     match attach::call(cx, &queue.name, plan.credit as u32, timeout_ms).await {
         Ok(consumer) => Some(consumer),
         Err(Answer::Refused(reason)) if reason == "UNKNOWN_QUEUE" => {
-            let _ = create_queue::call(cx, queue).await; // the next attach tells
+            let _ = create_queue::call(cx, queue).await; // a failure shows at the next attach
             None
         }
         Err(_) => None,
@@ -93,7 +93,7 @@ async fn session(
     Left::ByPlan
 }
 
-/// Asks for another credit. One that stops deliveries is taken back after a while.
+/// Changes the credit. A credit of zero stops deliveries, so it is undone after a while.
 async fn change_credit(
     cx: &Cx,
     queue: &str,

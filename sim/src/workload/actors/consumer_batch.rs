@@ -14,12 +14,12 @@ use crate::workload::operations::{Consumer, Delivery, ack, extend, release, retr
 use crate::workload::plan::{Mix, QueuePlan};
 use crate::workload::settle::{is_certain, settled};
 
-/// A lease longer than this is not waited out.
+/// The longest lease that a consumer waits out in order to acknowledge late.
 const LATE_MAX: Duration = Duration::from_secs(8);
-/// How many deliveries that are never settled are held at most; others are dropped.
+/// How many unsettled deliveries to keep. Further ones are dropped.
 const KEPT_MAX: usize = 32;
 
-/// What becomes of one delivery.
+/// What the consumer does with a delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fate {
     Ack,
@@ -42,7 +42,7 @@ pub(super) struct Handful<'a> {
 }
 
 impl Handful<'_> {
-    /// Deals with all of them. False if the session must be left, for its order is not to be kept otherwise.
+    /// Processes a batch. Returns `false` if the session must be abandoned to preserve the queue's order.
     pub(super) async fn work(&mut self, mut hand: Vec<Delivery>) -> bool {
         if self.queue.total {
             return match self.rng.below(2) {
@@ -91,7 +91,7 @@ impl Handful<'_> {
         Fate::Ack
     }
 
-    /// One after the other, as long as it can be told what became of each.
+    /// Settles one delivery at a time, and stops at the first unknown outcome.
     async fn in_order(&mut self, hand: Vec<Delivery>) -> bool {
         for delivery in hand {
             match self.one(delivery).await {
@@ -102,7 +102,7 @@ impl Handful<'_> {
         true
     }
 
-    /// Acknowledges up to the first that is to fare otherwise, then that one.
+    /// Batches the leading acks, then settles the remaining deliveries one at a time.
     async fn later_in_order(&mut self, hand: Vec<Delivery>) -> bool {
         let mut laters = Vec::new();
         let mut rest = hand.into_iter();
@@ -128,7 +128,7 @@ impl Handful<'_> {
         self.in_order(rest.collect()).await
     }
 
-    /// All at once, so that they travel in ranges.
+    /// Settles in a batch, so that the client sends ranges.
     async fn later(&mut self, hand: Vec<Delivery>) {
         let mut laters = Vec::new();
         let mut others = Vec::new();
@@ -153,7 +153,7 @@ impl Handful<'_> {
         }
     }
 
-    /// Acknowledges all of them, each waited for by a worker of its own.
+    /// Acknowledges all deliveries concurrently, as separate workers would.
     async fn together(&mut self, hand: Vec<Delivery>) {
         let workers = hand
             .into_iter()
@@ -166,7 +166,7 @@ impl Handful<'_> {
         self.carry_out(delivery, fate).await
     }
 
-    /// The answer that ended the lease, if one did.
+    /// Performs the action. Returns the response to the call that ended the lease, if any.
     async fn carry_out(&mut self, delivery: Delivery, fate: Fate) -> Option<Answer> {
         let cx = self.cx;
         let queue = &self.queue.name;

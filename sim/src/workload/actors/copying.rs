@@ -19,7 +19,7 @@ pub(super) async fn run(cx: Cx, plan: CopyingPlan, mut rng: Rng) {
         match rng.below(10) {
             0 => create(&cx).await,
             1..=4 => publish(&cx, &mut rng).await,
-            // What is copied stays copied.
+            // Purging the target must not cause messages to be copied again.
             5 => drop(simple::purge(&cx, TO).await),
             _ => Box::pin(copy(&cx, &mut rng)).await,
         }
@@ -30,7 +30,7 @@ pub(super) async fn run(cx: Cx, plan: CopyingPlan, mut rng: Rng) {
 async fn create(cx: &Cx) {
     for queue in [FROM, TO] {
         let queues = cx.client.queues();
-        // What is there from before will do.
+        // An existing queue is fine.
         drop(
             cx.manage(
                 queue,
@@ -42,7 +42,7 @@ async fn create(cx: &Cx) {
     }
 }
 
-/// Bodies that no other message has.
+/// Publishes messages with unique bodies.
 async fn publish(cx: &Cx, rng: &mut Rng) {
     let queue = cx.client.raw_queue(FROM);
     let mut transaction = cx.client.transaction();
@@ -55,7 +55,7 @@ async fn publish(cx: &Cx, rng: &mut Rng) {
     drop(transact::call(cx, transaction).await);
 }
 
-/// With a rate it takes a while, in which others copy, too, and it may be stopped or forgotten half way.
+/// Runs a copy, usually rate-limited so that it overlaps with others. It may be stopped or dropped halfway.
 async fn copy(cx: &Cx, rng: &mut Rng) {
     let mut copying = cx.client.copy(FROM, TO);
     if rng.percent(70) {

@@ -43,7 +43,7 @@ async fn empty_site(cx: Cx) {
     loop {
         if let Ok(queues) = simple::list_queues(&cx).await {
             let names = queues.into_iter().map(|queue| queue.name).filter(is_here);
-            // Delayed, parked and paused messages have nobody to wait for.
+            // Delete these queues instead of draining them, since their messages may be delayed, parked or paused.
             let (others, names): (Vec<String>, Vec<String>) =
                 names.partition(|name| is_everything(name));
             join_all(others.iter().map(|name| simple::delete_queue(&cx, name))).await;
@@ -56,8 +56,7 @@ async fn empty_site(cx: Cx) {
     }
 }
 
-/// Acknowledges until nothing is left, or the session must be begun again. What others still hold comes when
-/// their leases end.
+/// Acknowledges messages until the queue is empty or the session must be restarted. Messages that other consumers still hold arrive when their leases expire.
 async fn empty(cx: &Cx, queue: &str) {
     let Ok(mut consumer) = attach::call(cx, queue, CREDIT, SESSION_TIMEOUT_MS).await else {
         return;
@@ -77,7 +76,7 @@ async fn empty(cx: &Cx, queue: &str) {
             }
             Err(Without::Nothing) => match simple::stat(cx, queue).await {
                 Ok(stat) if stat.length + stat.unseen == 0 => break,
-                // Too many consumers in a row died with them in hand, and nobody else takes them.
+                // Too many consumers in a row crashed while holding these, and nothing else redrives them.
                 Ok(stat) if stat.parked > 0 => redrive(cx, queue).await,
                 Ok(_) => {}
                 Err(_) => return,
@@ -85,10 +84,10 @@ async fn empty(cx: &Cx, queue: &str) {
             Err(Without::Over) => return,
         }
     }
-    let _ = simple::detach(cx, queue, consumer).await; // the history has it
+    let _ = simple::detach(cx, queue, consumer).await; // the history records the result
 }
 
-/// Redrives only messages that it has seen parked: the checks know them from the peek in the history.
+/// Redrives only messages that a peek has shown, because the checks learn of parked messages from the history.
 async fn redrive(cx: &Cx, queue: &str) {
     let parked = Peek {
         state: Some(MessageState::Parked),
@@ -104,7 +103,7 @@ async fn redrive(cx: &Cx, queue: &str) {
             to_position: position,
             ..Selector::default()
         };
-        let _ = unpark::call(cx, queue, "default", &which, true, 0).await; // the next stat tells
+        let _ = unpark::call(cx, queue, "default", &which, true, 0).await; // the next stat shows the result
     }
 }
 

@@ -33,7 +33,7 @@ use super::plan::Role;
 use crate::history::What;
 use crate::seed::Rng;
 
-/// One life of an actor.
+/// Runs an actor for the lifetime of its process.
 pub(crate) fn live(
     cx: Cx,
     role: Role,
@@ -56,15 +56,15 @@ pub(crate) fn live(
     }
 }
 
-/// Why a consumer had no delivery for somebody who waited.
+/// Why waiting for a delivery returned none.
 enum Without {
-    /// None came in time, or the session has trouble that may pass.
+    /// The wait timed out, or the session had a transient error.
     Nothing,
     /// The session is over.
     Over,
 }
 
-/// Waits for a delivery, and writes it down before anything is done with it.
+/// Waits for a delivery, and records it in the history before returning it.
 async fn next(
     cx: &Cx,
     queue: &str,
@@ -81,7 +81,7 @@ async fn next(
     }
 }
 
-/// Takes what has arrived already, until there are `most` in hand.
+/// Takes deliveries that have already arrived, until `hand` holds `most`.
 fn fill(cx: &Cx, queue: &str, consumer: &mut Consumer, hand: &mut Vec<Delivery>, most: usize) {
     while hand.len() < most
         && let Some(Ok(delivery)) = consumer.try_next()

@@ -16,16 +16,16 @@ use crate::workload::operations::{create_queue, open_producer, publish, simple};
 use crate::workload::outbox::{Letter, Outbox, Told};
 use crate::workload::plan::{ProducerPlan, QueuePlan, TTL_LONG_MS};
 
-/// How often it tries to resolve what is open once the work is over.
+/// How many times to reopen the session to resolve unconfirmed messages once the workload stops.
 const LAST_TRIES: u32 = 10;
 
-/// Why it left a session.
+/// Why the producer left a session.
 enum Left {
     /// The producer failed.
     Failed,
-    /// The plan has it begin again.
+    /// The plan calls for reopening the session.
     Anew,
-    /// The work is over.
+    /// The workload is stopping.
     Over,
 }
 
@@ -35,9 +35,9 @@ struct Producer {
     queue: QueuePlan,
     outbox: Rc<RefCell<Outbox>>,
     rng: Rng,
-    /// In this life.
+    /// Whether this process has created the queue.
     created: bool,
-    /// Whether `last_seq` tells what became of its own messages.
+    /// Whether `last_seq` reveals which of its own messages were stored.
     resolves: bool,
 }
 
@@ -72,12 +72,12 @@ pub(super) async fn run(cx: Cx, plan: ProducerPlan, outbox: Rc<RefCell<Outbox>>,
 }
 
 impl Producer {
-    /// Whether it has messages whose fate it can still learn.
+    /// Whether it has unconfirmed messages whose outcome it can still learn.
     fn has_open(&self) -> bool {
         self.resolves && self.outbox.borrow().has_open()
     }
 
-    /// Opens the session. Also returns what is to be sent again.
+    /// Opens the session, and also returns the messages to resend.
     async fn open(&mut self) -> Option<(Open, Vec<Letter>)> {
         if !self.created {
             create_queue::call(&self.cx, &self.queue).await.ok()?;
@@ -115,7 +115,7 @@ impl Producer {
         self.cx.saw(What::Note(note));
     }
 
-    /// Publishes until something ends it.
+    /// Publishes until an error, a planned reopen or the end of the workload.
     async fn work(&mut self, open: &Open, again: Vec<Letter>) -> Left {
         for letter in again {
             if publish::call(&self.cx, open, letter, &self.outbox)
@@ -154,7 +154,7 @@ impl Producer {
     async fn leave(&mut self, open: Open, left: Left) {
         match left {
             Left::Failed => drop(open),
-            Left::Anew if self.rng.percent(50) => drop(open), // with whatever is under way
+            Left::Anew if self.rng.percent(50) => drop(open), // abandons the sends in flight
             Left::Anew => self.close(open).await,
             Left::Over => {
                 let flushed = self.cx.bounded(open.producer.flush()).await.is_ok();
@@ -165,7 +165,7 @@ impl Producer {
         }
         let most = if self.plan.shared_session { 4000 } else { 500 };
         let pause = Duration::from_millis(self.rng.between(10, most));
-        // The receipts that were under way get their answers from the drop; let them be written down.
+        // Dropping the producer fails the pending receipts. Wait so that those results get recorded.
         if self.cx.stopping() {
             tokio::time::sleep(pause).await
         } else {

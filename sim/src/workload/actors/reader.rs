@@ -23,7 +23,7 @@ pub(super) async fn run(cx: Cx, plan: ReaderPlan, mut rng: Rng) {
             true => "not-there".to_owned(),
             false => rng.pick(&names).clone(),
         };
-        // What a call answers stands in the history; only what the next one builds on is kept.
+        // The history records all results. Keep only those that later calls build on.
         match rng.below(20) {
             0..=7 => {
                 if let Ok(stat) = simple::stat(&cx, &queue).await {

@@ -18,12 +18,12 @@ use crate::workload::operations::{
 use crate::workload::outbox::Outbox;
 use crate::workload::plan::{AgainPlan, ProducerPlan, QueuePlan, TTL_LONG_MS};
 
-/// Deleted and made again.
+/// The queues that are deleted and recreated.
 const MADE_AGAIN: [&str; 2] = ["again-1", "keyed-1"];
-/// Lasts for the whole run, and so does what transactions bring into it.
+/// A queue that is never deleted, so the messages that transactions publish to it survive.
 const LASTING: &str = "again-out";
 const ALL: [&str; 4] = [MADE_AGAIN[0], MADE_AGAIN[1], LASTING, LASTING];
-/// Nobody writes it: a requirement of another version than 0 is never met.
+/// A key that is never written, so requiring a nonzero version always fails.
 const NEVER_WRITTEN: &str = "again/never";
 
 const WAIT: Duration = Duration::from_millis(300);
@@ -32,7 +32,7 @@ const BACKOFF_MS: (u64, u64) = (50, 200);
 const CREDIT: u32 = 8;
 const SESSION_TIMEOUT_MS: u64 = 3000;
 
-/// What an actor has open, by the names of the queues.
+/// An actor's open sessions and held deliveries, with their queue names.
 #[derive(Default)]
 struct Own {
     producers: Vec<Open>,
@@ -67,19 +67,19 @@ async fn create(cx: &Cx, name: &str) {
         lease_ms,
         backoff_ms,
     };
-    let _ = create_queue::call(cx, &queue).await; // the history has it
+    let _ = create_queue::call(cx, &queue).await; // the history records the result
 }
 
-/// Deletes a queue and makes it again, at once or when somebody misses it.
+/// Deletes a queue. It is recreated at once, or later by a client that finds it missing.
 async fn make_again(cx: &Cx, rng: &mut Rng) {
     let queue = *rng.pick(&MADE_AGAIN);
-    let _ = simple::delete_queue(cx, queue).await; // the history has it
+    let _ = simple::delete_queue(cx, queue).await; // the history records the result
     if rng.percent(60) {
         create(cx, queue).await;
     }
 }
 
-/// Publishes a few messages. A session lasts over the lives of its queue.
+/// Publishes a few messages. The producer session outlives deletions of its queue.
 async fn send(cx: &Cx, rng: &mut Rng, queue: &'static str, own: &mut Own) {
     if !own.producers.iter().any(|open| open.queue == queue) {
         let Some(open) = open(cx, queue).await else {
@@ -87,7 +87,7 @@ async fn send(cx: &Cx, rng: &mut Rng, queue: &'static str, own: &mut Own) {
         };
         own.producers.push(open);
     }
-    let outbox: Rc<RefCell<Outbox>> = Rc::default(); // nobody comes back for these
+    let outbox: Rc<RefCell<Outbox>> = Rc::default(); // these messages are never resent
     let mut failed = None;
     if let Some(open) = own.producers.iter().find(|open| open.queue == queue) {
         for _ in 0..rng.between(1, 5) {
@@ -103,7 +103,7 @@ async fn send(cx: &Cx, rng: &mut Rng, queue: &'static str, own: &mut Own) {
 
 async fn open(cx: &Cx, queue: &str) -> Option<Open> {
     let plan = ProducerPlan {
-        queue: 0, // not one of the plan's
+        queue: 0, // unused: the queue is not in the plan
         session: None,
         shared_session: false,
         ttl_ms: TTL_LONG_MS,
@@ -166,11 +166,11 @@ async fn settle_one(cx: &Cx, rng: &mut Rng, queue: &str, delivery: Delivery) {
             extend::call(cx, queue, &delivery, None).await;
             drop(ack::call(cx, queue, delivery).await);
         }
-        _ => {} // its lease ends
+        _ => {} // let the lease expire
     }
 }
 
-/// Settles what it has had in hand for a while.
+/// Settles one of the deliveries that it has been holding.
 async fn settle(cx: &Cx, rng: &mut Rng, own: &mut Own) {
     if !own.hand.is_empty() {
         let at = rng.below(own.hand.len() as u64) as usize;
@@ -179,8 +179,7 @@ async fn settle(cx: &Cx, rng: &mut Rng, own: &mut Own) {
     }
 }
 
-/// A step of a workflow: some of what is in hand done, and messages for other queues; now and then under a
-/// requirement that is never met, or for a queue that is not there.
+/// Runs a workflow step: acknowledges some held deliveries and publishes messages in one transaction. It sometimes has a precondition that must fail, or targets a missing queue.
 async fn step(cx: &Cx, rng: &mut Rng, own: &mut Own) {
     let some = rng.below(own.hand.len() as u64 + 1).min(3) as usize;
     let hand: Vec<(&'static str, Delivery)> = own.hand.drain(..some).collect();
@@ -197,17 +196,17 @@ async fn step(cx: &Cx, rng: &mut Rng, own: &mut Own) {
         .map(|(queue, delivery)| (*queue, delivery))
         .collect();
     let done = transact::whole(cx, rng, transaction, &held, &queues).await;
-    // What became of them is known, or their leases end.
+    // After a rejection the leases are untouched and may be kept. Otherwise they are settled or expire.
     if matches!(done, Err(Answer::Refused(_))) && rng.percent(50) {
         own.hand.extend(hand);
     }
 }
 
-/// Leaves the session, in good order or not.
+/// Detaches or abandons the consumer session.
 async fn leave(cx: &Cx, rng: &mut Rng, own: &mut Own) {
     if let Some((queue, consumer)) = own.consumer.take()
         && rng.percent(60)
     {
-        let _ = simple::detach(cx, queue, consumer).await; // the history has it
+        let _ = simple::detach(cx, queue, consumer).await; // the history records the result
     }
 }

@@ -16,12 +16,12 @@ pub(super) async fn run(cx: Cx, plan: SchedulingPlan, mut rng: Rng) {
     let mut names: Vec<String> = Vec::new();
     while !cx.stopping() {
         match rng.below(10) {
-            // What is due before the queue is there waits for it.
+            // Firings that fall due before the queue exists wait for it.
             0 => drop(
                 cx.create_spread(QUEUE, u32::MAX, QueueSettings::default().into())
                     .await,
             ),
-            // A name is never used again: its first time could be the last one of its former schedule.
+            // Never reuse a name: the new schedule's first due time could equal the old one's last.
             1..=3 if names.len() < SCHEDULES_MAX => {
                 names.push(format!("s{}", cx.shared.next_body()));
                 drop(simple::put_schedule(&cx, &names[names.len() - 1], QUEUE, "new").await);

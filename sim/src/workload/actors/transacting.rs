@@ -10,10 +10,10 @@ use crate::seed::Rng;
 use crate::workload::context::Cx;
 use crate::workload::operations::{Delivery, simple, transact};
 
-/// Keys that everybody writes.
+/// Keys that all actors write.
 const SHARED: [&str; 3] = ["shared/0", "shared/1", "shared/2"];
 
-/// A transaction, which acknowledges these if it is carried out.
+/// Commits a random transaction that acknowledges `hand`.
 pub(super) async fn run(cx: &Cx, rng: &mut Rng, queue: &str, hand: &[Delivery]) {
     let mut transaction = cx.client.transaction();
     for delivery in hand {
@@ -32,7 +32,7 @@ pub(super) async fn run(cx: &Cx, rng: &mut Rng, queue: &str, hand: &[Delivery]) 
                 "for a while",
                 Some(Duration::from_millis(rng.magnitude(10, 3000))),
             ),
-            // Reads, thinks, writes: lost if somebody wrote in between.
+            // A read-modify-write, which fails if another client wrote in between.
             _ => transaction
                 .require_version(key, version)
                 .put(key, format!("after {version}")),
@@ -66,7 +66,7 @@ pub(super) async fn run(cx: &Cx, rng: &mut Rng, queue: &str, hand: &[Delivery]) 
             transaction = transaction.publish_via("", message.subject(queue), "");
             continue;
         }
-        // Now and then to a queue that may not be there.
+        // Sometimes publish to a queue that may not exist.
         let to = if rng.percent(85) {
             queue.to_owned()
         } else {
@@ -77,7 +77,7 @@ pub(super) async fn run(cx: &Cx, rng: &mut Rng, queue: &str, hand: &[Delivery]) 
     drop(transact::call(cx, transaction).await);
 }
 
-/// Looks at the state.
+/// Lists, awaits or reads the shared keys.
 pub(super) async fn look(cx: &Cx, rng: &mut Rng) {
     let key = *rng.pick(&SHARED);
     match rng.below(4) {

@@ -17,7 +17,7 @@ use crate::world::{GUEST, ROOT};
 const QUEUE: &str = "model-guest";
 const TAPPED: &str = "model-tapped";
 const COPIES: &str = "model-tap-copies";
-/// A namespace that nobody else uses, and its queue.
+/// A namespace that only this actor uses. `QUEUE_THERE` is its queue.
 const SHOP: &str = "shop";
 const QUEUE_THERE: &str = "shop-guest";
 
@@ -39,7 +39,7 @@ pub(super) async fn run(cx: Cx, plan: UsersPlan, mut rng: Rng) {
     };
     while !cx.stopping() {
         match rng.below(32) {
-            // The first one closes the cluster to everybody without a token.
+            // Once the first user exists, the cluster requires a token.
             0 | 1 => drop(simple::create_user(&cx, ROOT, vec![Grant::admin()]).await),
             2 | 3 => drop(simple::create_user(&cx, GUEST, vec![some_grant(&cx, &mut rng)]).await),
             4..=9 => {
@@ -112,7 +112,7 @@ fn some_quotas(rng: &mut Rng) -> Quotas {
     }
 }
 
-/// Deletes the namespace, mostly when there is nothing in it any more.
+/// Deletes the namespace's queue, and then the namespace.
 async fn empty(cx: &Cx) -> Result<(), Answer> {
     let there = cx.client.in_namespace(SHOP);
     let gone = cx
@@ -125,7 +125,7 @@ async fn empty(cx: &Cx) -> Result<(), Answer> {
     simple::delete_namespace(cx, SHOP).await.and(gone)
 }
 
-/// The guest forwards from a queue, and then loses a permission for that. The model says what is forwarded.
+/// Lets the guest forward from a queue, and then revokes a permission that this needs. The model checks what is forwarded.
 async fn tap(cx: &Cx, guest: &Cx, rng: &mut Rng) -> Result<(), Answer> {
     let needed = [Permission::Publish, Permission::Peek, Permission::Manage];
     drop(simple::create_user(cx, ROOT, vec![Grant::admin()]).await);
@@ -181,7 +181,7 @@ fn tap_grant(cx: &Cx, permissions: &[Permission]) -> Grant {
     }
 }
 
-/// What a user does who may not always.
+/// Runs a random operation as the guest, who may lack the permission.
 async fn work(guest: &Cx, queue: &str, rng: &mut Rng) -> Result<(), Answer> {
     let queues = guest.client.queues();
     match rng.below(7) {

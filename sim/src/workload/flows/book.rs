@@ -89,7 +89,7 @@ struct Item {
     /// The partitions where it starts and ends. `None`: it may use any.
     route: Option<[u32; 2]>,
     outcome: Outcome,
-    /// Of its signal, once that is sent.
+    /// The outcome of its signal, once that is sent.
     signal: Option<Outcome>,
     /// Its messages that a worker has been given, by child.
     inputs: BTreeMap<u32, Place>,
@@ -101,7 +101,7 @@ struct Item {
 }
 
 impl Item {
-    /// The check that judges its last message, if it has its own.
+    /// The name of the check specific to this kind of item, or `otherwise`.
     fn check(&self, otherwise: &'static str) -> &'static str {
         match self.kind {
             Kind::FanIn { .. } => "fan-in",
@@ -126,11 +126,11 @@ impl Item {
 pub(crate) struct Pages {
     items: Vec<Item>,
     violations: Vec<Violation>,
-    /// 1 if the ledger has none.
+    /// The ledger's partition count, or 1 if it is unpartitioned.
     pub(crate) ledger_partitions: u32,
     /// The partitions of the ledger that nobody consumes, by the number of the fault.
     pub(crate) stalled: BTreeMap<usize, u32>,
-    /// The ledger's earlier messages may have been deleted with it.
+    /// When the ledger was last created. Earlier messages may have been deleted with it.
     pub(crate) ledger_since: Duration,
     /// The queues' number of partitions, if the cluster may be too old for fan-ins and events that span them.
     pub(crate) local_joins: Option<u32>,
@@ -139,7 +139,7 @@ pub(crate) struct Pages {
     judged_for_progress: u64,
 }
 
-/// The book. Handlers run in tasks of their own, so it has a lock.
+/// A shared handle to the workflow records. It has a lock because handlers run in their own tasks.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Book(Arc<Mutex<Pages>>);
 
@@ -198,7 +198,7 @@ impl Pages {
         self.items[item].signal = Some(Outcome::of(result));
     }
 
-    /// A worker or consumer is given a message.
+    /// Records and checks a delivery to a worker or consumer.
     pub(super) fn delivered(&mut self, delivery: &Delivery<Note>) {
         let Note {
             item: number,
@@ -343,7 +343,7 @@ impl Pages {
         }
     }
 
-    /// What was found while the items ran.
+    /// The violations found while the items ran.
     pub(crate) fn violations(&self) -> &[Violation] {
         &self.violations
     }
@@ -365,7 +365,7 @@ impl Pages {
             .count()
     }
 
-    /// The items from before a time that must still finish, one for each check.
+    /// Reports items that began before `before` and must still finish, at most one per check.
     pub(crate) fn unfinished(&self, before: Duration) -> Vec<Violation> {
         let mut first = BTreeMap::new();
         for (number, item) in self
@@ -396,7 +396,7 @@ impl Pages {
             .collect()
     }
 
-    /// Of those, the first that has not finished and the first that has no confirmation.
+    /// Reports the first healthy item that has not finished, and the first that is unconfirmed.
     pub(crate) fn held_up(
         &mut self,
         period: &Range<Duration>,
@@ -436,7 +436,7 @@ impl Pages {
         unfinished.for_each(|item| item.route = None);
     }
 
-    /// These partitions go back in time until [`Pages::repaired`]. What uses them may be lost or repeated.
+    /// Marks these partitions as losing data until [`Pages::repaired`]. Items that use them may be lost or repeated.
     pub(crate) fn lose(&mut self, partitions: BTreeSet<u32>) {
         self.items
             .iter_mut()
@@ -448,7 +448,7 @@ impl Pages {
         self.losing.clear();
     }
 
-    /// What each check had to look at.
+    /// The number of items that each check examined.
     pub(crate) fn by_check(&self) -> Counts {
         let mut counts = Counts::from([("flow-progress".to_owned(), self.judged_for_progress)]);
         counts.extend(["flow-once", "fan-in", "signal"].map(|check| (check.to_owned(), 0)));

@@ -81,7 +81,7 @@ fn subscription(order: DeliveryOrder) -> SubscriptionSettings {
     }
 }
 
-/// Creates all queues but the ledger. The first one's count gets the right to local keys.
+/// Creates all queues except the ledger. The first queue's partition count is the one that may use local keys.
 pub(crate) async fn create_queues(client: &Client, layout: &Layout) -> Result<(), Error> {
     let queues = client.queues();
     for name in [ORDERS, PARTS, EXTRAS, RESULTS, JOURNAL] {

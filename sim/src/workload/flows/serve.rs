@@ -12,11 +12,11 @@ use crate::workload::context::{Cx, LOOK};
 
 /// The clients' default.
 const WORKER_TIMEOUT: Duration = Duration::from_secs(30);
-/// Few, so that handlers which wait without need leave none for the others.
+/// Few, so that handlers that block needlessly starve the others.
 const HANDLERS: usize = 3;
 const FREED_ONE_IN: usize = 4;
 const SHORT_WAIT: Duration = Duration::from_millis(500);
-/// Longer than any clock jumps, and shorter than an event is kept.
+/// Longer than any clock jump, and shorter than an event's retention.
 const LONG_WAIT: Duration = Duration::from_secs(5 * 24 * 60 * 60);
 
 /// Never returns.
@@ -24,7 +24,7 @@ pub(in crate::workload) async fn serve(cx: &Cx) {
     let book = &cx.shared.book;
     let partitions = cx.shared.plan.layout.partitions;
     let workers = [ORDERS, PARTS, EXTRAS].map(|queue| work(&cx.client, book, queue));
-    // A credit of 1 has to go round the partitions.
+    // The journal's credit of 1 has to rotate among the partitions.
     let results = Sink {
         client: cx.client.clone(),
         book,

@@ -22,12 +22,12 @@ pub(super) fn key(number: u64) -> String {
     format!("k{number}")
 }
 
-/// What every item needs.
+/// The context that every item needs.
 #[derive(Clone)]
 struct Submitter {
     client: Client,
     book: Book,
-    /// 1 if the queues have none.
+    /// The queues' partition count, or 1 if they are unpartitioned.
     partitions: u32,
 }
 

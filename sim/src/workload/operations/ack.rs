@@ -6,14 +6,14 @@ use crate::history::{Answer, How};
 use crate::workload::context::Cx;
 use crate::workload::settle::{Later, settle};
 
-/// Acknowledges it and waits for the answer.
+/// Acknowledges a delivery and waits for the response.
 pub(crate) async fn call(cx: &Cx, queue: &str, delivery: Delivery) -> Answer {
     let position = delivery.position;
     let token = delivery.token;
     settle(cx, queue, position, token, How::Ack, delivery.ack()).await
 }
 
-/// Acknowledges it together with others.
+/// Queues the acknowledgement to be sent in a batch.
 pub(crate) fn later(cx: &Cx, queue: &str, delivery: Delivery) -> Later {
     let later = Later::new(cx, queue, &delivery, How::Ack);
     delivery.ack_later();

@@ -7,7 +7,7 @@ use super::Consumer;
 use crate::history::{Answer, Call};
 use crate::workload::context::Cx;
 
-/// Some consumers have so few bytes that these hold them up, and not the number of messages.
+/// Gives some consumers a byte credit so small that it limits them before the message credit does.
 fn few_bytes(credit: u32) -> u64 {
     if credit.is_multiple_of(3) {
         u64::from(credit) * 20

@@ -6,7 +6,7 @@ use crate::history::{Answer, Backup, Call};
 use crate::interpose;
 use crate::workload::context::Cx;
 
-/// Takes it.
+/// Takes the backup and records the result.
 pub(crate) async fn call(cx: &Cx, bytes_per_second: Option<u64>) {
     let began = interpose::elapsed();
     let op = cx.invoke(Call::Backup);

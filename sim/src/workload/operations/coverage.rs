@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_machine::command::Op;
 
-/// What the protocol and the machine offer, and the files, or functions of `simple.rs`, that use it.
+/// Each RPC and command, with the files or the functions of `simple.rs` that exercise it.
 const USED: &[(&str, &[&str])] = &[
     ("rpc Audit", &["audit"]),
     ("rpc Backup", &["backup"]),
@@ -154,9 +154,9 @@ const USED: &[(&str, &[&str])] = &[
     ("Op::Reschedule", &["reschedule"]),
     ("Op::Unpark", &["unpark"]),
     ("Op::Transact", &["transact"]),
-    ("Op::Tick", &[]),        // time is nobody's to ask for: the leader proposes it
+    ("Op::Tick", &[]),        // clients cannot request it: the leader proposes it
     ("Op::GiveNodeIds", &[]), // the leader proposes it for a new member: see `faults/process/remove.rs`
-    ("Op::BeginEpoch", &[]),  // a member that goes on alone writes it: see `quorate_raft::recover`
+    ("Op::BeginEpoch", &[]),  // written by a forced recovery: see `quorate_raft::recover`
     ("Op::RaiseVersion", &["raise_version"]),
     (
         "Op::PutUser",
@@ -209,7 +209,7 @@ fn rpcs(proto: &str) -> Vec<String> {
     lines.map(|line| format!("rpc {}", word(line))).collect()
 }
 
-/// The variants of an enum of the machine's, which are written one a line.
+/// The variants of one of the state machine's enums, which must be written one per line.
 fn variants(source: &str, of: &str) -> Vec<String> {
     let (_, rest) = source
         .split_once(&format!("pub enum {of} {{"))

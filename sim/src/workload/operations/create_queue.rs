@@ -11,7 +11,7 @@ use crate::seed::Rng;
 use crate::workload::context::Cx;
 use crate::workload::plan::QueuePlan;
 
-/// Settings for a scratch queue: mostly the same for a name, now and then others, or such as are refused.
+/// Draws settings for a scratch queue: usually the same ones, but sometimes conflicting or invalid ones.
 pub(crate) fn sample(rng: &mut Rng, name: &str) -> QueuePlan {
     let mut queue = QueuePlan {
         name: name.to_owned(),
@@ -28,7 +28,7 @@ pub(crate) fn sample(rng: &mut Rng, name: &str) -> QueuePlan {
     queue
 }
 
-/// Creates it, if it is not there.
+/// Creates the queue unless it exists.
 pub(crate) async fn call(cx: &Cx, queue: &QueuePlan) -> Result<(), Answer> {
     let call = Call::CreateQueue {
         queue: queue.name.clone(),

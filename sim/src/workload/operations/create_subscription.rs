@@ -6,7 +6,7 @@ use quorate_client::{Start, SubscriptionSettings};
 use crate::history::Answer;
 use crate::workload::context::Cx;
 
-/// Does it.
+/// Creates the subscription at the end of the queue.
 pub(crate) async fn call(
     cx: &Cx,
     queue: &str,
@@ -14,8 +14,7 @@ pub(crate) async fn call(
     settings: &SubscriptionSettings,
 ) -> Result<(), Answer> {
     let subs = cx.client.subscriptions(queue);
-    // What others are done with may be gone, or about to go: where the earliest message is, depends on a
-    // tick.
+    // Avoid `Earliest`: messages that other subscriptions have finished are deleted by ticks, so the earliest position depends on timing.
     let start = Start::Latest;
     cx.manage(
         queue,

@@ -6,7 +6,7 @@ use crate::history::Call;
 use crate::seed::Rng;
 use crate::workload::context::Cx;
 
-/// Another credit, now and then none.
+/// Draws a new credit, which is sometimes zero.
 pub(crate) fn sample(rng: &mut Rng, most: u64) -> u32 {
     if rng.percent(15) {
         0
@@ -15,7 +15,7 @@ pub(crate) fn sample(rng: &mut Rng, most: u64) -> u32 {
     }
 }
 
-/// Asks for it.
+/// Sets the consumer's credit.
 pub(crate) fn call(cx: &Cx, queue: &str, consumer: &Consumer, credit: u32) {
     cx.invoke(Call::Credit {
         queue: queue.to_owned(),

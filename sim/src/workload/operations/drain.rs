@@ -4,7 +4,7 @@
 use crate::history::{Answer, Call};
 use crate::workload::context::Cx;
 
-/// Tells it.
+/// Drains or undrains the member.
 pub(crate) async fn call(cx: &Cx, name: &str, drained: bool) -> Result<(), Answer> {
     let cluster = cx.client.cluster();
     let work = async {

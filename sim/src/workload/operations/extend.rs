@@ -9,7 +9,7 @@ use crate::seed::Rng;
 use crate::workload::context::Cx;
 use crate::workload::settle::settle;
 
-/// A length in milliseconds, the subscription's, or now and then one that is refused.
+/// Draws an extension in milliseconds, which is sometimes invalid, or `None` for the subscription's default.
 pub(crate) fn sample(rng: &mut Rng) -> Option<u64> {
     match rng.below(20) {
         0..=8 => None,
@@ -18,7 +18,7 @@ pub(crate) fn sample(rng: &mut Rng) -> Option<u64> {
     }
 }
 
-/// Extends it and waits for the answer.
+/// Extends the lease and waits for the response.
 pub(crate) async fn call(cx: &Cx, queue: &str, delivery: &Delivery, by_ms: Option<u64>) -> Answer {
     let work = delivery.extend(by_ms.map(Duration::from_millis));
     settle(

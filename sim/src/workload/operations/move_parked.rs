@@ -8,7 +8,7 @@ use quorate_client::Selector;
 use crate::history::Answer;
 use crate::workload::context::Cx;
 
-/// Does it, or forgets it half way.
+/// Runs the move, and abandons it if it takes longer than `patience`.
 pub(crate) async fn call(
     cx: &Cx,
     queue: &str,

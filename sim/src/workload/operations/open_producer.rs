@@ -17,7 +17,7 @@ pub(crate) struct Open {
     pub(crate) queue: String,
 }
 
-/// Opens it. A plan without a name leaves it to the client.
+/// Opens the session. If the plan has no name for it, the client chooses one.
 pub(crate) async fn call(cx: &Cx, queue: &str, plan: &ProducerPlan) -> Result<Open, Answer> {
     let mut builder = cx.client.raw_queue(queue).producer();
     let session = match &plan.session {

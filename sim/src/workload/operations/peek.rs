@@ -7,7 +7,7 @@ use crate::history::{Answer, Call};
 use crate::seed::Rng;
 use crate::workload::context::Cx;
 
-/// Somewhere in what the actor saw of the queue last.
+/// Draws a peek within the range of positions that the actor last saw.
 pub(crate) fn sample(rng: &mut Rng, seen: Option<&QueueStat>) -> Peek {
     let (first, last) = seen.map_or((0, 0), |stat| (stat.first_position, stat.last_position));
     let from_position = match rng.below(4) {
@@ -36,7 +36,7 @@ pub(crate) fn sample(rng: &mut Rng, seen: Option<&QueueStat>) -> Peek {
     }
 }
 
-/// Looks.
+/// Peeks and records the response.
 pub(crate) async fn call(cx: &Cx, queue: &str, what: Peek) -> Result<Peeked, Answer> {
     let call = Call::Peek {
         queue: queue.to_owned(),

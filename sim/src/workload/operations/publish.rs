@@ -20,7 +20,7 @@ pub(crate) fn sample(cx: &Cx, rng: &mut Rng, bytes: (u64, u64)) -> Letter {
     }
 }
 
-/// Hands it in; its receipt is taken by a task. An error is why it was not handed in.
+/// Passes the message to the producer, and spawns a task that records its receipt. Returns an error if the producer did not accept it.
 pub(crate) async fn call(
     cx: &Cx,
     open: &Open,
@@ -41,8 +41,7 @@ pub(crate) async fn call(
     let pending = match cx.bounded(open.producer.send(message)).await {
         Ok(pending) => pending,
         Err(answer) => {
-            // It was not handed in, because the producer had failed before: what it says of the cluster was
-            // so then.
+            // The producer had already failed, so this message was never sent. A rejection refers to that earlier failure.
             let answer = match answer {
                 Answer::Refused(reason) => Answer::NotDone(reason),
                 other => other,

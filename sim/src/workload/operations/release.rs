@@ -12,7 +12,7 @@ use crate::seed::Rng;
 use crate::workload::context::Cx;
 use crate::workload::settle::{Later, settle};
 
-/// Gives it back, for so many milliseconds if that is said, and waits for the answer.
+/// Releases a delivery, optionally with a delay, and waits for the response.
 pub(crate) async fn call(
     cx: &Cx,
     queue: &str,
@@ -32,7 +32,7 @@ pub(crate) async fn call(
     .await
 }
 
-/// Gives it back together with others.
+/// Queues the release to be sent in a batch.
 pub(crate) fn later(cx: &Cx, queue: &str, delivery: Delivery, after_ms: Option<u64>) -> Later {
     let later = Later::new(cx, queue, &delivery, How::Release(after_ms));
     delivery.settle_later(outcome(after_ms));
@@ -45,7 +45,7 @@ fn outcome(after_ms: Option<u64>) -> Outcome {
     }
 }
 
-/// Mostly at once.
+/// Draws a delay in milliseconds, which is usually `None`.
 pub(crate) fn sample(rng: &mut Rng) -> Option<u64> {
     rng.percent(25).then(|| rng.magnitude(1, 4000))
 }

@@ -8,7 +8,7 @@ use crate::history::Answer;
 use crate::interpose;
 use crate::workload::context::Cx;
 
-/// Does it.
+/// Reschedules the message to `in_ms` from now, or cancels it if that is `None`.
 pub(crate) async fn call(
     cx: &Cx,
     queue: &str,

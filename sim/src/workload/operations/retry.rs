@@ -11,12 +11,12 @@ use crate::seed::Rng;
 use crate::workload::context::Cx;
 use crate::workload::settle::{Later, settle};
 
-/// A delay in milliseconds, or the subscription's.
+/// Draws a delay in milliseconds, or `None` for the subscription's backoff.
 pub(crate) fn sample(rng: &mut Rng) -> Option<u64> {
     rng.percent(50).then(|| rng.magnitude(1, 5000))
 }
 
-/// Fails it and waits for the answer.
+/// Reports the failure and waits for the response.
 pub(crate) async fn call(
     cx: &Cx,
     queue: &str,
@@ -29,7 +29,7 @@ pub(crate) async fn call(
     settle(cx, queue, position, token, How::Retry(after_ms), work).await
 }
 
-/// Fails it together with others.
+/// Queues the retry to be sent in a batch.
 pub(crate) fn later(cx: &Cx, queue: &str, delivery: Delivery, after_ms: Option<u64>) -> Later {
     let later = Later::new(cx, queue, &delivery, How::Retry(after_ms));
     delivery.settle_later(outcome(after_ms));

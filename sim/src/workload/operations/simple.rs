@@ -15,7 +15,7 @@ use crate::plan::Spread;
 use crate::workload::context::Cx;
 use crate::world::{NEXT, token_of};
 
-/// Looks at who administered what.
+/// Reads the audit log.
 pub(crate) async fn audit(cx: &Cx) -> Result<(), Answer> {
     cx.manage("", "audit", cx.client.cluster().audit(0, None))
         .await
@@ -43,7 +43,7 @@ pub(crate) async fn can(cx: &Cx, user: &str, queue: &str) -> Result<(), Answer> 
     cx.manage(queue, "can", work).await
 }
 
-/// Ends a producer session. Found in the log by the session that was opened last under its name.
+/// Ends a producer session. The checks match it to the session last opened under its name.
 pub(crate) async fn close_producer(cx: &Cx, open: Open) -> Result<(), Answer> {
     let session = open.producer.session().to_owned();
     cx.call(
@@ -73,7 +73,7 @@ pub(crate) async fn create_namespace(cx: &Cx, name: &str, quotas: Quotas) -> Res
     }
 }
 
-/// Adds a token of a user: the one that everybody here knows, under another name.
+/// Adds the user's well-known token again, under another name.
 pub(crate) async fn create_token(cx: &Cx, user: &str, ttl: Option<Duration>) -> Result<(), Answer> {
     cx.manage(
         "",
@@ -85,7 +85,7 @@ pub(crate) async fn create_token(cx: &Cx, user: &str, ttl: Option<Duration>) -> 
     .await
 }
 
-/// Creates a user, with a token that everybody here knows.
+/// Creates a user with a well-known token.
 pub(crate) async fn create_user(cx: &Cx, user: &str, grants: Vec<Grant>) -> Result<(), Answer> {
     let new = NewUser {
         password: None,
@@ -102,7 +102,7 @@ pub(crate) async fn delete_namespace(cx: &Cx, name: &str) -> Result<(), Answer> 
         .await
 }
 
-/// Deletes a queue. Found in the log by its name, among those between its invocation and its return.
+/// Deletes a queue. The checks match it by name to an entry between its invocation and its return.
 pub(crate) async fn delete_queue(cx: &Cx, queue: &str) -> Result<(), Answer> {
     let queues = cx.client.queues();
     cx.call(
@@ -137,7 +137,7 @@ pub(crate) async fn delete_user(cx: &Cx, user: &str) -> Result<(), Answer> {
         .await
 }
 
-/// Ends a consumer's session. Found in the log by the session that its attach made.
+/// Ends a consumer's session, which its attach identifies in the log.
 pub(crate) async fn detach(cx: &Cx, queue: &str, consumer: Consumer) -> Result<(), Answer> {
     cx.call(
         Call::Detach {
@@ -149,7 +149,7 @@ pub(crate) async fn detach(cx: &Cx, queue: &str, consumer: Consumer) -> Result<(
     .await
 }
 
-/// Asks why a subscription hands out nothing, or no more.
+/// Asks why a subscription delivers no messages, or no more.
 pub(crate) async fn explain(cx: &Cx, queue: &str, name: &str) -> Result<(), Answer> {
     cx.manage(
         queue,
@@ -159,7 +159,7 @@ pub(crate) async fn explain(cx: &Cx, queue: &str, name: &str) -> Result<(), Answ
     .await
 }
 
-/// Reads a key of the KV. Not in the log: its answer names the entry whose state it saw.
+/// Reads a key of the KV. It has no log entry, but its response includes the index at which it was served.
 pub(crate) async fn get_kv(cx: &Cx, key: &str) -> Result<Snapshot, Answer> {
     let state = cx.client.kv();
     let keys = [key];
@@ -202,8 +202,7 @@ pub(crate) async fn list_producers(cx: &Cx) -> Result<(), Answer> {
         .await
 }
 
-/// Lists the queues. Not in the log, and the client does not say which entry's state it saw: between
-/// invocation and return.
+/// Lists the queues. The response has no log index, so it may match any state between invocation and return.
 pub(crate) async fn list_queues(cx: &Cx) -> Result<Vec<QueueInfo>, Answer> {
     let cx = cx.exact();
     let queues = cx.client.queues();
@@ -234,7 +233,7 @@ pub(crate) async fn list_users(cx: &Cx) -> Result<(), Answer> {
     cx.manage("", "list_users", cx.client.users().list()).await
 }
 
-/// Lists the members. Not in the log: one node answers from what it knows.
+/// Lists the members. One node answers from local state, without a log entry.
 pub(crate) async fn members(cx: &Cx) -> Result<(), Answer> {
     let cluster = cx.client.cluster();
     let work = cluster.members();
@@ -245,7 +244,7 @@ pub(crate) async fn members(cx: &Cx) -> Result<(), Answer> {
     .map(drop)
 }
 
-/// Sets a delivery aside.
+/// Parks a delivery.
 pub(crate) async fn park(cx: &Cx, queue: &str, delivery: Delivery) -> Result<(), Answer> {
     cx.manage(queue, "park", delivery.park("out of luck")).await
 }
@@ -263,7 +262,7 @@ pub(crate) async fn pause(cx: &Cx, queue: &str, name: &str, paused: bool) -> Res
     cx.manage(queue, "pause", work).await
 }
 
-/// Empties a queue of what nobody holds.
+/// Deletes a queue's unleased messages.
 pub(crate) async fn purge(cx: &Cx, queue: &str) -> Result<(), Answer> {
     cx.manage(queue, "purge", cx.client.queues().purge(queue))
         .await
@@ -286,7 +285,7 @@ pub(crate) async fn put_schedule(
     .await
 }
 
-/// Asks for the version that only the next program reads: refused until all run it.
+/// Requests the next release's format version, which is rejected until all nodes run that release.
 pub(crate) async fn raise_version(cx: &Cx) -> Result<(), Answer> {
     let cluster = cx.client.cluster();
     let work = cluster.raise_version(Some(NEXT.writes));
@@ -295,8 +294,7 @@ pub(crate) async fn raise_version(cx: &Cx) -> Result<(), Answer> {
         .map(drop)
 }
 
-/// Removes a member that is not there, which must be refused. Members that are there are the faults' to
-/// remove, since somebody has to bring them back.
+/// Removes a nonexistent member, which must be rejected. Only faults remove real members, because they also bring them back.
 pub(crate) async fn remove_member(cx: &Cx, name: &str) -> Result<(), Answer> {
     let cluster = cx.client.cluster();
     let work = cluster.remove(name);
@@ -327,13 +325,13 @@ pub(crate) async fn seek(cx: &Cx, queue: &str, name: &str) -> Result<(), Answer>
         .await
 }
 
-/// Looks at a namespace.
+/// Shows a namespace.
 pub(crate) async fn show_namespace(cx: &Cx, name: &str) -> Result<(), Answer> {
     cx.manage("", "show_namespace", cx.client.namespaces().show(name))
         .await
 }
 
-/// Shows a queue. Not in the log: the figures in its answer name the entry whose state it saw.
+/// Shows a queue. It has no log entry, but its statistics include the index at which it was served.
 pub(crate) async fn show_queue(cx: &Cx, queue: &str) -> Result<(), Answer> {
     let queues = cx.client.queues();
     let work = queues.show(queue);
@@ -345,7 +343,7 @@ pub(crate) async fn show_queue(cx: &Cx, queue: &str) -> Result<(), Answer> {
         .map(drop)
 }
 
-/// Counts a queue's messages. Not in the log: its answer names the entry whose state it saw.
+/// Counts a queue's messages. It has no log entry, but its response includes the index at which it was served.
 pub(crate) async fn stat(cx: &Cx, queue: &str) -> Result<QueueStat, Answer> {
     let queues = cx.client.queues();
     let work = queues.stat(queue, "");
@@ -359,7 +357,7 @@ pub(crate) async fn stat(cx: &Cx, queue: &str) -> Result<QueueStat, Answer> {
     .await
 }
 
-/// Asks every replica for its state. Not in the log: each answers for itself, at its own time.
+/// Asks every replica for its state. Each answers independently, without a log entry.
 pub(crate) async fn status(cx: &Cx) -> Result<(), Answer> {
     let cluster = cx.client.cluster();
     let work = cluster.status();
@@ -367,13 +365,13 @@ pub(crate) async fn status(cx: &Cx) -> Result<(), Answer> {
     cx.call(Call::Status, work, answer).await.map(drop)
 }
 
-/// Looks at what became of a message. What the trace says is compared with the model's in the replay.
+/// Reads a message's trace. The replay compares traces with the model's.
 pub(crate) async fn trace(cx: &Cx, queue: &str, position: u64) -> Result<(), Answer> {
     cx.manage(queue, "trace", cx.client.queues().trace(queue, position))
         .await
 }
 
-/// Lets another member lead, as before an upgrade.
+/// Transfers leadership, as before an upgrade.
 pub(crate) async fn transfer_leader(cx: &Cx) -> Result<(), Answer> {
     let cluster = cx.client.cluster();
     let work = cluster.transfer_leader(None);
@@ -382,7 +380,7 @@ pub(crate) async fn transfer_leader(cx: &Cx) -> Result<(), Answer> {
         .map(drop)
 }
 
-/// Changes what a namespace may have.
+/// Changes a namespace's quotas.
 pub(crate) async fn update_namespace(cx: &Cx, name: &str, quotas: Quotas) -> Result<(), Answer> {
     cx.manage(
         "",
@@ -392,7 +390,7 @@ pub(crate) async fn update_namespace(cx: &Cx, name: &str, quotas: Quotas) -> Res
     .await
 }
 
-/// Asks which versions the members read. Not in the log: one node answers from what it knows.
+/// Asks which versions the members can read. One node answers from local state, without a log entry.
 pub(crate) async fn version(cx: &Cx) -> Result<(), Answer> {
     let cluster = cx.client.cluster();
     let work = cluster.version();
@@ -401,7 +399,7 @@ pub(crate) async fn version(cx: &Cx) -> Result<(), Answer> {
         .map(drop)
 }
 
-/// Asks who asks.
+/// Asks for the caller's identity.
 pub(crate) async fn who_am_i(cx: &Cx) -> Result<(), Answer> {
     cx.manage("", "who_am_i", cx.client.users().who_am_i())
         .await

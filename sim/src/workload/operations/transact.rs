@@ -11,18 +11,17 @@ use crate::seed::Rng;
 use crate::workload::body;
 use crate::workload::context::Cx;
 
-/// The key goes by itself: the state must not grow with the run.
+/// The marker key expires, so that the state does not grow during a run.
 const KEY_TTL: Duration = Duration::from_secs(3);
 /// Length of the bodies.
 const BYTES: (u64, u64) = (16, 100);
 
-/// Has it happen, with a key of its own.
+/// Commits the transaction with a unique marker key.
 pub(crate) async fn call(cx: &Cx, transaction: Transaction) -> Result<(), Answer> {
     commit(cx, transaction, Vec::new(), Vec::new()).await
 }
 
-/// The same, and the history says what is in it: these leases acknowledged, and a message for each of these
-/// queues.
+/// Like [`call`], but first adds an ack for each delivery in `hand` and a message for each of `queues`, and records those in the history.
 pub(crate) async fn whole(
     cx: &Cx,
     rng: &mut Rng,

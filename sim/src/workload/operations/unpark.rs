@@ -5,7 +5,7 @@ use quorate_client::Selector;
 use crate::history::Answer;
 use crate::workload::context::Cx;
 
-/// Does it.
+/// Redrives or discards the selected messages.
 pub(crate) async fn call(
     cx: &Cx,
     queue: &str,

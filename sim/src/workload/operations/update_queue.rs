@@ -7,7 +7,7 @@ use quorate_client::{QueueInfo, QueueSettings, Retain};
 use crate::history::Answer;
 use crate::workload::context::Cx;
 
-/// Does it.
+/// Reads the queue's settings and updates them. A `ttl_ms` of 0 removes the TTL.
 pub(crate) async fn call(
     cx: &Cx,
     queue: &str,
@@ -22,7 +22,7 @@ pub(crate) async fn call(
         let ttl = (ttl_ms > 0).then(|| Duration::from_millis(ttl_ms));
         let mut settings = QueueSettings { ttl, ..settings };
         if let Some(retain) = retain {
-            // Mostly of the kind that it is: another is refused.
+            // Usually keep `latest_per_key` as it is, since changing it is rejected.
             let other = retain.latest_per_key && retain.until_done;
             let latest_per_key = settings.retain.latest_per_key != other;
             settings.retain = Retain {

@@ -7,7 +7,7 @@ use quorate_client::SubscriptionSettings;
 use crate::history::Answer;
 use crate::workload::context::Cx;
 
-/// Does it.
+/// Sets the lease duration, if the subscription exists.
 pub(crate) async fn call(cx: &Cx, queue: &str, name: &str, lease_ms: u64) -> Result<(), Answer> {
     let subs = cx.client.subscriptions(queue);
     let work = async {

@@ -5,7 +5,7 @@ use quorate_client::Grant;
 use crate::history::Answer;
 use crate::workload::context::Cx;
 
-/// Gives it, or takes it away.
+/// Grants the permission if `gives` is set, and otherwise revokes it.
 pub(crate) async fn call(cx: &Cx, user: &str, grant: Grant, gives: bool) -> Result<(), Answer> {
     let users = cx.client.users();
     let work = async {

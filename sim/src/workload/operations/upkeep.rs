@@ -6,10 +6,10 @@ use std::time::Duration;
 use crate::history::{Answer, Call};
 use crate::workload::context::Cx;
 
-/// The client would wait as long as a disk hangs. The work goes on without it.
+/// Without it, the client would wait as long as a disk hangs. The operation continues after the timeout.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Asks for it.
+/// Scrubs the member if `scrubs` is set, and otherwise compacts it.
 pub(crate) async fn call(cx: &Cx, name: &str, scrubs: bool) -> Result<(), Answer> {
     let cluster = cx.client.cluster();
     let work = async {
