@@ -43,7 +43,7 @@ pub(crate) async fn queue(client: &Client, name: &str, changes: &Changes) -> Res
                 "an update cannot change the partitions; use repartition".into(),
             ));
         }
-        let mut new = merged::<Queue>(of_queue(&current.settings), changes)?;
+        let mut new = merged::<Queue>(queue_json(&current.settings), changes)?;
         let compression = new.take_compression().unwrap_or_default();
         let mut new = QueueSettings::from(new);
         if new.max_length.or(new.max_bytes).is_none() && !changes.contains_key("on_full") {
@@ -78,8 +78,10 @@ pub(crate) async fn subscription(
             .unwrap_or_default();
         let old = subs.options().await?.remove(name).unwrap_or_default();
         let mut data = data.to_vec();
-        let new: Subscription =
-            merged(of_subscription(&current.settings, &old, &mut data), changes)?;
+        let new: Subscription = merged(
+            subscription_json(&current.settings, &old, &mut data),
+            changes,
+        )?;
         let mut options = new.options();
         let settings = new.settings(&Bytes::from(data))?;
         if options.rate == 0 && options.max_concurrency == 0 && !changes.contains_key("limit_per") {
@@ -100,7 +102,7 @@ pub(crate) async fn subscription(
 }
 
 /// Applies the options of a create call. Fails if the subscription already has different ones.
-pub(crate) async fn on_create(
+pub(crate) async fn options_on_create(
     subs: &Subscriptions,
     name: &str,
     wanted: &SubscriptionOptions,
@@ -181,7 +183,7 @@ pub(crate) async fn compression_on_create(
 }
 
 /// The settings of a queue, and of one of its subscriptions if that exists.
-pub(crate) async fn current(
+pub(crate) async fn current_settings(
     client: &Client,
     queue: &str,
     name: &str,
@@ -189,7 +191,7 @@ pub(crate) async fn current(
 ) -> Result<Value, Error> {
     let subs = client.subscriptions(queue);
     let details = client.queues().details(queue).await?;
-    let mut own = of_queue(&details.queue.settings);
+    let mut own = queue_json(&details.queue.settings);
     if details.partitions > 0 {
         own["partitions"] = details.partitions.into();
     }
@@ -199,7 +201,7 @@ pub(crate) async fn current(
     let sub = subs.list().await?.into_iter().find(|sub| sub.name == name);
     let options = subs.options().await?.remove(name).unwrap_or_default();
     Ok(
-        json!({ "queue": own, "subscription": sub.map(|sub| of_subscription(&sub.settings, &options, data)) }),
+        json!({ "queue": own, "subscription": sub.map(|sub| subscription_json(&sub.settings, &options, data)) }),
     )
 }
 
@@ -222,7 +224,7 @@ fn ms(time: Duration) -> u64 {
     time.as_millis() as u64
 }
 
-fn of_queue(settings: &QueueSettings) -> Value {
+fn queue_json(settings: &QueueSettings) -> Value {
     let QueueSettings {
         ttl,
         priorities,
@@ -251,7 +253,7 @@ fn of_queue(settings: &QueueSettings) -> Value {
     })
 }
 
-fn of_subscription(
+fn subscription_json(
     settings: &SubscriptionSettings,
     options: &SubscriptionOptions,
     data: &mut Vec<u8>,

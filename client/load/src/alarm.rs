@@ -22,7 +22,7 @@ impl Alarms {
             clippy::disallowed_methods,
             reason = "it measures real servers, which no simulation does"
         )]
-        std::thread::spawn(move || ring(&held, producers, due));
+        std::thread::spawn(move || wake_loop(&held, producers, due));
         Self(bells)
     }
 
@@ -34,7 +34,7 @@ impl Alarms {
     }
 }
 
-fn ring(bells: &Weak<Vec<Notify>>, producers: u32, due: impl Fn(u32, u64) -> Instant) {
+fn wake_loop(bells: &Weak<Vec<Notify>>, producers: u32, due: impl Fn(u32, u64) -> Instant) {
     for (seq, producer) in (0..).flat_map(|seq| (0..producers).map(move |producer| (seq, producer)))
     {
         #[expect(

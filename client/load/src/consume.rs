@@ -27,11 +27,11 @@ pub(crate) struct Consumers {
 impl Consumers {
     pub(crate) fn start<C: Consumer>(&mut self, consumer: C, phase: Arc<Phase>) {
         let (over, ending) = oneshot::channel();
-        let one = One {
+        let one = ConsumerTask {
             consumer,
             phase,
             seen: Vec::new(),
-            handed_in: 0,
+            acks_sent: 0,
             tally: Tally::default(),
         };
         self.tasks.spawn(one.run(ending));
@@ -66,17 +66,17 @@ fn slot<T: Default>(all: &mut Vec<T>, index: u32) -> &mut T {
     &mut all[index]
 }
 
-struct One<C: Consumer> {
+struct ConsumerTask<C: Consumer> {
     consumer: C,
     phase: Arc<Phase>,
     /// The last message seen, by partition and producer, if the broker reports positions.
     seen: Vec<Vec<LastSeen>>,
     /// The number of acknowledgements sent.
-    handed_in: u64,
+    acks_sent: u64,
     tally: Tally,
 }
 
-impl<C: Consumer> One<C> {
+impl<C: Consumer> ConsumerTask<C> {
     /// Consumes until the sender of `ending` is dropped.
     async fn run(mut self, mut ending: oneshot::Receiver<()>) -> Tally {
         let clock = self.phase.clock;
@@ -101,7 +101,7 @@ impl<C: Consumer> One<C> {
                 next = self.consumer.next(&mut batch) => next,
             };
             if !batch.is_empty()
-                && let Err(error) = self.work(&mut batch).await
+                && let Err(error) = self.process_batch(&mut batch).await
             {
                 self.tally.failed("acknowledging", &error);
                 break;
@@ -125,22 +125,22 @@ impl<C: Consumer> One<C> {
     }
 
     /// Records a batch and acknowledges it.
-    async fn work(&mut self, batch: &mut Vec<C::Delivery>) -> Result<(), C::Error> {
+    async fn process_batch(&mut self, batch: &mut Vec<C::Delivery>) -> Result<(), C::Error> {
         // Read the clock once per batch.
         let now = Instant::now();
         let mut fresh = 0;
         for delivery in &*batch {
-            fresh += usize::from(self.take(delivery, now));
+            fresh += usize::from(self.record_delivery(delivery, now));
         }
         if let Some(waiting) = &self.phase.waiting {
             waiting.add_permits(fresh);
         }
-        self.handed_in += batch.len() as u64;
+        self.acks_sent += batch.len() as u64;
         self.consumer.ack(batch).await
     }
 
     /// Records a delivery. Returns true if it is the message's first.
-    fn take(&mut self, delivery: &C::Delivery, now: Instant) -> bool {
+    fn record_delivery(&mut self, delivery: &C::Delivery, now: Instant) -> bool {
         let phase = &*self.phase;
         let payload = Payload::decode(C::body(delivery));
         let Some(payload) = payload.filter(|payload| payload.producer < phase.load.producers)
@@ -176,7 +176,7 @@ impl<C: Consumer> One<C> {
     }
 
     fn acknowledged(&self) -> u64 {
-        self.consumer.answered().unwrap_or(self.handed_in)
+        self.consumer.answered().unwrap_or(self.acks_sent)
     }
 
     async fn end(mut self, before: Option<u64>, after: Option<u64>) -> Tally {

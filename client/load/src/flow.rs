@@ -16,9 +16,9 @@ use crate::tally::Tally;
 use crate::tracker::Findings;
 
 /// How often to check whether all messages have arrived.
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Minimum poll interval per producer, since checking thousands of producers is itself slow.
-const LOOK_OF_EACH: Duration = Duration::from_micros(5);
+const POLL_INTERVAL_PER_PRODUCER: Duration = Duration::from_micros(5);
 
 /// A running benchmark. Dropping it stops all its tasks.
 pub struct Run {
@@ -120,11 +120,11 @@ impl Run {
 
     async fn all_received(&self) {
         let Phase { tracker, load, .. } = &*self.phase;
-        let look = LOOK.max(LOOK_OF_EACH * load.producers);
+        let interval = POLL_INTERVAL.max(POLL_INTERVAL_PER_PRODUCER * load.producers);
         let mut count = tracker.received_count();
         let mut moved = Instant::now();
         while !tracker.is_complete() && moved.elapsed() < load.patience {
-            sleep(look).await;
+            sleep(interval).await;
             let now = tracker.received_count();
             if now != count {
                 count = now;
@@ -162,7 +162,7 @@ impl Backlog {
         let producers = producers(broker, load.producers).await?;
         let phase = Phase {
             total: Some(messages),
-            ..Phase::new(load, Clock::open_end())
+            ..Phase::new(load, Clock::open_ended())
         };
         let mut run = Run::of(Arc::new(phase), producers);
         run.published

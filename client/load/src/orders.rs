@@ -53,7 +53,7 @@ impl Orders {
                 &[byte >> 4, byte & 15].map(|digit| b"0123456789abcdef"[usize::from(digit)]),
             );
         }
-        let nth = payload.place(self.tails.len() / self.tail_bytes);
+        let nth = payload.pool_index(self.tails.len() / self.tail_bytes);
         body.put_slice(&self.tails[nth * self.tail_bytes..][..self.tail_bytes]);
         body.freeze()
     }
@@ -72,16 +72,16 @@ pub(crate) fn header(body: &[u8]) -> Option<[u8; BYTES_MIN]> {
 /// As many fields and items as fit, and a note that makes the length exact.
 fn tail(length: usize, noise: &mut Noise) -> String {
     let mut text = String::from(SEPARATOR);
-    let room = length - NOTE.0.len() - NOTE.1.len();
+    let capacity = length - NOTE.0.len() - NOTE.1.len();
     for field in fields(noise) {
-        if text.len() + field.len() <= room {
+        if text.len() + field.len() <= capacity {
             text.push_str(&field);
         }
     }
     let mut items = String::from(r#""items":["#);
     loop {
         let item = item(noise);
-        if text.len() + items.len() + item.len() + "],".len() > room {
+        if text.len() + items.len() + item.len() + "],".len() > capacity {
             break;
         }
         items.push_str(&item);

@@ -54,7 +54,7 @@ impl Payload {
     pub fn encode(self, size: usize) -> Bytes {
         let mut body = BytesMut::with_capacity(size);
         body.put_slice(&self.header());
-        let begin = self.place(POOL_BYTES.div_ceil(size.max(1))) * size;
+        let begin = self.pool_index(POOL_BYTES.div_ceil(size.max(1))) * size;
         let mut rest = &NOISE[begin..];
         let mut left = size.saturating_sub(body.len());
         while left > 0 {
@@ -76,7 +76,7 @@ impl Payload {
     }
 
     /// The index of this payload's body among `count` pooled ones. Each producer starts at a different offset.
-    pub(crate) fn place(self, count: usize) -> usize {
+    pub(crate) fn pool_index(self, count: usize) -> usize {
         (Noise(self.producer.into()).next().wrapping_add(self.seq) % count as u64) as usize
     }
 

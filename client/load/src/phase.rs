@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use crate::tracker::Tracker;
 
 /// Longer than any run takes.
-const FOR_EVER: Duration = Duration::from_secs(24 * 60 * 60);
+const FOREVER: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Parameters of a benchmark run.
 #[derive(Clone, Copy, Debug)]
@@ -60,13 +60,13 @@ impl Clock {
     }
 
     /// The clock for a load that runs until all its messages are done.
-    pub(crate) fn open_end() -> Self {
+    pub(crate) fn open_ended() -> Self {
         crate::payload::prepare();
         let start = Instant::now();
         Self {
             start,
             from: start,
-            to: start + FOR_EVER,
+            to: start + FOREVER,
         }
     }
 

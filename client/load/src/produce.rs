@@ -52,8 +52,8 @@ async fn send<P: Producer>(
     sent: mpsc::UnboundedSender<(Instant, P::Confirm)>,
 ) -> Option<P::Error> {
     let to = phase.clock.to;
-    let rooms = [window, phase.waiting.as_ref()];
-    let may_wait = rooms.iter().any(Option::is_some);
+    let limits = [window, phase.waiting.as_ref()];
+    let may_wait = limits.iter().any(Option::is_some);
     let mut now = Instant::now();
     for seq in 0..phase.share(id) {
         let due = phase.due(id, seq);
@@ -63,8 +63,8 @@ async fn send<P: Producer>(
             }
             alarms.wait(id, due).await;
         }
-        for room in rooms.into_iter().flatten() {
-            if !take(room, to).await {
+        for semaphore in limits.into_iter().flatten() {
+            if !acquire_permit(semaphore, to).await {
                 return None;
             }
         }
@@ -95,15 +95,15 @@ async fn send<P: Producer>(
 }
 
 /// Acquires a permit, or returns false at the deadline. Usually one is free, and no timer is needed.
-async fn take(room: &Semaphore, to: Instant) -> bool {
-    let place = match room.try_acquire() {
-        Ok(place) => Some(place),
-        Err(_) => timeout_at(to, room.acquire())
+async fn acquire_permit(semaphore: &Semaphore, to: Instant) -> bool {
+    let permit = match semaphore.try_acquire() {
+        Ok(permit) => Some(permit),
+        Err(_) => timeout_at(to, semaphore.acquire())
             .await
             .ok()
             .and_then(Result::ok),
     };
-    place.map(|place| place.forget()).is_some()
+    permit.map(|permit| permit.forget()).is_some()
 }
 
 /// Awaits confirmations in send order. Brokers confirm in nearly that order, and waiting only for the oldest is cheapest.

@@ -6,11 +6,11 @@ use parking_lot::Mutex;
 
 /// Tracks which messages of each producer were confirmed and received.
 pub(crate) struct Tracker {
-    producers: Vec<Mutex<One>>,
+    producers: Vec<Mutex<ProducerLog>>,
 }
 
 #[derive(Default)]
-struct One {
+struct ProducerLog {
     confirmed: Bits,
     received: Bits,
     /// Deliveries of messages that had been received before.

@@ -11,7 +11,7 @@ use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 use quorate_binding::{AbortHandle, Reply, Waiting};
 
-use crate::process::OfProcess;
+use crate::process::ProcessLocal;
 
 /// How often a waiting thread checks for Ctrl-C.
 const SIGNAL_CHECK: Duration = Duration::from_millis(50);
@@ -29,7 +29,7 @@ struct Slot {
 
 /// A call in flight. Dropping it does not cancel the call.
 #[pyclass(frozen, module = "quorate._native")]
-pub(crate) struct Call(OfProcess<(Arc<Slot>, AbortHandle)>);
+pub(crate) struct Call(ProcessLocal<(Arc<Slot>, AbortHandle)>);
 
 impl Call {
     pub(crate) fn spawn(call: Waiting, inbox: Option<&Inbox>, tag: u64) -> PyResult<Self> {
@@ -44,7 +44,7 @@ impl Call {
                 inbox.post(tag);
             }
         });
-        Ok(Self(OfProcess::new((slot, abort))))
+        Ok(Self(ProcessLocal::new((slot, abort))))
     }
 }
 
@@ -97,13 +97,13 @@ impl Posted {
 
 /// The tags of finished calls. Its descriptor is readable while there are any.
 #[pyclass(frozen, module = "quorate._native")]
-pub(crate) struct Inbox(OfProcess<Arc<Posted>>);
+pub(crate) struct Inbox(ProcessLocal<Arc<Posted>>);
 
 #[pymethods]
 impl Inbox {
     #[new]
     fn new() -> PyResult<Self> {
-        Ok(Self(OfProcess::new(Arc::new(Posted {
+        Ok(Self(ProcessLocal::new(Arc::new(Posted {
             tags: Vec::new().into(),
             sockets: UnixStream::pair()?,
         }))))

@@ -10,10 +10,10 @@ use pyo3::prelude::*;
 use quorate_binding::Started;
 
 use call::{Call, Inbox, tuple};
-use process::{Forked, OfProcess};
+use process::{Forked, ProcessLocal};
 
 #[pyclass(frozen, module = "quorate._native")]
-struct Engine(OfProcess<quorate_binding::Engine>);
+struct Engine(ProcessLocal<quorate_binding::Engine>);
 
 #[pymethods]
 impl Engine {
@@ -22,7 +22,7 @@ impl Engine {
     fn new(options: &str) -> PyResult<Self> {
         let engine = quorate_binding::Engine::new(options)
             .map_err(|failed| PyValueError::new_err(failed.json))?;
-        Ok(Self(OfProcess::new(engine)))
+        Ok(Self(ProcessLocal::new(engine)))
     }
 
     /// Returns the reply `(ok, json, data)`, or a `Call`. When that is done, `tag` is posted to `inbox`.

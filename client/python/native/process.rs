@@ -11,12 +11,12 @@ create_exception!(
 );
 
 /// A value that only the process that created it uses or drops.
-pub(crate) struct OfProcess<T> {
+pub(crate) struct ProcessLocal<T> {
     pid: u32,
     value: Option<T>,
 }
 
-impl<T> OfProcess<T> {
+impl<T> ProcessLocal<T> {
     pub(crate) fn new(value: T) -> Self {
         Self {
             pid: std::process::id(),
@@ -32,7 +32,7 @@ impl<T> OfProcess<T> {
     }
 }
 
-impl<T> Drop for OfProcess<T> {
+impl<T> Drop for ProcessLocal<T> {
     fn drop(&mut self) {
         if self.pid != std::process::id() {
             std::mem::forget(self.value.take());

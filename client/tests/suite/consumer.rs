@@ -267,10 +267,11 @@ async fn dropping_an_unsettled_delivery_logs_a_warning() {
     next().ack().await.unwrap();
     next().leave();
     next().settle_later(Outcome::release());
-    let said = |log: &Log| String::from_utf8(log.0.lock().clone()).unwrap();
-    assert_eq!(said(&log), "");
+    let logged = |log: &Log| String::from_utf8(log.0.lock().clone()).unwrap();
+    assert_eq!(logged(&log), "");
     drop(next());
     assert!(
-        said(&log).contains("dropped without being settled") && said(&log).contains("position=4")
+        logged(&log).contains("dropped without being settled")
+            && logged(&log).contains("position=4")
     );
 }

@@ -17,7 +17,12 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 const PARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
 
 /// Publishes one message to `from`, has a worker forward it to `to`, and returns the trace contexts of both messages.
-async fn passed_on(fake: &Fake, from: &RawQueue, to: &Fake, target: RawQueue) -> Vec<TraceContext> {
+async fn forward_traced(
+    fake: &Fake,
+    from: &RawQueue,
+    to: &Fake,
+    target: RawQueue,
+) -> Vec<TraceContext> {
     let sent = from.producer().open().await.unwrap();
     sent.send(Bytes::from_static(b"a"))
         .await
@@ -67,7 +72,7 @@ async fn messages_published_by_a_handler_continue_the_trace_of_the_consumed_mess
     let queues = [&first, &second].map(|fake| fake.client(WAIT_TIMEOUT).raw_queue("q"));
     let [from, to] = queues.clone();
     assert!(
-        passed_on(&first, &from, &second, to).await.is_empty(),
+        forward_traced(&first, &from, &second, to).await.is_empty(),
         "where no trace was begun there is none"
     );
 
@@ -77,7 +82,7 @@ async fn messages_published_by_a_handler_continue_the_trace_of_the_consumed_mess
     let context: TraceContext = PARENT.parse().unwrap();
     let carried = context
         .clone()
-        .scope(passed_on(&first, &from, &second, to))
+        .scope(forward_traced(&first, &from, &second, to))
         .await;
     assert_eq!(carried[0], context);
     assert_eq!(
@@ -105,7 +110,9 @@ async fn opentelemetry_context_propagates_across_queues() {
     };
     let [from, to] = [&first, &second].map(|fake| client(fake).raw_queue("q"));
     let root = tracing::info_span!("request");
-    let carried = passed_on(&first, &from, &second, to).instrument(root).await;
+    let carried = forward_traced(&first, &from, &second, to)
+        .instrument(root)
+        .await;
     let spans = exporter.get_finished_spans().unwrap();
     let named = |name: &'static str| spans.iter().filter(move |span| span.name == name);
     let trace = named("request")

@@ -38,20 +38,20 @@ async fn main() -> Result<(), Failure> {
         .publish(Order::new("book", Some("4711"), "1 Quay Street"))
         .await?
         .position;
-    tell(&client, good, Status::Shipped).await?;
+    print_status(&client, good, Status::Shipped).await?;
     let declined = orders
         .publish(Order::new("book", Some("declined"), "1 Quay Street"))
         .await?
         .position;
-    tell(&client, declined, Status::Cancelled).await?;
+    print_status(&client, declined, Status::Cancelled).await?;
 
     let later = orders
         .publish(Order::new("book", None, "1 Quay Street"))
         .await?
         .position;
-    tell(&client, later, Status::Unpaid).await?;
+    print_status(&client, later, Status::Unpaid).await?;
     pay(&client, later, "4711").await?;
-    tell(&client, later, Status::Shipped).await?;
+    print_status(&client, later, Status::Shipped).await?;
 
     let nowhere = orders
         .publish(Order::new("book", Some("4711"), ""))
@@ -66,7 +66,7 @@ async fn main() -> Result<(), Failure> {
             break;
         }
     }
-    tell(&client, nowhere, Status::Shipped).await?;
+    print_status(&client, nowhere, Status::Shipped).await?;
     dead.detach().await?;
     orders.close().await?;
 
@@ -84,7 +84,7 @@ async fn main() -> Result<(), Failure> {
     Ok(())
 }
 
-async fn tell(client: &Client, number: u64, wanted: Status) -> Result<(), Failure> {
+async fn print_status(client: &Client, number: u64, wanted: Status) -> Result<(), Failure> {
     match wait_for(client, number, wanted).await? {
         Some(status) => println!("order {number}: {status:?}"),
         None => println!("order {number}: nobody has looked at it"),

@@ -91,7 +91,7 @@ pub(super) async fn run(
             let new =
                 queues.create_partitioned(&queue, partitions, shards, default, settings.into());
             let created = new.await?.created;
-            update::on_create(&subs, "default", &options, Reason::QueueExists).await?;
+            update::options_on_create(&subs, "default", &options, Reason::QueueExists).await?;
             if let Some(compression) = compression {
                 update::compression_on_create(&state.client, &queue, compression).await?;
             }
@@ -114,7 +114,7 @@ pub(super) async fn run(
             let settings = settings.settings(&data)?;
             options.validate(settings.order)?;
             let created = subs.create(&sub, &settings, start.into()).await?.created;
-            update::on_create(&subs, &sub, &options, Reason::SubscriptionExists).await?;
+            update::options_on_create(&subs, &sub, &options, Reason::SubscriptionExists).await?;
             created.into()
         }
         Action::DeleteSubscription => subs.delete(&sub).await?.into(),

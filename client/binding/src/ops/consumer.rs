@@ -18,7 +18,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::{RwLock, watch};
 
-use super::{Answer, State, nothing};
+use super::{Answer, State, empty_reply};
 use crate::failure;
 use crate::wire::{Big, Incoming, Millis, Reply, Settlement, With as _, duration};
 
@@ -86,14 +86,14 @@ impl Open {
     pub(super) fn with_delivery<R>(
         &self,
         lease: Lease,
-        look: impl FnOnce(&Delivery<Bytes>) -> R,
+        inspect: impl FnOnce(&Delivery<Bytes>) -> R,
     ) -> Result<R, Error> {
         let slot = self.slot(lease)?;
         let delivery = slot.try_read().ok();
         delivery
             .as_ref()
             .and_then(|it| it.as_ref())
-            .map(look)
+            .map(inspect)
             .ok_or_else(|| stale(lease))
     }
 
@@ -164,11 +164,11 @@ pub(super) async fn open(state: Arc<State>, options: Options) -> Answer {
             held: Mutex::default(),
         },
     );
-    Ok(nothing(()))
+    Ok(empty_reply(()))
 }
 
 /// Returns up to `limit` buffered messages. The consumer stays usable after `NO_LEADER` or `TIMEOUT`.
-pub(super) fn take(state: &State, (id, most): (u64, usize)) -> Answer {
+pub(super) fn take(state: &State, (id, limit): (u64, usize)) -> Answer {
     let open = state.consumers.get(id)?;
     open.readable.set(false);
     // A flush holds the consumer's lock, and wakes the host when it ends.
@@ -185,7 +185,7 @@ pub(super) fn take(state: &State, (id, most): (u64, usize)) -> Answer {
     let mut taken = Vec::new();
     for next in std::iter::once(first)
         .chain(std::iter::from_fn(|| consumer.try_next()))
-        .take(most.max(1))
+        .take(limit.max(1))
     {
         taken.push(match next {
             Err(ReceiveError::Undecodable(broken)) => broken.take(),
@@ -212,7 +212,7 @@ pub(super) async fn wait(state: Arc<State>, id: u64) -> Answer {
     readable
         .wait_for(|readable| *readable)
         .await
-        .map(|_| nothing(()))
+        .map(|_| empty_reply(()))
         .map_err(|_| Error::Closed("consumer"))
 }
 
@@ -261,7 +261,7 @@ pub(super) async fn extend(
         .ok_or_else(|| stale(lease))?
         .extend(duration(by))
         .await
-        .map(nothing)
+        .map(empty_reply)
 }
 
 /// Waits until every settle so far is confirmed. Replies with the failures.

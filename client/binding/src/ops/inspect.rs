@@ -38,7 +38,9 @@ pub(super) async fn run(
 ) -> Answer {
     let mut data = Vec::new();
     let value = match look {
-        Look::Settings => crate::update::current(&state.client, &queue, &sub, &mut data).await?,
+        Look::Settings => {
+            crate::update::current_settings(&state.client, &queue, &sub, &mut data).await?
+        }
         Look::Status { id, wait_ms } => {
             let found = state
                 .client

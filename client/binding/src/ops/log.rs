@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::sync::Mutex;
 
-use super::{Answer, State, nothing};
+use super::{Answer, State, empty_reply};
 use crate::settings::Start;
 use crate::wire::{Big, DeliveryInfo, Incoming, Millis, Reply};
 
@@ -34,9 +34,9 @@ pub(super) struct Page {
 
 type Found = Vec<(Option<u32>, StoredMessage)>;
 
-pub(super) type Open = Mutex<Kept>;
+pub(super) type Open = Mutex<OpenReader>;
 
-pub(super) struct Kept {
+pub(super) struct OpenReader {
     reader: Reader,
     /// The latest page, kept because the host requests it again if it cancelled the call.
     latest: Found,
@@ -58,7 +58,7 @@ pub(super) async fn read(state: &State, queue: &str, page: Page) -> Answer {
             .read(queue, page.start.into(), 0, page.follow);
         state.readers.insert(
             page.id,
-            Mutex::new(Kept {
+            Mutex::new(OpenReader {
                 reader,
                 latest: Vec::new(),
                 number: 0,
@@ -81,7 +81,7 @@ pub(super) async fn read(state: &State, queue: &str, page: Page) -> Answer {
 
 pub(super) fn close(state: &State, id: u64) -> Reply {
     state.readers.remove(id);
-    nothing(())
+    empty_reply(())
 }
 
 async fn by_position(

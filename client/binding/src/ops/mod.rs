@@ -27,11 +27,11 @@ type Answer = Result<Reply, Error>;
 /// The state that every operation receives.
 pub(crate) struct State {
     client: Client,
-    shared: Arc<Shared>,
+    shared: Arc<Resources>,
 }
 
 /// The logs and open handles, which the clients of all partitions share.
-pub(crate) struct Shared {
+pub(crate) struct Resources {
     logs: Logs,
     producers: Handles<producer::Open>,
     consumers: Handles<consumer::Open>,
@@ -40,9 +40,9 @@ pub(crate) struct Shared {
 }
 
 impl Deref for State {
-    type Target = Shared;
+    type Target = Resources;
 
-    fn deref(&self) -> &Shared {
+    fn deref(&self) -> &Resources {
         &self.shared
     }
 }
@@ -53,7 +53,7 @@ impl State {
         let consumers = Handles::new("consumer");
         let workers = Handles::new("worker");
         let readers = Handles::new("reader");
-        let shared = Shared {
+        let shared = Resources {
             logs,
             producers,
             consumers,
@@ -124,6 +124,6 @@ pub(crate) fn start(
     })
 }
 
-fn nothing((): ()) -> Reply {
+fn empty_reply((): ()) -> Reply {
     Reply::of(&())
 }

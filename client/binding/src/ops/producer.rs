@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 
-use super::{Answer, State, nothing};
+use super::{Answer, State, empty_reply};
 use crate::failure;
 use crate::wire::{Big, ContentType, Millis, Outgoing, Reply, With as _};
 
@@ -101,7 +101,7 @@ pub(super) async fn publish(
 /// Waits for the messages in flight. With `keep`, the session stays on the server, to be resumed by name.
 pub(super) async fn close(state: Arc<State>, (id, keep): (u64, bool)) -> Answer {
     let Some(open) = state.producers.remove(id) else {
-        return Ok(nothing(()));
+        return Ok(empty_reply(()));
     };
     let producer = open.lock().await.take().ok_or(Error::Closed("producer"))?;
     if keep {
@@ -109,5 +109,5 @@ pub(super) async fn close(state: Arc<State>, (id, keep): (u64, bool)) -> Answer 
     } else {
         producer.close().await
     }
-    .map(nothing)
+    .map(empty_reply)
 }

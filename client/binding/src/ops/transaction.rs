@@ -147,7 +147,7 @@ impl From<Named> for Which {
     }
 }
 
-fn raw(json: String) -> Result<Box<RawValue>, Error> {
+fn raw_json(json: String) -> Result<Box<RawValue>, Error> {
     RawValue::from_string(json).map_err(|error| Error::Encode(error.to_string()))
 }
 
@@ -163,7 +163,7 @@ pub(super) async fn progress(
         .ok_or(Error::StaleLease {
             position: position.0,
         })?;
-    job.progress(&raw(json)?).await.map(super::nothing)
+    job.progress(&raw_json(json)?).await.map(super::empty_reply)
 }
 
 pub(super) fn build(state: &State, steps: Vec<Step>, data: &Bytes) -> Result<Transaction, Error> {
@@ -186,11 +186,11 @@ fn add_step(
     Ok(match step {
         Step::Ack(held) => held.add(state, |delivery| tx.ack(delivery))?,
         Step::Reply { to, json } => {
-            let answer = raw(json)?;
+            let answer = raw_json(json)?;
             to.add(state, |delivery| tx.reply(delivery, &answer))?
         }
         Step::Result { of, json } => {
-            let result = raw(json)?;
+            let result = raw_json(json)?;
             of.add(state, |delivery| tx.ack_with_result(delivery, &result))?
         }
         Step::FanIn {
@@ -232,7 +232,7 @@ fn add_step(
             &target(queue, content_type),
             message.message(data)?,
         ),
-        Step::Signal { name, json } => tx.signal(&name, &raw(json)?),
+        Step::Signal { name, json } => tx.signal(&name, &raw_json(json)?),
         Step::CancelUnfinished { queue, message } => tx.cancel_unfinished(&queue, message),
         Step::TakeParked {
             queue,

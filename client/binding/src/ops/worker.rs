@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::transaction::{self, Step};
-use super::{Answer, State, nothing};
+use super::{Answer, State, empty_reply};
 use crate::wire::{Incoming, Millis, Reply, Settlement, With as _};
 
 /// If a cancelled handler never ends, its jobs are kept for the grace period, and at least this long.
@@ -206,11 +206,11 @@ pub(super) async fn run(state: Arc<State>, options: Options) -> Answer {
             .batches(size, linger.0)
             .run_until(stop, handle)
             .await
-            .map(nothing),
+            .map(empty_reply),
         None => worker
             .run_until(stop, |job| handle(vec![job]))
             .await
-            .map(nothing),
+            .map(empty_reply),
     }
 }
 
@@ -253,7 +253,7 @@ pub(super) async fn wait(state: Arc<State>, id: u64) -> Answer {
         () = open.changed.notified() => {}
         () = state.logs.added() => {}
     }
-    Ok(nothing(()))
+    Ok(empty_reply(()))
 }
 
 /// What a handler returned. The host logs an exception, and settles with a retry.
@@ -313,7 +313,7 @@ pub(super) fn ended(state: &State, call: (u64, u64)) -> Reply {
     if let Ok(open) = state.workers.get(id) {
         open.jobs.lock().ending.remove(&number);
     }
-    nothing(())
+    empty_reply(())
 }
 
 /// Stops taking messages. `run` returns once the handlers have finished, or after the grace period.
@@ -321,5 +321,5 @@ pub(super) fn stop(state: &State, id: u64) -> Reply {
     if let Ok(open) = state.workers.get(id) {
         open.stop.cancel();
     }
-    nothing(())
+    empty_reply(())
 }

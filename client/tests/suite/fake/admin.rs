@@ -59,7 +59,7 @@ impl Cluster for Fake {
         &self,
         _: Request<v1::MembersRequest>,
     ) -> Result<Response<v1::MembersResponse>, Status> {
-        self.unless_frozen().await;
+        self.hang_if_frozen().await;
         let state = self.state.lock();
         let leader = state
             .leader_addr
@@ -97,7 +97,7 @@ impl Cluster for Fake {
         request: Request<v1::TransferLeaderRequest>,
     ) -> Result<Response<v1::TransferLeaderResponse>, Status> {
         let name = request.into_inner().name;
-        self.gate()
+        self.check_available()
             .map(|()| Response::new(v1::TransferLeaderResponse { name }))
     }
 
@@ -112,7 +112,7 @@ impl Cluster for Fake {
         &self,
         _: Request<v1::RemoveMemberRequest>,
     ) -> Result<Response<v1::RemoveMemberResponse>, Status> {
-        self.gate()
+        self.check_available()
             .map(|()| Response::new(v1::RemoveMemberResponse {}))
     }
 
@@ -145,7 +145,7 @@ impl Cluster for Fake {
         request: Request<v1::RaiseVersionRequest>,
     ) -> Result<Response<v1::RaiseVersionResponse>, Status> {
         let active = request.into_inner().to;
-        self.gate()
+        self.check_available()
             .map(|()| Response::new(v1::RaiseVersionResponse { active }))
     }
 
@@ -153,48 +153,54 @@ impl Cluster for Fake {
         &self,
         _: Request<v1::LocateRequest>,
     ) -> Result<Response<v1::LocateResponse>, Status> {
-        self.gate().map(|()| Response::new(Default::default()))
+        self.check_available()
+            .map(|()| Response::new(Default::default()))
     }
 
     async fn shards(
         &self,
         _: Request<v1::ShardsRequest>,
     ) -> Result<Response<v1::ShardsResponse>, Status> {
-        self.gate().map(|()| Response::new(Default::default()))
+        self.check_available()
+            .map(|()| Response::new(Default::default()))
     }
 
     async fn move_shard(
         &self,
         _: Request<v1::MoveShardRequest>,
     ) -> Result<Response<v1::MoveShardResponse>, Status> {
-        self.gate().map(|()| Response::new(Default::default()))
+        self.check_available()
+            .map(|()| Response::new(Default::default()))
     }
 
     async fn set_balancing(
         &self,
         _: Request<v1::SetBalancingRequest>,
     ) -> Result<Response<v1::SetBalancingResponse>, Status> {
-        self.gate().map(|()| Response::new(Default::default()))
+        self.check_available()
+            .map(|()| Response::new(Default::default()))
     }
 
     async fn set_leaving(
         &self,
         _: Request<v1::SetLeavingRequest>,
     ) -> Result<Response<v1::SetLeavingResponse>, Status> {
-        self.gate().map(|()| Response::new(Default::default()))
+        self.check_available()
+            .map(|()| Response::new(Default::default()))
     }
 
     async fn refound_shard(
         &self,
         _: Request<v1::RefoundShardRequest>,
     ) -> Result<Response<v1::RefoundShardResponse>, Status> {
-        self.gate().map(|()| Response::new(Default::default()))
+        self.check_available()
+            .map(|()| Response::new(Default::default()))
     }
 }
 
 impl Fake {
     fn change_queue(&self) -> Result<(), Status> {
-        self.gate()?;
+        self.check_available()?;
         self.state
             .lock()
             .queue_answers
@@ -211,7 +217,7 @@ impl Queues for Fake {
         &self,
         _: Request<v1::ReadRequest>,
     ) -> Result<Response<Self::ReadStream>, Status> {
-        self.gate()?;
+        self.check_available()?;
         let (_, nothing) = mpsc::channel(1);
         Ok(Response::new(ReceiverStream::new(nothing)))
     }
@@ -277,8 +283,8 @@ impl Queues for Fake {
         &self,
         _: Request<v1::ListQueuesRequest>,
     ) -> Result<Response<v1::ListQueuesResponse>, Status> {
-        self.unless_frozen().await;
-        self.gate()?;
+        self.hang_if_frozen().await;
+        self.check_available()?;
         Ok(Response::new(v1::ListQueuesResponse::default()))
     }
 
@@ -286,7 +292,7 @@ impl Queues for Fake {
         &self,
         _: Request<v1::ShowQueueRequest>,
     ) -> Result<Response<v1::ShowQueueResponse>, Status> {
-        self.gate()?;
+        self.check_available()?;
         Ok(Response::new(v1::ShowQueueResponse::default()))
     }
 
@@ -294,7 +300,7 @@ impl Queues for Fake {
         &self,
         _: Request<v1::PeekRequest>,
     ) -> Result<Response<v1::PeekResponse>, Status> {
-        self.gate()?;
+        self.check_available()?;
         Ok(Response::new(v1::PeekResponse::default()))
     }
 
@@ -302,7 +308,7 @@ impl Queues for Fake {
         &self,
         _: Request<v1::StatRequest>,
     ) -> Result<Response<v1::StatResponse>, Status> {
-        self.gate()?;
+        self.check_available()?;
         Ok(Response::new(v1::StatResponse::default()))
     }
 
@@ -310,7 +316,7 @@ impl Queues for Fake {
         &self,
         _: Request<v1::TraceRequest>,
     ) -> Result<Response<v1::TraceResponse>, Status> {
-        self.gate()?;
+        self.check_available()?;
         Ok(Response::new(v1::TraceResponse::default()))
     }
 }

@@ -152,13 +152,13 @@ impl Fake {
             .collect()
     }
 
-    async fn unless_frozen(&self) {
+    async fn hang_if_frozen(&self) {
         if self.state.lock().silent {
             std::future::pending::<()>().await;
         }
     }
 
-    fn gate(&self) -> Result<(), Status> {
+    fn check_available(&self) -> Result<(), Status> {
         let mut state = self.state.lock();
         state.calls += 1;
         if let Some(leader) = &state.leader_elsewhere {
@@ -329,7 +329,7 @@ impl State {
     }
 
     /// The responses that a settle causes on a `total` subscription: the revocations, then the new leases.
-    fn come_again(&mut self, settle: &v1::Settle) -> Vec<receive_response::Response> {
+    fn redeliver(&mut self, settle: &v1::Settle) -> Vec<receive_response::Response> {
         let back = |range: &&v1::SettleRange| range.outcome >= i32::from(v1::Outcome::Retry);
         let Some(first) = settle
             .ranges
@@ -417,7 +417,7 @@ impl State {
 
 type Sender<T> = mpsc::Sender<Result<T, Status>>;
 
-async fn publishing(
+async fn serve_publish(
     fake: Fake,
     epoch: u64,
     mut requests: Streaming<v1::PublishRequest>,
@@ -471,7 +471,7 @@ impl Producer for Fake {
         &self,
         _: Request<v1::ListProducersRequest>,
     ) -> Result<Response<v1::ListProducersResponse>, Status> {
-        self.gate()?;
+        self.check_available()?;
         Ok(Response::new(v1::ListProducersResponse::default()))
     }
 
@@ -479,8 +479,8 @@ impl Producer for Fake {
         &self,
         request: Request<Streaming<v1::PublishRequest>>,
     ) -> Result<Response<Self::PublishStream>, Status> {
-        self.gate()?;
-        self.unless_frozen().await;
+        self.check_available()?;
+        self.hang_if_frozen().await;
         let mut requests = request.into_inner();
         let first = requests
             .message()
@@ -496,7 +496,7 @@ impl Producer for Fake {
             response: Some(publish_response::Response::Opened(opened)),
         };
         answers.try_send(Ok(first)).unwrap();
-        tokio::spawn(publishing(self.clone(), epoch, requests, answers));
+        tokio::spawn(serve_publish(self.clone(), epoch, requests, answers));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 }
@@ -507,7 +507,7 @@ fn receive(response: receive_response::Response) -> Result<v1::ReceiveResponse, 
     })
 }
 
-async fn consuming(
+async fn serve_receive(
     fake: Fake,
     mut requests: Streaming<v1::ReceiveRequest>,
     answers: Sender<v1::ReceiveResponse>,
@@ -519,8 +519,8 @@ async fn consuming(
                 let mut state = fake.state.lock();
                 state.settles.push(settle.clone());
                 match state.cut_settle.take() {
-                    Some(carried_out) => {
-                        if carried_out {
+                    Some(is_applied) => {
+                        if is_applied {
                             state.settle(&settle);
                         }
                         Err(status("SHUTTING_DOWN", &[]))
@@ -528,7 +528,7 @@ async fn consuming(
                     None => {
                         let settled = state.settle(&settle);
                         if state.total {
-                            news = state.come_again(&settle);
+                            news = state.redeliver(&settle);
                         }
                         receive(receive_response::Response::Settled(settled))
                     }
@@ -569,7 +569,7 @@ impl Consumer for Fake {
         &self,
         request: Request<Streaming<v1::ReceiveRequest>>,
     ) -> Result<Response<Self::ReceiveStream>, Status> {
-        self.gate()?;
+        self.check_available()?;
         let mut requests = request.into_inner();
         let first = requests
             .message()
@@ -602,7 +602,7 @@ impl Consumer for Fake {
                 answers.try_send(receive(state.deliveries(0))).unwrap();
             }
         }
-        tokio::spawn(consuming(self.clone(), requests, answers));
+        tokio::spawn(serve_receive(self.clone(), requests, answers));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 }

@@ -13,7 +13,7 @@ use quorate_workflow::{
 const HOUR: Duration = Duration::from_secs(3600);
 const LONG: Duration = Duration::from_secs(20);
 
-async fn becomes(client: &Client, number: u64, status: Status) {
+async fn assert_reaches(client: &Client, number: u64, status: Status) {
     assert_eq!(
         wait_for(client, number, status).await.unwrap(),
         Some(status),
@@ -22,7 +22,7 @@ async fn becomes(client: &Client, number: u64, status: Status) {
 }
 
 /// Sets up the shop one minute after a report time, so that no report is due until the test advances the clock. Returns the time of the next report.
-async fn after_a_night(cluster: &TestCluster, client: &Client) -> SystemTime {
+async fn set_up_after_report_time(cluster: &TestCluster, client: &Client) -> SystemTime {
     let next = set_up(client).await.unwrap().next.unwrap();
     client.schedules().delete("shop-nightly").await.unwrap(); // skip this night's report
     let left = next.duration_since(cluster.now()).unwrap();
@@ -74,7 +74,7 @@ async fn assert_unpaid_before(client: &Client, order: u64, night: SystemTime) {
 async fn example_shop_handles_every_kind_of_order_end_to_end() {
     let cluster = TestCluster::start().await;
     let client = cluster.client();
-    let night = after_a_night(&cluster, &client).await;
+    let night = set_up_after_report_time(&cluster, &client).await;
     client
         .transaction()
         .put_json(
@@ -113,24 +113,24 @@ async fn example_shop_handles_every_kind_of_order_end_to_end() {
     let nowhere = place(Some("4711"), "").await;
     let later = place(None, "here").await;
     let forgotten = place(None, "here").await;
-    becomes(&client, good, Status::Shipped).await;
-    becomes(&client, declined, Status::Cancelled).await;
+    assert_reaches(&client, good, Status::Shipped).await;
+    assert_reaches(&client, declined, Status::Cancelled).await;
 
     // The order without an address is parked after three attempts, and forwarded as a dead letter.
     correct_parked_order(&client, nowhere).await;
-    becomes(&client, nowhere, Status::Shipped).await;
+    assert_reaches(&client, nowhere, Status::Shipped).await;
 
     // One customer pays in time, and one does not.
-    becomes(&client, later, Status::Unpaid).await;
-    becomes(&client, forgotten, Status::Unpaid).await;
+    assert_reaches(&client, later, Status::Unpaid).await;
+    assert_reaches(&client, forgotten, Status::Unpaid).await;
     pay(&client, later, "4711").await.unwrap();
     let reminders = client.queues().stat(REMINDERS, "default").await.unwrap();
     assert_eq!(reminders.delayed, 1, "only the other one is reminded");
-    becomes(&client, later, Status::Shipped).await;
+    assert_reaches(&client, later, Status::Shipped).await;
 
     // A day has at most 25 hours, so one night passes.
     cluster.advance(25 * HOUR).await;
-    becomes(&client, forgotten, Status::Reminded).await;
+    assert_reaches(&client, forgotten, Status::Reminded).await;
     let is_there = |seen: Option<&KvEntry>| seen.is_some();
     let report = client
         .kv()

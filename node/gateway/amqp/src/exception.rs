@@ -49,7 +49,7 @@ impl Code {
 /// The ids of `basic.publish`.
 pub(crate) const PUBLISH: (u16, u16) = (60, 40);
 
-pub(crate) fn ids(method: &AMQPClass) -> (u16, u16) {
+pub(crate) fn method_ids(method: &AMQPClass) -> (u16, u16) {
     (method.get_amqp_class_id(), method.get_amqp_method_id())
 }
 
@@ -79,14 +79,14 @@ impl Exception {
         code.with(error.to_string())
     }
 
-    pub(crate) fn noting(self, note: &str) -> Self {
+    pub(crate) fn with_note(self, note: &str) -> Self {
         Self {
             text: format!("{}{note}", self.text),
             ..self
         }
     }
 
-    pub(crate) fn during(self, method: (u16, u16)) -> Self {
+    pub(crate) fn caused_by(self, method: (u16, u16)) -> Self {
         Self {
             cause: self.cause.or(Some(method)),
             ..self

@@ -7,7 +7,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::connection::{self, Host};
+use crate::connection::{self, GatewayState};
 use crate::declare::Policies;
 use crate::exception::NOT_ALLOWED;
 use crate::limits::{CONNECTIONS_DEFAULT, REFUSAL_TIMEOUT, REFUSALS_MAX};
@@ -38,7 +38,7 @@ impl Default for Config {
 
 /// Serves AMQP connections. The caller handles listening and TLS.
 pub struct Gateway {
-    host: Arc<Host>,
+    host: Arc<GatewayState>,
     connections: TaskTracker,
     refusals: TaskTracker,
     connections_max: usize,
@@ -51,7 +51,7 @@ impl Gateway {
         random: Arc<dyn Random>,
         builder: impl Fn() -> ClientBuilder + Send + Sync + 'static,
     ) -> Self {
-        let host = Host {
+        let host = GatewayState {
             logins: Logins::new(Box::new(builder)),
             policies: config.policies,
             process: Arc::new(Process::new(config.node, &*random)),

@@ -52,7 +52,7 @@ impl Usage {
     }
 }
 
-fn too_much() -> Fault {
+fn request_too_large() -> Fault {
     Fault::new(Code::InvalidRequest, "ask for less in one request")
 }
 
@@ -70,7 +70,7 @@ impl Caller {
             return Err(Code::RequestTimedOut.into());
         }
         if usage.steps > REQUEST_STEPS_MAX {
-            Err(too_much())
+            Err(request_too_large())
         } else {
             Ok(())
         }
@@ -98,7 +98,7 @@ impl Caller {
         let mut usage = self.usage.lock();
         let total = usage.response_bytes.saturating_add(bytes);
         if total > RESPONSE_BYTES_MAX {
-            return Err(too_much());
+            return Err(request_too_large());
         }
         let missing = total
             .saturating_sub(usage.covered_bytes + SMALL_BYTES_MAX)
@@ -124,7 +124,7 @@ impl Caller {
         if !self.usage.lock().is_large() {
             return work();
         }
-        self.park();
+        self.move_to_waiting_budget();
         let _thread = self.gateway.threads.share(&*self.owner).acquire(1).await;
         self.service().run_blocking(work).await?
     }
@@ -151,7 +151,7 @@ impl Caller {
     }
 
     /// Moves the request to the budget for waiting requests, so that it does not keep others from being read. Returns false if that budget is exhausted.
-    pub(crate) fn park(&self) -> bool {
+    pub(crate) fn move_to_waiting_budget(&self) -> bool {
         let mut usage = self.usage.lock();
         let Some((permit, bytes)) = &mut usage.request else {
             return true;

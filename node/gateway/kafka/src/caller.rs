@@ -17,7 +17,7 @@ use quorate_terms::partitions::{PARTITIONS_MAX, bind};
 
 use crate::budget::Usage;
 use crate::fault::Fault;
-use crate::gateway::Shared;
+use crate::gateway::GatewayState;
 use crate::groups::matching::Matches;
 use crate::log::fetch::Gaps;
 use crate::share;
@@ -47,7 +47,7 @@ pub(crate) struct Peer {
 
 /// The context of one request on a connection.
 pub(crate) struct Caller {
-    pub(crate) gateway: Arc<Shared>,
+    pub(crate) gateway: Arc<GatewayState>,
     pub(crate) login: Arc<Login>,
     pub(crate) version: i16,
     pub(crate) client_id: String,
@@ -63,7 +63,7 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    pub(crate) fn new(gateway: Arc<Shared>, login: Arc<Login>, peer: Arc<Peer>) -> Self {
+    pub(crate) fn new(gateway: Arc<GatewayState>, login: Arc<Login>, peer: Arc<Peer>) -> Self {
         let owner = login.namespace.clone();
         let (client_id, usage, permits, announcement, closes) = Default::default();
         Self {
@@ -94,7 +94,7 @@ impl Caller {
     }
 
     /// Admits a request that any node can serve.
-    pub(crate) async fn anywhere(&self) -> Result<Context, Fault> {
+    pub(crate) async fn admit_anywhere(&self) -> Result<Context, Fault> {
         Ok(self
             .service()
             .admit_anywhere(&self.login.credentials, &self.login.namespace)
@@ -111,7 +111,7 @@ impl Caller {
     }
 
     /// Like [`Self::admit`], but waits until all previously confirmed entries are applied.
-    pub(crate) async fn home(&self) -> Result<Context, Fault> {
+    pub(crate) async fn admit_caught_up(&self) -> Result<Context, Fault> {
         let context = self.admit().await?;
         self.catch_up(&context).await?;
         Ok(context)

@@ -33,7 +33,7 @@ impl Fault {
     }
 
     /// Whether nothing was done because this node cannot serve the request now.
-    pub(crate) fn is_elsewhere(&self) -> bool {
+    pub(crate) fn is_not_leader(&self) -> bool {
         self.code == Code::NotLeaderOrFollower
     }
 
@@ -43,7 +43,7 @@ impl Fault {
     }
 
     /// Maps the code to the one that clients expect from a group or transaction coordinator.
-    pub(crate) fn of_coordinator(self) -> Self {
+    pub(crate) fn for_coordinator(self) -> Self {
         let code = match self.code {
             Code::NotLeaderOrFollower => Code::NotCoordinator,
             Code::RequestTimedOut | Code::KafkaStorageError | Code::NotEnoughReplicas => {
@@ -58,7 +58,7 @@ impl Fault {
     }
 
     /// Maps the code to the one that clients expect from an administrative request.
-    pub(crate) fn of_controller(self) -> Self {
+    pub(crate) fn for_controller(self) -> Self {
         let code = match self.code {
             Code::NotLeaderOrFollower => Code::NotController,
             Code::KafkaStorageError => Code::PolicyViolation,
@@ -69,7 +69,7 @@ impl Fault {
     }
 
     /// Maps the code to one that clients retry on reads, where they retry only a few.
-    pub(crate) fn of_read(self) -> Self {
+    pub(crate) fn for_read(self) -> Self {
         match self.code {
             Code::RequestTimedOut | Code::NotEnoughReplicas => Self {
                 code: Code::KafkaStorageError,
@@ -79,9 +79,9 @@ impl Fault {
         }
     }
 
-    fn described(error: &impl Describe) -> Self {
-        let told = error.describe();
-        let code = match told.reason {
+    fn from_node_error(error: &impl Describe) -> Self {
+        let description = error.describe();
+        let code = match description.reason {
             Reason::NotLeader
             | Reason::NoQuorum
             | Reason::ShuttingDown
@@ -107,9 +107,10 @@ impl Fault {
             _ => Code::InvalidRequest,
         };
         // Truncate the message, since it may quote a name and be repeated for each partition.
-        let message = &told.message[..told.message.floor_char_boundary(MESSAGE_BYTES_MAX)];
+        let message =
+            &description.message[..description.message.floor_char_boundary(MESSAGE_BYTES_MAX)];
         Self {
-            lacks_namespace: told.reason == Reason::UnknownNamespace,
+            lacks_namespace: description.reason == Reason::UnknownNamespace,
             ..Self::new(code, message)
         }
     }
@@ -127,24 +128,24 @@ impl From<Denied> for Fault {
     }
 }
 
-macro_rules! described {
+macro_rules! from_node_error {
     ($($error:ty),*) => {$(
         impl From<$error> for Fault {
             fn from(error: $error) -> Self {
-                Self::described(&error)
+                Self::from_node_error(&error)
             }
         }
     )*};
 }
-described!(AdmitError, CommandError, QueryError, Unavailable);
+from_node_error!(AdmitError, CommandError, QueryError, Unavailable);
 
 /// Converts a result to the error fields of a response.
-pub(crate) trait Told {
+pub(crate) trait ErrorFields {
     fn code(&self) -> i16;
     fn message(&self) -> Option<StrBytes>;
 }
 
-impl<T> Told for Result<T, Fault> {
+impl<T> ErrorFields for Result<T, Fault> {
     fn code(&self) -> i16 {
         self.as_ref().map_or_else(|fault| fault.code.code(), |_| 0)
     }

@@ -44,7 +44,7 @@ pub struct Gateway {
     _stop: DropGuard,
 }
 
-pub(crate) struct Shared {
+pub(crate) struct GatewayState {
     pub(crate) service: Service,
     pub(crate) config: Config,
     /// The advertised address of each listener.
@@ -60,7 +60,7 @@ pub(crate) struct Shared {
     pub(crate) pattern_threads: Budget,
     pub(crate) withheld: topics::withheld::Withheld,
     pub(crate) brokers: Brokers,
-    pub(crate) topics: topics::Known,
+    pub(crate) topics: topics::TopicCache,
     pub(crate) groups: groups::Loaded,
     pub(crate) deadlines: transactions::Deadlines,
     pub(crate) announced: transactions::stalls::Announced,
@@ -76,7 +76,7 @@ impl Gateway {
         let service = node.service().clone();
         let addr = ports.first()?.advertised.clone();
         let stop = service.until_stopping();
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(GatewayState {
             service,
             config,
             listeners: ports.iter().map(|port| port.advertised.clone()).collect(),
@@ -94,7 +94,7 @@ impl Gateway {
             pattern_threads: Budget::new(PATTERN_THREADS),
             withheld: Default::default(),
             brokers: brokers::Brokers::default(),
-            topics: topics::Known::default(),
+            topics: topics::TopicCache::default(),
             groups: groups::Loaded::default(),
             deadlines: transactions::Deadlines::default(),
             announced: transactions::stalls::Announced::default(),
@@ -113,10 +113,10 @@ impl Gateway {
                 }
             });
         }
-        shared.spawn(brokers::keep_asking(Arc::clone(&shared)));
-        shared.spawn(transactions::keep_deadlines(Arc::clone(&shared)));
-        shared.spawn(transactions::orphans::keep_resolving(Arc::clone(&shared)));
-        shared.spawn(groups::keep_expiring(Arc::clone(&shared)));
+        shared.spawn(brokers::poll_loop(Arc::clone(&shared)));
+        shared.spawn(transactions::deadline_loop(Arc::clone(&shared)));
+        shared.spawn(transactions::orphans::resolve_loop(Arc::clone(&shared)));
+        shared.spawn(groups::expiry_loop(Arc::clone(&shared)));
         Some(Self {
             addr,
             _stop: stop.drop_guard(),
@@ -129,7 +129,7 @@ impl Gateway {
     }
 }
 
-impl Shared {
+impl GatewayState {
     /// Runs a task until the gateway stops.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.service

@@ -18,7 +18,7 @@ const PART_BYTES: usize = 60 << 10;
 
 /// A state's key prefix, with its version and number of parts when it was read.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Place {
+pub(crate) struct StateLocation {
     prefix: String,
     /// 0 if the state does not exist.
     pub(crate) version: u64,
@@ -63,9 +63,9 @@ pub(crate) async fn states<T: prost::Message + Default>(
     service: &Service,
     context: &Context,
     prefix: &str,
-    mut each: impl FnMut(Place, T),
+    mut each: impl FnMut(StateLocation, T),
 ) -> Result<u64, Fault> {
-    let mut place = Place::default();
+    let mut place = StateLocation::default();
     let mut bytes = Vec::new();
     let mut missing = 0;
     scan(
@@ -82,7 +82,7 @@ pub(crate) async fn states<T: prost::Message + Default>(
                 return;
             };
             if let Some(prefix) = key.strip_suffix("00") {
-                place = Place {
+                place = StateLocation {
                     prefix: prefix.into(),
                     version,
                     parts: usize::from(*parts),
@@ -116,12 +116,12 @@ pub(crate) async fn load<T: prost::Message + Default>(
     context: &Context,
     kind: &str,
     name: &str,
-) -> Result<(Place, T, u64), Fault> {
+) -> Result<(StateLocation, T, u64), Fault> {
     let own = format!("{}{}/", prefix(kind), hashed(name));
     let mut found = (
-        Place {
+        StateLocation {
             prefix: own.clone(),
-            ..Place::default()
+            ..StateLocation::default()
         },
         T::default(),
     );
@@ -132,7 +132,7 @@ pub(crate) async fn load<T: prost::Message + Default>(
     Ok((found.0, found.1, data_loss_epoch))
 }
 
-impl Place {
+impl StateLocation {
     /// A write condition that the state has not changed.
     pub(crate) fn unchanged(&self) -> (String, u64) {
         (format!("{}00", self.prefix), self.version)

@@ -21,19 +21,19 @@ use transaction::Transaction;
 
 use crate::declare::Arguments;
 use crate::exception::{
-    COMMAND_INVALID, Exception, NOT_IMPLEMENTED, PRECONDITION_FAILED, Result, ids,
+    COMMAND_INVALID, Exception, NOT_IMPLEMENTED, PRECONDITION_FAILED, Result, method_ids,
 };
 use crate::limits::OUTBOX_BYTES_MAX;
 use crate::message::REPLY_TO;
 use crate::method;
-use crate::shared::Shared;
+use crate::shared::ConnectionState;
 
 /// The response to a method, or `None` if the client asked for none.
 type Answer = Result<Option<AMQPClass>>;
 
 pub(crate) struct Channel {
     id: u16,
-    shared: Arc<Shared>,
+    shared: Arc<ConnectionState>,
     topology: Topology,
     publisher: Publisher,
     consumers: Consumers,
@@ -44,7 +44,7 @@ pub(crate) struct Channel {
 }
 
 impl Channel {
-    pub(crate) fn new(id: u16, shared: Arc<Shared>) -> Self {
+    pub(crate) fn new(id: u16, shared: Arc<ConnectionState>) -> Self {
         let publisher = Publisher::new(id, Arc::clone(&shared));
         let consumers = Consumers::new(id, Arc::clone(&shared));
         let topology = Topology::new(Arc::clone(&shared));
@@ -110,8 +110,8 @@ impl Channel {
                 stored = self.publisher.progress() => stored?,
                 Some(method) = OptionFuture::from(self.next.as_mut()) => {
                     self.next = None;
-                    let cause = ids(&method);
-                    let answer = Box::pin(self.call(method)).await.map_err(|why| why.during(cause))?;
+                    let cause = method_ids(&method);
+                    let answer = Box::pin(self.call(method)).await.map_err(|why| why.caused_by(cause))?;
                     answer.inspect(|answer| shared.outbox.send(self.id, answer));
                     let soonest = tick.deadline().min(tokio::time::Instant::now() + self.consumers.tick_interval());
                     tick.as_mut().reset(soonest);
@@ -119,10 +119,10 @@ impl Channel {
                 delivered = poll_fn(|cx| self.consumers.poll_deliver(cx)), if can_deliver => delivered?,
                 command = inbox.recv(), if self.next.is_none() && !is_full => {
                     let Some(command) = command else { return Ok(()) };
-                    self.take(command)?;
+                    self.handle_command(command)?;
                     for _ in 0..inbox.len() {
                         let Some(command) = self.next.is_none().then(|| inbox.try_recv().ok()).flatten() else { break };
-                        self.take(command)?;
+                        self.handle_command(command)?;
                     }
                     self.consumers.reap(false);
                 }
@@ -132,7 +132,7 @@ impl Channel {
         }
     }
 
-    fn take(&mut self, Command { request, share }: Command) -> Result {
+    fn handle_command(&mut self, Command { request, share }: Command) -> Result {
         match request {
             Request::Publish(message, ticket) => {
                 let message = Outgoing {
@@ -149,13 +149,13 @@ impl Channel {
             Request::Settle {
                 tag,
                 multiple,
-                verdict,
+                settlement,
                 method,
             } => {
                 let is_deferred = self.transaction.is_some();
                 self.consumers
-                    .settle(tag, multiple, verdict, is_deferred)
-                    .map_err(|why| why.during(method))?;
+                    .settle(tag, multiple, settlement, is_deferred)
+                    .map_err(|why| why.caused_by(method))?;
             }
             Request::Call(method, turn) => {
                 self.next = Some(Box::pin(async move {
@@ -174,10 +174,10 @@ impl Channel {
     async fn call(&mut self, method: AMQPClass) -> Answer {
         self.consumers.settled().await;
         match method {
-            AMQPClass::Exchange(method) => self.topology.of_exchange(method).await,
-            AMQPClass::Queue(method) => self.topology.of_queue(method).await,
-            AMQPClass::Basic(method) => self.of_basic(method).await,
-            AMQPClass::Tx(method) => self.of_transaction(method).await.map(Some),
+            AMQPClass::Exchange(method) => self.topology.handle_exchange(method).await,
+            AMQPClass::Queue(method) => self.topology.handle_queue(method).await,
+            AMQPClass::Basic(method) => self.handle_basic(method).await,
+            AMQPClass::Tx(method) => self.handle_tx(method).await.map(Some),
             AMQPClass::Confirm(confirm::AMQPMethod::Select(_)) if self.transaction.is_some() => {
                 Err(PRECONDITION_FAILED.with("cannot switch from tx to confirm mode"))
             }
@@ -199,7 +199,7 @@ impl Channel {
         }
     }
 
-    async fn of_basic(&mut self, method: basic::AMQPMethod) -> Answer {
+    async fn handle_basic(&mut self, method: basic::AMQPMethod) -> Answer {
         use basic::AMQPMethod::{Cancel, CancelOk, Consume, Get, Qos, Recover, RecoverAsync};
         match method {
             Qos(qos) => {
@@ -241,7 +241,7 @@ impl Channel {
             Recover(basic::Recover { requeue: true })
             | RecoverAsync(basic::RecoverAsync { requeue: true }) => {
                 self.consumers
-                    .settle(0, true, request::Verdict::Requeue, false)?;
+                    .settle(0, true, request::Settlement::Requeue, false)?;
                 self.consumers.settled().await;
                 Ok(matches!(method, Recover(_)).then_some(method!(Basic, basic::RecoverOk {})))
             }
@@ -250,7 +250,7 @@ impl Channel {
         }
     }
 
-    async fn of_transaction(&mut self, method: tx::AMQPMethod) -> Result<AMQPClass> {
+    async fn handle_tx(&mut self, method: tx::AMQPMethod) -> Result<AMQPClass> {
         use tx::AMQPMethod::{Commit, Rollback, Select};
         match (method, &mut self.transaction) {
             (Select(_), _) if self.publisher.confirmed.is_some() => {

@@ -16,7 +16,7 @@ use crate::exception::{Exception, INTERNAL_ERROR, PUBLISH, Result};
 use crate::limits::BATCH_BYTES;
 use crate::message::Published;
 use crate::method;
-use crate::shared::{Shared, Ticket};
+use crate::shared::{ConnectionState, Ticket};
 
 /// How often a channel retries while the cluster has no disk space.
 const BLOCKED_RETRY: Duration = Duration::from_millis(500);
@@ -40,7 +40,7 @@ type Stored = std::result::Result<Skipped, Failed>;
 
 pub(super) struct Publisher {
     channel: u16,
-    shared: Arc<Shared>,
+    shared: Arc<ConnectionState>,
     /// In confirm mode, the number of the last publish that was acked or nacked.
     pub(super) confirmed: Option<u64>,
     waiting: VecDeque<Outgoing>,
@@ -50,7 +50,7 @@ pub(super) struct Publisher {
 }
 
 impl Publisher {
-    pub(super) fn new(channel: u16, shared: Arc<Shared>) -> Self {
+    pub(super) fn new(channel: u16, shared: Arc<ConnectionState>) -> Self {
         Self {
             channel,
             shared,
@@ -87,7 +87,7 @@ impl Publisher {
             Ok(skipped) => {
                 self.batch_max =
                     (self.batch_max + self.batch_max / 16 + 1).min(TRANSACTION_MESSAGES_MAX);
-                self.answer(&batch, &skipped);
+                self.confirm_batch(&batch, &skipped);
             }
             Err(failed) if failed.is_certain && batch.len() > 1 => {
                 self.batch_max = batch.len() / 2;
@@ -98,7 +98,7 @@ impl Publisher {
             }
             Err(failed) => {
                 self.waiting.clear();
-                return Err(failed.why.during(PUBLISH));
+                return Err(failed.why.caused_by(PUBLISH));
             }
         }
         Ok(())
@@ -127,7 +127,7 @@ impl Publisher {
         self.waiting.drain(..count).collect()
     }
 
-    fn answer(&mut self, batch: &[Outgoing], skipped: &Skipped) {
+    fn confirm_batch(&mut self, batch: &[Outgoing], skipped: &Skipped) {
         send_returns(self.channel, &self.shared, batch, skipped);
         if planted(Bug::ConfirmBeforeCommit) {
             return;
@@ -171,7 +171,7 @@ impl Publisher {
 
 /// Commits the messages and what `more` adds. Waits while the cluster has no disk space.
 pub(super) async fn commit(
-    shared: &Shared,
+    shared: &ConnectionState,
     batch: &[Outgoing],
     tolerance: Tolerance,
     more: impl Fn(Transaction) -> Transaction,
@@ -185,7 +185,11 @@ pub(super) async fn commit(
         } in batch
         {
             let (converted, content_type) = message
-                .convert(&shared.user, replies.as_deref(), shared.vhost.is_current())
+                .convert(
+                    &shared.user,
+                    replies.as_deref(),
+                    shared.vhost.has_current_format(),
+                )
                 .map_err(|why| Failed {
                     why,
                     is_certain: true,
@@ -219,7 +223,12 @@ pub(super) async fn commit(
 }
 
 /// Sends `basic.return` for each mandatory message that reached no queue.
-pub(super) fn send_returns(channel: u16, shared: &Shared, batch: &[Outgoing], skipped: &Skipped) {
+pub(super) fn send_returns(
+    channel: u16,
+    shared: &ConnectionState,
+    batch: &[Outgoing],
+    skipped: &Skipped,
+) {
     let unroutable = skipped
         .unroutable
         .iter()

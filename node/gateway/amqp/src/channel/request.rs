@@ -6,7 +6,7 @@ use amq_protocol::protocol::{AMQPClass, basic, channel};
 use futures::future::BoxFuture;
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::exception::{Exception, ids};
+use crate::exception::{Exception, method_ids};
 use crate::message::Published;
 use crate::shared::{Barrier, Ticket};
 
@@ -21,7 +21,7 @@ pub(crate) enum Request {
     Settle {
         tag: u64,
         multiple: bool,
-        verdict: Verdict,
+        settlement: Settlement,
         method: (u16, u16),
     },
     /// Any other method, with a future that completes once earlier publishes are stored.
@@ -32,7 +32,7 @@ pub(crate) enum Request {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum Settlement {
     Ack,
     Requeue,
     Reject,
@@ -42,14 +42,14 @@ impl Request {
     pub(crate) fn of(method: AMQPClass, barrier: &mut Barrier) -> Self {
         let negative = |requeue| {
             if requeue {
-                Verdict::Requeue
+                Settlement::Requeue
             } else {
-                Verdict::Reject
+                Settlement::Reject
             }
         };
-        let (tag, multiple, verdict) = match &method {
+        let (tag, multiple, settlement) = match &method {
             AMQPClass::Basic(basic::AMQPMethod::Ack(ack)) => {
-                (ack.delivery_tag, ack.multiple, Verdict::Ack)
+                (ack.delivery_tag, ack.multiple, Settlement::Ack)
             }
             AMQPClass::Basic(basic::AMQPMethod::Nack(nack)) => {
                 (nack.delivery_tag, nack.multiple, negative(nack.requeue))
@@ -64,8 +64,8 @@ impl Request {
         Self::Settle {
             tag,
             multiple,
-            verdict,
-            method: ids(&method),
+            settlement,
+            method: method_ids(&method),
         }
     }
 }

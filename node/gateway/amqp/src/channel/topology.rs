@@ -12,10 +12,10 @@ use crate::exception::{ACCESS_REFUSED, NOT_FOUND, PRECONDITION_FAILED, RESOURCE_
 use crate::limits::EXCLUSIVE_EXPIRY;
 use crate::message::REPLY_TO;
 use crate::method;
-use crate::shared::Shared;
+use crate::shared::ConnectionState;
 
 pub(super) struct Topology {
-    shared: Arc<Shared>,
+    shared: Arc<ConnectionState>,
     /// An empty name means the queue that the channel declared last.
     last_queue: String,
 }
@@ -37,7 +37,7 @@ fn to_exchange(
 }
 
 /// AMQP's message count: the messages that are waiting for a consumer.
-pub(super) fn waiting(queue: &DeclaredQueue) -> u32 {
+pub(super) fn message_count_of(queue: &DeclaredQueue) -> u32 {
     queue
         .info
         .stat
@@ -48,7 +48,7 @@ pub(super) fn waiting(queue: &DeclaredQueue) -> u32 {
 }
 
 impl Topology {
-    pub(super) fn new(shared: Arc<Shared>) -> Self {
+    pub(super) fn new(shared: Arc<ConnectionState>) -> Self {
         Self {
             shared,
             last_queue: String::new(),
@@ -62,7 +62,7 @@ impl Topology {
         name.ok_or_else(|| NOT_FOUND.with("no previously declared queue"))
     }
 
-    pub(super) async fn of_exchange(&self, method: exchange::AMQPMethod) -> Answer {
+    pub(super) async fn handle_exchange(&self, method: exchange::AMQPMethod) -> Answer {
         use exchange::AMQPMethod::{Bind, Declare, Delete, Unbind};
         let vhost = &self.shared.vhost;
         let topology = self.shared.vhost.client.topology();
@@ -113,7 +113,7 @@ impl Topology {
                         ACCESS_REFUSED.with(format!("deletion of system {what} not allowed"))
                     );
                 }
-                self.deleted(
+                self.check_deleted(
                     &what,
                     topology.remove_exchange(exchange.as_str(), if_unused).await,
                 )?;
@@ -146,7 +146,7 @@ impl Topology {
         Ok((!nowait).then_some(answer))
     }
 
-    pub(super) async fn of_queue(&mut self, method: queue::AMQPMethod) -> Answer {
+    pub(super) async fn handle_queue(&mut self, method: queue::AMQPMethod) -> Answer {
         use queue::AMQPMethod::{Bind, Declare, Delete, Purge, Unbind};
         let vhost = &self.shared.vhost;
         let topology = self.shared.vhost.client.topology();
@@ -202,7 +202,7 @@ impl Topology {
             }
             Purge(purge) => {
                 let name = self.name(purge.queue.as_str())?;
-                let message_count = waiting(&self.shared.queue(name).await?);
+                let message_count = message_count_of(&self.shared.queue(name).await?);
                 vhost.check(vhost.client.queues().purge(name).await)?;
                 (
                     purge.nowait,
@@ -211,9 +211,9 @@ impl Topology {
             }
             Delete(delete) => {
                 let name = self.name(delete.queue.as_str())?;
-                let message_count = self.find(name).await?.as_ref().map(waiting);
+                let message_count = self.find(name).await?.as_ref().map(message_count_of);
                 if message_count.is_some() {
-                    self.deleted(
+                    self.check_deleted(
                         &vhost.describe("queue", name),
                         topology
                             .remove_queue(name, delete.if_unused, delete.if_empty)
@@ -239,7 +239,7 @@ impl Topology {
     /// Declares a queue. Returns its name, and its message and consumer counts.
     async fn declare(&self, declare: &queue::Declare) -> Result<(String, (u32, u32))> {
         let shared = &self.shared;
-        let counts = |queue: DeclaredQueue| (waiting(&queue), queue.consumers);
+        let counts = |queue: DeclaredQueue| (message_count_of(&queue), queue.consumers);
         let name = match declare.queue.as_str() {
             REPLY_TO => return Ok((REPLY_TO.into(), (0, 1))),
             // An RPC server declares the reply queue to check whether its client is still waiting.
@@ -247,7 +247,7 @@ impl Topology {
                 let name = self.name(name)?;
                 return Ok((name.into(), counts(shared.use_queue(name).await?)));
             }
-            "" => shared.unique("amq.gen-"),
+            "" => shared.unique_name("amq.gen-"),
             name if name.starts_with("amq.") => {
                 return Err(ACCESS_REFUSED.with(format!(
                     "queue name '{name}' contains reserved prefix 'amq.*'"
@@ -288,7 +288,7 @@ impl Topology {
         // The cluster lets only the user at the end of the name consume from it.
         let name = format!(
             "{}.{}",
-            self.shared.unique(&format!("{REPLY_TO}.")),
+            self.shared.unique_name(&format!("{REPLY_TO}.")),
             self.shared.user
         );
         let mut options = QueueOptions::default();
@@ -337,7 +337,7 @@ impl Topology {
     }
 
     /// Maps the result of a delete. Deleting something that does not exist succeeds.
-    fn deleted(&self, what: &str, result: std::result::Result<(), Error>) -> Result {
+    fn check_deleted(&self, what: &str, result: std::result::Result<(), Error>) -> Result {
         match result {
             Err(error) if error.reason() == Some(&Reason::InUse) => {
                 let has_messages =
@@ -347,7 +347,7 @@ impl Topology {
                     if has_messages { "not empty" } else { "in use" }
                 )))
             }
-            other => self.shared.vhost.found(other).map(drop),
+            other => self.shared.vhost.if_exists(other).map(drop),
         }
     }
 }

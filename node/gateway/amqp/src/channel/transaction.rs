@@ -10,7 +10,7 @@ use super::consumers::Consumers;
 use super::publisher::{Outgoing, commit, send_returns};
 use crate::exception::{PRECONDITION_FAILED, PUBLISH, Result};
 use crate::limits::BUFFERED_BYTES_MAX;
-use crate::shared::Shared;
+use crate::shared::ConnectionState;
 
 #[derive(Default)]
 pub(super) struct Transaction {
@@ -19,9 +19,9 @@ pub(super) struct Transaction {
 }
 
 impl Transaction {
-    pub(super) fn publish(&mut self, shared: &Shared, mut outgoing: Outgoing) -> Result {
+    pub(super) fn publish(&mut self, shared: &ConnectionState, mut outgoing: Outgoing) -> Result {
         let bytes = outgoing.message.bytes();
-        let refused = |why| PRECONDITION_FAILED.with(why).during(PUBLISH);
+        let refused = |why| PRECONDITION_FAILED.with(why).caused_by(PUBLISH);
         self.bytes += bytes;
         if self.messages.len() == TRANSACTION_MESSAGES_MAX || self.bytes > PUBLISH_BYTES_MAX {
             return Err(refused(format!(
@@ -52,7 +52,7 @@ impl Transaction {
     pub(super) async fn commit(
         self,
         channel: u16,
-        shared: &Shared,
+        shared: &ConnectionState,
         consumers: &mut Consumers,
     ) -> Result {
         consumers.check_deferred()?;

@@ -17,7 +17,7 @@ use super::reader::{End, Reader};
 use crate::channel::{Channel, Command, Request};
 use crate::exception::{
     CHANNEL_ERROR, COMMAND_INVALID, NOT_ALLOWED, NOT_IMPLEMENTED, PRECONDITION_FAILED, PUBLISH,
-    RESOURCE_ERROR, Result, UNEXPECTED_FRAME, ids,
+    RESOURCE_ERROR, Result, UNEXPECTED_FRAME, method_ids,
 };
 use crate::limits::{
     BUFFERED_BYTES_MAX, CHANNELS_MAX, INBOX_BYTES, OUTBOX_BYTES_MAX, REQUEST_OVERHEAD_BYTES,
@@ -26,11 +26,11 @@ use crate::limits::{
 use crate::login::{Credentials, Logins};
 use crate::message::Published;
 use crate::method;
-use crate::shared::{Barrier, Shared};
+use crate::shared::{Barrier, ConnectionState};
 use crate::wire::frame::Frame;
 
 pub(super) struct Dispatcher {
-    shared: Arc<Shared>,
+    shared: Arc<ConnectionState>,
     credentials: Credentials,
     channel_max: u16,
     channels: BTreeMap<u16, Open>,
@@ -60,7 +60,11 @@ enum Expects {
 }
 
 impl Dispatcher {
-    pub(super) fn new(shared: Arc<Shared>, credentials: Credentials, channel_max: u16) -> Self {
+    pub(super) fn new(
+        shared: Arc<ConnectionState>,
+        credentials: Credentials,
+        channel_max: u16,
+    ) -> Self {
         let (channels, tasks, barrier) = Default::default();
         let inbox_bytes = Arc::new(Semaphore::new(INBOX_BYTES as usize));
         Self {
@@ -85,20 +89,20 @@ impl Dispatcher {
             let next = tokio::select! {
                 biased;
                 next = reader.next() => next?,
-                end = self.overdue() => return Err(end),
+                end = self.wait_until_overdue() => return Err(end),
             };
             match next {
                 (0, Frame::Method(AMQPClass::Connection(method), _)) => {
-                    Box::pin(self.of_connection(method, logins)).await?
+                    Box::pin(self.handle_connection_method(method, logins)).await?
                 }
                 (0, _) => Err(CHANNEL_ERROR.with("unexpected frame on channel 0"))?,
                 (id, Frame::Method(AMQPClass::Channel(channel::AMQPMethod::Open(_)), _)) => {
-                    self.open(id).map_err(|why| why.during((20, 10)))?
+                    self.open(id).map_err(|why| why.caused_by((20, 10)))?
                 }
                 (id, frame) => {
                     let memory = self.reserve(&frame).await?;
                     if let Some((request, bytes)) = self.assemble(id, frame, memory)? {
-                        self.hand_over(id, request, bytes).await?;
+                        self.send_to_channel(id, request, bytes).await?;
                     }
                 }
             }
@@ -116,9 +120,9 @@ impl Dispatcher {
         let permit = tokio::select! {
             biased;
             permit = self.shared.memory.publishes(bytes).acquire(bytes) => permit,
-            () = self.shared.outbox.stuck() => return Err(End::Lost),
+            () = self.shared.outbox.wait_until_failed() => return Err(End::Lost),
             // Connections that each hold part of the budget could otherwise deadlock.
-            end = self.overdue() => return Err(end),
+            end = self.wait_until_overdue() => return Err(end),
         };
         if self.partial_bytes == 0 {
             self.partial_due = Instant::now() + UPLOAD_TIMEOUT;
@@ -127,12 +131,12 @@ impl Dispatcher {
     }
 
     /// Returns when a partly sent message is late, and other publishers wait for memory.
-    async fn overdue(&self) -> End {
+    async fn wait_until_overdue(&self) -> End {
         if self.partial_bytes == 0 {
             return std::future::pending().await;
         }
         sleep_until(self.partial_due).await;
-        while !self.shared.memory.do_publishers_wait() {
+        while !self.shared.memory.are_publishers_waiting() {
             sleep(UPLOAD_TIMEOUT).await;
         }
         RESOURCE_ERROR
@@ -146,11 +150,15 @@ impl Dispatcher {
         while self.tasks.join_next().await.is_some() {}
     }
 
-    async fn of_connection(&mut self, method: connection::AMQPMethod, logins: &Logins) -> Result {
+    async fn handle_connection_method(
+        &mut self,
+        method: connection::AMQPMethod,
+        logins: &Logins,
+    ) -> Result {
         let connection::AMQPMethod::UpdateSecret(update) = method else {
             return Err(COMMAND_INVALID
                 .with("unexpected method on an open connection")
-                .during(ids(&AMQPClass::Connection(method))));
+                .caused_by(method_ids(&AMQPClass::Connection(method))));
         };
         let credentials = Credentials {
             secret: update.new_secret.to_string(),
@@ -163,15 +171,15 @@ impl Dispatcher {
             _ => {
                 return Err(NOT_ALLOWED
                     .with("the new secret was refused")
-                    .during((10, 70)));
+                    .caused_by((10, 70)));
             }
         }
         *self.shared.publisher.lock() =
             logins.publisher(&credentials, &self.shared.vhost.client.namespace())?;
-        self.answer(0, &method!(Connection, connection::UpdateSecretOk {}))
+        self.send_response(0, &method!(Connection, connection::UpdateSecretOk {}))
     }
 
-    fn answer(&self, channel: u16, method: &AMQPClass) -> Result {
+    fn send_response(&self, channel: u16, method: &AMQPClass) -> Result {
         if self.shared.outbox.backlog() > 2 * OUTBOX_BYTES_MAX {
             return Err(RESOURCE_ERROR.with("the client does not read"));
         }
@@ -205,7 +213,7 @@ impl Dispatcher {
         );
         self.tasks
             .spawn(Channel::new(id, Arc::clone(&self.shared)).run(commands));
-        self.answer(id, &method!(Channel, channel::OpenOk {}))
+        self.send_response(id, &method!(Channel, channel::OpenOk {}))
     }
 
     /// Returns a request and its size if the frame completes one. Bytes are copied so that they do not pin the read buffer.
@@ -224,7 +232,7 @@ impl Dispatcher {
                 Frame::Method(AMQPClass::Basic(basic::AMQPMethod::Publish(publish)), _),
             ) => {
                 if publish.immediate {
-                    return Err(NOT_IMPLEMENTED.with("immediate=true").during(PUBLISH));
+                    return Err(NOT_IMPLEMENTED.with("immediate=true").caused_by(PUBLISH));
                 }
                 open.expects = Expects::Header(publish);
                 return Ok(None);
@@ -246,7 +254,7 @@ impl Dispatcher {
                     "message size {size} is larger than max size {BODY_BYTES_MAX}"
                 ));
                 return Ok(Some((
-                    Request::Refuse(why.during(PUBLISH)),
+                    Request::Refuse(why.caused_by(PUBLISH)),
                     REQUEST_OVERHEAD_BYTES,
                 )));
             }
@@ -283,13 +291,13 @@ impl Dispatcher {
             open.expects = Expects::Body(message, body, size);
             return Ok(None);
         }
-        Ok(Some(self.completed(Published {
+        Ok(Some(self.complete_publish(Published {
             body: body.into(),
             ..message
         })))
     }
 
-    fn completed(&mut self, message: Published) -> (Request, usize) {
+    fn complete_publish(&mut self, message: Published) -> (Request, usize) {
         self.partial_bytes -= message.body.len() + message.properties.len();
         if self.partial_bytes > 0 {
             self.partial_due = self.partial_due.max(Instant::now() + UPLOAD_TIMEOUT);
@@ -298,7 +306,7 @@ impl Dispatcher {
         (Request::Publish(message, self.barrier.ticket()), bytes)
     }
 
-    async fn hand_over(
+    async fn send_to_channel(
         &mut self,
         id: u16,
         request: Request,
@@ -312,7 +320,7 @@ impl Dispatcher {
             Err(_) => tokio::select! {
                 biased;
                 Ok(share) = Arc::clone(inbox).acquire_many_owned(bytes) => share,
-                () = self.shared.outbox.stuck() => return Err(End::Lost),
+                () = self.shared.outbox.wait_until_failed() => return Err(End::Lost),
             },
         };
         let is_last = matches!(request, Request::Close | Request::CloseOk);
@@ -331,7 +339,7 @@ fn on_closed_channel(frame: Frame) -> Result {
     match frame {
         // Both sides closed it at the same time.
         Frame::Method(AMQPClass::Channel(channel::AMQPMethod::CloseOk(_)), _) => Ok(()),
-        Frame::Method(method, _) => Err(why.during(ids(&method))),
+        Frame::Method(method, _) => Err(why.caused_by(method_ids(&method))),
         _ => Err(why),
     }
 }

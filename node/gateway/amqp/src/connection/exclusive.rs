@@ -5,12 +5,12 @@ use futures::{StreamExt as _, stream};
 use crate::declare::OWNER_LABEL;
 use crate::exception::{NOT_FOUND, RESOURCE_LOCKED};
 use crate::limits::EXCLUSIVE_EXPIRY;
-use crate::shared::Shared;
+use crate::shared::ConnectionState;
 
-const AT_ONCE: usize = 32;
+const CONCURRENCY: usize = 32;
 
 /// Periodically renews the connection's exclusive queues. Never returns.
-pub(super) async fn renew(shared: &Shared) {
+pub(super) async fn renew(shared: &ConnectionState) {
     loop {
         tokio::time::sleep(EXCLUSIVE_EXPIRY / 4).await;
         let all = shared.exclusive.lock().clone();
@@ -25,11 +25,13 @@ pub(super) async fn renew(shared: &Shared) {
                 _ => {}
             }
         };
-        stream::iter(all).for_each_concurrent(AT_ONCE, each).await;
+        stream::iter(all)
+            .for_each_concurrent(CONCURRENCY, each)
+            .await;
     }
 }
 
-pub(super) async fn delete(shared: &Shared) {
+pub(super) async fn delete(shared: &ConnectionState) {
     let all = std::mem::take(&mut *shared.exclusive.lock());
     let each = |name: String| async move {
         // The name may belong to another queue by now.
@@ -50,7 +52,7 @@ pub(super) async fn delete(shared: &Shared) {
     };
     let _ = tokio::time::timeout(
         EXCLUSIVE_EXPIRY,
-        stream::iter(all.into_keys()).for_each_concurrent(AT_ONCE, each),
+        stream::iter(all.into_keys()).for_each_concurrent(CONCURRENCY, each),
     )
     .await;
 }

@@ -16,7 +16,7 @@ use crate::exception::{ACCESS_REFUSED, COMMAND_INVALID, Exception, NOT_ALLOWED};
 use crate::limits::{CHANNELS_MAX, FRAME_BYTES_MAX, FRAME_BYTES_MIN, HEARTBEAT_SECONDS};
 use crate::login::{Credentials, Logins, refused};
 use crate::method;
-use crate::shared::{Budgets, Outbox, Process, Shared};
+use crate::shared::{Budgets, ConnectionState, Outbox, Process};
 use crate::wire::frame::Frame;
 use crate::wire::table::{self, string};
 
@@ -35,7 +35,7 @@ const CAPABILITIES: [&str; 9] = [
 const GUEST: &str = "guest";
 
 /// State shared by all connections of a gateway.
-pub(crate) struct Host {
+pub(crate) struct GatewayState {
     pub(crate) logins: Logins,
     pub(crate) policies: Arc<Policies>,
     pub(crate) process: Arc<Process>,
@@ -45,14 +45,14 @@ pub(crate) struct Host {
 }
 
 pub(super) struct Opened {
-    pub(super) shared: Shared,
+    pub(super) shared: ConnectionState,
     pub(super) credentials: Credentials,
     pub(super) channel_max: u16,
     pub(super) occupation: Option<Occupation>,
 }
 
 pub(super) async fn open(
-    host: &Host,
+    host: &GatewayState,
     reader: &mut Reader,
     outbox: &Arc<Outbox>,
 ) -> Result<Opened, End> {
@@ -90,7 +90,7 @@ pub(super) async fn open(
     let Some(AMQPMethod::TuneOk(tuned)) = next(reader).await? else {
         return Err(expected("tune-ok"));
     };
-    let channel_max = tune(&tuned, outbox).map_err(|why| why.during((10, 31)))?;
+    let channel_max = tune(&tuned, outbox).map_err(|why| why.caused_by((10, 31)))?;
 
     let Some(AMQPMethod::Open(open)) = next(reader).await? else {
         return Err(expected("open"));
@@ -100,14 +100,14 @@ pub(super) async fn open(
         &client,
         Arc::clone(&host.policies),
     );
-    let occupation = enter(&vhost, &user)
+    let occupation = open_vhost(&vhost, &user)
         .await
-        .map_err(|why| why.during((10, 40)))?;
+        .map_err(|why| why.caused_by((10, 40)))?;
     let publisher = host
         .logins
         .publisher(&credentials, namespace_of(&vhost.name))?;
     outbox.send(0, &method!(Connection, connection::OpenOk {}));
-    let shared = Shared::new(
+    let shared = ConnectionState::new(
         user,
         vhost,
         publisher,
@@ -181,14 +181,14 @@ fn tune(tuned: &TuneOk, outbox: &Outbox) -> Result<u16, Exception> {
     );
     match tuned.channel_max {
         0 => Ok(CHANNELS_MAX),
-        most @ ..=CHANNELS_MAX => Ok(most),
-        most => Err(NOT_ALLOWED.with(format!(
-            "negotiated channel_max = {most} is higher than {CHANNELS_MAX}"
+        limit @ ..=CHANNELS_MAX => Ok(limit),
+        limit => Err(NOT_ALLOWED.with(format!(
+            "negotiated channel_max = {limit} is higher than {CHANNELS_MAX}"
         ))),
     }
 }
 
-async fn enter(place: &Vhost, user: &str) -> Result<Option<Occupation>, Exception> {
+async fn open_vhost(place: &Vhost, user: &str) -> Result<Option<Occupation>, Exception> {
     let vhost = &place.name;
     let Err(error) = place.client.namespaces().show(namespace_of(vhost)).await else {
         return Ok(futures::try_join!(supervise::admit(place), place.refresh_format())?.0);

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
 use dispatch::Dispatcher;
-pub(crate) use handshake::Host;
+pub(crate) use handshake::GatewayState;
 use reader::{End, Reader};
 
 use crate::exception::CONNECTION_FORCED;
@@ -23,7 +23,7 @@ use crate::method;
 use crate::shared::Outbox;
 use crate::wire::frame::Frame;
 
-pub(crate) async fn serve(host: Arc<Host>, io: BoxedIo) {
+pub(crate) async fn serve(host: Arc<GatewayState>, io: BoxedIo) {
     let (read, write) = tokio::io::split(io);
     let outbox = Arc::new(Outbox::default());
     let mut reader = Reader::new(read, Arc::clone(&outbox));
@@ -57,7 +57,7 @@ pub(crate) async fn serve(host: Arc<Host>, io: BoxedIo) {
     let _ = timeout(CLOSE_TIMEOUT, farewell).await;
 }
 
-async fn run(host: &Host, reader: &mut Reader, opened: handshake::Opened) -> End {
+async fn run(host: &GatewayState, reader: &mut Reader, opened: handshake::Opened) -> End {
     let shared = Arc::new(opened.shared);
     let mut dispatcher =
         Dispatcher::new(Arc::clone(&shared), opened.credentials, opened.channel_max);
@@ -66,8 +66,8 @@ async fn run(host: &Host, reader: &mut Reader, opened: handshake::Opened) -> End
         () = shared.closing.cancelled() => End::Lost,
         () = host.stopping.cancelled() => CONNECTION_FORCED.with("the node is shutting down").into(),
         () = exclusive::renew(&shared) => End::Lost,
-        why = Box::pin(supervise::revoked(&shared.vhost, opened.occupation)) => why.into(),
-        why = supervise::stalled(&shared) => why.into(),
+        why = Box::pin(supervise::wait_until_revoked(&shared.vhost, opened.occupation)) => why.into(),
+        why = supervise::wait_until_stalled(&shared) => why.into(),
         Err(end) = dispatcher.run(reader, &host.logins) => end,
     };
     // Nothing more is delivered, but publishes and acknowledgements that have arrived still count.

@@ -8,7 +8,7 @@ use tokio::time::sleep;
 use crate::declare::Vhost;
 use crate::exception::{CONNECTION_FORCED, Exception, NOT_ALLOWED, RESOURCE_ERROR, Result};
 use crate::limits::STALL_TIMEOUT;
-use crate::shared::Shared;
+use crate::shared::ConnectionState;
 
 /// Delay before retrying a quota check, since the cluster may not yet have noticed that the client's previous connection ended.
 const QUOTA_RETRY: Duration = Duration::from_millis(100);
@@ -43,7 +43,10 @@ pub(super) async fn admit(vhost: &Vhost) -> Result<Option<Occupation>> {
 }
 
 /// Returns once the credentials no longer grant access. Quotas never close an open connection.
-pub(super) async fn revoked(vhost: &Vhost, mut occupation: Option<Occupation>) -> Exception {
+pub(super) async fn wait_until_revoked(
+    vhost: &Vhost,
+    mut occupation: Option<Occupation>,
+) -> Exception {
     loop {
         match occupation {
             Some(occupation) => {
@@ -68,12 +71,12 @@ pub(super) async fn revoked(vhost: &Vhost, mut occupation: Option<Occupation>) -
 }
 
 /// Returns when the client has read nothing for a while, and other consumers wait for memory.
-pub(super) async fn stalled(shared: &Shared) -> Exception {
+pub(super) async fn wait_until_stalled(shared: &ConnectionState) -> Exception {
     let progress = || (shared.outbox.written(), shared.outbox.backlog() > 0);
     loop {
         let before = progress();
         sleep(STALL_TIMEOUT).await;
-        if before.1 && progress() == before && shared.memory.do_consumers_wait() {
+        if before.1 && progress() == before && shared.memory.are_consumers_waiting() {
             return RESOURCE_ERROR.with("the client does not read, and others wait for memory");
         }
     }

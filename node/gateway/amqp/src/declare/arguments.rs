@@ -60,7 +60,7 @@ impl TryFrom<Value> for Arguments {
 
 impl Arguments {
     /// Overlays these arguments on a policy's. For limits, the lower value wins, as in RabbitMQ.
-    pub(super) fn over(self, mut policy: Self) -> Self {
+    pub(super) fn overlay_on(self, mut policy: Self) -> Self {
         let limits = [
             "x-delivery-limit",
             "x-expires",
@@ -113,7 +113,7 @@ impl Argument<'_> {
     }
 
     /// Rejects an unknown `x-quorate-` argument. As in RabbitMQ, other names belong to the application.
-    pub(crate) fn unknown(self) -> Result {
+    pub(crate) fn reject_unknown_extension(self) -> Result {
         match self.name.starts_with("x-quorate-") {
             true => Err(PRECONDITION_FAILED.with(format!("unsupported arg '{}'", self.name))),
             false => Ok(()),

@@ -65,7 +65,7 @@ impl Consuming {
                 let priority = one.number(i64::MIN, i64::MAX)?;
                 all.priority = priority.clamp(i32::MIN.into(), i32::MAX.into()) as i32;
             } else if !all.apply(one)? {
-                one.unknown()?;
+                one.reject_unknown_extension()?;
             }
         }
         Ok(all)

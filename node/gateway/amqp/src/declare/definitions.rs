@@ -168,7 +168,7 @@ impl Definitions {
             );
             // A dry run works without a cluster.
             match is_dry_run {
-                true => vhost.assume_current(),
+                true => vhost.assume_current_format(),
                 false => vhost
                     .refresh_format()
                     .await
@@ -271,7 +271,7 @@ impl Definitions {
             .collect();
         let needs = match own.is_empty() {
             true => return Ok(Vec::new()),
-            false if !vhost.is_current() => "format version 6",
+            false if !vhost.has_current_format() => "format version 6",
             false => match vhost.store_policies(&[], &own).await {
                 Ok(()) => return reconcile::all(vhost).await.map(|(_, refusals)| refusals),
                 Err(why) if why.code == ACCESS_REFUSED => "the admin permission",

@@ -5,7 +5,7 @@ use quorate_client::{Binding, Exchange};
 use super::arguments::{Argument, Arguments};
 use super::policy::{Applied, Policies, Target};
 use super::reconcile;
-use super::vhost::{DURABLE_LABEL, Vhost, equivalent};
+use super::vhost::{DURABLE_LABEL, Vhost, check_equivalent};
 use crate::exception::{ACCESS_REFUSED, PRECONDITION_FAILED, Result};
 use crate::limits::MIRRORED_BYTES_MAX;
 
@@ -41,7 +41,9 @@ impl ExchangeSpec {
         let kind = kind
             .parse()
             .map_err(|why: String| PRECONDITION_FAILED.with(why))?;
-        self.arguments.iter().try_for_each(Argument::unknown)?;
+        self.arguments
+            .iter()
+            .try_for_each(Argument::reject_unknown_extension)?;
         let policy = vhost.policy(stored, Target::Exchanges, &self.name);
         let mut exchange = Exchange::new(&self.name, kind);
         exchange.auto_delete = self.auto_delete;
@@ -69,7 +71,7 @@ impl ExchangeSpec {
         vhost.refresh_format().await?;
         let (current, stored) =
             futures::join!(topology.exchange(&self.name), vhost.stored_policies());
-        let current = vhost.found(current)?;
+        let current = vhost.if_exists(current)?;
         let stored = stored?;
         let wanted = self.resolve(vhost, &stored)?;
         let kind = wanted.kind;
@@ -85,7 +87,7 @@ impl ExchangeSpec {
             None => {
                 vhost.check(topology.declare_exchange(wanted).await)?;
                 // Another client may have declared it first.
-                let Some(current) = vhost.found(topology.exchange(&self.name).await)? else {
+                let Some(current) = vhost.if_exists(topology.exchange(&self.name).await)? else {
                     return Ok(());
                 };
                 current
@@ -96,7 +98,7 @@ impl ExchangeSpec {
             .labels
             .get(DURABLE_LABEL)
             .map(|label| label == "true");
-        equivalent(
+        check_equivalent(
             of,
             "type",
             Some(self.kind.as_str()),
@@ -106,33 +108,33 @@ impl ExchangeSpec {
                 current.kind.as_str()
             }),
         )?;
-        equivalent(
+        check_equivalent(
             of,
             "x-delayed-type",
             Some(kind.as_str()),
             Some(current.kind.as_str()),
         )?;
-        equivalent(of, "durable", durable.and(Some(self.durable)), durable)?;
-        equivalent(
+        check_equivalent(of, "durable", durable.and(Some(self.durable)), durable)?;
+        check_equivalent(
             of,
             "auto_delete",
             Some(self.auto_delete),
             Some(current.auto_delete),
         )?;
-        equivalent(of, "internal", Some(self.internal), Some(current.internal))?;
+        check_equivalent(of, "internal", Some(self.internal), Some(current.internal))?;
         let received = self.arguments.get(ALTERNATE);
         let alternate = if received.is_some() {
             current.alternate.as_ref()
         } else {
             current.labels.get(ALTERNATE)
         };
-        equivalent(of, ALTERNATE, received, alternate.map(String::as_str))?;
+        check_equivalent(of, ALTERNATE, received, alternate.map(String::as_str))?;
         // This applies a new policy, and makes the user an owner of the alternate exchange. A user who lacks
         // the grants for that may still use the exchange.
         let has_changed = reconcile::exchange(vhost, &stored, &current)
             .await
             .unwrap_or(false);
-        if vhost.is_current() && !is_new && !has_changed && current.alternate.is_some() {
+        if vhost.has_current_format() && !is_new && !has_changed && current.alternate.is_some() {
             drop(topology.declare_exchange(current).await);
         }
         Ok(())
@@ -167,7 +169,7 @@ pub(crate) fn binding(
     binding
         .headers
         .retain(|name, _| name != "x-match" && (with_x || !name.starts_with("x-")));
-    if vhost.is_current() {
+    if vhost.has_current_format() {
         // All arguments identify a binding, also those that do not affect what it matches.
         binding.labels = arguments
             .labels("")

@@ -11,7 +11,7 @@ use super::arguments::Arguments;
 use super::policy::{Applied, Policies, Target};
 use super::reconcile;
 use super::settings::{check, settings};
-use super::vhost::{DURABLE_LABEL, POLICY_PREFIX, STORED_POLICY_LABEL, Vhost, equivalent};
+use super::vhost::{DURABLE_LABEL, POLICY_PREFIX, STORED_POLICY_LABEL, Vhost, check_equivalent};
 use crate::exception::{PRECONDITION_FAILED, RESOURCE_LOCKED, Result};
 use crate::limits::EXCLUSIVE_EXPIRY;
 
@@ -90,13 +90,13 @@ impl QueueSpec {
             Target::of_queue(own.get("x-queue-type")),
             &self.name,
         );
-        let all = own.clone().over(
+        let all = own.clone().overlay_on(
             policy
                 .as_ref()
                 .map(|policy| policy.arguments.clone())
                 .unwrap_or_default(),
         );
-        let (mut new, mut options) = settings(&all, vhost.is_current())?;
+        let (mut new, mut options) = settings(&all, vhost.has_current_format())?;
         // A policy's `on-exhausted` rule applies only to queues that have a delivery limit.
         if own.get("x-quorate-on-exhausted").is_none()
             && new.default_subscription.max_attempts.is_none()
@@ -107,7 +107,7 @@ impl QueueSpec {
             .labels("")
             .chain(policy.iter().flat_map(Applied::labels))
             .collect();
-        check(&new).map_err(|why| why.noting(&policy_note(&options)))?;
+        check(&new).map_err(|why| why.with_note(&policy_note(&options)))?;
         options
             .labels
             .insert(DURABLE_LABEL.into(), self.durable.to_string());
@@ -122,7 +122,7 @@ impl QueueSpec {
     /// Creates the queue, or checks that the existing one is equivalent. `None` if it has expired already.
     pub(crate) async fn declare(&self, vhost: &Vhost) -> Result<Option<DeclaredQueue>> {
         let topology = vhost.client.topology();
-        let find = async || vhost.found(topology.queue(&self.name).await);
+        let find = async || vhost.if_exists(topology.queue(&self.name).await);
         vhost.refresh_format().await?;
         let (current, stored) = futures::try_join!(find(), vhost.stored_policies())?;
         let (new, options) = self.resolve(vhost, &stored)?;
@@ -130,7 +130,7 @@ impl QueueSpec {
             let note = policy_note(&options);
             vhost
                 .check(topology.declare_queue(&self.name, new, options).await)
-                .map_err(|why| why.noting(&note))?;
+                .map_err(|why| why.with_note(&note))?;
             // Another client may have declared it first.
             return find()
                 .await?
@@ -174,8 +174,8 @@ impl QueueSpec {
             );
         }
         let durable = labels.get(DURABLE_LABEL).map(|label| label == "true");
-        equivalent(of, "durable", durable.and(Some(self.durable)), durable)?;
-        equivalent(
+        check_equivalent(of, "durable", durable.and(Some(self.durable)), durable)?;
+        check_equivalent(
             of,
             "auto_delete",
             Some(self.auto_delete),
@@ -186,7 +186,7 @@ impl QueueSpec {
             .chain(self.arguments.0.keys())
             .filter(|name| COMPARED.contains(&name.as_str()) || name.starts_with("x-quorate-"));
         names.try_for_each(|name| {
-            equivalent(
+            check_equivalent(
                 of,
                 name,
                 self.arguments.get(name),

@@ -62,7 +62,7 @@ fn arguments(labels: &Labels) -> Arguments {
         .partition(|(name, _)| name.starts_with(POLICY_PREFIX));
     let [policy, own] =
         [policy, own].map(|labels| Arguments(labels.into_iter().map(named).collect()));
-    own.over(policy)
+    own.overlay_on(policy)
 }
 
 fn merge<T: PartialEq>(current: &mut T, old: T, new: T) {
@@ -84,7 +84,7 @@ pub(super) async fn queue(
         ..
     } = queue;
     let topology = vhost.client.topology();
-    if !vhost.is_current() || !current.labels.contains_key(DURABLE_LABEL) {
+    if !vhost.has_current_format() || !current.labels.contains_key(DURABLE_LABEL) {
         return Ok(false);
     }
     let target = Target::of_queue(current.labels.get("x-queue-type").map(String::as_str));
@@ -181,7 +181,8 @@ pub(super) async fn exchange(vhost: &Vhost, stored: &Policies, current: &Exchang
         &current.labels,
         vhost.policy(stored, Target::Exchanges, &current.name),
     );
-    if !vhost.is_current() || !current.labels.contains_key(DURABLE_LABEL) || new == *current {
+    if !vhost.has_current_format() || !current.labels.contains_key(DURABLE_LABEL) || new == *current
+    {
         return Ok(false);
     }
     new.alternate = arguments(&new.labels).get(ALTERNATE).map(str::to_owned);
@@ -214,7 +215,7 @@ pub(super) async fn all(vhost: &Vhost) -> std::result::Result<(u64, Vec<String>)
     }
     for QueueInfo { name, .. } in &queues {
         let result = async {
-            let Some(found) = vhost.found(topology.queue(name).await)? else {
+            let Some(found) = vhost.if_exists(topology.queue(name).await)? else {
                 return Ok(false);
             };
             queue(vhost, &stored, &found, Labels::new()).await

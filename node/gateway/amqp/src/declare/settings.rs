@@ -19,22 +19,22 @@ pub(crate) fn priority(level: u8) -> u8 {
     level.min(64) + level.saturating_sub(64) / 3
 }
 
-/// Converts a queue's arguments. `is_current` means that the cluster has format version 6.
+/// Converts a queue's arguments. `has_current_format` means that the cluster has format version 6.
 pub(super) fn settings(
     arguments: &Arguments,
-    is_current: bool,
+    has_current_format: bool,
 ) -> Result<(NewQueue, QueueOptions)> {
     let mut new = NewQueue::default();
     let mut options = QueueOptions::default();
     let mut overflow = OnFull::DropOldest;
     let mut exchange = None;
     let mut key = None;
-    let has_defaults = is_current && arguments.get("x-queue-type") == Some("quorum");
+    let has_defaults = has_current_format && arguments.get("x-queue-type") == Some("quorum");
     // AMQP requeues immediately. A lost consumer session means here that a node died, which is not the message's fault.
     new.default_subscription.backoff = Some((NO_BACKOFF, NO_BACKOFF));
     new.default_subscription.max_deaths = Some(DEATHS_MAX);
     new.default_subscription.max_attempts = has_defaults.then_some(QUORUM_ATTEMPTS);
-    let least = u64::from(!is_current);
+    let least = u64::from(!has_current_format);
     for one in arguments.iter() {
         let NewQueue {
             settings,
@@ -59,10 +59,12 @@ pub(super) fn settings(
                     .ok()
                     .map(|limit| limit + 1)
             }
-            "x-single-active-consumer" if is_current => options.single_active = one.boolean()?,
+            "x-single-active-consumer" if has_current_format => {
+                options.single_active = one.boolean()?
+            }
             "x-single-active-consumer" if one.boolean()? => sub.order = DeliveryOrder::Total,
             "x-queue-type" => one.one_of(&[("classic", ()), ("quorum", ())])?,
-            _ => extension(one, &mut new, &mut options)?,
+            _ => apply_extension(one, &mut new, &mut options)?,
         }
     }
     if let (None, Some(key)) = (&exchange, key) {
@@ -82,7 +84,7 @@ pub(super) fn settings(
     }
     settings.priorities = options.max_priority > 0;
     settings.on_full = settings.max_length.or(settings.max_bytes).map(|_| overflow);
-    if is_current && settings.on_full.is_some() {
+    if has_current_format && settings.on_full.is_some() {
         let limit = options.ready_limit.insert(ReadyLimit::default());
         limit.zero_length = settings.max_length == Some(0);
         limit.zero_bytes = settings.max_bytes == Some(0);
@@ -117,7 +119,7 @@ pub(super) fn check(
     Err(PRECONDITION_FAILED.with(problem))
 }
 
-fn extension(one: Argument<'_>, new: &mut NewQueue, options: &mut QueueOptions) -> Result {
+fn apply_extension(one: Argument<'_>, new: &mut NewQueue, options: &mut QueueOptions) -> Result {
     use {DeliveryOrder as Order, OnExhausted as On};
     let sub = &mut new.default_subscription;
     let duration = |text| humantime::parse_duration(text).ok();
@@ -159,7 +161,7 @@ fn extension(one: Argument<'_>, new: &mut NewQueue, options: &mut QueueOptions) 
             };
         }
         _ if Consuming::default().apply(one)? => {}
-        _ => one.unknown()?,
+        _ => one.reject_unknown_extension()?,
     }
     Ok(())
 }

@@ -22,7 +22,7 @@ fn invalid(why: impl std::fmt::Display) -> Exception {
 
 impl Vhost {
     pub(super) async fn stored_policies(&self) -> Result<Policies> {
-        if !self.is_current() {
+        if !self.has_current_format() {
             return Ok(Policies::default());
         }
         let entry = self.check(self.client.kv().get(AMQP_POLICIES_KEY).await)?;
@@ -87,7 +87,7 @@ pub async fn change_policies(
         .refresh_format()
         .await
         .map_err(|why| vec![why.to_string()])?;
-    if !vhost.is_current() {
+    if !vhost.has_current_format() {
         return Err(vec![
             "policies need format version 6: run `quorate cluster upgrade finalize`".into(),
         ]);

@@ -24,7 +24,7 @@ pub(crate) struct Vhost {
     pub(crate) client: Client,
     /// The policies from the node's file.
     policies: Arc<Policies>,
-    is_current: AtomicBool,
+    has_current_format: AtomicBool,
 }
 
 impl Vhost {
@@ -33,7 +33,7 @@ impl Vhost {
             client: client.in_namespace(namespace_of(&name)),
             name,
             policies,
-            is_current: false.into(),
+            has_current_format: false.into(),
         }
     }
 
@@ -43,26 +43,26 @@ impl Vhost {
     }
 
     /// Whether the cluster had [`CURRENT_FORMAT`] at the last [`Self::refresh_format`].
-    pub(crate) fn is_current(&self) -> bool {
-        self.is_current.load(Ordering::Relaxed)
+    pub(crate) fn has_current_format(&self) -> bool {
+        self.has_current_format.load(Ordering::Relaxed)
     }
 
     pub(crate) async fn refresh_format(&self) -> Result {
-        if !self.is_current()
+        if !self.has_current_format()
             && self.check(self.client.cluster().version().await)?.active >= CURRENT_FORMAT
         {
-            self.assume_current();
+            self.assume_current_format();
         }
         Ok(())
     }
 
-    pub(super) fn assume_current(&self) {
-        self.is_current.store(true, Ordering::Relaxed);
+    pub(super) fn assume_current_format(&self) {
+        self.has_current_format.store(true, Ordering::Relaxed);
     }
 
     /// A client for reading definitions without counts. Partition 0 has all definitions, so the other partitions need not be available.
     pub(crate) fn first_partition(&self) -> Client {
-        if self.is_current() {
+        if self.has_current_format() {
             self.client.partition(0)
         } else {
             self.client.clone()
@@ -82,7 +82,7 @@ impl Vhost {
     }
 
     /// Like `check`, but returns `None` if the queue or exchange does not exist.
-    pub(crate) fn found<T>(&self, result: std::result::Result<T, Error>) -> Result<Option<T>> {
+    pub(crate) fn if_exists<T>(&self, result: std::result::Result<T, Error>) -> Result<Option<T>> {
         match result {
             Err(error)
                 if matches!(
@@ -118,7 +118,7 @@ impl Vhost {
 }
 
 /// Checks that one argument of a redeclaration matches the current value.
-pub(super) fn equivalent<T: ToString>(
+pub(super) fn check_equivalent<T: ToString>(
     of: &str,
     name: &str,
     received: Option<T>,

@@ -53,12 +53,12 @@ impl Published {
     }
 
     /// The message to store, and its content type. `replies` is the channel's queue for direct reply-to.
-    /// `is_current`: the cluster has format version 6.
+    /// `has_current_format`: the cluster has format version 6.
     pub(crate) fn convert(
         &self,
         user: &str,
         replies: Option<&str>,
-        is_current: bool,
+        has_current_format: bool,
     ) -> Result<(Message<Bytes>, &str)> {
         let malformed = || {
             SYNTAX_ERROR
@@ -95,7 +95,7 @@ impl Published {
             stored.encode().into()
         };
         meta.headers.push((PROPERTIES_HEADER.into(), encoded));
-        mirror(&mut meta, &stored, &headers, is_current);
+        mirror_headers(&mut meta, &stored, &headers, has_current_format);
         let content_type =
             given[Property::ContentType].filter(|text| text.len() <= CONTENT_TYPE_BYTES_MAX);
         Ok((
@@ -156,7 +156,12 @@ fn expiration(text: &[u8]) -> Result<Duration> {
         .ok_or_else(|| PRECONDITION_FAILED.with(format!("invalid expiration '{text}'")))
 }
 
-fn mirror(meta: &mut Meta, properties: &Properties<'_>, headers: &FieldTable, is_current: bool) {
+fn mirror_headers(
+    meta: &mut Meta,
+    properties: &Properties<'_>,
+    headers: &FieldTable,
+    has_current_format: bool,
+) {
     for (property, name) in MIRRORED {
         meta.headers
             .extend(properties[property].map(|value| (name.into(), Bytes::copy_from_slice(value))));
@@ -168,22 +173,22 @@ fn mirror(meta: &mut Meta, properties: &Properties<'_>, headers: &FieldTable, is
     let keys = meta
         .headers
         .iter()
-        .filter(|(name, _)| is_current && name == ROUTING_KEY_HEADER)
+        .filter(|(name, _)| has_current_format && name == ROUTING_KEY_HEADER)
         .count();
     // Reserve one header for the exchange.
-    let most = HEADERS_MAX - 1 + keys;
+    let limit = HEADERS_MAX - 1 + keys;
     let mut packed = Vec::new();
     for (name, value) in own {
         let value = Some(value).filter(|value| value.len() <= MIRRORED_BYTES_MAX);
         match value {
-            Some(value) if meta.headers.len() < most => meta
+            Some(value) if meta.headers.len() < limit => meta
                 .headers
                 .push((name.to_string(), value.into_owned().into())),
             // The rest is packed for bindings only. Long values are omitted, since no binding can match one.
             _ => pack_header(&mut packed, name.as_str(), value.as_deref()),
         }
     }
-    if is_current && !packed.is_empty() {
+    if has_current_format && !packed.is_empty() {
         packed.truncate(PACKED_HEADER_BYTES_MAX);
         meta.headers
             .push((MORE_HEADERS_HEADER.into(), packed.into()));

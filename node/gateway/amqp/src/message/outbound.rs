@@ -52,7 +52,7 @@ fn properties(delivery: &Delivery<Bytes>, with_lease: bool) -> Cow<'_, [u8]> {
         .meta
         .header(PROPERTIES_HEADER)
         .filter(|stored| Properties::parse(stored).is_some());
-    let encoded = stored.map_or_else(|| Cow::from(of_native(delivery)), Cow::from);
+    let encoded = stored.map_or_else(|| Cow::from(native_properties(delivery)), Cow::from);
     let deaths = delivery
         .meta
         .headers
@@ -99,7 +99,7 @@ fn number(value: u64) -> AMQPValue {
 }
 
 /// The properties of a message that was not published through AMQP.
-fn of_native(delivery: &Delivery<Bytes>) -> Vec<u8> {
+fn native_properties(delivery: &Delivery<Bytes>) -> Vec<u8> {
     let Meta {
         id,
         key,
@@ -124,7 +124,7 @@ fn of_native(delivery: &Delivery<Bytes>) -> Vec<u8> {
     // The key goes first, so that it fits.
     let own_key = (!key.is_empty()).then(|| (KEY_HEADER, &key[..]));
     let headers = headers.filter(|(name, _)| key.is_empty() || *name != KEY_HEADER);
-    let headers = table::encode(&fitting(own_key.into_iter().chain(headers)));
+    let headers = table::encode(&headers_within_frame(own_key.into_iter().chain(headers)));
     let timestamp = (delivery.published_at_ms / 1000).to_be_bytes();
     let mut all = Properties::default();
     for (property, name) in MIRRORED {
@@ -146,7 +146,7 @@ fn of_native(delivery: &Delivery<Bytes>) -> Vec<u8> {
 }
 
 /// Builds a table of the headers that fit in a frame, plus a count of those omitted. Only a Kafka record can exceed that.
-fn fitting<'a>(headers: impl Iterator<Item = (&'a str, &'a [u8])>) -> FieldTable {
+fn headers_within_frame<'a>(headers: impl Iterator<Item = (&'a str, &'a [u8])>) -> FieldTable {
     let mut left = HEADERS_BYTES_MAX;
     let mut omitted = 0;
     let kept = headers.filter(|(name, value)| {

@@ -68,12 +68,12 @@ impl Memory {
         }
     }
 
-    pub(crate) fn do_publishers_wait(&self) -> bool {
+    pub(crate) fn are_publishers_waiting(&self) -> bool {
         self.small.is_contended() || self.large.is_contended()
     }
 
     /// Whether connections of this namespace get no deliveries even if they keep up.
-    pub(crate) fn do_consumers_wait(&self) -> bool {
+    pub(crate) fn are_consumers_waiting(&self) -> bool {
         !self.deliveries.fits(KEEPS_UP_BYTES)
     }
 }
@@ -121,9 +121,9 @@ mod tests {
             .collect()
         };
         let mut held: Vec<_> = (0..10).map(|_| fill(budgets.of("shop"))).collect();
-        assert!(budgets.of("shop").has_room(false) && !budgets.of("shop").do_consumers_wait());
+        assert!(budgets.of("shop").has_room(false) && !budgets.of("shop").are_consumers_waiting());
         held.extend((0..1000).map(|_| fill(budgets.of("shop"))));
         assert!(held.iter().flatten().count() * KEEPS_UP_BYTES < DELIVERY_BUDGET_BYTES / 5 * 4);
-        assert!(budgets.of("shop").do_consumers_wait() && budgets.of("bank").has_room(false));
+        assert!(budgets.of("shop").are_consumers_waiting() && budgets.of("bank").has_room(false));
     }
 }

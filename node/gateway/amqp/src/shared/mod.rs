@@ -19,13 +19,13 @@ pub(crate) use memory::{Budgets, Memory};
 pub(crate) use outbox::Outbox;
 pub(crate) use process::Process;
 
-use crate::connection::Host;
+use crate::connection::GatewayState;
 use crate::declare::{OWNER_LABEL, Vhost};
 use crate::exception::{Exception, RESOURCE_LOCKED, Result};
 use crate::limits::{BUFFERED_BYTES_MAX, CONSUMERS_MAX};
 use crate::method;
 
-pub(crate) struct Shared {
+pub(crate) struct ConnectionState {
     /// Marks the connection's exclusive queues.
     pub(crate) id: String,
     pub(crate) user: String,
@@ -51,16 +51,16 @@ pub(crate) struct Shared {
 }
 
 /// A guard that keeps the connection in `connection.blocked` until the last guard is dropped.
-pub(crate) struct Blocked<'a>(&'a Shared);
+pub(crate) struct Blocked<'a>(&'a ConnectionState);
 
-impl Shared {
+impl ConnectionState {
     pub(crate) fn new(
         user: String,
         vhost: Vhost,
         publisher: Client,
         peer: FieldTable,
         outbox: Arc<Outbox>,
-        host: &Host,
+        host: &GatewayState,
     ) -> Self {
         Self {
             id: host.process.owner(host.random.next_u64()),
@@ -81,7 +81,7 @@ impl Shared {
         }
     }
 
-    pub(crate) fn unique(&self, prefix: &str) -> String {
+    pub(crate) fn unique_name(&self, prefix: &str) -> String {
         format!(
             "{prefix}{:016x}{:08x}",
             self.random.next_u64(),
@@ -104,11 +104,11 @@ impl Shared {
 
     /// Looks up a queue. Fails if it is exclusive to another connection.
     pub(crate) async fn queue(&self, name: &str) -> Result<DeclaredQueue> {
-        self.queue_through(&self.vhost.client, name).await
+        self.queue_via(&self.vhost.client, name).await
     }
 
     /// Like [`Self::queue`], with the counts of only the partitions that `client` reaches.
-    pub(crate) async fn queue_through(&self, client: &Client, name: &str) -> Result<DeclaredQueue> {
+    pub(crate) async fn queue_via(&self, client: &Client, name: &str) -> Result<DeclaredQueue> {
         let mut queue = self.vhost.check(client.topology().queue(name).await)?;
         if queue
             .options

@@ -119,7 +119,7 @@ impl Outbox {
     }
 
     /// Returns some time after the socket has failed.
-    pub(crate) async fn stuck(&self) {
+    pub(crate) async fn wait_until_failed(&self) {
         loop {
             tokio::time::sleep(CLOSE_TIMEOUT).await;
             if self.is_closed.load(Ordering::Relaxed) {

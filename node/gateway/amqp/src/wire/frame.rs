@@ -75,7 +75,7 @@ fn parse_method(payload: &[u8]) -> Result<AMQPClass, Exception> {
     {
         return Err(crate::exception::NOT_IMPLEMENTED
             .with("prefetch_size!=0")
-            .during((60, 10)));
+            .caused_by((60, 10)));
     }
     let malformed = |_| {
         SYNTAX_ERROR.with(format!(
@@ -93,7 +93,7 @@ fn parse_method(payload: &[u8]) -> Result<AMQPClass, Exception> {
     match echoed.contains('\0') {
         true => Err(SYNTAX_ERROR
             .with("NUL in a routing key or consumer tag")
-            .during(crate::exception::ids(&method))),
+            .caused_by(crate::exception::method_ids(&method))),
         false => Ok(method),
     }
 }

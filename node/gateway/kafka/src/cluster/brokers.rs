@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::calls::{Answer, Call, Hello, Kind};
 use crate::fault::Fault;
-use crate::gateway::Shared;
+use crate::gateway::GatewayState;
 
 /// How long responses are cached.
 const FRESH_FOR: Duration = Duration::from_millis(25);
@@ -29,11 +29,11 @@ const ELECTION_WAIT: Duration = Duration::from_millis(300);
 pub(crate) struct Brokers {
     /// When the nodes were last polled. The lock lets one caller poll on behalf of all.
     asked_at: tokio::sync::Mutex<Option<Instant>>,
-    heard: parking_lot::Mutex<BTreeMap<u64, Heard>>,
+    peers: parking_lot::Mutex<BTreeMap<u64, PeerStatus>>,
 }
 
 #[derive(Default)]
-struct Heard {
+struct PeerStatus {
     hello: Hello,
     at: Option<Instant>,
     is_down: bool,
@@ -67,7 +67,7 @@ pub(crate) fn broker_id(node: u64) -> i32 {
     node as i32 & i32::MAX
 }
 
-pub(super) fn own(gateway: &Shared) -> Hello {
+pub(super) fn local_hello(gateway: &GatewayState) -> Hello {
     Hello {
         listeners: gateway.listeners.clone(),
         leads: gateway.service.led_shards().into_iter().collect(),
@@ -75,7 +75,7 @@ pub(super) fn own(gateway: &Shared) -> Hello {
 }
 
 /// Returns the current view, waiting briefly if one of these shards has no leader.
-pub(crate) async fn view(gateway: &Arc<Shared>, listener: usize, shards: &[u32]) -> View {
+pub(crate) async fn view(gateway: &Arc<GatewayState>, listener: usize, shards: &[u32]) -> View {
     let deadline = Instant::now() + ELECTION_WAIT;
     loop {
         refresh(gateway).await;
@@ -83,16 +83,15 @@ pub(crate) async fn view(gateway: &Arc<Shared>, listener: usize, shards: &[u32])
             brokers: Vec::new(),
             leaders: BTreeMap::new(),
         };
-        for (node, heard) in &*gateway.brokers.heard.lock() {
-            let addr = heard
+        for (node, peer) in &*gateway.brokers.peers.lock() {
+            let addr = peer
                 .hello
                 .listeners
                 .get(listener)
                 .and_then(|addr| addr.rsplit_once(':'));
             let Some((host, port)) = addr.filter(|_| {
-                heard
-                    .at
-                    .is_some_and(|at| !heard.is_down || at.elapsed() < LISTED_FOR)
+                peer.at
+                    .is_some_and(|at| !peer.is_down || at.elapsed() < LISTED_FOR)
             }) else {
                 continue;
             };
@@ -102,9 +101,9 @@ pub(crate) async fn view(gateway: &Arc<Shared>, listener: usize, shards: &[u32])
                 id,
                 host,
                 port: port.parse().unwrap_or(0),
-                is_up: !heard.is_down,
+                is_up: !peer.is_down,
             });
-            for (shard, term) in heard.hello.leads.iter().filter(|_| !heard.is_down) {
+            for (shard, term) in peer.hello.leads.iter().filter(|_| !peer.is_down) {
                 view.leaders
                     .entry(*shard)
                     .and_modify(|known| *known = (*term, id).max(*known))
@@ -119,7 +118,7 @@ pub(crate) async fn view(gateway: &Arc<Shared>, listener: usize, shards: &[u32])
     }
 }
 
-pub(crate) async fn keep_asking(gateway: Arc<Shared>) {
+pub(crate) async fn poll_loop(gateway: Arc<GatewayState>) {
     let mut interval = FRESH_FOR;
     loop {
         refresh(&gateway).await;
@@ -129,7 +128,7 @@ pub(crate) async fn keep_asking(gateway: Arc<Shared>) {
     }
 }
 
-async fn refresh(gateway: &Arc<Shared>) {
+async fn refresh(gateway: &Arc<GatewayState>) {
     let mut asked_at = gateway.brokers.asked_at.lock().await;
     if asked_at.is_some_and(|at| at.elapsed() < FRESH_FOR) {
         return;
@@ -138,23 +137,23 @@ async fn refresh(gateway: &Arc<Shared>) {
     let me = gateway.service.member_id().map_or(0, |it| it.node_id);
     let (running, mut finished) = tokio::sync::mpsc::channel::<()>(1);
     {
-        let mut heard = gateway.brokers.heard.lock();
-        heard.retain(|id, _| nodes.iter().any(|node| node.id == *id));
-        heard.insert(
+        let mut peers = gateway.brokers.peers.lock();
+        peers.retain(|id, _| nodes.iter().any(|node| node.id == *id));
+        peers.insert(
             me,
-            Heard {
-                hello: own(gateway),
+            PeerStatus {
+                hello: local_hello(gateway),
                 at: Some(Instant::now()),
-                ..Heard::default()
+                ..PeerStatus::default()
             },
         );
         for node in nodes.into_iter().filter(|node| node.id != me) {
             // Skip a node whose previous poll is still in flight.
-            if !std::mem::replace(&mut heard.entry(node.id).or_default().is_asked, true) {
+            if !std::mem::replace(&mut peers.entry(node.id).or_default().is_asked, true) {
                 let own = Arc::clone(gateway);
                 let running = running.clone();
                 gateway.spawn(async move {
-                    ask(&own, node).await;
+                    poll_node(&own, node).await;
                     drop(running);
                 });
             }
@@ -165,8 +164,8 @@ async fn refresh(gateway: &Arc<Shared>) {
     *asked_at = Some(Instant::now());
 }
 
-async fn ask(gateway: &Shared, node: GatewayNode) {
-    let call = Call::of_node("", Kind::Hello(())).encode_to_vec().into();
+async fn poll_node(gateway: &GatewayState, node: GatewayNode) {
+    let call = Call::from_node("", Kind::Hello(())).encode_to_vec().into();
     let answer = gateway
         .service
         .call_gateway(&node.peer_addr, call, HELLO_TIMEOUT)
@@ -174,16 +173,16 @@ async fn ask(gateway: &Shared, node: GatewayNode) {
         .ok();
     let data =
         answer.and_then(|answer| Result::<Bytes, Fault>::from(Answer::decode(answer).ok()?).ok());
-    let mut all = gateway.brokers.heard.lock();
-    let heard = all.entry(node.id).or_default();
+    let mut all = gateway.brokers.peers.lock();
+    let peer = all.entry(node.id).or_default();
     match data.and_then(|data| Hello::decode(data).ok()) {
         Some(hello) => {
-            *heard = Heard {
+            *peer = PeerStatus {
                 hello,
                 at: Some(Instant::now()),
-                ..Heard::default()
+                ..PeerStatus::default()
             }
         }
-        None => (heard.is_down, heard.is_asked) = (true, false),
+        None => (peer.is_down, peer.is_asked) = (true, false),
     }
 }

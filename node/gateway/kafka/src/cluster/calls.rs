@@ -140,11 +140,11 @@ impl Call {
             secret,
             scram_key,
             listener: login.listener as u32,
-            ..Self::of_node(&login.namespace, kind)
+            ..Self::from_node(&login.namespace, kind)
         }
     }
 
-    pub(super) fn of_node(namespace: &str, kind: Kind) -> Self {
+    pub(super) fn from_node(namespace: &str, kind: Kind) -> Self {
         Self {
             namespace: namespace.into(),
             kind: Some(kind),

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use crate::caller::{Caller, Login};
 use crate::connection::dispatch::{self, Head};
 use crate::fault::Fault;
-use crate::gateway::Shared;
+use crate::gateway::GatewayState;
 use crate::limits::CALL_TIMEOUT;
 use crate::topics;
 use crate::transactions::{operator, orphans};
@@ -35,11 +35,11 @@ const RETRY_AFTER: Duration = Duration::from_millis(20);
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 const STALE_LIST_TIMEOUT: Duration = Duration::from_millis(500);
 
-impl Gateway for Shared {
+impl Gateway for GatewayState {
     fn answer(self: Arc<Self>, call: Bytes) -> BoxFuture<'static, Bytes> {
         Box::pin(async move {
             let done = match Call::decode(call) {
-                Ok(call) => carry_out(self, call).await,
+                Ok(call) => execute(self, call).await,
                 Err(error) => Err(Fault::new(Code::InvalidRequest, error.to_string())),
             };
             Answer::from(done).encode_to_vec().into()
@@ -70,7 +70,7 @@ impl Gateway for Shared {
     }
 }
 
-fn carry_out(gateway: Arc<Shared>, call: Call) -> BoxFuture<'static, Result<Bytes, Fault>> {
+fn execute(gateway: Arc<GatewayState>, call: Call) -> BoxFuture<'static, Result<Bytes, Fault>> {
     Box::pin(async move {
         let mut caller = Caller::new(gateway, Arc::new(call.login()), Arc::default());
         let gateway = Arc::clone(&caller.gateway);
@@ -81,7 +81,7 @@ fn carry_out(gateway: Arc<Shared>, call: Call) -> BoxFuture<'static, Result<Byte
         } = Login::clone(&caller.login);
         let service = &gateway.service;
         match call.kind.ok_or(Code::UnsupportedVersion)? {
-            Kind::Hello(()) => return Ok(brokers::own(&gateway).encode_to_vec().into()),
+            Kind::Hello(()) => return Ok(brokers::local_hello(&gateway).encode_to_vec().into()),
             Kind::Request(frame) => {
                 let (head, body) =
                     Head::read(frame, &mut caller).ok_or(Code::UnsupportedVersion)?;
@@ -156,8 +156,8 @@ fn carry_out(gateway: Arc<Shared>, call: Call) -> BoxFuture<'static, Result<Byte
 }
 
 /// Runs a call on a shard's leader, whether that is this node or another.
-async fn ask_leader(
-    gateway: &Arc<Shared>,
+async fn call_leader(
+    gateway: &Arc<GatewayState>,
     shard: u32,
     call: Call,
     timeout: Duration,
@@ -186,17 +186,17 @@ async fn ask_leader(
             None if service.is_follower(shard) => {
                 Err(Fault::new(Code::NotLeaderOrFollower, "there is no leader"))
             }
-            None => carry_out(Arc::clone(gateway), call.clone()).await,
+            None => execute(Arc::clone(gateway), call.clone()).await,
         };
-        if !answer.as_ref().is_err_and(Fault::is_elsewhere) || Instant::now() >= deadline {
+        if !answer.as_ref().is_err_and(Fault::is_not_leader) || Instant::now() >= deadline {
             return answer;
         }
         tokio::time::sleep(RETRY_AFTER).await;
     }
 }
 
-async fn ask(caller: &Caller, shard: u32, kind: Kind) -> Result<Bytes, Fault> {
-    ask_leader(
+async fn call_for_client(caller: &Caller, shard: u32, kind: Kind) -> Result<Bytes, Fault> {
+    call_leader(
         &caller.gateway,
         shard,
         Call::new(&caller.login, kind),
@@ -207,23 +207,29 @@ async fn ask(caller: &Caller, shard: u32, kind: Kind) -> Result<Bytes, Fault> {
 
 /// Forwards a client's request to a shard's leader, and returns the response.
 pub(crate) async fn forward(caller: &Caller, shard: u32, frame: Bytes) -> Result<Bytes, Fault> {
-    ask(caller, shard, Kind::Request(frame)).await
+    call_for_client(caller, shard, Kind::Request(frame)).await
 }
 
 pub(crate) async fn check_login(caller: &Caller) -> Result<(), Fault> {
-    ask(caller, FIRST, Kind::Login(())).await.map(drop)
+    call_for_client(caller, FIRST, Kind::Login(()))
+        .await
+        .map(drop)
 }
 
 /// Creates a topic with the default settings.
 pub(crate) async fn create(caller: &Caller, topic: &str) -> Result<(), Fault> {
-    ask(caller, caller.home_shard(), Kind::Create(topic.into()))
+    call_for_client(caller, caller.home_shard(), Kind::Create(topic.into()))
         .await
         .map(drop)
 }
 
 /// Grows the caller's namespace to this many partitions, on its first `shards` shards.
-pub(crate) async fn widen(caller: &Caller, partitions: u32, shards: u32) -> Result<(), Fault> {
-    ask(caller, FIRST, Kind::Widen(Widen { partitions, shards }))
+pub(crate) async fn grow_namespace(
+    caller: &Caller,
+    partitions: u32,
+    shards: u32,
+) -> Result<(), Fault> {
+    call_for_client(caller, FIRST, Kind::Widen(Widen { partitions, shards }))
         .await
         .map(drop)
 }
@@ -244,19 +250,19 @@ pub(crate) async fn list(
             names: names.clone().unwrap_or_default(),
             may_be_stale,
         };
-        Call::of_node(&caller.login.namespace, Kind::List(names))
+        Call::from_node(&caller.login.namespace, Kind::List(names))
     };
     let topics = |answer| {
         Topics::decode(answer)
             .map(|it| it.all)
             .map_err(|_| Code::InvalidRequest)
     };
-    let fault = match ask_leader(gateway, home, call(false), LIST_TIMEOUT).await {
+    let fault = match call_leader(gateway, home, call(false), LIST_TIMEOUT).await {
         Ok(answer) => return Ok((topics(answer)?, true)),
         Err(fault) if fault.code == Code::UnknownTopicOrPartition => return Ok((Vec::new(), true)),
         Err(fault) => fault,
     };
-    if let Ok(answer) = carry_out(Arc::clone(gateway), call(true)).await {
+    if let Ok(answer) = execute(Arc::clone(gateway), call(true)).await {
         return Ok((topics(answer)?, false));
     }
     let replicas = service.replica_nodes(home);
@@ -282,7 +288,7 @@ pub(crate) async fn list(
 
 /// Delivers transaction markers to their partitions.
 pub(crate) async fn mark(
-    gateway: &Arc<Shared>,
+    gateway: &Arc<GatewayState>,
     marks: impl Iterator<Item = Mark>,
 ) -> Result<(), Fault> {
     let mut by_shard = BTreeMap::<u32, Vec<Mark>>::new();
@@ -297,8 +303,8 @@ pub(crate) async fn mark(
             .push(mark);
     }
     let send = |(shard, all): (u32, Vec<Mark>)| {
-        let call = Call::of_node(&all[0].namespace.clone(), Kind::Marks(Marks { all }));
-        ask_leader(gateway, shard, call, CALL_TIMEOUT)
+        let call = Call::from_node(&all[0].namespace.clone(), Kind::Marks(Marks { all }));
+        call_leader(gateway, shard, call, CALL_TIMEOUT)
     };
     let answers = futures::future::join_all(Vec::from_iter(by_shard.into_iter().map(send))).await;
     answers.into_iter().try_for_each(|answer| answer.map(drop))
@@ -306,22 +312,22 @@ pub(crate) async fn mark(
 
 /// Asks the coordinator to resolve transactions that are open in a partition.
 pub(crate) async fn resolve(
-    gateway: &Arc<Shared>,
+    gateway: &Arc<GatewayState>,
     namespace: &str,
     all: Vec<Mark>,
 ) -> Result<(), Fault> {
     let home = gateway
         .service
         .shard_for(&Target::Namespace(namespace.into()));
-    let call = Call::of_node(namespace, Kind::Resolve(Marks { all }));
-    ask_leader(gateway, home, call, CALL_TIMEOUT)
+    let call = Call::from_node(namespace, Kind::Resolve(Marks { all }));
+    call_leader(gateway, home, call, CALL_TIMEOUT)
         .await
         .map(drop)
 }
 
 /// Returns the start and end offsets of the partitions whose shards respond.
 pub(crate) async fn ends(
-    gateway: &Arc<Shared>,
+    gateway: &Arc<GatewayState>,
     namespace: &str,
     partitions: BTreeSet<(String, u32)>,
 ) -> BTreeMap<(String, u32), End> {
@@ -337,10 +343,10 @@ pub(crate) async fn ends(
         });
     }
     let send = |(shard, all): (u32, Vec<End>)| {
-        ask_leader(
+        call_leader(
             gateway,
             shard,
-            Call::of_node(&bind(namespace, all[0].partition), Kind::Ends(Ends { all })),
+            Call::from_node(&bind(namespace, all[0].partition), Kind::Ends(Ends { all })),
             LIST_TIMEOUT,
         )
     };

@@ -18,7 +18,7 @@ use crate::{cluster, groups, log, share, topics, transactions};
 
 /// Which node handles a request.
 #[derive(Clone, Copy, PartialEq)]
-enum At {
+enum Route {
     /// The node that the client chose.
     Here,
     /// The leader of the namespace's home shard. Clients may send the request to any node.
@@ -54,7 +54,7 @@ impl From<Bytes> for Response {
 
 macro_rules! requests {
     ($($key:ident $request:ident $min:literal..=$max:literal $at:ident $handler:path;)*) => {
-        const HANDLED: &[(ApiKey, i16, i16, At)] = &[$((ApiKey::$key, $min, $max, At::$at),)*];
+        const HANDLED: &[(ApiKey, i16, i16, Route)] = &[$((ApiKey::$key, $min, $max, Route::$at),)*];
 
         fn run<'a>(caller: &'a Caller, head: Head, body: Bytes) -> Option<BoxFuture<'a, Option<Response>>> {
             match head.key {
@@ -128,11 +128,11 @@ requests! {
 }
 
 /// The requests that the connection handles itself.
-const OF_CONNECTIONS: [(ApiKey, i16, i16, At); 4] = [
-    (ApiKey::Produce, 0, 11, At::Here),
-    (ApiKey::ApiVersions, 0, 4, At::Here),
-    (ApiKey::SaslHandshake, 0, 1, At::Here),
-    (ApiKey::SaslAuthenticate, 0, 2, At::Here),
+const CONNECTION_REQUESTS: [(ApiKey, i16, i16, Route); 4] = [
+    (ApiKey::Produce, 0, 11, Route::Here),
+    (ApiKey::ApiVersions, 0, 4, Route::Here),
+    (ApiKey::SaslHandshake, 0, 1, Route::Here),
+    (ApiKey::SaslAuthenticate, 0, 2, Route::Here),
 ];
 
 fn decode<T: Decodable>(key: ApiKey, version: i16, mut body: Bytes) -> Option<T> {
@@ -144,8 +144,8 @@ fn decode<T: Decodable>(key: ApiKey, version: i16, mut body: Bytes) -> Option<T>
     T::decode(&mut Bytes::from(upgraded), old.version).ok()
 }
 
-fn find(key: ApiKey, version: i16) -> Option<At> {
-    OF_CONNECTIONS
+fn find(key: ApiKey, version: i16) -> Option<Route> {
+    CONNECTION_REQUESTS
         .iter()
         .chain(HANDLED)
         .find(|it| it.0 == key && (it.1..=it.2).contains(&version))
@@ -223,14 +223,18 @@ pub(crate) async fn handle(
     frame: Option<Bytes>,
 ) -> Option<Response> {
     if head.key == ApiKey::ApiVersions {
-        let listed = |&(key, min_version, max_version, _): &(ApiKey, i16, i16, At)| {
+        let listed = |&(key, min_version, max_version, _): &(ApiKey, i16, i16, Route)| {
             build!(ApiVersion {
                 api_key: key as i16,
                 min_version,
                 max_version
             })
         };
-        let api_keys = OF_CONNECTIONS.iter().chain(HANDLED).map(listed).collect();
+        let api_keys = CONNECTION_REQUESTS
+            .iter()
+            .chain(HANDLED)
+            .map(listed)
+            .collect();
         // A newer client learns the supported versions from a response in the oldest format.
         let (version, error_code) = find(head.key, head.version)
             .map_or((0, Code::UnsupportedVersion.code()), |_| (head.version, 0));
@@ -240,24 +244,24 @@ pub(crate) async fn handle(
         }));
     }
     let shard = match find(head.key, head.version)? {
-        At::Here => None,
-        At::Home => Some(caller.home_shard()),
-        At::First => Some(FIRST),
+        Route::Here => None,
+        Route::Home => Some(caller.home_shard()),
+        Route::First => Some(FIRST),
     };
     // If forwarding fails, the local handler reports that this node is not the leader, in its own response format.
     if let Some((shard, frame)) = shard.zip(frame)
         && let Ok(answer) = cluster::forward(caller, shard, frame).await
     {
-        return with_memory(caller, answer);
+        return charge_response(caller, answer);
     }
     let response = run(caller, head, body)?
         .await
         .filter(|_| !caller.closes())?;
-    with_memory(caller, response.frame)
+    charge_response(caller, response.frame)
 }
 
 /// Charges a response to the budget. Returns `None`, which closes the connection, if the namespace has too many unread responses.
-fn with_memory(caller: &Caller, frame: Bytes) -> Option<Response> {
+fn charge_response(caller: &Caller, frame: Bytes) -> Option<Response> {
     let permits = std::mem::take(&mut *caller.permits.lock());
     if permits.is_empty() {
         caller.reserve_in_total(frame.len()).ok()?;

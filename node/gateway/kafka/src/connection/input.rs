@@ -31,14 +31,14 @@ impl<R: AsyncRead + Unpin> Input<R> {
     /// Waits for `duration`, and returns whether the client has closed the connection. Its data can still be read.
     pub(super) async fn pause(&mut self, duration: Duration, budget: &Share) -> bool {
         let deadline = Instant::now() + duration;
-        let is_closed = timeout_at(deadline, self.find_end(budget))
+        let is_closed = timeout_at(deadline, self.read_ahead_to_eof(budget))
             .await
             .unwrap_or(false);
         sleep_until(deadline).await;
         is_closed
     }
 
-    async fn find_end(&mut self, budget: &Share) -> bool {
+    async fn read_ahead_to_eof(&mut self, budget: &Share) -> bool {
         while let Ok(bytes @ [_, ..]) = self.source.fill_buf().await {
             let length = bytes.len();
             if let Some((last, _)) = self.ahead.back_mut()

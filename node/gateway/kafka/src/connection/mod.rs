@@ -23,7 +23,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
 use crate::caller::{Caller, Peer};
-use crate::gateway::Shared;
+use crate::gateway::GatewayState;
 use crate::limits::{
     DECODED_FACTOR, IN_FLIGHT_MAX, PRODUCE_BYTES_MAX, REQUEST_BYTES_MAX, SMALL_BYTES_MAX,
     TRANSFER_TIMEOUT,
@@ -40,7 +40,7 @@ use sasl::Authentication;
 type Pending = (BoxFuture<'static, Option<Response>>, Busy);
 
 struct Connection {
-    gateway: Arc<Shared>,
+    gateway: Arc<GatewayState>,
     seat: Seat,
     authentication: Authentication,
     peer: Arc<Peer>,
@@ -49,12 +49,12 @@ struct Connection {
     responses: mpsc::Sender<Pending>,
 }
 
-pub(crate) async fn serve(gateway: Arc<Shared>, accepted: KafkaConnection, listener: usize) {
+pub(crate) async fn serve(gateway: Arc<GatewayState>, accepted: KafkaConnection, listener: usize) {
     let KafkaConnection { io, user, ip, seat } = accepted;
     let (from, to) = tokio::io::split(io);
     let (responses, pending) = mpsc::channel(IN_FLIGHT_MAX);
     let authentication = Authentication::new(&gateway, user, listener);
-    let revoked = Box::pin(revocation::revoked(
+    let revoked = Box::pin(revocation::wait_until_revoked(
         Arc::clone(&gateway),
         authentication.logins(),
     ));
@@ -166,7 +166,9 @@ impl Connection {
         let (head, body) = Head::read(frame.clone(), caller)?;
         let is_login = matches!(head.key, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate);
         if head.key != ApiKey::ApiVersions && !is_login {
-            self.authentication.require(caller, &self.seat).await?;
+            self.authentication
+                .ensure_admitted(caller, &self.seat)
+                .await?;
         }
         if head.key == ApiKey::Produce {
             return produce::start(caller, &self.unconfirmed, head, &body).await;

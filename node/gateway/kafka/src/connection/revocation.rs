@@ -8,12 +8,15 @@ use tokio::sync::watch;
 
 use crate::caller::{Caller, Login};
 use crate::cluster;
-use crate::gateway::Shared;
+use crate::gateway::GatewayState;
 
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// Returns when the latest login is revoked.
-pub(super) async fn revoked(gateway: Arc<Shared>, mut logins: watch::Receiver<Option<Arc<Login>>>) {
+pub(super) async fn wait_until_revoked(
+    gateway: Arc<GatewayState>,
+    mut logins: watch::Receiver<Option<Arc<Login>>>,
+) {
     loop {
         let login = logins.borrow_and_update().clone();
         let caller = login.map(|login| Caller::new(Arc::clone(&gateway), login, Arc::default()));
@@ -28,13 +31,13 @@ pub(super) async fn revoked(gateway: Arc<Shared>, mut logins: watch::Receiver<Op
 async fn until_invalid(caller: Option<Caller>) -> Option<()> {
     let caller = caller?;
     loop {
-        let checked = match Box::pin(caller.anywhere()).await {
+        let checked = match Box::pin(caller.admit_anywhere()).await {
             Ok(context) => {
                 caller.service().await_access_change(&context).await;
                 continue;
             }
             // Only the leader of shard 0 can confirm that credentials are invalid.
-            Err(fault) if fault.is_elsewhere() => Box::pin(cluster::check_login(&caller)).await,
+            Err(fault) if fault.is_not_leader() => Box::pin(cluster::check_login(&caller)).await,
             Err(fault) => Err(fault),
         };
         if checked.is_err_and(|fault| fault.code == Code::TopicAuthorizationFailed) {

@@ -23,8 +23,8 @@ use super::dispatch::{Head, Response};
 use super::scram::Exchange;
 use crate::caller::{Caller, Login};
 use crate::cluster;
-use crate::fault::{Fault, Told as _};
-use crate::gateway::Shared;
+use crate::fault::{ErrorFields as _, Fault};
+use crate::gateway::GatewayState;
 use crate::wire::text;
 
 const MECHANISMS: [&str; 4] = ["PLAIN", "OAUTHBEARER", "SCRAM-SHA-256", "SCRAM-SHA-512"];
@@ -62,7 +62,7 @@ pub(super) fn split_name(name: &str) -> (Option<&str>, &str) {
 }
 
 impl Authentication {
-    pub(super) fn new(gateway: &Shared, certified: Option<String>, listener: usize) -> Self {
+    pub(super) fn new(gateway: &GatewayState, certified: Option<String>, listener: usize) -> Self {
         let credentials = certified.map_or(Credentials::None, Credentials::Certificate);
         let login = Arc::new(Login {
             namespace: gateway.config.namespace.clone(),
@@ -99,7 +99,7 @@ impl Authentication {
     }
 
     /// Admits a connection that has not used SASL, if the cluster allows that.
-    pub(super) async fn require(&mut self, caller: &Caller, seat: &Seat) -> Option<()> {
+    pub(super) async fn ensure_admitted(&mut self, caller: &Caller, seat: &Seat) -> Option<()> {
         if self.admitted.is_none() {
             let admitted = self.admit(caller, seat, Login::clone(&self.login)).await;
             admitted
@@ -134,7 +134,7 @@ impl Authentication {
         let token = SaslAuthenticateRequest::decode(&mut body, caller.version)
             .ok()?
             .auth_bytes;
-        let done = self.take(caller, seat, &token).await;
+        let done = self.process_token(caller, seat, &token).await;
         // Clients give up after a failed login, but reconnect after a closed connection.
         if done.as_ref().is_err_and(|it| {
             ![Code::SaslAuthenticationFailed, Code::IllegalSaslState].contains(&it.code)
@@ -158,12 +158,12 @@ impl Authentication {
         seat: &Seat,
         token: &[u8],
     ) -> Option<Response> {
-        let (answer, _) = self.take(caller, seat, token).await.ok()?;
+        let (answer, _) = self.process_token(caller, seat, token).await.ok()?;
         Some(Bytes::from([&(answer.len() as u32).to_be_bytes(), &answer[..]].concat()).into())
     }
 
     /// Processes one message of the exchange. Returns the response, and the time in milliseconds until the client must reauthenticate.
-    async fn take(
+    async fn process_token(
         &mut self,
         caller: &Caller,
         seat: &Seat,
@@ -215,12 +215,12 @@ impl Authentication {
                 it
             }
         };
-        let mut admitted = caller.anywhere().await;
+        let mut admitted = caller.admit_anywhere().await;
         // Only the leader of shard 0 can confirm that credentials are invalid.
-        if admitted.as_ref().is_err_and(Fault::is_elsewhere) {
+        if admitted.as_ref().is_err_and(Fault::is_not_leader) {
             cluster::check_login(&caller).await.map_err(refused)?;
             for _ in 0..LAG_ATTEMPTS {
-                admitted = caller.anywhere().await;
+                admitted = caller.admit_anywhere().await;
                 if admitted.is_ok() {
                     break;
                 }

@@ -25,7 +25,7 @@ use subtle::ConstantTimeEq as _;
 
 use super::sasl::{Claim, failed, split_name};
 use crate::caller::Caller;
-use crate::fault::{Fault, Told as _};
+use crate::fault::{ErrorFields as _, Fault};
 use crate::wire::text;
 
 const ITERATIONS: std::ops::RangeInclusive<i32> = 4096..=16_384;
@@ -38,7 +38,7 @@ pub(super) struct Exchange {
     /// The header of the client's first message, which its final message must repeat.
     binding: String,
     /// The messages so far, which the proof covers.
-    said: String,
+    transcript: String,
 }
 
 fn sign(bits: u32, key: &[u8], message: &[u8]) -> Bytes {
@@ -114,7 +114,7 @@ impl Exchange {
                 verifier,
                 nonce,
                 binding,
-                said: format!("{bare},{answer}"),
+                transcript: format!("{bare},{answer}"),
             },
             answer,
         ))
@@ -129,9 +129,9 @@ impl Exchange {
             ..
         } = self.verifier;
         let (unproven, proof) = last.rsplit_once(",p=").ok_or_else(wrong)?;
-        let said = format!("{},{unproven}", self.said);
+        let transcript = format!("{},{unproven}", self.transcript);
         let proof = STANDARD.decode(proof).map_err(|_| wrong())?;
-        let signature = sign(bits, &stored_key, said.as_bytes());
+        let signature = sign(bits, &stored_key, transcript.as_bytes());
         let client_key =
             Vec::from_iter(proof.iter().zip(&signature).map(|(one, other)| one ^ other));
         // librdkafka before 2.6.1 prepends its own nonce again.
@@ -142,7 +142,7 @@ impl Exchange {
             return Err(wrong());
         }
         let (namespace, user) = split_name(&self.name);
-        let signature = sign(bits, &server_key, said.as_bytes());
+        let signature = sign(bits, &server_key, transcript.as_bytes());
         let answer = format!("v={}", STANDARD.encode(signature));
         Ok((
             namespace.map(str::to_owned),
@@ -159,13 +159,13 @@ async fn admit(caller: &Caller) -> Result<Context, Fault> {
         .await?)
 }
 
-fn of_cluster(fault: Fault) -> Fault {
+fn for_cluster_request(fault: Fault) -> Fault {
     match fault.code {
         Code::TopicAuthorizationFailed => Fault {
             code: Code::ClusterAuthorizationFailed,
             ..fault
         },
-        _ => fault.of_controller(),
+        _ => fault.for_controller(),
     }
 }
 
@@ -208,7 +208,7 @@ pub(super) async fn alter(
     for &(user, mechanism, new) in &changes {
         let checked = check_change(caller, user, mechanism, new).await;
         if let known @ Ok(()) = results.entry(user).or_insert(Ok(())) {
-            *known = checked.map_err(of_cluster);
+            *known = checked.map_err(for_cluster_request);
         }
     }
     for (user, mechanism, new) in changes {
@@ -229,7 +229,7 @@ pub(super) async fn alter(
                 .set_scram(&admit(caller).await?, user, bits, verifier)
                 .await?)
         };
-        *known = change.await.map_err(of_cluster);
+        *known = change.await.map_err(for_cluster_request);
     }
     let listed = |(user, done): (&StrBytes, Result<(), Fault>)| {
         build!(AlterUserScramCredentialsResult {
@@ -267,7 +267,7 @@ pub(super) async fn describe(
             }
         }
     };
-    let all = list.await.map_err(of_cluster);
+    let all = list.await.map_err(for_cluster_request);
     let error_code = all.code();
     let error_message = all.message();
     let all = all.unwrap_or_default();

@@ -18,11 +18,11 @@ use quorate_machine::command::{LogConfig, Permission};
 use quorate_node::service::Context;
 
 use super::heartbeats::by_topic;
-use super::state::{Group, Kind, Live, Member, Partition};
-use super::{KIND, LOOK, admit, offsets, permit, with};
+use super::state::{Group, Kind, LiveGroup, Member, Partition};
+use super::{KIND, VIEW_PERMISSIONS, admit, offsets, permit, with_group};
 use crate::budget::distinct;
 use crate::caller::Caller;
-use crate::fault::{Fault, Told as _};
+use crate::fault::{ErrorFields as _, Fault};
 use crate::limits::ITEM_BYTES;
 use crate::operations::{self, NOT_ASKED};
 use crate::wire::{text, topic_name};
@@ -30,7 +30,7 @@ use crate::{ledger, share};
 
 /// The description of a group takes up to this many times its stored size.
 const DESCRIBED_FACTOR: usize = 8;
-const CHANGE: &[Permission] = &[Permission::Consume, Permission::Manage];
+const CHANGE_PERMISSIONS: &[Permission] = &[Permission::Consume, Permission::Manage];
 
 pub(crate) async fn list(caller: &Caller, request: ListGroupsRequest) -> ListGroupsResponse {
     let service = caller.service();
@@ -47,7 +47,7 @@ pub(crate) async fn list(caller: &Caller, request: ListGroupsRequest) -> ListGro
         filter.is_empty() || filter.contains(&value.to_ascii_lowercase())
     };
     let find = async {
-        let context = caller.home().await?;
+        let context = caller.admit_caught_up().await?;
         let mut names = BTreeSet::new();
         ledger::states(
             service,
@@ -66,9 +66,9 @@ pub(crate) async fn list(caller: &Caller, request: ListGroupsRequest) -> ListGro
                 .filter(|it| it.0 == context.namespace())
                 .map(|it| it.1.clone()),
         );
-        names.retain(|name| permit(&context, LOOK, name).is_ok());
+        names.retain(|name| permit(&context, VIEW_PERMISSIONS, name).is_ok());
         for name in names {
-            let (group, state) = look(caller, &context, &name).await?;
+            let (group, state) = read_group(caller, &context, &name).await?;
             caller.reserve(ITEM_BYTES + 2 * (name.len() + group.protocol_type.len()))?;
             let kind = ["classic", "consumer", "share"][group.kind() as usize];
             if state != "Dead" && passes(&states, state) && passes(&types, kind) {
@@ -85,10 +85,10 @@ pub(crate) async fn list(caller: &Caller, request: ListGroupsRequest) -> ListGro
         Ok(())
     };
     let loading = |it: Fault| {
-        if it.is_elsewhere() {
+        if it.is_not_leader() {
             Code::CoordinatorLoadInProgress.into()
         } else {
-            it.of_coordinator()
+            it.for_coordinator()
         }
     };
     build!(ListGroupsResponse {
@@ -98,7 +98,7 @@ pub(crate) async fn list(caller: &Caller, request: ListGroupsRequest) -> ListGro
 }
 
 /// Returns a copy of a group and its state name, without loading it into the coordinator.
-async fn look(
+async fn read_group(
     caller: &Caller,
     context: &Context,
     name: &str,
@@ -115,7 +115,7 @@ async fn look(
             context.shard(),
         ))
         .cloned();
-    let of = |live: &Live| (live.group.clone(), live.state_name());
+    let of = |live: &LiveGroup| (live.group.clone(), live.state_name());
     if let Some(found) = slot.and_then(|slot| {
         slot.held
             .try_lock()
@@ -126,7 +126,7 @@ async fn look(
         return Ok(found);
     }
     let (place, group, _) = ledger::load(caller.service(), context, KIND, name).await?;
-    Ok(of(&Live::new(
+    Ok(of(&LiveGroup::new(
         name,
         group,
         place.version != 0,
@@ -145,7 +145,7 @@ async fn is_missing(caller: &Caller, context: &Context, name: &str) -> Result<bo
         return Ok(false);
     }
     caller.catch_up(context).await?;
-    Ok(look(caller, context, name).await?.1 == "Dead")
+    Ok(read_group(caller, context, name).await?.1 == "Dead")
 }
 
 /// Returns a group, its state name and, if requested, the caller's authorized operations.
@@ -155,7 +155,7 @@ async fn find(
     with_operations: bool,
 ) -> Result<(Group, &'static str, i32), Fault> {
     let find = async {
-        let context = admit(caller, LOOK, name).await?;
+        let context = admit(caller, VIEW_PERMISSIONS, name).await?;
         let operations = if with_operations {
             operations::on_group(&context, name)
         } else {
@@ -164,13 +164,13 @@ async fn find(
         if is_missing(caller, &context, name).await? {
             return Ok((Group::default(), "Dead", operations));
         }
-        let copy = |live: &mut Live| {
+        let copy = |live: &mut LiveGroup| {
             caller.reserve(DESCRIBED_FACTOR * live.group.encoded_len())?;
             Ok((live.group.clone(), live.state_name(), operations))
         };
-        Ok(with(&caller.gateway, &context, name, copy).await?.0)
+        Ok(with_group(&caller.gateway, &context, name, copy).await?.0)
     };
-    find.await.map_err(Fault::of_coordinator)
+    find.await.map_err(Fault::for_coordinator)
 }
 
 pub(crate) async fn describe(
@@ -307,7 +307,7 @@ pub(crate) async fn delete(caller: &Caller, request: DeleteGroupsRequest) -> Del
     for group_id in distinct(request.groups_names) {
         let error_code = delete_one(caller, &group_id)
             .await
-            .map_err(Fault::of_coordinator)
+            .map_err(Fault::for_coordinator)
             .code();
         results.push(build!(DeletableGroupResult {
             group_id,
@@ -319,16 +319,16 @@ pub(crate) async fn delete(caller: &Caller, request: DeleteGroupsRequest) -> Del
 
 async fn delete_one(caller: &Caller, name: &str) -> Result<(), Fault> {
     let service = caller.service();
-    let context = admit(caller, CHANGE, name).await?;
+    let context = admit(caller, CHANGE_PERMISSIONS, name).await?;
     if is_missing(caller, &context, name).await? {
         return Err(Code::GroupIdNotFound.into());
     }
-    let check = |live: &mut Live| match live.state_name() {
+    let check = |live: &mut LiveGroup| match live.state_name() {
         "Dead" => Err(Code::GroupIdNotFound.into()),
         "Empty" => Ok(live.group.clone()),
         _ => Err(Code::NonEmptyGroup.into()),
     };
-    let (group, fence) = with(&caller.gateway, &context, name, check).await?;
+    let (group, fence) = with_group(&caller.gateway, &context, name, check).await?;
     service.catch_up(&context).await?;
     for topic in &group.shared {
         let identity = group.created.get(topic).map(|it| &it.identity[..]);
@@ -344,7 +344,7 @@ async fn delete_one(caller: &Caller, name: &str) -> Result<(), Fault> {
         &[fence],
     )
     .await?;
-    with(&caller.gateway, &context, name, |live| {
+    with_group(&caller.gateway, &context, name, |live| {
         check(live).map(|_| live.delete())
     })
     .await
@@ -357,8 +357,8 @@ pub(crate) async fn configs(
     context: &Context,
     name: &str,
 ) -> Result<Vec<LogConfig>, Fault> {
-    permit(context, LOOK, name)?;
-    let (group, _) = look(caller, context, name).await?;
+    permit(context, VIEW_PERMISSIONS, name)?;
+    let (group, _) = read_group(caller, context, name).await?;
     caller.spend(group.encoded_len() >> 10).await?;
     Ok(group.configs)
 }
@@ -369,16 +369,16 @@ pub(crate) async fn configure(
     name: &str,
     change: impl FnOnce(&[LogConfig]) -> Result<Option<Vec<LogConfig>>, Fault>,
 ) -> Result<(), Fault> {
-    let work = |live: &mut Live| {
+    let work = |live: &mut LiveGroup| {
         if let Some(configs) = change(&live.group.configs)? {
             live.group.configs = configs;
-            live.store();
+            live.mark_dirty();
         }
         Ok(())
     };
-    with(
+    with_group(
         &caller.gateway,
-        &admit(caller, CHANGE, name).await?,
+        &admit(caller, CHANGE_PERMISSIONS, name).await?,
         name,
         work,
     )

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::state::{Group, Kind, Live, Member, Partition, millis};
+use super::state::{Group, Kind, LiveGroup, Member, Partition, millis};
 use crate::cluster::Topic;
 
 pub(super) const ASSIGNORS: [&str; 2] = ["uniform", "range"];
@@ -12,7 +12,7 @@ fn partitions(topic: &Topic) -> impl Iterator<Item = Partition> {
     (0..topic.partitions as i32).map(move |index| Partition::new(id, index))
 }
 
-impl Live {
+impl LiveGroup {
     /// Starts a new epoch with new targets.
     pub(super) fn reassign(&mut self) {
         let group = &mut self.group;
@@ -37,7 +37,7 @@ impl Live {
             member.target = target;
         }
         group.generation += 1;
-        self.store();
+        self.mark_dirty();
     }
 
     /// Moves a member one step towards its target. It gets a partition only after the previous owner has reported releasing it.
@@ -85,7 +85,7 @@ impl Live {
         }
         if member != *before {
             self.group.members.insert(id.into(), member);
-            self.store();
+            self.mark_dirty();
         }
     }
 }
@@ -173,7 +173,7 @@ fn uniform(members: &[&Member], topics: &[(&Topic, Vec<usize>)]) -> Vec<Vec<Part
 mod tests {
     use super::*;
 
-    fn join(live: &mut Live, id: &str) {
+    fn join(live: &mut LiveGroup, id: &str) {
         let matched = vec!["a".to_owned(), "b".to_owned()];
         live.group.topics = matched
             .iter()
@@ -196,7 +196,7 @@ mod tests {
 
     #[tokio::test]
     async fn new_group_member_gets_partitions_only_after_the_previous_owner_releases_them() {
-        let live = &mut Live::new(
+        let live = &mut LiveGroup::new(
             "g",
             Group {
                 kind: Kind::Consumer.into(),
@@ -205,8 +205,9 @@ mod tests {
             true,
             quorate_budget::Budget::new(1 << 20).share(""),
         );
-        let assigned =
-            |live: &Live, id: &str| BTreeSet::from_iter(live.group.members[id].assigned.clone());
+        let assigned = |live: &LiveGroup, id: &str| {
+            BTreeSet::from_iter(live.group.members[id].assigned.clone())
+        };
         join(live, "first");
         let all = assigned(live, "first");
         join(live, "second");

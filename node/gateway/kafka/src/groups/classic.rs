@@ -9,7 +9,7 @@ use kafka_protocol::ResponseError as Code;
 use tokio::sync::oneshot::{self, Receiver, Sender};
 use tokio::time::Instant;
 
-use super::state::{Kind, Live, Member, millis};
+use super::state::{Kind, LiveGroup, Member, millis};
 use crate::fault::Fault;
 use crate::limits::{INITIAL_REBALANCE_DELAY, STATE_BYTES_MAX};
 use crate::wire::reader::Reader;
@@ -98,7 +98,7 @@ fn ready<T>(answer: Result<T, Code>) -> Receiver<Result<T, Code>> {
     receiver
 }
 
-impl Live {
+impl LiveGroup {
     pub(super) fn join(&mut self, join: Join) -> Result<Receiver<Result<Joined, Code>>, Fault> {
         let Join {
             id,
@@ -108,11 +108,11 @@ impl Live {
             version,
         } = join;
         let replaced = self
-            .holder_of(member.instance.as_deref())
+            .static_member_id(member.instance.as_deref())
             .filter(|_| is_new);
         self.check_protocols(replaced.as_ref().unwrap_or(&id), &member, &protocol_type)?;
         let is_promised = self.waiters.promised.remove(&id).is_some();
-        self.check_room(replaced.as_ref().unwrap_or(&id), &member)?;
+        self.check_capacity(replaced.as_ref().unwrap_or(&id), &member)?;
         if is_new && member.instance.is_none() && version >= 4 {
             self.waiters
                 .promised
@@ -125,7 +125,7 @@ impl Live {
         let was_empty = self.group.members.is_empty();
         let leader = self.group.leader.clone();
         let before = match &replaced {
-            Some(old) => self.forget(old, Code::FencedInstanceId),
+            Some(old) => self.remove_without_rebalance(old, Code::FencedInstanceId),
             None => self.group.members.get(&id).cloned(),
         };
         let is_same = before.as_ref().is_some_and(|old| match replaced {
@@ -147,7 +147,7 @@ impl Live {
         }
         match (self.phase, is_same, replaced.is_some()) {
             (Phase::Stable, true, true) => {
-                self.store();
+                self.mark_dirty();
                 // Before version 9, a leader would compute new assignments, so it is not told that it leads.
                 let joined = self.joined(&id);
                 let skips_assignment = version >= 9 && self.group.leader == id;
@@ -188,7 +188,7 @@ impl Live {
         member: &Member,
         protocol_type: &str,
     ) -> Result<(), Fault> {
-        let is_classic = self.become_a(Kind::Classic);
+        let is_classic = self.try_set_kind(Kind::Classic);
         let others = || {
             self.group
                 .members
@@ -308,13 +308,13 @@ impl Live {
                 .filter(is_late)
                 .map(|(id, _)| id.clone()),
         ) {
-            self.forget(&id, Code::UnknownMemberId);
+            self.remove_without_rebalance(&id, Code::UnknownMemberId);
         }
         if self.group.members.is_empty() {
             self.group.generation = self.group.generation + 1;
             self.phase = Phase::Stable;
             (self.group.protocol, self.group.leader) = Default::default();
-            return self.store();
+            return self.mark_dirty();
         }
         let Some(first) = self.waiters.joining.keys().next() else {
             self.phase = Phase::Joining {
@@ -398,7 +398,7 @@ impl Live {
                     Bytes::copy_from_slice(assignments.remove(id.as_str()).unwrap_or_default());
             }
             self.phase = Phase::Stable;
-            self.store();
+            self.mark_dirty();
         }
         let (sender, receiver) = oneshot::channel();
         self.waiters.syncing.insert(id.into(), sender);
@@ -427,7 +427,7 @@ impl Live {
         }
         // An administrator names only the instance.
         let id = if id.is_empty() {
-            self.holder_of(instance).unwrap_or_default()
+            self.static_member_id(instance).unwrap_or_default()
         } else {
             id.to_owned()
         };

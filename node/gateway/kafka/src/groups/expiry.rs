@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use quorate_node::service::Context;
 
-use super::state::{Group, Kind, Live};
-use super::{KIND, offsets, with};
+use super::state::{Group, Kind, LiveGroup};
+use super::{KIND, offsets, with_group};
 use crate::fault::Fault;
-use crate::gateway::Shared;
+use crate::gateway::GatewayState;
 use crate::ledger;
 use crate::limits::RETENTION_MS;
 
 const INTERVAL: Duration = Duration::from_secs(600);
 
-pub(crate) async fn keep_expiring(gateway: Arc<Shared>) {
+pub(crate) async fn expiry_loop(gateway: Arc<GatewayState>) {
     loop {
         tokio::time::sleep(INTERVAL).await;
         for (shard, _) in gateway.service.led_shards() {
@@ -33,7 +33,7 @@ pub(crate) async fn keep_expiring(gateway: Arc<Shared>) {
     }
 }
 
-async fn expire_all(gateway: &Arc<Shared>, namespace: String) -> Result<(), Fault> {
+async fn expire_all(gateway: &Arc<GatewayState>, namespace: String) -> Result<(), Fault> {
     let context = gateway.service.admit_node(namespace)?;
     let mut all = Vec::new();
     ledger::states(
@@ -50,19 +50,19 @@ async fn expire_all(gateway: &Arc<Shared>, namespace: String) -> Result<(), Faul
 }
 
 /// Expires one group's offsets. Loading the group also starts the session timers of members inherited from an earlier leader.
-async fn expire(gateway: &Arc<Shared>, context: &Context, name: &str) -> Result<(), Fault> {
+async fn expire(gateway: &Arc<GatewayState>, context: &Context, name: &str) -> Result<(), Fault> {
     let service = &gateway.service;
     let prefix = offsets::committed(name);
     // A group may have been active in history that was lost, so retention counts from the loss at the earliest.
     let lost_at_ms = service.loss_time_ms(context, 0)?.unwrap_or(0);
     let is_old = |at_ms: u64| at_ms.max(lost_at_ms) + RETENTION_MS <= service.time_ms(context);
     // A share group's progress is in its subscriptions, which only its deletion removes.
-    let is_idle = |live: &Live| {
+    let is_idle = |live: &LiveGroup| {
         live.state_name() == "Empty"
             && live.group.kind() != Kind::Share
             && is_old(live.group.changed_at_ms)
     };
-    let (was_idle, fence) = with(gateway, context, name, |live| Ok(is_idle(live))).await?;
+    let (was_idle, fence) = with_group(gateway, context, name, |live| Ok(is_idle(live))).await?;
     let mut expired = Vec::new();
     let mut has_others = false;
     for offset in offsets::read(service, context, &prefix).await? {
@@ -72,11 +72,11 @@ async fn expire(gateway: &Arc<Shared>, context: &Context, name: &str) -> Result<
         }
     }
     offsets::write(service, context, &expired, None, Some(&prefix), &[fence]).await?;
-    let delete = |live: &mut Live| {
+    let delete = |live: &mut LiveGroup| {
         if is_idle(live) && !has_others && live.group.configs.is_empty() {
             live.delete();
         }
         Ok(())
     };
-    with(gateway, context, name, delete).await.map(drop)
+    with_group(gateway, context, name, delete).await.map(drop)
 }

@@ -13,23 +13,23 @@ use quorate_node::service::Context;
 use uuid::Uuid;
 
 use super::assign::ASSIGNORS;
-use super::state::{Created, Kind, Live, Member, Partition};
-use super::{USE, admit, matching, with};
+use super::state::{Created, Kind, LiveGroup, Member, Partition};
+use super::{USE_PERMISSIONS, admit, matching, with_group};
 use crate::caller::Caller;
 use crate::cluster::Topic;
-use crate::fault::{Fault, Told as _};
+use crate::fault::{ErrorFields as _, Fault};
 use crate::limits::ID_BYTES_MAX;
 use crate::{share, wire::text};
 
-const LEAVES: i32 = -1;
+const LEAVE_EPOCH: i32 = -1;
 /// The epoch that a static member sends when it leaves temporarily.
-const PAUSES: i32 = -2;
+const STATIC_LEAVE_EPOCH: i32 = -2;
 /// How many new subscriptions one write of a share group records. Each write stores the whole group.
-const SUBSCRIBED_AT_ONCE: usize = 64;
+const SUBSCRIPTIONS_PER_WRITE: usize = 64;
 
 /// A heartbeat. Absent fields are unchanged.
 #[derive(Default)]
-struct Beat {
+struct Heartbeat {
     id: String,
     epoch: i32,
     instance: Option<String>,
@@ -61,9 +61,9 @@ pub(crate) async fn consumer(
     caller: &Caller,
     request: ConsumerGroupHeartbeatRequest,
 ) -> ConsumerGroupHeartbeatResponse {
-    let made_up = || Uuid::from_bytes(caller.service().random_id()).to_string();
+    let generate_id = || Uuid::from_bytes(caller.service().random_id()).to_string();
     let id = if request.member_id.is_empty() && request.member_epoch == 0 {
-        made_up()
+        generate_id()
     } else {
         request.member_id.to_string()
     };
@@ -76,7 +76,7 @@ pub(crate) async fn consumer(
             })
             .collect()
     });
-    let beat = Beat {
+    let beat = Heartbeat {
         id: id.clone(),
         epoch: request.member_epoch,
         instance: request.instance_id.map(|it| it.to_string()),
@@ -88,7 +88,7 @@ pub(crate) async fn consumer(
     };
     let done = heartbeat(caller, &request.group_id, Kind::Consumer, beat)
         .await
-        .map_err(Fault::of_coordinator);
+        .map_err(Fault::for_coordinator);
     let error_code = done.code();
     let error_message = done.message();
     let member_id = done.is_ok().then(|| id.into());
@@ -120,15 +120,15 @@ pub(crate) async fn share(
 ) -> ShareGroupHeartbeatResponse {
     let id = request.member_id.to_string();
     let topics = names(request.subscribed_topic_names);
-    let beat = Beat {
+    let beat = Heartbeat {
         id,
         epoch: request.member_epoch,
         topics,
-        ..Beat::default()
+        ..Heartbeat::default()
     };
     let done = heartbeat(caller, &request.group_id, Kind::Share, beat)
         .await
-        .map_err(Fault::of_coordinator);
+        .map_err(Fault::for_coordinator);
     let error_code = done.code();
     let error_message = done.message();
     let member_id = Some(text(&request.member_id));
@@ -154,7 +154,12 @@ pub(crate) async fn share(
     })
 }
 
-async fn heartbeat(caller: &Caller, name: &str, kind: Kind, beat: Beat) -> Result<Answer, Fault> {
+async fn heartbeat(
+    caller: &Caller,
+    name: &str,
+    kind: Kind,
+    beat: Heartbeat,
+) -> Result<Answer, Fault> {
     if name.is_empty() || !(1..=ID_BYTES_MAX).contains(&beat.id.len()) {
         return Err(Fault::new(
             Code::InvalidRequest,
@@ -171,7 +176,7 @@ async fn heartbeat(caller: &Caller, name: &str, kind: Kind, beat: Beat) -> Resul
             "the assignors are uniform and range",
         ));
     }
-    let context = admit(caller, USE, name).await?;
+    let context = admit(caller, USE_PERMISSIONS, name).await?;
     let in_use = || {
         Fault::new(
             Code::GroupIdNotFound,
@@ -179,14 +184,14 @@ async fn heartbeat(caller: &Caller, name: &str, kind: Kind, beat: Beat) -> Resul
         )
     };
     // Matching may take long, so the group is not locked meanwhile.
-    let find = |live: &mut Live| {
-        if live.become_a(kind) {
+    let find = |live: &mut LiveGroup| {
+        if live.try_set_kind(kind) {
             live.find_member(&beat)
         } else {
             Err(in_use())
         }
     };
-    let ((known, _), _) = with(&caller.gateway, &context, name, find).await?;
+    let ((known, _), _) = with_group(&caller.gateway, &context, name, find).await?;
     let names = beat.topics.as_ref().unwrap_or(&known.topics);
     let pattern = beat.regex.as_ref().unwrap_or(&known.regex);
     let matched = if beat.epoch < 0 {
@@ -195,19 +200,19 @@ async fn heartbeat(caller: &Caller, name: &str, kind: Kind, beat: Beat) -> Resul
         matching::topics(caller, &context, names, pattern).await?
     };
     let mut to_share = None;
-    let work = |live: &mut Live| {
-        if !live.become_a(kind) {
+    let work = |live: &mut LiveGroup| {
+        if !live.try_set_kind(kind) {
             return Err(in_use());
         }
         let id = beat.id.clone();
-        let answer = live.beat(beat, caller, matched)?;
+        let answer = live.handle_heartbeat(beat, caller, matched)?;
         let member = live.group.members.get(&id).filter(|_| kind == Kind::Share);
         to_share = member.map(|it| (it.matched.clone(), live.group.configs.clone()));
         Ok(answer)
     };
-    let (answer, _) = with(&caller.gateway, &context, name, work).await?;
+    let (answer, _) = with_group(&caller.gateway, &context, name, work).await?;
     let (topics, configs) = to_share.unwrap_or_default();
-    for some in topics.chunks(SUBSCRIBED_AT_ONCE) {
+    for some in topics.chunks(SUBSCRIPTIONS_PER_WRITE) {
         subscribe(caller, &context, name, some, &configs).await?;
     }
     Ok(answer)
@@ -232,17 +237,17 @@ async fn subscribe(
         return Ok(());
     }
     // Record the topics first, so that deleting the group finds the subscriptions even if this node stops meanwhile.
-    let announce = |live: &mut Live| {
+    let announce = |live: &mut LiveGroup| {
         for topic in &missing {
             if live.group.created.remove(*topic).is_some() || !live.group.shared.contains(topic) {
                 live.group.shared.retain(|known| known != *topic);
                 live.group.shared.push((*topic).clone());
-                live.store();
+                live.mark_dirty();
             }
         }
         Ok(())
     };
-    with(&caller.gateway, context, group, announce).await?;
+    with_group(&caller.gateway, context, group, announce).await?;
     let mut created = Vec::new();
     for topic in missing {
         match share::subscribe(service, context, group, topic, configs).await {
@@ -262,16 +267,23 @@ async fn subscribe(
             done => drop(done?),
         }
     }
-    let note = |live: &mut Live| {
+    let note = |live: &mut LiveGroup| {
         live.group.created.extend(created);
-        live.store();
+        live.mark_dirty();
         Ok(())
     };
-    with(&caller.gateway, context, group, note).await.map(drop)
+    with_group(&caller.gateway, context, group, note)
+        .await
+        .map(drop)
 }
 
-impl Live {
-    fn beat(&mut self, beat: Beat, caller: &Caller, topics: Vec<Topic>) -> Result<Answer, Fault> {
+impl LiveGroup {
+    fn handle_heartbeat(
+        &mut self,
+        beat: Heartbeat,
+        caller: &Caller,
+        topics: Vec<Topic>,
+    ) -> Result<Answer, Fault> {
         let id = beat.id.as_str();
         let prefix = if self.group.kind() == Kind::Share {
             "share"
@@ -282,11 +294,11 @@ impl Live {
             .map(|it| self.configs().number(&format!("{prefix}.{it}")));
         let (mut member, replaced) = self.find_member(&beat)?;
         if beat.epoch < 0 {
-            match beat.epoch == PAUSES && member.instance.is_some() {
+            match beat.epoch == STATIC_LEAVE_EPOCH && member.instance.is_some() {
                 true => self.pause(id, member),
                 false => self.remove(id),
             }
-            return Ok((beat.epoch.min(LEAVES), None, 0));
+            return Ok((beat.epoch.min(LEAVE_EPOCH), None, 0));
         }
         let before = (member.matched.clone(), member.assignor.clone());
         member.topics = beat.topics.unwrap_or(member.topics);
@@ -301,11 +313,12 @@ impl Live {
         let mut is_changed = !self.group.members.contains_key(known)
             || (&before.0, &before.1) != (&member.matched, &member.assignor);
         if self.group.members.get(id) != Some(&member) {
-            self.check_room(known, &member)?;
-            replaced.inspect(|old| drop(self.forget(old, Code::FencedInstanceId)));
+            self.check_capacity(known, &member)?;
+            replaced
+                .inspect(|old| drop(self.remove_without_rebalance(old, Code::FencedInstanceId)));
             self.group.members.insert(id.into(), member);
             self.group.protocol_type = prefix.into();
-            self.store();
+            self.mark_dirty();
         }
         for topic in topics {
             match self
@@ -332,7 +345,7 @@ impl Live {
     }
 
     /// The member that has sent a heartbeat, and the id of the static member that it replaces.
-    fn find_member(&mut self, beat: &Beat) -> Result<(Member, Option<String>), Fault> {
+    fn find_member(&mut self, beat: &Heartbeat) -> Result<(Member, Option<String>), Fault> {
         if beat.epoch != 0 {
             let member = self.touch(&beat.id, beat.instance.as_deref())?;
             let is_assigned = |it: &Partition| member.assigned.binary_search(it).is_ok();
@@ -347,7 +360,7 @@ impl Live {
             };
         }
         let replaced = self
-            .holder_of(beat.instance.as_deref())
+            .static_member_id(beat.instance.as_deref())
             .filter(|holder| *holder != beat.id);
         let known = self
             .group
@@ -355,7 +368,7 @@ impl Live {
             .get(replaced.as_ref().unwrap_or(&beat.id))
             .cloned()
             .unwrap_or_default();
-        if replaced.is_some() && known.epoch != PAUSES {
+        if replaced.is_some() && known.epoch != STATIC_LEAVE_EPOCH {
             return Err(Code::UnreleasedInstanceId.into());
         }
         // A joining member owns no partitions.
@@ -379,12 +392,12 @@ impl Live {
         self.group.members.insert(
             id.into(),
             Member {
-                epoch: PAUSES,
+                epoch: STATIC_LEAVE_EPOCH,
                 assigned: Vec::new(),
                 revoking: Vec::new(),
                 ..member
             },
         );
-        self.store();
+        self.mark_dirty();
     }
 }

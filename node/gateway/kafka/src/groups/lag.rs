@@ -9,15 +9,15 @@ use quorate_node::service::logs::GroupOffset;
 use quorate_terms::names::KAFKA_OFFSET_PREFIX;
 
 use super::offsets::{Offset, committed};
-use super::{LOOK, permit, restored};
+use super::{VIEW_PERMISSIONS, permit, restored};
 use crate::cluster;
-use crate::gateway::Shared;
+use crate::gateway::GatewayState;
 
 const OFFSETS_MAX: usize = 20_000;
 
 /// Lists the offsets of one group, or of all groups that the caller may see, and whether there are more.
 pub(crate) async fn offsets(
-    gateway: Arc<Shared>,
+    gateway: Arc<GatewayState>,
     context: Context,
     group: String,
 ) -> Result<(Vec<GroupOffset>, bool), QueryError> {
@@ -39,7 +39,7 @@ pub(crate) async fn offsets(
             .unwrap_or_default();
         has_more = page.has_more;
         let is_visible = |it: &Offset| {
-            permit(&context, LOOK, &it.group).is_ok()
+            permit(&context, VIEW_PERMISSIONS, &it.group).is_ok()
                 && it.is_current(service, &context) == Ok(true)
         };
         all.extend(

@@ -83,7 +83,9 @@ impl Matches {
         let (regex, steps) =
             match (pattern.len() <= SHORT_BYTES_MAX).then(|| compile(pattern, &SIZES[..1])) {
                 Some(Ok(small)) => small,
-                _ if !caller.park() => return Err(Code::CoordinatorLoadInProgress.into()),
+                _ if !caller.move_to_waiting_budget() => {
+                    return Err(Code::CoordinatorLoadInProgress.into());
+                }
                 _ => {
                     let pattern = pattern.to_owned();
                     on_thread(caller, move || compile(&pattern, &SIZES)).await??

@@ -30,12 +30,12 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::caller::{Caller, permit_key};
 use crate::fault::Fault;
-use crate::gateway::Shared;
-use crate::ledger::{self, Place};
+use crate::gateway::GatewayState;
+use crate::ledger::{self, StateLocation};
 use crate::limits::{GROUP_BUDGET_BYTES, ID_BYTES_MAX};
-pub(crate) use expiry::keep_expiring;
+pub(crate) use expiry::expiry_loop;
 pub(crate) use state::Committer;
-use state::Live;
+use state::LiveGroup;
 
 /// The kind of state in the ledger.
 const KIND: &str = "group";
@@ -45,8 +45,9 @@ const IDLE_FOR: Duration = Duration::from_secs(5);
 const OVERHEAD_BYTES: usize = 4096;
 
 /// The permissions that allow using a group, and those that allow viewing it.
-pub(crate) const USE: &[Permission] = &[Permission::Consume];
-const LOOK: &[Permission] = &[Permission::Consume, Permission::Peek, Permission::Manage];
+pub(crate) const USE_PERMISSIONS: &[Permission] = &[Permission::Consume];
+const VIEW_PERMISSIONS: &[Permission] =
+    &[Permission::Consume, Permission::Peek, Permission::Manage];
 
 /// Namespace, name and shard. A namespace that is created again may be in another shard.
 type SlotKey = (String, String, u32);
@@ -78,8 +79,8 @@ struct Slot {
 struct Held {
     /// The shard and the term in which it was loaded.
     term: (u32, u64),
-    place: Place,
-    live: Live,
+    place: StateLocation,
+    live: LiveGroup,
     permit: Permit,
 }
 
@@ -106,11 +107,11 @@ async fn admit(caller: &Caller, any_of: &[Permission], name: &str) -> Result<Con
 }
 
 /// Runs `work` on a locked group, and stores the group if it changed.
-async fn with<T>(
-    gateway: &Arc<Shared>,
+async fn with_group<T>(
+    gateway: &Arc<GatewayState>,
     context: &Context,
     name: &str,
-    work: impl FnOnce(&mut Live) -> Result<T, Fault>,
+    work: impl FnOnce(&mut LiveGroup) -> Result<T, Fault>,
 ) -> Result<(T, Fence), Fault> {
     let slot = slot(gateway, context, name)?;
     let mut guard = slot.held.lock().await;
@@ -123,7 +124,7 @@ async fn with<T>(
     done.map(|done| (done, fence))
 }
 
-fn slot(gateway: &Arc<Shared>, context: &Context, name: &str) -> Result<Arc<Slot>, Fault> {
+fn slot(gateway: &Arc<GatewayState>, context: &Context, name: &str) -> Result<Arc<Slot>, Fault> {
     let key = (
         context.namespace().to_owned(),
         name.to_owned(),
@@ -135,7 +136,7 @@ fn slot(gateway: &Arc<Shared>, context: &Context, name: &str) -> Result<Arc<Slot
     }
     let slot = Arc::<Slot>::default();
     let own = gateway.service.admit_node(key.0.clone())?;
-    gateway.spawn(keep_time(
+    gateway.spawn(run_timers(
         Arc::clone(gateway),
         own,
         key.clone(),
@@ -145,7 +146,7 @@ fn slot(gateway: &Arc<Shared>, context: &Context, name: &str) -> Result<Arc<Slot
 }
 
 async fn load(
-    gateway: &Shared,
+    gateway: &GatewayState,
     context: &Context,
     name: &str,
     known: Option<Held>,
@@ -164,7 +165,7 @@ async fn load(
                 .ok_or(Code::CoordinatorLoadInProgress)?;
             Held {
                 term,
-                live: Live::new(name, group, place.version != 0, share),
+                live: LiveGroup::new(name, group, place.version != 0, share),
                 place,
                 permit,
             }
@@ -176,7 +177,7 @@ async fn load(
     Ok(held)
 }
 
-async fn save(gateway: &Shared, context: &Context, held: &mut Held) -> Result<(), Fault> {
+async fn save(gateway: &GatewayState, context: &Context, held: &mut Held) -> Result<(), Fault> {
     let live = &mut held.live;
     if std::mem::take(&mut live.has_grown) || live.is_dirty {
         held.permit = gateway
@@ -206,7 +207,7 @@ async fn save(gateway: &Shared, context: &Context, held: &mut Held) -> Result<()
 }
 
 /// Drives a group's session and rebalance timers, and evicts the group once it is idle.
-async fn keep_time(gateway: Arc<Shared>, context: Context, key: SlotKey, slot: Arc<Slot>) {
+async fn run_timers(gateway: Arc<GatewayState>, context: Context, key: SlotKey, slot: Arc<Slot>) {
     loop {
         let deadline = {
             let mut guard = slot.held.lock().await;

@@ -29,17 +29,19 @@ use quorate_node::service::{Context, Service};
 use quorate_terms::names::KAFKA_OFFSET_PREFIX;
 use tokio::task::coop::consume_budget;
 
-use super::state::{Kind, Live};
-use super::{Committer, Fence, LOOK, USE, admit, permit, restored, with};
+use super::state::{Kind, LiveGroup};
+use super::{
+    Committer, Fence, USE_PERMISSIONS, VIEW_PERMISSIONS, admit, permit, restored, with_group,
+};
 use crate::caller::{self, Caller};
-use crate::fault::{Fault, Told as _};
+use crate::fault::{ErrorFields as _, Fault};
 use crate::ledger::{self, hashed};
 use crate::limits::{ITEM_BYTES, OFFSET_METADATA_BYTES_MAX};
 use crate::topics::is_name;
 use crate::wire::{text, topic_name};
 
 /// Maximum offsets per write. Each may also delete a pending key, and the conditions count towards the limit too.
-const KEYS_AT_ONCE: usize = TRANSACTION_PARTS_MAX / 2 - 2;
+const KEYS_PER_WRITE: usize = TRANSACTION_PARTS_MAX / 2 - 2;
 /// Maximum attempts at a commit that conflicts with changes to its group.
 const ATTEMPTS_MAX: u32 = 5;
 
@@ -188,8 +190,10 @@ pub(super) async fn write(
             },
         )
     };
-    futures::future::try_join_all(Vec::from_iter(offsets.chunks(KEYS_AT_ONCE).map(write_some)))
-        .await?;
+    futures::future::try_join_all(Vec::from_iter(
+        offsets.chunks(KEYS_PER_WRITE).map(write_some),
+    ))
+    .await?;
     Ok(())
 }
 
@@ -202,7 +206,7 @@ pub(crate) async fn store(
     transaction: Option<(i64, Fence)>,
 ) -> Result<Vec<i16>, Fault> {
     let service = caller.service();
-    let context = admit(caller, USE, group).await?;
+    let context = admit(caller, USE_PERMISSIONS, group).await?;
     let mut is_current = false;
     let mut codes = Vec::new();
     let mut valid = BTreeMap::new();
@@ -230,7 +234,7 @@ pub(crate) async fn store(
                 _ => Err(Code::OffsetMetadataTooLarge.into()),
             }
         };
-        let checked = check().map_err(Fault::of_coordinator);
+        let checked = check().map_err(Fault::for_coordinator);
         codes.push(checked.code());
         let complete = |origin| Offset {
             group: group.into(),
@@ -248,7 +252,7 @@ pub(crate) async fn store(
         |(producer, _)| pending(group, Some(*producer)),
     );
     loop {
-        let (_, fence) = with(&caller.gateway, &context, group, |live| {
+        let (_, fence) = with_group(&caller.gateway, &context, group, |live| {
             live.check_commit(by)
         })
         .await?;
@@ -319,7 +323,7 @@ pub(crate) async fn resolve(
 
 /// Yields each offset's error code in turn, or the same code for all if the whole commit failed.
 pub(crate) fn codes(stored: Result<Vec<i16>, Fault>) -> impl FnMut() -> i16 {
-    let stored = stored.map_err(Fault::of_coordinator);
+    let stored = stored.map_err(Fault::for_coordinator);
     let for_all = stored.code();
     let mut each = stored.unwrap_or_default().into_iter();
     move || each.next().unwrap_or(for_all)
@@ -384,8 +388,8 @@ async fn find(
     needs_stable: bool,
 ) -> Result<Found, Fault> {
     let service = caller.service();
-    let context = caller.home().await?;
-    permit(&context, LOOK, group)?;
+    let context = caller.admit_caught_up().await?;
+    permit(&context, VIEW_PERMISSIONS, group)?;
     let counts = Vec::from_iter(
         wanted
             .into_iter()
@@ -454,7 +458,7 @@ macro_rules! fetch_group {
             $request.require_stable,
         )
         .await
-        .map_err(Fault::of_coordinator);
+        .map_err(Fault::for_coordinator);
         let code = found.code();
         // Version 1 can report errors only per partition.
         let failed = wanted
@@ -530,7 +534,7 @@ pub(crate) async fn fetch(caller: &Caller, request: OffsetFetchRequest) -> Offse
 }
 
 /// The topics that a group's members consume.
-fn subscribed(live: &mut Live) -> Result<BTreeSet<String>, Fault> {
+fn subscribed_topics(live: &mut LiveGroup) -> Result<BTreeSet<String>, Fault> {
     if live.state_name() == "Dead" {
         return Err(Code::GroupIdNotFound.into());
     }
@@ -553,7 +557,7 @@ pub(crate) async fn delete(caller: &Caller, request: OffsetDeleteRequest) -> Off
     let delete = async {
         let service = caller.service();
         let group = request.group_id.as_str();
-        let context = admit(caller, USE, group).await?;
+        let context = admit(caller, USE_PERMISSIONS, group).await?;
         let counts = Vec::from_iter(
             request
                 .topics
@@ -561,7 +565,8 @@ pub(crate) async fn delete(caller: &Caller, request: OffsetDeleteRequest) -> Off
                 .map(|it| (it.name.as_str(), it.partitions.len())),
         );
         caller.spend_on_partitions(counts).await?;
-        let (in_use, fence) = with(&caller.gateway, &context, group, subscribed).await?;
+        let (in_use, fence) =
+            with_group(&caller.gateway, &context, group, subscribed_topics).await?;
         let mut topics = Vec::new();
         let mut offsets = BTreeMap::new();
         for topic in &request.topics {
@@ -602,7 +607,7 @@ pub(crate) async fn delete(caller: &Caller, request: OffsetDeleteRequest) -> Off
         .await?;
         Ok(topics)
     };
-    let done = delete.await.map_err(Fault::of_coordinator);
+    let done = delete.await.map_err(Fault::for_coordinator);
     build!(OffsetDeleteResponse {
         error_code: done.code(),
         topics: done.unwrap_or_default()

@@ -12,10 +12,10 @@ use kafka_protocol::messages::{
 use tokio::sync::oneshot::Receiver;
 
 use super::classic::{Join, Joined};
-use super::state::{Live, Member, Protocol};
-use super::{USE, admit, with};
+use super::state::{LiveGroup, Member, Protocol};
+use super::{USE_PERMISSIONS, admit, with_group};
 use crate::caller::Caller;
-use crate::fault::{Fault, Told as _};
+use crate::fault::{ErrorFields as _, Fault};
 use crate::limits::{ID_BYTES_MAX, MEMBERS_MAX, SESSION_TIMEOUT_MS};
 use crate::wire::text;
 
@@ -23,15 +23,15 @@ use crate::wire::text;
 pub(super) async fn as_member<T>(
     caller: &Caller,
     name: &str,
-    work: impl FnOnce(&mut Live) -> Result<T, Fault>,
+    work: impl FnOnce(&mut LiveGroup) -> Result<T, Fault>,
 ) -> Result<T, Fault> {
     if name.is_empty() {
         return Err(Code::InvalidGroupId.into());
     }
     let done = async {
-        with(
+        with_group(
             &caller.gateway,
-            &admit(caller, USE, name).await?,
+            &admit(caller, USE_PERMISSIONS, name).await?,
             name,
             work,
         )
@@ -39,11 +39,11 @@ pub(super) async fn as_member<T>(
     };
     done.await
         .map(|(done, _)| done)
-        .map_err(Fault::of_coordinator)
+        .map_err(Fault::for_coordinator)
 }
 
 /// Waits for a join or sync result. A coordinator that loses leadership drops its waiters, which gives `NotCoordinator`.
-async fn answer<T>(
+async fn await_result<T>(
     caller: &Caller,
     waits: Result<Receiver<Result<T, Code>>, Fault>,
 ) -> Result<T, Fault> {
@@ -55,7 +55,7 @@ async fn answer<T>(
 pub(crate) async fn join(caller: &Caller, request: JoinGroupRequest) -> JoinGroupResponse {
     let instance = request.group_instance_id.as_deref().map(str::to_owned);
     let is_new = request.member_id.is_empty();
-    let made_up = || {
+    let generate_id = || {
         let unique = uuid::Uuid::from_bytes(caller.service().random_id());
         format!(
             "{}-{unique}",
@@ -63,7 +63,7 @@ pub(crate) async fn join(caller: &Caller, request: JoinGroupRequest) -> JoinGrou
         )
     };
     let id = if is_new {
-        made_up()
+        generate_id()
     } else {
         request.member_id.to_string()
     };
@@ -105,7 +105,7 @@ pub(crate) async fn join(caller: &Caller, request: JoinGroupRequest) -> JoinGrou
             Err(Code::InvalidRequest.into())
         }
         () => {
-            answer(
+            await_result(
                 caller,
                 as_member(caller, &group, |live| live.join(join)).await,
             )
@@ -169,7 +169,7 @@ pub(crate) async fn sync(caller: &Caller, request: SyncGroupRequest) -> SyncGrou
     });
     let waits = waits.await;
     drop(request);
-    let synced = answer(caller, waits).await;
+    let synced = await_result(caller, waits).await;
     let error_code = synced.code();
     let assignment = synced.unwrap_or_default();
     build!(SyncGroupResponse {
@@ -181,7 +181,7 @@ pub(crate) async fn sync(caller: &Caller, request: SyncGroupRequest) -> SyncGrou
 }
 
 pub(crate) async fn heartbeat(caller: &Caller, request: HeartbeatRequest) -> HeartbeatResponse {
-    let check = |live: &mut Live| {
+    let check = |live: &mut LiveGroup| {
         live.check_member(
             &request.member_id,
             request.group_instance_id.as_deref(),

@@ -19,11 +19,11 @@ const KNOWN_ENDS_MAX: usize = 4096;
 
 /// The last known bounds of each partition, so that a shard that goes down later does not stop a running group at its next rebalance.
 #[derive(Default)]
-pub(super) struct KnownEnds(BTreeMap<Question, End>);
+pub(super) struct KnownEnds(BTreeMap<EndKey, End>);
 
 /// The cache key. An entry is valid only for one data loss, and not for a later topic of the same name.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct Question {
+struct EndKey {
     lost_at_ms: u64,
     namespace: String,
     place: (String, u32),
@@ -32,14 +32,14 @@ struct Question {
 
 impl KnownEnds {
     /// Caches new bounds if there are any, and returns the latest known.
-    fn update(&mut self, question: Question, answer: Option<End>) -> Option<&End> {
+    fn update(&mut self, key: EndKey, answer: Option<End>) -> Option<&End> {
         if let Some(end) = answer {
-            if self.0.len() == KNOWN_ENDS_MAX && !self.0.contains_key(&question) {
+            if self.0.len() == KNOWN_ENDS_MAX && !self.0.contains_key(&key) {
                 self.0.pop_first();
             }
-            self.0.insert(question.clone(), end);
+            self.0.insert(key.clone(), end);
         }
-        self.0.get(&question)
+        self.0.get(&key)
     }
 }
 
@@ -81,13 +81,13 @@ pub(super) async fn correct_all(
                 .is_some_and(|time_ms| *time_ms < end.created_at_ms.max(lost_at_ms))
         };
         let namespace = context.namespace().to_owned();
-        let question = Question {
+        let key = EndKey {
             lost_at_ms,
             namespace,
             place: place.clone(),
             origin,
         };
-        match known.update(question, ends.remove(&place)) {
+        match known.update(key, ends.remove(&place)) {
             // The group read the topic before the loss, or before this partition existed.
             Some(end) if commit.offset < 0 && was_reading(end) => {
                 commit.offset = end.start.cast_signed()
@@ -176,9 +176,9 @@ mod tests {
     #[test]
     fn known_ends_are_bounded_and_apply_only_to_their_own_loss_and_topic() {
         let mut known = KnownEnds::default();
-        let about = |partition: usize| Question {
+        let about = |partition: usize| EndKey {
             place: ("t".into(), partition as u32),
-            ..Question::default()
+            ..EndKey::default()
         };
         for partition in 0..=KNOWN_ENDS_MAX {
             known.update(about(partition), Some(End::default()));
@@ -188,7 +188,7 @@ mod tests {
         assert!(
             known
                 .update(
-                    Question {
+                    EndKey {
                         lost_at_ms: 1,
                         ..about(1)
                     },
@@ -199,7 +199,7 @@ mod tests {
         assert!(
             known
                 .update(
-                    Question {
+                    EndKey {
                         origin: 1,
                         ..about(1)
                     },
@@ -210,7 +210,7 @@ mod tests {
         assert!(
             known
                 .update(
-                    Question {
+                    EndKey {
                         namespace: "other".into(),
                         ..about(1)
                     },

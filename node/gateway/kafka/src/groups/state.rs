@@ -156,7 +156,7 @@ pub(crate) struct Committer<'a> {
     pub(crate) is_transactional: bool,
 }
 
-pub(super) struct Live {
+pub(super) struct LiveGroup {
     pub(super) group: Group,
     /// Whether the group is stored, or is about to be.
     pub(super) exists: bool,
@@ -178,7 +178,7 @@ pub(super) fn millis(ms: u32) -> Duration {
     Duration::from_millis(ms.into())
 }
 
-impl Live {
+impl LiveGroup {
     /// Restarts all session timers, since the members may have been searching for this coordinator.
     pub(super) fn new(name: &str, group: Group, exists: bool, share: Share) -> Self {
         let now = Instant::now();
@@ -219,7 +219,7 @@ impl Live {
     }
 
     /// Marks the group to be stored before the request is answered.
-    pub(super) fn store(&mut self) {
+    pub(super) fn mark_dirty(&mut self) {
         self.is_dirty = true;
         self.exists = true;
     }
@@ -251,7 +251,7 @@ impl Live {
     }
 
     /// Switches the group to this kind if that is allowed. Returns whether it now has this kind.
-    pub(super) fn become_a(&mut self, kind: Kind) -> bool {
+    pub(super) fn try_set_kind(&mut self, kind: Kind) -> bool {
         let was = self.group.kind();
         let is_bound = self.group.generation > 0 && [kind, was].contains(&Kind::Share);
         if kind != was && self.group.members.is_empty() && !is_bound {
@@ -262,7 +262,7 @@ impl Live {
     }
 
     /// Rejects a member that would exceed the group's member or size limit.
-    pub(super) fn check_room(&self, id: &str, member: &Member) -> Result<(), Fault> {
+    pub(super) fn check_capacity(&self, id: &str, member: &Member) -> Result<(), Fault> {
         let known = self.group.members.get(id).map(Member::encoded_len);
         if known.is_none() && self.group.members.len() + self.waiters.promised() >= MEMBERS_MAX {
             return Err(Code::GroupMaxSizeReached.into());
@@ -285,7 +285,7 @@ impl Live {
     }
 
     /// The id of the static member with this instance id.
-    pub(super) fn holder_of(&self, instance: Option<&str>) -> Option<String> {
+    pub(super) fn static_member_id(&self, instance: Option<&str>) -> Option<String> {
         instance?;
         self.group
             .members
@@ -296,7 +296,10 @@ impl Live {
 
     /// Checks that the member belongs to the group, and renews its session.
     pub(super) fn touch(&mut self, id: &str, instance: Option<&str>) -> Result<&Member, Fault> {
-        if self.holder_of(instance).is_some_and(|holder| holder != id) {
+        if self
+            .static_member_id(instance)
+            .is_some_and(|holder| holder != id)
+        {
             return Err(Code::FencedInstanceId.into());
         }
         let member = self.group.members.get(id).ok_or(Code::UnknownMemberId)?;
@@ -307,7 +310,7 @@ impl Live {
 
     /// Removes a member, and lets the others take over.
     pub(super) fn remove(&mut self, id: &str) {
-        self.forget(id, Code::UnknownMemberId);
+        self.remove_without_rebalance(id, Code::UnknownMemberId);
         match self.group.kind() {
             Kind::Classic => self.rebalance(),
             Kind::Consumer | Kind::Share => self.reassign(),
@@ -315,7 +318,7 @@ impl Live {
     }
 
     /// Removes a member without rebalancing. Its waiting requests fail with `code`.
-    pub(super) fn forget(&mut self, id: &str, code: Code) -> Option<Member> {
+    pub(super) fn remove_without_rebalance(&mut self, id: &str, code: Code) -> Option<Member> {
         self.sessions.remove(id);
         self.revocations.remove(id);
         self.waiters.fail(id, code);
@@ -357,7 +360,7 @@ impl Live {
         if by.generation < 0 && self.group.members.is_empty() || is_anonymous && by.is_transactional
         {
             if !self.exists {
-                self.store();
+                self.mark_dirty();
             }
             return Ok(());
         }

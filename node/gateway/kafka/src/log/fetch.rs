@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::caller::Caller;
 use crate::cluster::Topic;
-use crate::fault::{Fault, Told as _};
+use crate::fault::{ErrorFields as _, Fault};
 use crate::limits::{FETCH_BYTES_MAX, FETCH_WAIT_MAX, ITEM_BYTES, REQUEST_PARTITIONS_MAX};
 use crate::topics::names_in_replicas;
 use crate::topics::settings::Configs;
@@ -88,7 +88,7 @@ pub(crate) async fn fetch(caller: &Caller, mut request: FetchRequest) -> FetchRe
         + FETCH_WAIT_MAX.min(Duration::from_millis(request.max_wait_ms.max(0) as u64));
     let service = caller.service();
     let sources = find_sources(caller, &mut request).await;
-    let may_wait = caller.park();
+    let may_wait = caller.move_to_waiting_budget();
     let mut shards = BTreeMap::new();
     shards.extend(
         sources
@@ -185,7 +185,7 @@ fn read_all(
             let read = source.and_then(|(context, _)| {
                 read(caller, context, &topic.topic, one, wanted, &mut gap_reads)
             });
-            let read = read.map_err(Fault::of_read);
+            let read = read.map_err(Fault::for_read);
             let partition_index = one.partition;
             let error_code = read.code();
             let offset = |of: fn(&LogBounds) -> u64| {

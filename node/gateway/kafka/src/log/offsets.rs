@@ -19,7 +19,7 @@ use quorate_node::service::Context;
 
 use super::LEADER_EPOCH;
 use crate::caller::Caller;
-use crate::fault::{Fault, Told as _};
+use crate::fault::{ErrorFields as _, Fault};
 use crate::topics::settings::Configs;
 use crate::wire::encode::{Record, messages};
 
@@ -60,7 +60,7 @@ pub(crate) async fn list(caller: &Caller, request: ListOffsetsRequest) -> ListOf
                     _ => Err(Code::UnsupportedVersion.into()),
                 }
             };
-            let found = find.await.map_err(Fault::of_read);
+            let found = find.await.map_err(Fault::for_read);
             let error_code = found.code();
             let (timestamp, offset) = found.unwrap_or((-1, -1));
             let leader_epoch = if caller.version >= 4 && offset >= 0 {
@@ -213,7 +213,7 @@ pub(crate) async fn for_leader_epoch(
             let found = led
                 .find(&topic.topic, partition)
                 .await
-                .map_err(Fault::of_read);
+                .map_err(Fault::for_read);
             let error_code = found.code();
             let (leader_epoch, end_offset) = found.map_or((-1, -1), |(_, log)| {
                 (LEADER_EPOCH, log.bounds.end.cast_signed())

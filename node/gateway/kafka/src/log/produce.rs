@@ -21,7 +21,7 @@ use quorate_terms::limits::QUEUE_NAME_BYTES_MAX;
 use super::unconfirmed::Unconfirmed;
 use crate::caller::{Caller, Partitions, permit};
 use crate::connection::dispatch::{Head, Response};
-use crate::fault::{Fault, Told as _};
+use crate::fault::{ErrorFields as _, Fault};
 use crate::limits::{DECOMPRESSED_BYTES_MAX, ITEM_BYTES, SMALL_BYTES_MAX, THROTTLE_MAX};
 use crate::topics::settings::Configs;
 use crate::transactions;
@@ -69,7 +69,7 @@ pub(crate) async fn start(
             .await;
         caller.usage.lock().memory.push(permit);
     }
-    let mut start = Start {
+    let mut start = BatchProposer {
         caller,
         transactional_id: request.transactional_id,
         partitions: caller.partitions(false),
@@ -100,7 +100,7 @@ pub(crate) async fn start(
             for (index, stored) in pending {
                 let stored = stored.await.map_err(|fault| for_version(version, fault));
                 has_failed |= stored.is_err();
-                partition_responses.push(answer(index, stored));
+                partition_responses.push(partition_response(index, stored));
             }
             responses.push(build!(TopicProduceResponse {
                 name,
@@ -130,7 +130,7 @@ fn for_version(version: i16, fault: Fault) -> Fault {
     }
 }
 
-fn answer(index: i32, stored: Stored) -> PartitionProduceResponse {
+fn partition_response(index: i32, stored: Stored) -> PartitionProduceResponse {
     let error_code = stored.code();
     let error_message = stored.message();
     let records = stored
@@ -153,7 +153,7 @@ fn answer(index: i32, stored: Stored) -> PartitionProduceResponse {
     })
 }
 
-struct Start<'a> {
+struct BatchProposer<'a> {
     caller: &'a Caller,
     transactional_id: &'a str,
     partitions: Partitions<'a>,
@@ -162,7 +162,7 @@ struct Start<'a> {
     budget: usize,
 }
 
-impl Start<'_> {
+impl BatchProposer<'_> {
     async fn append(
         &mut self,
         topic: &str,
@@ -204,7 +204,7 @@ impl Start<'_> {
         let (is_compressed, is_transactional) = if is_old {
             (true, false)
         } else {
-            wire::decode::claims(bytes)
+            wire::decode::claimed_attributes(bytes)
         };
         if is_transactional {
             transactions::requests::permit(context, &[Permission::Publish], self.transactional_id)

@@ -8,7 +8,7 @@ use kafka_protocol::messages::describe_log_dirs_response::{
 use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 
 use crate::caller::{Caller, permit_any};
-use crate::fault::{Fault, Told as _};
+use crate::fault::{ErrorFields as _, Fault};
 use crate::limits::ITEM_BYTES;
 use crate::topics;
 use crate::wire::topic_name;
@@ -33,7 +33,7 @@ async fn sizes(
     caller: &Caller,
     request: &DescribeLogDirsRequest,
 ) -> Result<Vec<DescribeLogDirsTopic>, Fault> {
-    let context = caller.anywhere().await?;
+    let context = caller.admit_anywhere().await?;
     let mut wanted = BTreeMap::<&str, BTreeSet<i32>>::new();
     for topic in request.topics.iter().flatten() {
         caller.spend(topic.partitions.len() / 16).await?;

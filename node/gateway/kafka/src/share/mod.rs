@@ -24,19 +24,19 @@ use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
 use crate::caller::Caller;
-use crate::fault::{Fault, Told as _};
+use crate::fault::{ErrorFields as _, Fault};
 use crate::limits::{FETCH_BYTES_MAX, FETCH_WAIT_MAX, ID_BYTES_MAX, REQUEST_PARTITIONS_MAX};
 use crate::topics::settings::{self, Configs};
 use crate::{groups, ledger};
 use partition::{Acks, Leases, Source};
 
 /// How many partitions a request acknowledges concurrently.
-const AT_ONCE: usize = 64;
+const CONCURRENCY: usize = 64;
 const BACKOFF_MS: u64 = 1;
-const OPENS: i32 = 0;
-const CLOSES: i32 = -1;
+const OPEN_EPOCH: i32 = 0;
+const CLOSE_EPOCH: i32 = -1;
 /// A waiting fetch also polls, since messages can become ready without a change to their queue. The interval doubles within this range.
-const LOOK_INTERVAL: RangeInclusive<Duration> = Duration::from_millis(200)..=Duration::from_secs(4);
+const POLL_INTERVAL: RangeInclusive<Duration> = Duration::from_millis(200)..=Duration::from_secs(4);
 
 /// A topic id and a partition.
 type Key = (Uuid, i32);
@@ -144,7 +144,7 @@ pub(crate) async fn unsubscribe(
 }
 
 /// Takes the session out of its connection for one request.
-async fn enter(
+async fn take_session(
     caller: &Caller,
     group: Option<&GroupId>,
     member: Option<&StrBytes>,
@@ -157,14 +157,18 @@ async fn enter(
     let (group, member) = group
         .zip(member.filter(|it| it.len() <= ID_BYTES_MAX))
         .ok_or(Code::InvalidRequest)?;
-    groups::permit(&caller.anywhere().await?, groups::USE, group)?;
+    groups::permit(
+        &caller.admit_anywhere().await?,
+        groups::USE_PERMISSIONS,
+        group,
+    )?;
     let is_own = |it: &Session| it.group == group.as_str() && it.member == member.as_str();
-    if epoch == OPENS && !caller.peer.share.0.lock().as_ref().is_none_or(is_own) {
+    if epoch == OPEN_EPOCH && !caller.peer.share.0.lock().as_ref().is_none_or(is_own) {
         release_all(caller).await;
     }
     let mut held = caller.peer.share.0.lock();
     match held.as_ref().filter(|it| is_own(it)).map(|it| it.epoch) {
-        _ if epoch == OPENS => {
+        _ if epoch == OPEN_EPOCH => {
             let leases = held.take().map(|old| old.leases).unwrap_or_default();
             Ok(Session {
                 group: group.to_string(),
@@ -174,7 +178,7 @@ async fn enter(
                 ..Session::default()
             })
         }
-        Some(next) if [next, CLOSES].contains(&epoch) => Ok(Session {
+        Some(next) if [next, CLOSE_EPOCH].contains(&epoch) => Ok(Session {
             epoch: next.checked_add(1).unwrap_or(1),
             ..held.take().unwrap_or_default()
         }),
@@ -183,9 +187,9 @@ async fn enter(
     }
 }
 
-async fn leave(caller: &Caller, session: Session, epoch: i32) {
+async fn put_back_session(caller: &Caller, session: Session, epoch: i32) {
     *caller.peer.share.0.lock() = Some(session);
-    if epoch == CLOSES {
+    if epoch == CLOSE_EPOCH {
         release_all(caller).await;
     }
 }
@@ -221,7 +225,7 @@ impl Session {
         let mut pending = FuturesUnordered::new();
         let mut results = BTreeMap::new();
         loop {
-            for ((key, source), acks) in parts.by_ref().take(AT_ONCE - pending.len()) {
+            for ((key, source), acks) in parts.by_ref().take(CONCURRENCY - pending.len()) {
                 let mut leases = self.leases.remove(&key).unwrap_or_default();
                 pending.push(async move {
                     let done = async {
@@ -263,8 +267,8 @@ impl Session {
         let mut count = request.max_records.max(0) as u32;
         let mut bytes = FETCH_BYTES_MAX.min(request.max_bytes.max(0) as usize);
         let mut found = BTreeMap::new();
-        let mut interval = *LOOK_INTERVAL.start();
-        let may_wait = caller.park();
+        let mut interval = *POLL_INTERVAL.start();
+        let may_wait = caller.move_to_waiting_budget();
         while count > 0 && bytes > 0 && !sources.is_empty() {
             let changes = Vec::from_iter(
                 sources
@@ -293,7 +297,7 @@ impl Session {
                         .map_or((0, 0), |it| (it.count, it.records.len()));
                     count = count.saturating_sub(more);
                     bytes = bytes.saturating_sub(size);
-                    found.insert(*key, acquired.map_err(Fault::of_read));
+                    found.insert(*key, acquired.map_err(Fault::for_read));
                 }
             }
             if !found.is_empty() || Instant::now() >= deadline {
@@ -304,7 +308,7 @@ impl Session {
                 break;
             }
             let _ = timeout_at(deadline.min(Instant::now() + interval), select_all(changes)).await;
-            interval = (2 * interval).min(*LOOK_INTERVAL.end());
+            interval = (2 * interval).min(*POLL_INTERVAL.end());
         }
         found
     }
@@ -340,7 +344,7 @@ fn by_topic<T>(all: impl IntoIterator<Item = (Key, T)>) -> BTreeMap<Uuid, Vec<T>
 pub(crate) async fn fetch(caller: &Caller, request: ShareFetchRequest) -> ShareFetchResponse {
     let epoch = request.share_session_epoch;
     let mut acks = acks!(request);
-    let mut session = match enter(
+    let mut session = match take_session(
         caller,
         request.group_id.as_ref(),
         request.member_id.as_ref(),
@@ -379,7 +383,7 @@ pub(crate) async fn fetch(caller: &Caller, request: ShareFetchRequest) -> ShareF
         data.acknowledge_error_code = done.code();
         data.acknowledge_error_message = done.message();
     }
-    let acquired = if epoch == CLOSES {
+    let acquired = if epoch == CLOSE_EPOCH {
         BTreeMap::new()
     } else {
         session.acquire(caller, &request).await
@@ -394,7 +398,7 @@ pub(crate) async fn fetch(caller: &Caller, request: ShareFetchRequest) -> ShareF
         data.acquired_records = acquired.ranges;
         lease_ms = lease_ms.max(acquired.lease_ms);
     }
-    leave(caller, session, epoch).await;
+    put_back_session(caller, session, epoch).await;
     let listed = |(topic_id, partitions)| {
         build!(fetched::ShareFetchableTopicResponse {
             topic_id,
@@ -416,9 +420,9 @@ pub(crate) async fn acknowledge(
     let acknowledge = async {
         let acks = acks!(request);
         let epoch = Some(request.share_session_epoch)
-            .filter(|it| *it != OPENS)
+            .filter(|it| *it != OPEN_EPOCH)
             .ok_or(Code::InvalidShareSessionEpoch)?;
-        let mut session = enter(
+        let mut session = take_session(
             caller,
             request.group_id.as_ref(),
             request.member_id.as_ref(),
@@ -427,13 +431,13 @@ pub(crate) async fn acknowledge(
         )
         .await?;
         let results = session.acknowledge(caller, acks).await;
-        leave(caller, session, epoch).await;
+        put_back_session(caller, session, epoch).await;
         Ok::<_, Fault>(results)
     };
     let done = acknowledge.await;
     let error_code = done.code();
     let error_message = done.message();
-    let told = |(key, done): (Key, Result<(), Fault>)| {
+    let to_partition_data = |(key, done): (Key, Result<(), Fault>)| {
         (
             key,
             build!(acknowledged::PartitionData {
@@ -449,7 +453,7 @@ pub(crate) async fn acknowledge(
             partitions
         })
     };
-    let responses = by_topic(done.unwrap_or_default().into_iter().map(told))
+    let responses = by_topic(done.unwrap_or_default().into_iter().map(to_partition_data))
         .into_iter()
         .map(listed)
         .collect();

@@ -110,7 +110,7 @@ impl Source {
         if !needs_one && reserved.is_none() {
             return Ok(None);
         }
-        let leased = Noted::default();
+        let leased = LeaseList::default();
         let encode = encoder(&self.log, bytes, needs_one, Arc::clone(&leased));
         let name = member
             .chars()
@@ -266,9 +266,9 @@ impl Source {
 }
 
 /// The position, token, attempt and remaining time of each lease, and how many of them fit the response.
-type Noted = Arc<Mutex<(Vec<(u64, u64, u32, u64)>, usize)>>;
+type LeaseList = Arc<Mutex<(Vec<(u64, u64, u32, u64)>, usize)>>;
 
-fn encoder(log: &LogInfo, bytes: usize, needs_one: bool, noted: Noted) -> Encode {
+fn encoder(log: &LogInfo, bytes: usize, needs_one: bool, noted: LeaseList) -> Encode {
     let base = log.bounds.base;
     let has_append_times = Configs::of(log).has_append_times();
     Box::new(move |received: &Received| {

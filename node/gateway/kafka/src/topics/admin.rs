@@ -24,11 +24,11 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use super::settings::{self, Configs};
-use super::withheld::{self, Why};
+use super::withheld::{self, WithholdReason};
 use super::{is_name, names_of};
 use crate::caller::{Caller, permit};
 use crate::cluster::{self, Topic};
-use crate::fault::{Fault, Told as _};
+use crate::fault::{ErrorFields as _, Fault};
 use crate::limits::{CALL_TIMEOUT, ITEM_BYTES};
 use crate::wire::{text, topic_name};
 
@@ -44,7 +44,7 @@ const REFUSALS: [Code; 5] = [
 ];
 
 /// How many topics of one request are created or deleted concurrently.
-const AT_ONCE: usize = 32;
+const CONCURRENCY: usize = 32;
 /// Maximum time that a request waits for its changes to reach all partitions.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
@@ -75,7 +75,7 @@ pub(crate) async fn create_topics(
     let one = |topic: CreatableTopic| async move {
         let created = create(caller, &topic, request.validate_only, deadline, widening)
             .await
-            .map_err(Fault::of_controller);
+            .map_err(Fault::for_controller);
         if !request.validate_only
             && created
                 .as_ref()
@@ -94,7 +94,7 @@ pub(crate) async fn create_topics(
     build!(CreateTopicsResponse {
         topics: stream::iter(request.topics)
             .map(one)
-            .buffered(AT_ONCE)
+            .buffered(CONCURRENCY)
             .collect()
             .await
     })
@@ -109,7 +109,7 @@ async fn create(
 ) -> Result<CreatableTopicResult, Fault> {
     caller.spend_on_change(0, &topic.name).await?;
     let service = caller.service();
-    let context = caller.home().await?;
+    let context = caller.admit_caught_up().await?;
     let name = topic.name.as_str();
     if !is_name(name) {
         let rule = format!(
@@ -130,7 +130,7 @@ async fn create(
     let partitions = if topic.num_partitions == -1 {
         caller.gateway.config.partitions
     } else {
-        count(topic.num_partitions)?
+        check_partition_count(topic.num_partitions)?
     };
     let replicas = service.replica_nodes(context.shard()).len() as i16;
     if topic.replication_factor != -1 && !(1..=replicas).contains(&topic.replication_factor) {
@@ -168,7 +168,7 @@ async fn create(
     });
     if !only_validates {
         let alone = widening.lock().await;
-        widen(caller, &context, partitions).await?;
+        grow_namespace(caller, &context, partitions).await?;
         drop(alone);
         let done = service
             .create_log(&context, (name, partitions), settings)
@@ -185,7 +185,7 @@ async fn create(
     Ok(result)
 }
 
-fn count(given: i32) -> Result<u32, Fault> {
+fn check_partition_count(given: i32) -> Result<u32, Fault> {
     let count = u32::try_from(given)
         .ok()
         .filter(|it| (1..=PARTITIONS_MAX).contains(it));
@@ -198,12 +198,12 @@ fn count(given: i32) -> Result<u32, Fault> {
 }
 
 /// Grows the namespace to enough partitions within its existing shards. A Kafka client never creates a shard.
-async fn widen(caller: &Caller, context: &Context, partitions: u32) -> Result<(), Fault> {
+async fn grow_namespace(caller: &Caller, context: &Context, partitions: u32) -> Result<(), Fault> {
     let have = caller.service().partition_shards(context).await?;
     if have.len() >= partitions as usize {
         return Ok(());
     }
-    cluster::widen(caller, partitions, BTreeSet::from_iter(&have).len() as u32).await.map_err(|fault| {
+    cluster::grow_namespace(caller, partitions, BTreeSet::from_iter(&have).len() as u32).await.map_err(|fault| {
         let name = &caller.login.namespace;
         let count = have.len();
         let advice = format!(
@@ -233,9 +233,9 @@ pub(crate) async fn create_partitions(
     let mut results = Vec::new();
     let deadline = deadline(request.timeout_ms);
     for topic in request.topics {
-        let done = raise(caller, &topic, request.validate_only, deadline)
+        let done = raise_partition_count(caller, &topic, request.validate_only, deadline)
             .await
-            .map_err(Fault::of_controller);
+            .map_err(Fault::for_controller);
         results.push(build!(CreatePartitionsTopicResult {
             name: topic.name,
             error_code: done.code(),
@@ -245,7 +245,7 @@ pub(crate) async fn create_partitions(
     build!(CreatePartitionsResponse { results })
 }
 
-async fn raise(
+async fn raise_partition_count(
     caller: &Caller,
     topic: &CreatePartitionsTopic,
     only_validates: bool,
@@ -253,8 +253,8 @@ async fn raise(
 ) -> Result<(), Fault> {
     caller.spend_on_change(0, &topic.name).await?;
     let service = caller.service();
-    let context = caller.home().await?;
-    let partitions = count(topic.count)?;
+    let context = caller.admit_caught_up().await?;
+    let partitions = check_partition_count(topic.count)?;
     permit(&context, Permission::Manage, &topic.name)?;
     let before = service.log(&context, &topic.name)?.partitions;
     if partitions <= before {
@@ -271,7 +271,7 @@ async fn raise(
         return Err(Fault::new(Code::InvalidReplicaAssignment, PLACEMENT));
     }
     if !only_validates {
-        widen(caller, &context, partitions).await?;
+        grow_namespace(caller, &context, partitions).await?;
         let done = service
             .raise_partitions(&context, topic.name.to_string(), partitions)
             .await;
@@ -302,7 +302,7 @@ pub(crate) async fn delete_topics(
     let one = |(name, topic_id): (Option<TopicName>, uuid::Uuid)| async move {
         let delete = async {
             let service = caller.service();
-            let context = caller.home().await?;
+            let context = caller.admit_caught_up().await?;
             let named = name.as_ref().map(|name| name.as_str());
             let found = named
                 .or_else(|| known.get(&topic_id).map(String::as_str))
@@ -320,17 +320,18 @@ pub(crate) async fn delete_topics(
             caller.spend_on_change(0, found).await?;
             permit(&context, Permission::Manage, found)?;
             if service.log(&context, found).is_ok() {
-                caller
-                    .gateway
-                    .withheld
-                    .add(&caller.login.namespace, found, Why::Deleted);
+                caller.gateway.withheld.add(
+                    &caller.login.namespace,
+                    found,
+                    WithholdReason::Deleted,
+                );
             }
             let done = service.delete_queue(&context, found.into()).await;
             Ok(service
                 .await_partitions(&context, (found, deadline), done)
                 .await?)
         };
-        let done = delete.await.map_err(Fault::of_controller);
+        let done = delete.await.map_err(Fault::for_controller);
         build!(DeletableTopicResult {
             name,
             topic_id,
@@ -339,6 +340,10 @@ pub(crate) async fn delete_topics(
         })
     };
     build!(DeleteTopicsResponse {
-        responses: stream::iter(all).map(one).buffered(AT_ONCE).collect().await
+        responses: stream::iter(all)
+            .map(one)
+            .buffered(CONCURRENCY)
+            .collect()
+            .await
     })
 }

@@ -17,7 +17,7 @@ use super::settings::{self, Configs, Table, Values};
 use crate::budget::distinct;
 use crate::caller::{Caller, permit};
 use crate::cluster::brokers;
-use crate::fault::{Fault, Told as _};
+use crate::fault::{ErrorFields as _, Fault};
 use crate::limits::{ITEM_BYTES, RETENTION_MS, SESSION_TIMEOUT_MS, TRANSACTION_TIMEOUT_MS_MAX};
 use crate::wire::text;
 use crate::{groups, topics};
@@ -74,7 +74,7 @@ fn entries(
         .collect()
 }
 
-async fn of_broker(
+async fn broker_configs(
     caller: &Caller,
     context: &Context,
     id: &str,
@@ -116,7 +116,7 @@ pub(crate) async fn describe(
     caller: &Caller,
     request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
-    let home = caller.home().await;
+    let home = caller.admit_caught_up().await;
     let mut results = Vec::new();
     for one in request.resources {
         let find = async {
@@ -151,14 +151,14 @@ pub(crate) async fn describe(
                     8,
                     false,
                 )),
-                BROKER => Ok(of_broker(caller, &context, name).await),
+                BROKER => Ok(broker_configs(caller, &context, name).await),
                 _ => Err(Fault::new(
                     Code::InvalidRequest,
                     "only topics, groups and brokers have a configuration",
                 )),
             }
         };
-        let found = find.await.map_err(Fault::of_controller);
+        let found = find.await.map_err(Fault::for_controller);
         let error_code = found.code();
         let error_message = found.message();
         let mut configs = found.unwrap_or_default();
@@ -264,7 +264,7 @@ async fn change(
         caller.spend_on_change(kind, name).await?;
         caller.spend(changes.len()).await?;
         let service = caller.service();
-        let context = caller.home().await?;
+        let context = caller.admit_caught_up().await?;
         if kind == GROUP {
             return groups::admin::configure(caller, name, |before| {
                 Ok(Some(changed(settings::GROUP, before)?).filter(|_| !only_validates))
@@ -296,7 +296,7 @@ async fn change(
             Ok(service.update_log(&context, log, settings).await?)
         }
     };
-    alter.await.map_err(Fault::of_controller)
+    alter.await.map_err(Fault::for_controller)
 }
 
 fn apply(

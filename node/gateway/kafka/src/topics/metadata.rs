@@ -53,7 +53,11 @@ fn controller(caller: &Caller, view: &View) -> BrokerId {
 }
 
 pub(crate) async fn metadata(caller: &Caller, request: MetadataRequest) -> MetadataResponse {
-    let Ok(context) = caller.anywhere().await.inspect_err(|_| caller.close()) else {
+    let Ok(context) = caller
+        .admit_anywhere()
+        .await
+        .inspect_err(|_| caller.close())
+    else {
         return MetadataResponse::default();
     };
     let mut topics = Vec::new();
@@ -254,7 +258,11 @@ pub(crate) async fn describe_cluster(
     caller: &Caller,
     request: DescribeClusterRequest,
 ) -> DescribeClusterResponse {
-    let Ok(context) = caller.anywhere().await.inspect_err(|_| caller.close()) else {
+    let Ok(context) = caller
+        .admit_anywhere()
+        .await
+        .inspect_err(|_| caller.close())
+    else {
         return DescribeClusterResponse::default();
     };
     let cluster_authorized_operations =

@@ -24,7 +24,7 @@ const KNOWN_MAX: usize = 200_000;
 
 /// The last topic metadata from the home shards, by namespace and by the hash in a topic's id. It lets clients find the leaders of other shards while a home shard is down.
 #[derive(Default)]
-pub(crate) struct Known(Mutex<BTreeMap<(String, u64), Topic>>);
+pub(crate) struct TopicCache(Mutex<BTreeMap<(String, u64), Topic>>);
 
 pub(crate) fn is_name(name: &str) -> bool {
     let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);

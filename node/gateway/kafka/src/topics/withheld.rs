@@ -19,14 +19,14 @@ const REFUSED_MS: u64 = 600_000;
 const TOPICS_MAX: usize = 4096;
 
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Why {
+pub(super) enum WithholdReason {
     /// The topic was deleted, and clients that still use it would immediately recreate it.
     Deleted,
     /// Its creation was refused. Its creator would otherwise continue with a topic that has different settings and may delete its records.
     Refused,
 }
 
-impl Why {
+impl WithholdReason {
     fn until(self) -> Instant {
         Instant::now()
             + Duration::from_millis(if self == Self::Deleted {
@@ -38,14 +38,14 @@ impl Why {
 }
 
 /// Expiry time and reason, by the hash of the topic's name.
-type Topics = BTreeMap<u64, (Instant, Why)>;
+type Topics = BTreeMap<u64, (Instant, WithholdReason)>;
 
 /// The withheld topics in memory, by namespace.
 #[derive(Default)]
 pub(crate) struct Withheld(Mutex<BTreeMap<String, Topics>>);
 
 impl Withheld {
-    pub(super) fn add(&self, namespace: &str, topic: &str, why: Why) {
+    pub(super) fn add(&self, namespace: &str, topic: &str, why: WithholdReason) {
         let mut all = self.0.lock();
         let own = all.entry(namespace.into()).or_default();
         if own.len() >= TOPICS_MAX {
@@ -65,7 +65,7 @@ impl Withheld {
         let Some((until, why)) = found.filter(|it| it.0 > Instant::now()) else {
             return false;
         };
-        if *why == Why::Refused {
+        if *why == WithholdReason::Refused {
             *until = why.until();
         }
         true
@@ -86,7 +86,7 @@ async fn write(caller: &Caller, context: &Context, put: Put) -> bool {
 }
 
 pub(super) async fn refuse(caller: &Caller, topic: &str) {
-    if let Ok(context) = caller.home().await
+    if let Ok(context) = caller.admit_caught_up().await
         && caller.service().deletes_refused_topics(&context)
         && write(
             caller,
@@ -104,7 +104,7 @@ pub(super) async fn refuse(caller: &Caller, topic: &str) {
     caller
         .gateway
         .withheld
-        .add(&caller.login.namespace, topic, Why::Refused);
+        .add(&caller.login.namespace, topic, WithholdReason::Refused);
 }
 
 /// Clears a stored refusal once the topic has been created.
@@ -124,7 +124,7 @@ pub(super) async fn forget_refusal(caller: &Caller, context: &Context, topic: &s
 }
 
 pub(super) async fn is_withheld(caller: &Caller, topic: &str) -> Result<bool, Fault> {
-    let context = caller.home().await?;
+    let context = caller.admit_caught_up().await?;
     let stored = caller.service().ledger_entry(&context, &key(topic))?;
     let renew_before_ms = caller.service().time_ms(&context) + REFUSED_MS * 9 / 10;
     if stored

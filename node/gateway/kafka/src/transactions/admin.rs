@@ -22,12 +22,13 @@ use quorate_node::service::Context;
 use super::requests::permit;
 use super::{KIND, Partition, Phase, State, Transaction, orphans};
 use crate::caller::{Caller, permit_any};
-use crate::fault::{Fault, Told as _};
+use crate::fault::{ErrorFields as _, Fault};
 use crate::limits::{ITEM_BYTES, REQUEST_PARTITIONS_MAX};
 use crate::wire::topic_name;
 use crate::{cluster, ledger};
 
-pub(super) const LOOK: &[Permission] = &[Permission::Publish, Permission::Peek, Permission::Manage];
+pub(super) const VIEW_PERMISSIONS: &[Permission] =
+    &[Permission::Publish, Permission::Peek, Permission::Manage];
 /// Maximum producers listed per partition.
 const PRODUCERS_MAX: usize = 4 * REQUEST_PARTITIONS_MAX;
 
@@ -39,7 +40,7 @@ pub(crate) async fn describe(
     for transactional_id in BTreeSet::from_iter(request.transactional_ids) {
         let find = async {
             let context = caller.admit().await?;
-            permit(&context, LOOK, &transactional_id)?;
+            permit(&context, VIEW_PERMISSIONS, &transactional_id)?;
             let mut own =
                 Transaction::read(&caller.gateway, context.clone(), &transactional_id).await?;
             own.state
@@ -52,7 +53,7 @@ pub(crate) async fn describe(
                 Err(Code::TransactionalIdNotFound.into())
             }
         };
-        let found = find.await.map_err(Fault::of_coordinator);
+        let found = find.await.map_err(Fault::for_coordinator);
         let error_code = found.code();
         let state = found.unwrap_or_default();
         let listed = |all: &[Partition]| {
@@ -94,7 +95,7 @@ pub(crate) async fn list(
         return ListTransactionsResponse::default();
     }
     let find = async {
-        let context = caller.home().await?;
+        let context = caller.admit_caught_up().await?;
         let states = BTreeSet::from_iter(request.state_filters.iter().map(|it| it.as_str()));
         let producers = BTreeSet::from_iter(request.producer_id_filters.iter().map(|it| it.0));
         ledger::states(
@@ -109,7 +110,7 @@ pub(crate) async fn list(
                 let is_wanted = (states.is_empty() || states.contains(&*phase))
                     && (producers.is_empty() || producers.contains(&state.producer))
                     && age_ms.cast_signed() > request.duration_filter;
-                if is_wanted && permit(&context, LOOK, &state.id).is_ok() {
+                if is_wanted && permit(&context, VIEW_PERMISSIONS, &state.id).is_ok() {
                     transaction_states.push(build!(list_transactions_response::TransactionState {
                         transactional_id: TransactionalId(state.id.into()),
                         producer_id: state.producer.into(),
@@ -128,10 +129,10 @@ pub(crate) async fn list(
             .inspect_err(|_| transaction_states.clear())
     };
     let loading = |it: Fault| {
-        if it.is_elsewhere() {
+        if it.is_not_leader() {
             Code::CoordinatorLoadInProgress.into()
         } else {
-            it.of_coordinator()
+            it.for_coordinator()
         }
     };
     build!(ListTransactionsResponse {
@@ -161,7 +162,7 @@ pub(crate) async fn describe_producers(
 ) -> DescribeProducersResponse {
     let mut led = caller.partitions(true);
     let mut topics = Vec::new();
-    let admitted = caller.anywhere().await;
+    let admitted = caller.admit_anywhere().await;
     let listed = |it: AppenderInfo| {
         build!(ProducerState {
             producer_id: it.producer.cast_signed().into(),
@@ -177,7 +178,7 @@ pub(crate) async fn describe_producers(
             let find = async {
                 let context = match led.find(&topic.name, partition_index).await {
                     // `kafka-transactions find-hanging` asks followers too.
-                    Err(fault) if fault.is_elsewhere() => {
+                    Err(fault) if fault.is_not_leader() => {
                         permit_any(&admitted.clone()?, &topic.name)?;
                         caller.replica(partition_index)?
                     }

@@ -10,11 +10,11 @@ use tokio::time::{Instant, sleep};
 
 use super::{KIND, State, Transaction};
 use crate::fault::Fault;
-use crate::gateway::Shared;
+use crate::gateway::GatewayState;
 use crate::ledger;
 
 const INTERVAL: Duration = Duration::from_millis(500);
-const AT_ONCE: usize = 64;
+const CONCURRENCY: usize = 64;
 
 /// When to check each transactional id, keyed by namespace and id. A deadline may be early, but never late.
 #[derive(Default)]
@@ -32,14 +32,14 @@ impl Deadlines {
     }
 }
 
-pub(crate) async fn keep_deadlines(gateway: Arc<Shared>) {
+pub(crate) async fn deadline_loop(gateway: Arc<GatewayState>) {
     let mut searched = Vec::new();
     loop {
         sleep(INTERVAL).await;
         let led = gateway.service.led_shards();
         searched.retain(|known| led.contains(known));
         for term in led {
-            if !searched.contains(&term) && search(&gateway, term.0).await.is_ok() {
+            if !searched.contains(&term) && scan_shard(&gateway, term.0).await.is_ok() {
                 searched.push(term);
             }
         }
@@ -56,15 +56,16 @@ pub(crate) async fn keep_deadlines(gateway: Arc<Shared>) {
             // Spawn a task, so that a transaction waiting for a shard does not delay later deadlines.
             let own = Arc::clone(&gateway);
             gateway.spawn(
-                futures::stream::iter(due)
-                    .for_each_concurrent(AT_ONCE, move |key| look(Arc::clone(&own), key)),
+                futures::stream::iter(due).for_each_concurrent(CONCURRENCY, move |key| {
+                    check_deadline(Arc::clone(&own), key)
+                }),
             );
         }
     }
 }
 
 /// Finds the unfinished transactions of a shard whose leader this node has just become.
-async fn search(gateway: &Shared, shard: u32) -> Result<(), Fault> {
+async fn scan_shard(gateway: &GatewayState, shard: u32) -> Result<(), Fault> {
     let service = &gateway.service;
     let prefix = ledger::prefix(KIND);
     for namespace in service.ledger_namespaces(shard, &prefix).await? {
@@ -83,7 +84,7 @@ async fn search(gateway: &Shared, shard: u32) -> Result<(), Fault> {
     Ok(())
 }
 
-async fn look(gateway: Arc<Shared>, key: (String, String)) {
+async fn check_deadline(gateway: Arc<GatewayState>, key: (String, String)) {
     let Ok(context) = gateway.service.admit_node(key.0.clone()) else {
         return;
     };

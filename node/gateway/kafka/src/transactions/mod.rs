@@ -21,11 +21,11 @@ use quorate_node::service::logs::LedgerWrite;
 use quorate_terms::partitions::bind;
 
 use crate::fault::Fault;
-use crate::gateway::Shared;
-use crate::ledger::{self, Place};
+use crate::gateway::GatewayState;
+use crate::ledger::{self, StateLocation};
 use crate::limits::RETENTION_MS;
 use crate::{cluster, groups};
-pub(crate) use deadlines::{Deadlines, keep_deadlines};
+pub(crate) use deadlines::{Deadlines, deadline_loop};
 
 /// The kind of state in the ledger.
 const KIND: &str = "transaction";
@@ -116,16 +116,16 @@ impl State {
 
 /// A transactional id's state, as read by one request.
 struct Transaction {
-    gateway: Arc<Shared>,
+    gateway: Arc<GatewayState>,
     context: Context,
-    place: Place,
+    place: StateLocation,
     state: State,
     data_loss_epoch: u64,
 }
 
 impl Transaction {
     /// Reads the state linearizably, then aborts or completes the transaction if that is due.
-    async fn load(gateway: &Arc<Shared>, context: Context, id: &str) -> Result<Self, Fault> {
+    async fn load(gateway: &Arc<GatewayState>, context: Context, id: &str) -> Result<Self, Fault> {
         let mut own = Self::read(gateway, context, id).await?;
         let is_late = own
             .state
@@ -146,7 +146,7 @@ impl Transaction {
         Ok(own)
     }
 
-    async fn read(gateway: &Arc<Shared>, context: Context, id: &str) -> Result<Self, Fault> {
+    async fn read(gateway: &Arc<GatewayState>, context: Context, id: &str) -> Result<Self, Fault> {
         gateway.service.catch_up(&context).await?;
         let (place, state, data_loss_epoch) =
             ledger::load(&gateway.service, &context, KIND, id).await?;

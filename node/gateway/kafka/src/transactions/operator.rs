@@ -8,11 +8,11 @@ use quorate_node::service::Context;
 use quorate_node::service::error::{CommandError, Unavailable};
 use quorate_node::service::logs::OpenTransaction;
 
-use super::admin::LOOK;
+use super::admin::VIEW_PERMISSIONS;
 use super::requests::permit;
 use super::{KIND, Phase, State, Transaction};
 use crate::caller::permit_any;
-use crate::gateway::Shared;
+use crate::gateway::GatewayState;
 use crate::ledger;
 
 const LISTED_MAX: usize = 1000;
@@ -20,7 +20,7 @@ const TOPICS_MAX: usize = 10;
 
 /// Lists the oldest open transactions that the caller may see, and whether there are more.
 pub(crate) async fn list(
-    gateway: Arc<Shared>,
+    gateway: Arc<GatewayState>,
     context: Context,
 ) -> Result<(Vec<OpenTransaction>, bool), CommandError> {
     let now_ms = gateway.service.time_ms(&context);
@@ -28,7 +28,7 @@ pub(crate) async fn list(
     let mut has_more = false;
     let note = |_, state: State| {
         if state.due_ms(state.data_loss_epoch).is_none()
-            || permit(&context, LOOK, &state.id).is_err()
+            || permit(&context, VIEW_PERMISSIONS, &state.id).is_err()
         {
             return;
         }
@@ -57,7 +57,7 @@ pub(crate) async fn list(
 
 /// Aborts the id's undecided transaction, and returns whether it had one. The service has already checked the permission.
 pub(crate) async fn abort(
-    gateway: Arc<Shared>,
+    gateway: Arc<GatewayState>,
     context: Context,
     id: String,
 ) -> Result<bool, CommandError> {

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{KIND, Phase, Transaction, owner};
 use crate::fault::Fault;
-use crate::gateway::Shared;
+use crate::gateway::GatewayState;
 use crate::{cluster, ledger};
 
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -33,7 +33,7 @@ pub(super) fn report(
     context: &Context,
     topic: &str,
     appender: &AppenderInfo,
-    wish: Marker,
+    marker: Marker,
 ) -> Option<Mark> {
     appender.open_from.map(|_| Mark {
         namespace: context.namespace().into(),
@@ -42,11 +42,11 @@ pub(super) fn report(
         owner: appender.owner,
         epoch: appender.epoch,
         serial: appender.serial,
-        marker: wish.into(),
+        marker: marker.into(),
     })
 }
 
-pub(crate) async fn keep_resolving(gateway: Arc<Shared>) {
+pub(crate) async fn resolve_loop(gateway: Arc<GatewayState>) {
     let mut searched = BTreeMap::new();
     loop {
         sleep(INTERVAL).await;
@@ -56,7 +56,7 @@ pub(crate) async fn keep_resolving(gateway: Arc<Shared>) {
         for (shard, term) in gateway.service.led_shards() {
             let key = (shard, term, revision);
             let began = Instant::now();
-            if !searched.contains_key(&key) && search(&gateway, shard).await.is_ok() {
+            if !searched.contains_key(&key) && scan_shard(&gateway, shard).await.is_ok() {
                 searched.insert(
                     key,
                     Instant::now() + (PAUSE_FACTOR * began.elapsed()).clamp(PAUSE_MIN, PAUSE_MAX),
@@ -66,7 +66,7 @@ pub(crate) async fn keep_resolving(gateway: Arc<Shared>) {
     }
 }
 
-async fn search(gateway: &Arc<Shared>, shard: u32) -> Result<(), Fault> {
+async fn scan_shard(gateway: &Arc<GatewayState>, shard: u32) -> Result<(), Fault> {
     let mut names = gateway.service.ledger_namespaces(shard, "").await?;
     // Every shard lists `default`.
     let catalogue = gateway.service.directory().catalogue();
@@ -74,12 +74,12 @@ async fn search(gateway: &Arc<Shared>, shard: u32) -> Result<(), Fault> {
     names.sort_by(|one, other| split(one).cmp(&split(other)));
     let mut result = Ok(());
     for partitions in Vec::from_iter(names.chunk_by(|one, other| split(one).0 == split(other).0)) {
-        result = result.and(search_namespace(gateway, partitions).await);
+        result = result.and(scan_namespace(gateway, partitions).await);
     }
     result
 }
 
-async fn search_namespace(gateway: &Arc<Shared>, partitions: &[String]) -> Result<(), Fault> {
+async fn scan_namespace(gateway: &Arc<GatewayState>, partitions: &[String]) -> Result<(), Fault> {
     let service = &gateway.service;
     let namespace = split(&partitions[0]).0;
     let mut open = Vec::new();
@@ -110,7 +110,7 @@ async fn search_namespace(gateway: &Arc<Shared>, partitions: &[String]) -> Resul
 
 /// Runs on the coordinator, and ends the reported transactions that are no longer ongoing or are to be aborted.
 pub(crate) async fn resolve(
-    gateway: &Arc<Shared>,
+    gateway: &Arc<GatewayState>,
     context: Context,
     reports: Vec<Mark>,
 ) -> Result<(), Fault> {
@@ -164,7 +164,7 @@ async fn decide(mut own: Transaction, report: &Mark) -> Result<Option<Marker>, F
 
 /// Finds the transactional ids with these owner hashes. It reads only the first part of each state, so concurrent writes cannot hide one.
 async fn ids_of(
-    gateway: &Shared,
+    gateway: &GatewayState,
     context: &Context,
     owners: BTreeSet<u64>,
 ) -> Result<BTreeMap<u64, String>, Fault> {

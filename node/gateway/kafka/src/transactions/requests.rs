@@ -23,7 +23,7 @@ use twox_hash::XxHash3_64;
 
 use super::{Partition, Phase, Transaction, stalls};
 use crate::caller::{self, Caller, permit_key};
-use crate::fault::{Fault, Told as _};
+use crate::fault::{ErrorFields as _, Fault};
 use crate::groups::offsets::{self, Offset};
 use crate::groups::{self, Committer};
 use crate::ledger;
@@ -43,12 +43,12 @@ pub(crate) fn permit(context: &Context, any_of: &[Permission], id: &str) -> Resu
 }
 
 /// Maps errors for the client. `PRODUCER_FENCED` exists only from version `fenced_from`, which differs by request.
-fn told(caller: &Caller, fenced_from: i16) -> impl Fn(Fault) -> Fault {
+fn to_client_error(caller: &Caller, fenced_from: i16) -> impl Fn(Fault) -> Fault {
     let is_old = caller.version < fenced_from;
     move |fault| match fault.code {
         Code::ProducerFenced if is_old => Code::InvalidProducerEpoch.into(),
         _ if fault.is_conflict() => Code::ConcurrentTransactions.into(),
-        _ => fault.of_coordinator(),
+        _ => fault.for_coordinator(),
     }
 }
 
@@ -150,7 +150,9 @@ pub(crate) async fn init_producer_id(
     request: InitProducerIdRequest,
 ) -> InitProducerIdResponse {
     let done = match &request.transactional_id {
-        Some(id) => init(caller, id, &request).await.map_err(told(caller, 4)),
+        Some(id) => init(caller, id, &request)
+            .await
+            .map_err(to_client_error(caller, 4)),
         None => {
             let allocate = async {
                 let context = caller.admit().await?;
@@ -248,7 +250,7 @@ pub(crate) async fn add_partitions(
             for index in &topic.partitions {
                 tokio::task::coop::consume_budget().await;
                 let checked = check_partition(caller, &own.context, &topic.name, *index)
-                    .map_err(Fault::of_coordinator);
+                    .map_err(Fault::for_coordinator);
                 codes.push(checked.code());
                 partitions.extend(checked);
             }
@@ -258,7 +260,7 @@ pub(crate) async fn add_partitions(
         }
         own.add(&Vec::from_iter(partitions), None).await
     };
-    let for_all = add.await.map_err(told(caller, 2)).code();
+    let for_all = add.await.map_err(to_client_error(caller, 2)).code();
     let mut codes = codes.into_iter();
     let mut results = Vec::new();
     for topic in topics {
@@ -313,14 +315,14 @@ pub(crate) async fn add_offsets(
 ) -> AddOffsetsToTxnResponse {
     let add = async {
         let mut own = load(caller, &request.transactional_id).await?;
-        groups::permit(&own.context, groups::USE, &request.group_id)?;
+        groups::permit(&own.context, groups::USE_PERMISSIONS, &request.group_id)?;
         own.check(request.producer_id, request.producer_epoch)?;
         own.add(&[], Some(&request.group_id)).await?;
         stalls::announce(caller, &request.transactional_id);
         Ok(())
     };
     build!(AddOffsetsToTxnResponse {
-        error_code: add.await.map_err(told(caller, 2)).code()
+        error_code: add.await.map_err(to_client_error(caller, 2)).code()
     })
 }
 
@@ -393,7 +395,11 @@ pub(crate) async fn commit_offsets(
             it
         }
     };
-    let mut next = offsets::codes(stored.map_err(told(caller, i16::MAX)).map_err(retried));
+    let mut next = offsets::codes(
+        stored
+            .map_err(to_client_error(caller, i16::MAX))
+            .map_err(retried),
+    );
     let mut topics = Vec::new();
     for topic in &request.topics {
         let each = topic.partitions.iter().map(|it| {
@@ -432,6 +438,6 @@ pub(crate) async fn end(caller: &Caller, request: EndTxnRequest) -> EndTxnRespon
         }
     };
     build!(EndTxnResponse {
-        error_code: end.await.map_err(told(caller, 2)).code()
+        error_code: end.await.map_err(to_client_error(caller, 2)).code()
     })
 }

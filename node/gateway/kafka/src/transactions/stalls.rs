@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 use crate::caller::Caller;
-use crate::gateway::Shared;
+use crate::gateway::GatewayState;
 use crate::limits::ANNOUNCED_OFFSETS_WAIT;
 
 /// A namespace and a transactional id.
@@ -23,7 +23,7 @@ pub(crate) struct Announced(Mutex<BTreeMap<Key, Instant>>);
 
 /// An entry of [`Announced`]. Each connection holds only its latest, which bounds the map.
 pub(crate) struct Announcement {
-    gateway: Arc<Shared>,
+    gateway: Arc<GatewayState>,
     key: Key,
     deadline: Instant,
 }

@@ -101,7 +101,7 @@ pub(crate) fn sequence(bytes: &[u8]) -> Option<Sequence> {
 }
 
 /// Whether a batch claims to be compressed, and to be part of a transaction.
-pub(crate) fn claims(bytes: &[u8]) -> (bool, bool) {
+pub(crate) fn claimed_attributes(bytes: &[u8]) -> (bool, bool) {
     let attributes = bytes
         .get(CHECKED_FROM..)
         .and_then(|rest| Reader(rest).i16())

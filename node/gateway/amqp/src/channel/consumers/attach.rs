@@ -25,7 +25,7 @@ impl Consumers {
         arguments: &Arguments,
     ) -> Result<ShortString> {
         let tag = if consume.consumer_tag.is_empty() {
-            self.shared.unique("amq.ctag-").into()
+            self.shared.unique_name("amq.ctag-").into()
         } else {
             consume.consumer_tag.clone()
         };
@@ -34,7 +34,7 @@ impl Consumers {
         }
         let declared = self
             .shared
-            .queue_through(&self.shared.vhost.first_partition(), queue)
+            .queue_via(&self.shared.vhost.first_partition(), queue)
             .await?;
         let rules = Consuming::of(&declared, arguments)?;
         let state = State::Consuming {
@@ -77,7 +77,7 @@ impl Consumers {
             .raw_queue(queue)
             .consumer()
             .credit(credit);
-        let discards = vhost.is_current() && rules.discards();
+        let discards = vhost.has_current_format() && rules.discards();
         let builder = if discards {
             builder.discard_parked()
         } else {
@@ -98,7 +98,10 @@ impl Consumers {
                     format!("amqp {tag}"),
                 )
             }
-            _ => (builder.passive(), self.shared.unique("amqp basic.get ")),
+            _ => (
+                builder.passive(),
+                self.shared.unique_name("amqp basic.get "),
+            ),
         };
         name.truncate(name.floor_char_boundary(CONSUMER_LABEL_BYTES_MAX));
         let session = match builder

@@ -16,15 +16,15 @@ use crate::exception::{Exception, PRECONDITION_FAILED, Result};
 use crate::limits::{OUTBOX_BYTES, SMALL_BYTES_MAX};
 use crate::message::{Outbound, outbound};
 use crate::method;
-use crate::shared::Shared;
+use crate::shared::ConnectionState;
 
 /// Maximum deliveries to one consumer before the next gets a turn.
-const TURN: usize = 256;
+const DELIVERIES_PER_TURN: usize = 256;
 /// How often a consumer that holds deliveries checks whether its queue's policy has changed.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The method that carries a delivery.
-pub(super) enum Carrier {
+pub(super) enum DeliveryMethod {
     /// `basic.deliver`, with the consumer tag.
     Deliver(ShortString),
     /// `basic.get-ok`, with the number of remaining messages.
@@ -52,7 +52,7 @@ impl Consumers {
                 .next();
             self.served_last = next.map_or(0, |(id, _)| *id);
             let mut sent = 0;
-            while sent < TURN
+            while sent < DELIVERIES_PER_TURN
                 && (sent == 0 || self.shared.outbox.backlog() < OUTBOX_BYTES)
                 && self.deliver_one(self.served_last, cx)?
             {
@@ -101,7 +101,7 @@ impl Consumers {
         };
         match (next.map_err(Error::from), &source.state) {
             (Ok(delivery), State::Consuming { tag, no_ack, .. }) => {
-                let carrier = Carrier::Deliver(tag.clone());
+                let carrier = DeliveryMethod::Deliver(tag.clone());
                 let no_ack = *no_ack;
                 self.send(id, delivery, carrier, no_ack);
             }
@@ -147,7 +147,7 @@ impl Consumers {
         &mut self,
         id: u64,
         mut delivery: Delivery<Bytes>,
-        carrier: Carrier,
+        carrier: DeliveryMethod,
         no_ack: bool,
     ) {
         let Some(source) = self.sources.get_mut(&id) else {
@@ -163,7 +163,7 @@ impl Consumers {
             properties,
         } = outbound(&delivery, source.rules.with_lease);
         let method = match carrier {
-            Carrier::Deliver(consumer_tag) => method!(
+            DeliveryMethod::Deliver(consumer_tag) => method!(
                 Basic,
                 basic::Deliver {
                     consumer_tag,
@@ -173,7 +173,7 @@ impl Consumers {
                     routing_key
                 }
             ),
-            Carrier::GetOk(message_count) => method!(
+            DeliveryMethod::GetOk(message_count) => method!(
                 Basic,
                 basic::GetOk {
                     delivery_tag,
@@ -277,14 +277,14 @@ impl Consumers {
 
 impl Source {
     /// Refreshes the rules in the background, since the response may be delayed by an election.
-    pub(super) fn refresh_rules(&mut self, shared: &Shared, now: Instant) {
+    pub(super) fn refresh_rules(&mut self, shared: &ConnectionState, now: Instant) {
         let (asked, answer) = &mut self.refresh;
         if let Some(Ok(Some(queue))) = answer
             .take_if(|task| task.is_finished())
             .and_then(|it| it.now_or_never())
         {
             self.rules.refresh(&queue);
-            self.discards = shared.vhost.is_current() && self.rules.discards();
+            self.discards = shared.vhost.has_current_format() && self.rules.discards();
             self.session.set_discard_parked(self.discards);
         }
         if answer.is_none() && self.held > 0 && now - *asked >= REFRESH_INTERVAL {

@@ -8,9 +8,9 @@ use quorate_client::{DeclaredQueue, Delivery, DeliveryOrder, Error};
 use quorate_terms::limits::TOTAL_CREDIT_MAX;
 use tokio::time::timeout;
 
-use super::deliver::Carrier;
+use super::deliver::DeliveryMethod;
 use super::{Consumers, Source, State};
-use crate::channel::topology::waiting;
+use crate::channel::topology::message_count_of;
 use crate::declare::{Arguments, Consuming, Vhost};
 use crate::exception::{PRECONDITION_FAILED, Result};
 
@@ -31,11 +31,14 @@ impl Consumers {
             .ok()
             .transpose()?;
         // Polling an empty queue writes nothing to the log.
-        if counted.as_ref().is_some_and(|queue| waiting(queue) == 0) {
+        if counted
+            .as_ref()
+            .is_some_and(|queue| message_count_of(queue) == 0)
+        {
             return Ok(false);
         }
         let partitions = match self
-            .poller(name, None)
+            .find_get_source(name, None)
             .map(|(_, source)| source.session.partitions())
         {
             Some(partitions) => partitions,
@@ -51,7 +54,7 @@ impl Consumers {
             Some(queue) => queue,
             None => self.shared.use_queue(name).await?,
         };
-        let Some(further) = waiting(&queue).checked_sub(1) else {
+        let Some(further) = message_count_of(&queue).checked_sub(1) else {
             return Ok(false);
         };
         self.get_from(&queue, None, further, no_ack).await
@@ -74,7 +77,7 @@ impl Consumers {
             Some(queue) => queue,
             None => {
                 self.shared
-                    .queue_through(&self.shared.vhost.first_partition(), name)
+                    .queue_via(&self.shared.vhost.first_partition(), name)
                     .await?
             }
         };
@@ -88,13 +91,13 @@ impl Consumers {
         let order = stream::iter((first..partitions).chain(0..first));
         let mut answers = order.map(ask).buffer_unordered(at_once).boxed();
         while let Ok(Some((partition, answer))) = timeout(PARTITION_WAIT, answers.next()).await {
-            let here = waiting(&self.shared.vhost.check(answer)?);
+            let here = message_count_of(&self.shared.vhost.check(answer)?);
             if here > 0
                 && self
                     .get_from(
                         &queue,
                         Some(partition),
-                        here.max(waiting(&queue)) - 1,
+                        here.max(message_count_of(&queue)) - 1,
                         no_ack,
                     )
                     .await?
@@ -105,7 +108,7 @@ impl Consumers {
         Ok(false)
     }
 
-    fn poller(&self, name: &str, partition: Option<u32>) -> Option<(&u64, &Source)> {
+    fn find_get_source(&self, name: &str, partition: Option<u32>) -> Option<(&u64, &Source)> {
         self.sources.iter().find(|(_, source)| {
             matches!(source.state, State::Polling { .. })
                 && (&*source.queue, source.partition) == (name, partition)
@@ -129,7 +132,7 @@ impl Consumers {
             return Err(PRECONDITION_FAILED
                 .with("basic.get does not work on a queue that acknowledges automatically"));
         }
-        let id = match self.poller(name, partition) {
+        let id = match self.find_get_source(name, partition) {
             Some((id, source)) => {
                 source.session.set_credit(source.held + 1);
                 *id
@@ -151,18 +154,21 @@ impl Consumers {
         let Some(source) = self.sources.get_mut(&id) else {
             return Ok(false);
         };
-        let delivery = source.take(&self.shared.vhost).await;
+        let delivery = source.next_delivery(&self.shared.vhost).await;
         source.session.set_credit(0);
         let Some(delivery) = self.shared.vhost.check(delivery)? else {
             return Ok(false);
         };
-        self.send(id, delivery, Carrier::GetOk(further), no_ack);
+        self.send(id, delivery, DeliveryMethod::GetOk(further), no_ack);
         Ok(true)
     }
 }
 
 impl Source {
-    async fn take(&mut self, vhost: &Vhost) -> std::result::Result<Option<Delivery<Bytes>>, Error> {
+    async fn next_delivery(
+        &mut self,
+        vhost: &Vhost,
+    ) -> std::result::Result<Option<Delivery<Bytes>>, Error> {
         for _ in 0..CHECKS_MAX {
             if let Ok(next) = timeout(CHECK_INTERVAL, self.session.next()).await {
                 return Ok(next.transpose()?);

@@ -18,13 +18,13 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::request::Verdict;
+use super::request::Settlement;
 use crate::declare::Consuming;
-use crate::shared::Shared;
+use crate::shared::ConnectionState;
 
 pub(super) struct Consumers {
     channel: u16,
-    shared: Arc<Shared>,
+    shared: Arc<ConnectionState>,
     sources: BTreeMap<u64, Source>,
     last_source: u64,
     /// The source served last, for round-robin delivery.
@@ -36,7 +36,7 @@ pub(super) struct Consumers {
     unacked: BTreeMap<u64, Held>,
     last_tag: u64,
     /// Settled in the open transaction, by delivery tag.
-    deferred: BTreeMap<u64, (Verdict, Held)>,
+    deferred: BTreeMap<u64, (Settlement, Held)>,
     /// `no-ack` deliveries, each with the outbox offset at which it is written and can be acknowledged.
     unwritten: VecDeque<(u64, Held)>,
     /// The prefetch for each new consumer, and for the whole channel. 0 means no limit.
@@ -91,7 +91,7 @@ struct Held {
 }
 
 impl Consumers {
-    pub(super) fn new(channel: u16, shared: Arc<Shared>) -> Self {
+    pub(super) fn new(channel: u16, shared: Arc<ConnectionState>) -> Self {
         Self {
             channel,
             shared,

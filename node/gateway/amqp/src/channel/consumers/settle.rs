@@ -4,7 +4,7 @@ use quorate_client::{Outcome, Transaction};
 use quorate_terms::limits::SETTLE_RANGES_MAX;
 
 use super::{Consumers, Held};
-use crate::channel::request::Verdict;
+use crate::channel::request::Settlement;
 use crate::exception::{PRECONDITION_FAILED, Result};
 
 const REJECTED: &str = "rejected";
@@ -14,7 +14,7 @@ impl Consumers {
         &mut self,
         tag: u64,
         multiple: bool,
-        verdict: Verdict,
+        settlement: Settlement,
         is_deferred: bool,
     ) -> Result {
         let tags = match (tag, multiple) {
@@ -27,15 +27,19 @@ impl Consumers {
         };
         let mut unacked = std::mem::take(&mut self.unacked);
         for (tag, held) in unacked.extract_if(tags, |_, _| true) {
-            let is_dropped = verdict == Verdict::Reject
+            let is_dropped = settlement == Settlement::Reject
                 && self
                     .sources
                     .get(&held.source)
                     .is_some_and(|source| !source.discards && source.rules.acknowledges_rejects());
-            let verdict = if is_dropped { Verdict::Ack } else { verdict };
+            let settlement = if is_dropped {
+                Settlement::Ack
+            } else {
+                settlement
+            };
             match is_deferred {
-                true => drop(self.deferred.insert(tag, (verdict, held))),
-                false => self.finish(held, Some(verdict)),
+                true => drop(self.deferred.insert(tag, (settlement, held))),
+                false => self.finish(held, Some(settlement)),
             }
         }
         self.unacked = unacked;
@@ -48,20 +52,20 @@ impl Consumers {
     }
 
     /// Settles a held delivery. `None` means that a transaction has already settled it.
-    fn finish(&mut self, held: Held, verdict: Option<Verdict>) {
+    fn finish(&mut self, held: Held, settlement: Option<Settlement>) {
         let Some(source) = self.sources.get_mut(&held.source) else {
             return;
         };
-        if verdict == Some(Verdict::Reject) {
+        if settlement == Some(Settlement::Reject) {
             source.refresh_rules(&self.shared, tokio::time::Instant::now());
         }
         source.held -= 1;
-        let outcome = match verdict {
+        let outcome = match settlement {
             None => return held.delivery.leave(),
-            Some(Verdict::Ack) => Outcome::Ack,
-            Some(Verdict::Reject) => Outcome::park(REJECTED),
-            Some(Verdict::Requeue) if source.rules.counts_requeues => source.rules.retry(),
-            Some(Verdict::Requeue) => Outcome::release(),
+            Some(Settlement::Ack) => Outcome::Ack,
+            Some(Settlement::Reject) => Outcome::park(REJECTED),
+            Some(Settlement::Requeue) if source.rules.counts_requeues => source.rules.retry(),
+            Some(Settlement::Requeue) => Outcome::release(),
         };
         source.is_dirty = true;
         held.delivery.settle_later(outcome);
@@ -73,7 +77,7 @@ impl Consumers {
             .unwritten
             .pop_front_if(|(out_at, _)| *out_at <= written)
         {
-            self.finish(held, Some(Verdict::Ack));
+            self.finish(held, Some(Settlement::Ack));
         }
     }
 
@@ -92,7 +96,7 @@ impl Consumers {
     pub(crate) fn has_deferred(&self) -> bool {
         self.deferred
             .values()
-            .any(|(verdict, _)| *verdict != Verdict::Requeue)
+            .any(|(settlement, _)| *settlement != Settlement::Requeue)
     }
 
     /// A commit is one log entry, so what it settles must be in one partition. Queues without partitions are
@@ -101,7 +105,7 @@ impl Consumers {
         let settled = self
             .deferred
             .iter()
-            .filter(|(_, (verdict, _))| *verdict != Verdict::Requeue);
+            .filter(|(_, (settlement, _))| *settlement != Settlement::Requeue);
         let mut places =
             settled.map(|(tag, (_, held))| (tag, held.delivery.partition().unwrap_or(0)));
         let Some((tag, partition)) = places.next() else {
@@ -120,16 +124,19 @@ impl Consumers {
     pub(crate) fn add_deferred(&self, transaction: Transaction) -> Transaction {
         self.deferred
             .values()
-            .fold(transaction, |all, (verdict, held)| match verdict {
-                Verdict::Ack => all.ack(&held.delivery),
-                Verdict::Reject => all.park(&held.delivery, REJECTED),
-                Verdict::Requeue => all,
+            .fold(transaction, |all, (settlement, held)| match settlement {
+                Settlement::Ack => all.ack(&held.delivery),
+                Settlement::Reject => all.park(&held.delivery, REJECTED),
+                Settlement::Requeue => all,
             })
     }
 
     pub(crate) fn committed(&mut self) {
-        for (verdict, held) in std::mem::take(&mut self.deferred).into_values() {
-            self.finish(held, (verdict == Verdict::Requeue).then_some(verdict));
+        for (settlement, held) in std::mem::take(&mut self.deferred).into_values() {
+            self.finish(
+                held,
+                (settlement == Settlement::Requeue).then_some(settlement),
+            );
         }
     }
 
