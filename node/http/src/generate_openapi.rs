@@ -61,8 +61,8 @@ const ERRORS: [(&str, &str); 14] = [
 ];
 
 /// The document that `/v1/openapi.json` serves.
-fn generated() -> String {
-    let mut document = completed();
+fn render_document() -> String {
+    let mut document = build_document();
     if let Some(paths) = document["paths"].as_object_mut() {
         // OpenAPI has no syntax for a parameter that spans segments.
         *paths = std::mem::take(paths)
@@ -73,7 +73,7 @@ fn generated() -> String {
     format!("{document:#}\n")
 }
 
-fn completed() -> Value {
+fn build_document() -> Value {
     let routes = crate::routes::ALL
         .iter()
         .copied()
@@ -177,10 +177,10 @@ mod tests {
     fn checked_in_openapi_spec_is_up_to_date() {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/openapi.json");
         if std::env::var("QUORATE_GOLDEN").is_ok_and(|mode| mode == "write") {
-            std::fs::write(path, generated()).unwrap();
+            std::fs::write(path, render_document()).unwrap();
         }
         assert!(
-            std::fs::read_to_string(path).unwrap() == generated(),
+            std::fs::read_to_string(path).unwrap() == render_document(),
             "run this test with QUORATE_GOLDEN=write"
         );
     }
@@ -214,7 +214,7 @@ mod tests {
 
     #[test]
     fn http_routes_parameters_and_json_keys_of_earlier_releases_still_exist() {
-        let document = completed();
+        let document = build_document();
         let mut found = Vec::new();
         for (path, methods) in operations() {
             for (method, Accepts { query, headers, .. }) in methods {

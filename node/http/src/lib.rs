@@ -37,7 +37,7 @@ pub fn routes(port: Port) -> Router {
     let inner = Api::new(port.clone(), None);
     let gate = from_fn_with_state(
         Gate::new(inner.clone(), operations.clone()),
-        gate::pass_inner,
+        gate::handle_subrequest,
     );
     let node = Api::new(port, Some(api.clone().route_layer(gate).with_state(inner)));
     let gate = Gate::new(node.clone(), operations);
@@ -59,7 +59,7 @@ pub fn routes(port: Port) -> Router {
         Ok(problem.action("see /v1/openapi.json for the routes"))
     };
     let api = api
-        .route_layer(from_fn_with_state(gate, gate::pass))
+        .route_layer(from_fn_with_state(gate, gate::handle_request))
         .method_not_allowed_fallback(wrong_method);
     let api = match gate::cors(&node.settings.cors_origins) {
         Some(cors) => api.layer(cors),

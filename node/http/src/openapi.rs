@@ -13,7 +13,7 @@ use crate::route::{Node, Route};
 pub const DOCUMENT: &str = include_str!("../openapi.json");
 
 /// Each operation, with its path as axum matches it and its method in lower case.
-fn each() -> impl Iterator<Item = (String, &'static String, &'static Value)> {
+fn documented_operations() -> impl Iterator<Item = (String, &'static String, &'static Value)> {
     static PARSED: LazyLock<Value> =
         LazyLock::new(|| serde_json::from_str(DOCUMENT).expect("it is JSON"));
     let members = |object: &'static Value| object.as_object().into_iter().flatten();
@@ -28,7 +28,7 @@ fn each() -> impl Iterator<Item = (String, &'static String, &'static Value)> {
 }
 
 pub fn router(routes: &[&[Route]]) -> Router<Node> {
-    let described: Vec<_> = each().collect();
+    let described: Vec<_> = documented_operations().collect();
     routes
         .iter()
         .copied()
@@ -62,7 +62,7 @@ pub fn operations() -> BTreeMap<String, BTreeMap<String, Accepts>> {
         }
     };
     let mut all = BTreeMap::<_, BTreeMap<_, _>>::new();
-    for (path, method, operation) in each() {
+    for (path, method, operation) in documented_operations() {
         all.entry(path)
             .or_default()
             .insert(method.clone(), accepts(operation));

@@ -167,7 +167,7 @@ impl Problem {
     }
 
     /// Marks a partial failure. Some partitions were changed, so the status must not imply that nothing happened.
-    pub fn after_changing(self, partitions: usize) -> Self {
+    pub fn after_partial_change(self, partitions: usize) -> Self {
         let detail = format!(
             "done in only {partitions} of the partitions; {}",
             self.body.detail

@@ -56,7 +56,7 @@ fn parameter<'a>(path: &'a RawPathParams, name: &str) -> Option<&'a str> {
         .map(|(_, value)| value)
 }
 
-async fn enter(caller: &Caller, vhost: &str) -> Result<Context> {
+async fn vhost_context(caller: &Caller, vhost: &str) -> Result<Context> {
     Ok(caller
         .service()
         .admit_another(&caller.context, namespace_of_vhost(vhost).into())
@@ -83,7 +83,7 @@ async fn walk(
         }
     }
     for name in names {
-        let context = enter(caller, &name).await?;
+        let context = vhost_context(caller, &name).await?;
         let mut visit = |Summary { name, subs, .. }| {
             if let Some(sub) = subs.iter().find(|sub| sub.name == "default") {
                 each(&context, &name, sub);
@@ -103,7 +103,7 @@ async fn walk(
 }
 
 /// Counts ready messages like the AMQP gateway, which excludes delayed and parked ones.
-fn ready(stats: &Stats, unseen: u64) -> u64 {
+fn ready_count(stats: &Stats, unseen: u64) -> u64 {
     stats.ready + stats.retrying + unseen
 }
 
@@ -119,8 +119,8 @@ fn message_stats(stats: &Stats) -> Value {
     })
 }
 
-fn queue(context: &Context, name: &str, stat: &Stats, unseen: u64) -> Value {
-    let mut queue = totals(ready(stat, unseen), stat.leased);
+fn queue_json(context: &Context, name: &str, stat: &Stats, unseen: u64) -> Value {
+    let mut queue = totals(ready_count(stat, unseen), stat.leased);
     queue["name"] = name.into();
     queue["vhost"] = if context.namespace() == "default" {
         "/"
@@ -154,10 +154,10 @@ async fn overview(caller: Caller) -> Result<Response> {
     });
     if has_totals {
         shown["object_totals"] = json!({ "queues": queues, "consumers": sum.consumers });
-        shown["queue_totals"] = totals(ready(&sum, unseen), sum.leased);
+        shown["queue_totals"] = totals(ready_count(&sum, unseen), sum.leased);
         shown["message_stats"] = message_stats(&sum);
     }
-    caller.large(&shown)
+    caller.json_response(&shown)
 }
 
 async fn list_queues(
@@ -193,7 +193,8 @@ async fn list_queues(
         total += 1;
         if pattern.is_match(name) {
             items.extend(
-                (matching / size == before).then(|| queue(context, name, &sub.stats, sub.unseen)),
+                (matching / size == before)
+                    .then(|| queue_json(context, name, &sub.stats, sub.unseen)),
             );
             matching += 1;
         }
@@ -209,8 +210,8 @@ async fn list_queues(
             "page",
             format!("is required for over {size} queues"),
         )),
-        None => caller.large(&items),
-        Some(page) => caller.large(&json!({
+        None => caller.json_response(&items),
+        Some(page) => caller.json_response(&json!({
             "page": page,
             "page_size": size,
             "page_count": matching.div_ceil(size),
@@ -224,7 +225,7 @@ async fn list_queues(
 
 async fn show_queue(caller: Caller, path: RawPathParams) -> Result<Response> {
     let [vhost, name] = ["vhost", "name"].map(|key| parameter(&path, key).unwrap_or_default());
-    let context = enter(&caller, vhost).await?;
+    let context = vhost_context(&caller, vhost).await?;
     let service = caller.service();
     let declared = declared(&caller, &context, name).await?;
     let (stats, unseen) = match Outcome::of(service.stat(&context, name, String::new()).await)? {
@@ -243,14 +244,14 @@ async fn show_queue(caller: Caller, path: RawPathParams) -> Result<Response> {
             let wanted = Selection {
                 after,
                 names: &|it| it == name,
-                at_once: 1,
+                page_size: 1,
             };
             summaries::walk(&caller, &context, wanted, Partial::NO, &mut keep).await?;
             let sub = found.ok_or_else(|| Refusal::UnknownSubscription("default".into()))?;
             (sub.stats, sub.unseen)
         }
     };
-    let mut shown = queue(&context, name, &stats, unseen);
+    let mut shown = queue_json(&context, name, &stats, unseen);
     let labels = &declared.options.labels;
     let label = |name| {
         labels
@@ -275,5 +276,5 @@ async fn show_queue(caller: Caller, path: RawPathParams) -> Result<Response> {
         .map(|it| (it.name.clone(), typed(&it.value)))
         .collect::<Map<_, _>>()
         .into();
-    caller.large(&shown)
+    caller.json_response(&shown)
 }

@@ -26,7 +26,7 @@ const SETTINGS_BYTES_MAX: usize = 1024 * 1024;
 const MESSAGES_BYTES_MAX: usize = 24 * 1024 * 1024;
 
 /// A body of unknown length reserves memory as it arrives, up to this size. Beyond it, the maximum is reserved at once, so that large uploads cannot deadlock by each holding part of the budget.
-const GROWING_BYTES_MAX: usize = 1024 * 1024;
+const INCREMENTAL_BYTES_MAX: usize = 1024 * 1024;
 
 /// Bounds the total bytes parsed, since each rewritten number causes another pass.
 const REPARSED_BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -110,7 +110,7 @@ impl<const MAX: usize> FromRequest<Node> for RawBody<MAX> {
                 + Duration::from_secs((bytes.len() / BYTES_PER_SECOND_MIN) as u64);
             let Some(chunk) = timeout_at(deadline, chunks.next())
                 .await
-                .map_err(|_| too_slow(bytes.len()))?
+                .map_err(|_| timeout_error(bytes.len()))?
             else {
                 return Ok(Self {
                     headers: head.headers,
@@ -125,7 +125,7 @@ impl<const MAX: usize> FromRequest<Node> for RawBody<MAX> {
             }
             let needed = bytes.len() + chunk.len();
             if needed > reserved {
-                reserved = if needed <= GROWING_BYTES_MAX {
+                reserved = if needed <= INCREMENTAL_BYTES_MAX {
                     needed.next_power_of_two()
                 } else {
                     MAX
@@ -137,7 +137,7 @@ impl<const MAX: usize> FromRequest<Node> for RawBody<MAX> {
     }
 }
 
-fn too_slow(received: usize) -> Problem {
+fn timeout_error(received: usize) -> Problem {
     let message = format!("timed out reading the body after {received} bytes");
     let problem = Problem::new(Reason::Overloaded, message).status(StatusCode::REQUEST_TIMEOUT);
     problem.action("send smaller requests, or use a faster connection")
@@ -157,13 +157,13 @@ impl<T: DeserializeOwned> FromRequest<Node> for JsonBody<T> {
         {
             return Err(Problem::field("body", "must be a JSON object"));
         }
-        parse_naming_fields(&body.bytes).map(Self)
+        parse_with_field_paths(&body.bytes).map(Self)
     }
 }
 
 /// Parses a large body. Tracking the field path is slower, so it is done in a second pass, and only after an error.
 pub fn parse_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
-    serde_json::from_slice(bytes).or_else(|_| parse_naming_fields(bytes))
+    serde_json::from_slice(bytes).or_else(|_| parse_with_field_paths(bytes))
 }
 
 /// Parses a type that borrows from the body. It must have no integers, since `1.0` is not rewritten to `1`.
@@ -174,11 +174,11 @@ pub fn parse_borrowed<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T> {
     } else {
         bytes
     });
-    let value = serde_path_to_error::deserialize(&mut json).map_err(unparsed)?;
-    json.end().map(|()| value).map_err(not_json)
+    let value = serde_path_to_error::deserialize(&mut json).map_err(parse_error)?;
+    json.end().map(|()| value).map_err(syntax_error)
 }
 
-fn parse_naming_fields<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
+fn parse_with_field_paths<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
     let bytes = text::without_bom(bytes).map_err(|error| Problem::field("body", error))?;
     let mut bytes = Cow::from(if bytes.trim_ascii().is_empty() {
         b"{}"
@@ -189,12 +189,12 @@ fn parse_naming_fields<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
     loop {
         let mut json = serde_json::Deserializer::from_slice(&bytes);
         let error = match serde_path_to_error::deserialize(&mut json) {
-            Ok(value) => return json.end().map(|()| value).map_err(not_json),
+            Ok(value) => return json.end().map(|()| value).map_err(syntax_error),
             Err(error) => error,
         };
         match zero_fraction(&bytes, error.inner()).filter(|_| passes_left > 0) {
             Some(fraction) => bytes.to_mut()[fraction].fill(b' '),
-            None => return Err(unparsed(error)),
+            None => return Err(parse_error(error)),
         }
         passes_left -= 1;
     }
@@ -210,16 +210,16 @@ fn zero_fraction(bytes: &[u8], error: &serde_json::Error) -> Option<Range<usize>
     (error.is_data() && bytes[point] == b'.').then_some(point..end)
 }
 
-fn unparsed(error: serde_path_to_error::Error<serde_json::Error>) -> Problem {
+fn parse_error(error: serde_path_to_error::Error<serde_json::Error>) -> Problem {
     match error.inner().is_data() {
         true if error.path().iter().len() > 0 => {
             Problem::field(&error.path().to_string(), error.inner())
         }
         true => Problem::field("body", error.inner()),
-        false => not_json(error.into_inner()),
+        false => syntax_error(error.into_inner()),
     }
 }
 
-fn not_json(error: serde_json::Error) -> Problem {
+fn syntax_error(error: serde_json::Error) -> Problem {
     Problem::field("body", format!("is not valid JSON: {error}"))
 }

@@ -15,7 +15,7 @@ use quorate_terms::partitions::split;
 use serde::Serialize;
 
 use crate::json::respond;
-use crate::partitions::Origin;
+use crate::partitions::OriginalRequest;
 use crate::problem::{Problem, Result};
 use crate::route::Node;
 
@@ -28,7 +28,7 @@ pub struct Caller {
     pub node: Node,
     pub context: Context,
     pub credentials: Credentials,
-    pub origin: Origin,
+    pub origin: OriginalRequest,
     connection: Option<ConnectionId>,
 }
 
@@ -46,7 +46,7 @@ impl FromRequestParts<Node> for Caller {
                 connection?.user.as_deref()?.into(),
             ))
         };
-        let credentials = given(&parts.headers)
+        let credentials = credentials_from_headers(&parts.headers)
             .or_else(certificate)
             .unwrap_or_default();
         let mut query = form_urlencoded::parse(parts.uri.query().unwrap_or_default().as_bytes());
@@ -69,7 +69,7 @@ impl FromRequestParts<Node> for Caller {
             node: node.clone(),
             context,
             credentials,
-            origin: Origin::of(parts),
+            origin: OriginalRequest::of(parts),
             connection,
         })
     }
@@ -92,12 +92,12 @@ impl Caller {
     }
 
     /// Builds a JSON response, which counts against the send budget if it is large.
-    pub fn large(&self, value: &impl Serialize) -> Result<Response> {
+    pub fn json_response(&self, value: &impl Serialize) -> Result<Response> {
         respond::large_json(self.service(), &self.context, value)
     }
 }
 
-fn given(headers: &HeaderMap) -> Option<Credentials> {
+fn credentials_from_headers(headers: &HeaderMap) -> Option<Credentials> {
     if let Some(value) = headers.get(AUTHORIZATION) {
         return Some(
             value

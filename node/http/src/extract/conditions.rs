@@ -12,7 +12,7 @@ use crate::problem::{Problem, Result};
 const TAGS_MAX: usize = 16;
 
 /// Reads a header that must not appear twice.
-pub fn single<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a [u8]>> {
+pub fn single_header<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a [u8]>> {
     let mut values = headers.get_all(name).iter();
     match (values.next(), values.next()) {
         (_, Some(_)) => Err(Problem::field(name, "is given twice")),
@@ -20,10 +20,10 @@ pub fn single<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a [u8]>
     }
 }
 
-pub fn single_text<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>> {
+pub fn single_header_text<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>> {
     let text =
         |bytes| std::str::from_utf8(bytes).map_err(|_| Problem::field(name, "is not valid UTF-8"));
-    single(headers, name)?.map(text).transpose()
+    single_header(headers, name)?.map(text).transpose()
 }
 
 fn unquoted(value: &str) -> &str {
@@ -95,7 +95,7 @@ pub fn if_match(headers: &HeaderMap) -> Result<Option<Vec<Tag>>> {
 }
 
 /// Tries a conditional write with each tag until one matches.
-pub async fn with_any<T, F: Future<Output = Result<T>>>(
+pub async fn try_each_tag<T, F: Future<Output = Result<T>>>(
     tags: Vec<Tag>,
     write: impl Fn(Tag) -> F,
 ) -> Result<T> {
@@ -125,7 +125,7 @@ pub fn idempotency<'a>(
     headers: &HeaderMap,
     parts: impl IntoIterator<Item = &'a [u8]>,
 ) -> Result<Option<Idempotency>> {
-    let Some(key) = single_text(headers, "Idempotency-Key")? else {
+    let Some(key) = single_header_text(headers, "Idempotency-Key")? else {
         return Ok(None);
     };
     let add = |hash: Sha256, part: &[u8]| {
@@ -140,7 +140,7 @@ pub fn idempotency<'a>(
 }
 
 /// The header that marks a replayed response.
-pub fn replayed(is_replayed: bool) -> Option<[(&'static str, &'static str); 1]> {
+pub fn replayed_header(is_replayed: bool) -> Option<[(&'static str, &'static str); 1]> {
     is_replayed.then_some([("idempotency-replayed", "true")])
 }
 

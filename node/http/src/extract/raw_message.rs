@@ -6,7 +6,7 @@ use axum::http::HeaderMap;
 use bytes::Bytes;
 use quorate_machine::message::{Header, Message};
 
-use super::conditions::{single, single_text};
+use super::conditions::{single_header, single_header_text};
 use crate::json::values::{Time, from_base64};
 use crate::problem::{Problem, Result};
 
@@ -84,8 +84,8 @@ pub fn read(headers: &HeaderMap, body: Bytes) -> Result<Message> {
     // A proxy may reorder headers, which must not change the request's idempotency fingerprint.
     own.sort_by(|one, other| one.name.cmp(&other.name));
     let key = match (
-        single(headers, "Quorate-Key")?,
-        single_text(headers, "Quorate-Key-Base64")?,
+        single_header(headers, "Quorate-Key")?,
+        single_header_text(headers, "Quorate-Key-Base64")?,
     ) {
         (Some(_), Some(_)) => {
             return Err(Problem::field(
@@ -160,5 +160,5 @@ fn parsed<T: FromStr<Err: std::fmt::Display>>(
     name: &str,
 ) -> Result<Option<T>> {
     let parse = |text: &str| text.parse().map_err(|error| Problem::field(name, error));
-    single_text(headers, name)?.map(parse).transpose()
+    single_header_text(headers, name)?.map(parse).transpose()
 }

@@ -33,7 +33,11 @@ pub struct Gate {
     operations: Arc<BTreeMap<String, BTreeMap<String, Accepts>>>,
 }
 
-pub async fn pass(State(gate): State<Gate>, mut request: Request, next: Next) -> Response {
+pub async fn handle_request(
+    State(gate): State<Gate>,
+    mut request: Request,
+    next: Next,
+) -> Response {
     let connection = request.extensions_mut().get_mut::<Connection>();
     let Some(call) = connection.and_then(|connection| gate.node.begin_call(connection)) else {
         let problem = Problem::new(
@@ -58,7 +62,7 @@ pub async fn pass(State(gate): State<Gate>, mut request: Request, next: Next) ->
         gate.node.service.meters().refused_call(reason.name());
     }
     if wants_events && response.status().is_server_error() {
-        response = Box::pin(as_event(response)).await;
+        response = Box::pin(error_as_event(response)).await;
     }
     // Responses contain user data, which browsers must not execute or cache.
     let headers = response.headers_mut();
@@ -75,7 +79,7 @@ pub async fn pass(State(gate): State<Gate>, mut request: Request, next: Next) ->
 }
 
 /// Middleware for a handler's subrequests to partitions. The original request has already passed the access checks.
-pub async fn pass_inner(State(gate): State<Gate>, request: Request, next: Next) -> Response {
+pub async fn handle_subrequest(State(gate): State<Gate>, request: Request, next: Next) -> Response {
     gate.serve(request, next)
         .await
         .unwrap_or_else(Problem::into_response)
@@ -126,7 +130,7 @@ impl Gate {
         // This node sends the `100 Continue` itself when it reads the body.
         request.headers_mut().remove(EXPECT);
         match Box::pin(self.node.forward(request, shard)).await {
-            Forwarded::Answered(response) => relay(response.map(Body::new)).await,
+            Forwarded::Answered(response) => buffer_if_short(response.map(Body::new)).await,
             Forwarded::Kept(request) => Ok(next.run(request.map(Body::new)).await),
             Forwarded::Lost(lost) => Err(lost.into()),
         }
@@ -150,7 +154,7 @@ impl Gate {
 }
 
 /// Turns an error into a server-sent event, because `EventSource` reconnects when a stream ends, but never after an error status.
-async fn as_event(problem: Response) -> Response {
+async fn error_as_event(problem: Response) -> Response {
     let data = axum::body::to_bytes(problem.into_body(), SHORT_BYTES_MAX)
         .await
         .unwrap_or_default();
@@ -164,7 +168,7 @@ async fn as_event(problem: Response) -> Response {
 }
 
 /// Buffers a short response, so that the client gets an error instead of a truncated body if the leader dies.
-async fn relay(response: Response) -> Result<Response> {
+async fn buffer_if_short(response: Response) -> Result<Response> {
     let length = response
         .headers()
         .get(CONTENT_LENGTH)

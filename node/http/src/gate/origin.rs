@@ -39,7 +39,7 @@ pub(super) fn check_host(port: &Port, headers: &HeaderMap) -> Result<()> {
         return Ok(());
     };
     let host = String::from_utf8_lossy(host.as_bytes());
-    if is_known(&host, hosts) || !port.service.is_open() {
+    if is_allowed_host(&host, hosts) || !port.service.is_open() {
         return Ok(());
     }
     let message = format!("a cluster without users does not serve requests for the host {host:?}");
@@ -48,7 +48,7 @@ pub(super) fn check_host(port: &Port, headers: &HeaderMap) -> Result<()> {
 }
 
 /// IP addresses and names under `localhost` are safe, because they involve no DNS lookup.
-fn is_known(host: &str, hosts: &[String]) -> bool {
+fn is_allowed_host(host: &str, hosts: &[String]) -> bool {
     let name = host
         .rsplit_once(':')
         .filter(|(_, port)| !port.contains(']'))
@@ -107,7 +107,7 @@ mod tests {
             "a.localhost",
             "Queue.test:80",
         ] {
-            assert!(is_known(host, &hosts), "{host}");
+            assert!(is_allowed_host(host, &hosts), "{host}");
         }
         for host in [
             "",
@@ -116,7 +116,7 @@ mod tests {
             "127.0.0.1.other.test",
             "notlocalhost",
         ] {
-            assert!(!is_known(host, &hosts), "{host}");
+            assert!(!is_allowed_host(host, &hosts), "{host}");
         }
     }
 

@@ -9,9 +9,9 @@ use quorate_terms::partitions::{PARTITIONS_MAX, bind};
 use crate::problem::{Problem, Result};
 
 /// Routes that every node serves itself, so they work without a leader.
-const OF_NODE: [&str; 3] = ["/v1/cluster", "/v1/shards", "/v1/openapi.json"];
+const NODE_ROUTES: [&str; 3] = ["/v1/cluster", "/v1/shards", "/v1/openapi.json"];
 /// Route prefixes that read or change the catalogue, whichever namespace they name.
-const OF_CATALOGUE: [&str; 6] = [
+const CATALOGUE_ROUTES: [&str; 6] = [
     "/v1/cluster/",
     "/v1/shards/",
     "/v1/users",
@@ -20,7 +20,7 @@ const OF_CATALOGUE: [&str; 6] = [
     "/api/",
 ];
 /// Routes for the shard in the `shard` query parameter.
-const OF_SHARD: [&str; 2] = ["/v1/audit", "/v1/cluster/leader"];
+const SHARD_ROUTES: [&str; 2] = ["/v1/audit", "/v1/cluster/leader"];
 
 /// The request's target. `route` is the pattern that its path matched.
 pub fn of(route: &str, uri: &Uri) -> Result<Target> {
@@ -30,9 +30,9 @@ pub fn of(route: &str, uri: &Uri) -> Result<Target> {
             .find(|(name, _)| name == wanted)
             .map(|(_, value)| value.into_owned())
     };
-    Ok(if OF_NODE.contains(&route) {
+    Ok(if NODE_ROUTES.contains(&route) {
         Target::Node
-    } else if OF_SHARD.contains(&route) {
+    } else if SHARD_ROUTES.contains(&route) {
         // The handler rejects a value that is not a number.
         Target::Shard(
             parameter("shard")
@@ -43,7 +43,10 @@ pub fn of(route: &str, uri: &Uri) -> Result<Target> {
         let vhost = percent_decode_str(uri.path().split('/').nth(3).unwrap_or_default())
             .decode_utf8_lossy();
         Target::Namespace(namespace_of_vhost(&vhost).into())
-    } else if OF_CATALOGUE.iter().any(|prefix| route.starts_with(prefix)) {
+    } else if CATALOGUE_ROUTES
+        .iter()
+        .any(|prefix| route.starts_with(prefix))
+    {
         Target::Shard(FIRST)
     } else if let Some(partition) = parameter("partition") {
         let invalid = || {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
 use super::headers::Headers;
-use super::values::{Time, bytes_in, key_out, text_or_base64, unless_default};
+use super::values::{Time, decode_bytes, encode_key, text_or_base64, unless_default};
 use crate::problem::{Problem, Result};
 
 /// Matches the limit of `serde_json`.
@@ -56,8 +56,10 @@ fn even_null<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Box<RawValue>
 
 impl NewMessage {
     pub fn into_stored(self) -> Result<message::Message> {
-        let (body, content_type) = match (bytes_in("body", self.body, self.body_base64)?, self.json)
-        {
+        let (body, content_type) = match (
+            decode_bytes("body", self.body, self.body_base64)?,
+            self.json,
+        ) {
             (Some(body), None) => (body, self.content_type.unwrap_or_default()),
             (None, Some(json)) => (
                 json_body("json", &json)?,
@@ -73,7 +75,7 @@ impl NewMessage {
         };
         Ok(message::Message {
             id: self.id.unwrap_or_default(),
-            key: bytes_in("key", self.key, self.key_base64)?.unwrap_or_default(),
+            key: decode_bytes("key", self.key, self.key_base64)?.unwrap_or_default(),
             subject: self.subject.unwrap_or_default(),
             headers: self.headers.unwrap_or_default().0,
             body,
@@ -156,7 +158,7 @@ pub struct Content {
 impl From<message::Message> for Content {
     fn from(message: message::Message) -> Self {
         let (body, body_base64) = text_or_base64(&message.body);
-        let (key, key_base64) = key_out(&message.key);
+        let (key, key_base64) = encode_key(&message.key);
         Self {
             body,
             body_base64,
@@ -195,7 +197,7 @@ impl Message {
 }
 
 /// Truncates a body to at most `bytes_max` bytes, at a character boundary if it is UTF-8.
-pub fn shorten(body: &mut Bytes, bytes_max: usize) {
+pub fn truncate_body(body: &mut Bytes, bytes_max: usize) {
     if body.len() > bytes_max {
         let end =
             std::str::from_utf8(body).map_or(bytes_max, |text| text.floor_char_boundary(bytes_max));

@@ -31,7 +31,7 @@ pub fn large(
     bytes: Bytes,
 ) -> Result<Response> {
     let permit = reserve(service, context, bytes.len())?;
-    Ok(reserved(content_type, bytes, permit))
+    Ok(with_permit(content_type, bytes, permit))
 }
 
 /// Reserves send budget for a response of this size. Short responses need none.
@@ -53,7 +53,7 @@ impl AsRef<[u8]> for Reserved {
 }
 
 /// Builds a response whose send budget is already reserved.
-pub fn reserved(content_type: &'static str, bytes: Bytes, permit: Option<Permit>) -> Response {
+pub fn with_permit(content_type: &'static str, bytes: Bytes, permit: Option<Permit>) -> Response {
     let head = [
         (CONTENT_TYPE, content_type.to_owned()),
         (CONTENT_LENGTH, bytes.len().to_string()),

@@ -126,7 +126,7 @@ pub fn text_or_base64(bytes: &[u8]) -> (Option<String>, Option<String>) {
 }
 
 /// Like [`text_or_base64`], but neither is set for an empty key.
-pub fn key_out(key: &[u8]) -> (Option<String>, Option<String>) {
+pub fn encode_key(key: &[u8]) -> (Option<String>, Option<String>) {
     if key.is_empty() {
         (None, None)
     } else {
@@ -143,7 +143,7 @@ pub fn json_or_base64(bytes: &[u8]) -> (Option<Box<RawValue>>, Option<String>) {
 }
 
 /// Decodes the bytes in a text field or its `_base64` counterpart.
-pub fn bytes_in(
+pub fn decode_bytes(
     field: &str,
     text: Option<String>,
     base64: Option<String>,

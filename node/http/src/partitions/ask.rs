@@ -32,14 +32,14 @@ const CONCURRENCY: usize = 16;
 const ANSWER_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// The parts of a request that are needed to repeat it.
-pub struct Origin {
+pub struct OriginalRequest {
     method: Method,
     uri: Uri,
     credentials: HeaderMap,
     connection: Option<Connection>,
 }
 
-impl Origin {
+impl OriginalRequest {
     pub fn of(parts: &Parts) -> Self {
         let mut credentials = HeaderMap::new();
         for name in [AUTHORIZATION, COOKIE, HeaderName::from_static(CSRF_HEADER)] {
@@ -68,7 +68,7 @@ impl Origin {
 
 /// A request that can be sent to any partition of a namespace.
 #[derive(Clone)]
-pub struct Ask {
+pub struct Subrequest {
     router: Option<Router>,
     method: Method,
     path: String,
@@ -87,8 +87,8 @@ pub fn escape(name: &str) -> impl std::fmt::Display {
 
 impl Caller {
     /// Builds a subrequest in the caller's namespace.
-    pub fn ask(&self, method: Method, path: String) -> Ask {
-        Ask {
+    pub fn subrequest(&self, method: Method, path: String) -> Subrequest {
+        Subrequest {
             router: self.node.inner.clone(),
             method,
             path,
@@ -101,21 +101,21 @@ impl Caller {
     }
 
     /// Builds a copy of the caller's request, without its body.
-    pub fn again(&self) -> Ask {
-        let Origin { method, uri, .. } = &self.origin;
+    pub fn same_request(&self) -> Subrequest {
+        let OriginalRequest { method, uri, .. } = &self.origin;
         let query = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes())
             .into_owned()
             .collect();
-        Ask {
+        Subrequest {
             query,
-            ..self.ask(method.clone(), uri.path().into())
+            ..self.subrequest(method.clone(), uri.path().into())
         }
     }
 }
 
-impl Ask {
+impl Subrequest {
     /// Adds or replaces a query parameter.
-    pub fn with(mut self, name: &str, value: impl ToString) -> Self {
+    pub fn with_query(mut self, name: &str, value: impl ToString) -> Self {
         self.query.retain(|(other, _)| other != name);
         self.query.push((name.into(), value.to_string()));
         self
@@ -139,7 +139,7 @@ impl Ask {
     }
 
     /// Sets the deadline relative to now.
-    pub fn within(self, time: Duration) -> Self {
+    pub fn with_timeout(self, time: Duration) -> Self {
         Self {
             deadline: Instant::now() + time,
             ..self
@@ -147,8 +147,8 @@ impl Ask {
     }
 
     /// Sets the deadline to allow for a wait of `time`, plus the usual timeout.
-    pub fn waiting(self, time: Duration) -> Self {
-        self.within(time.saturating_add(TIMEOUT))
+    pub fn allow_wait(self, time: Duration) -> Self {
+        self.with_timeout(time.saturating_add(TIMEOUT))
     }
 
     /// Sends the request to a route that belongs to no namespace.
@@ -163,7 +163,7 @@ impl Ask {
 
     /// Sends the request to a partition. The response body may still be streaming.
     pub fn send(&self, partition: u32) -> BoxFuture<'static, Result<Response>> {
-        let ask = self.clone().with("partition", partition);
+        let ask = self.clone().with_query("partition", partition);
         Box::pin(async move {
             ask.dispatch()
                 .await

@@ -1,6 +1,6 @@
 //! Makes a partitioned queue look like one queue.
 //!
-//! A request without `?partition=` arrives at the leader of partition 0, where the service rejects it with `PARTITION_REQUIRED`. Its handler then sends a [subrequest](Ask) to each partition and merges the responses. An unpartitioned queue therefore has no overhead.
+//! A request without `?partition=` arrives at the leader of partition 0, where the service rejects it with `PARTITION_REQUIRED`. Its handler then sends a [`Subrequest`] to each partition and merges the responses. An unpartitioned queue therefore has no overhead.
 
 mod ask;
 pub mod poll;
@@ -19,13 +19,13 @@ use serde::Deserialize;
 use crate::extract::Caller;
 use crate::problem::{Problem, Result};
 use crate::route::Node;
-pub use ask::{Ask, Origin, escape};
+pub use ask::{OriginalRequest, Subrequest, escape};
 
 /// Internal routes that nodes call with a caller's credentials. They are not part of the API.
 pub fn routes() -> Router<Node> {
     Router::new()
         .route("/internal/ready/{queue}/{subscription}", get(poll::ready))
-        .route("/internal/summaries", get(summaries::of_partition))
+        .route("/internal/summaries", get(summaries::partition_summaries))
 }
 
 /// The result of an operation on a queue that may be partitioned.
@@ -71,7 +71,7 @@ impl Partial {
 }
 
 /// Collects the results of a change in every partition. A failure in one does not stop the others.
-pub async fn changed<T>(mut answers: BoxStream<'_, (u32, Result<T>)>) -> Result<Vec<T>> {
+pub async fn collect_changes<T>(mut answers: BoxStream<'_, (u32, Result<T>)>) -> Result<Vec<T>> {
     let mut done = Vec::new();
     let mut failed = None;
     while let Some((_, answer)) = answers.next().await {
@@ -83,7 +83,7 @@ pub async fn changed<T>(mut answers: BoxStream<'_, (u32, Result<T>)>) -> Result<
     match failed {
         None => Ok(done),
         Some(problem) if done.is_empty() => Err(problem),
-        Some(problem) => Err(problem.after_changing(done.len())),
+        Some(problem) => Err(problem.after_partial_change(done.len())),
     }
 }
 

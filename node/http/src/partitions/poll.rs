@@ -22,15 +22,15 @@ use serde::Deserialize;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use super::{Ask, Partial, escape};
+use super::{Partial, Subrequest, escape};
 use crate::extract::{Caller, Path, Query};
 use crate::problem::{Problem, Result};
 
 /// How many partitions are probed ahead of their turn.
-const LOOK_AHEAD: usize = 8;
+const PROBES_AHEAD: usize = 8;
 /// A partition whose probe takes longer than this loses its turn.
-const PATIENCE: Duration = Duration::from_millis(250);
-const LOOK_TIMEOUT: Duration = Duration::from_secs(5);
+const SLOW_PROBE_AFTER: Duration = Duration::from_millis(250);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a partition's leader checks for ready messages. With more partitions than this, the interval is 1 ms per partition, which bounds the reads for an idle queue.
 const INTERVAL_MS_MIN: u32 = 25;
 /// The delays before a partition is probed again after an empty receive, or after a failure.
@@ -42,36 +42,42 @@ const STOPPING: CommandError = CommandError::Unavailable(Unavailable::ShuttingDo
 const NO_MESSAGES: &str = r#"{"messages":[]}"#;
 
 /// A digest of a subscription's counts. Messages that wait behind their key count as ready, so a receive may return nothing. Since a receive writes to the log, it is not repeated until the counts change.
-type Mark = u64;
-type Line = tokio::sync::Mutex<()>;
+type CountsDigest = u64;
+type WatchLock = tokio::sync::Mutex<()>;
 
 /// The polls that this node serves.
 #[derive(Default)]
 pub struct Polls {
     count: AtomicU64,
     /// Only the first poll that waits for a subscription watches its partitions. Otherwise one message would make every poll write to the log.
-    lines: Mutex<BTreeMap<[String; 3], Weak<Line>>>,
+    watch_locks: Mutex<BTreeMap<[String; 3], Weak<WatchLock>>>,
 }
 
 impl Polls {
-    fn line(&self, key: [String; 3]) -> Arc<Line> {
-        let mut lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
-        lines.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let line = Arc::default();
-            lines.retain(|_, line| line.strong_count() > 0);
-            lines.insert(key, Arc::downgrade(&line));
-            line
-        })
+    fn watch_lock(&self, key: [String; 3]) -> Arc<WatchLock> {
+        let mut watch_locks = self
+            .watch_locks
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        watch_locks
+            .get(&key)
+            .and_then(Weak::upgrade)
+            .unwrap_or_else(|| {
+                let watch_lock = Arc::default();
+                watch_locks.retain(|_, watch_lock| watch_lock.strong_count() > 0);
+                watch_locks.insert(key, Arc::downgrade(&watch_lock));
+                watch_lock
+            })
     }
 }
 
 struct Poll {
-    look: Ask,
+    probe: Subrequest,
     /// The receive request, with no wait.
-    take: Ask,
+    request: Subrequest,
     partitions: u32,
     deadline: Instant,
-    tried: BTreeMap<u32, Mark>,
+    tried: BTreeMap<u32, CountsDigest>,
     unavailable: BTreeSet<u32>,
 }
 
@@ -80,7 +86,7 @@ pub async fn receive(
     caller: &Caller,
     queue: String,
     subscription: String,
-    take: Ask,
+    request: Subrequest,
     partitions: u32,
     wait: Duration,
 ) -> Result<Result<Response, Vec<u32>>> {
@@ -89,13 +95,13 @@ pub async fn receive(
         escape(&queue),
         escape(&subscription)
     );
-    let look = caller
-        .ask(Method::GET, path)
-        .with("interval_ms", partitions.max(INTERVAL_MS_MIN));
+    let probe = caller
+        .subrequest(Method::GET, path)
+        .with_query("interval_ms", partitions.max(INTERVAL_MS_MIN));
     let deadline = Instant::now() + wait;
     let mut poll = Poll {
-        look,
-        take,
+        probe,
+        request,
         partitions,
         deadline,
         tried: BTreeMap::new(),
@@ -115,11 +121,12 @@ pub async fn receive(
         if let Some(response) = poll.sweep(first).await? {
             return Ok(Some(response));
         }
-        let line = caller
-            .node
-            .polls
-            .line([caller.context.namespace().into(), queue, subscription]);
-        match timeout_at(deadline, line.lock()).await {
+        let watch_lock =
+            caller
+                .node
+                .polls
+                .watch_lock([caller.context.namespace().into(), queue, subscription]);
+        match timeout_at(deadline, watch_lock.lock()).await {
             Ok(_turn) if Instant::now() < deadline => poll.watch().await,
             _ => Ok(None),
         }
@@ -136,26 +143,30 @@ pub async fn receive(
 impl Poll {
     /// Tries each partition once.
     async fn sweep(&mut self, first: u32) -> Result<Option<Response>> {
-        let look = self.look.clone();
+        let probe = self.probe.clone();
         let partitions = self.partitions;
         let mut slow = Vec::new();
         // Probes are spawned, because one that is not polled could block the link that the receive needs.
         let start = move |step| {
             let partition = (first + step) % partitions;
             let task = tokio::spawn(
-                look.clone()
-                    .within(LOOK_TIMEOUT)
-                    .get::<Option<Mark>>(partition),
+                probe
+                    .clone()
+                    .with_timeout(PROBE_TIMEOUT)
+                    .get::<Option<CountsDigest>>(partition),
             );
-            std::future::ready((partition, Instant::now() + PATIENCE, task))
+            std::future::ready((partition, Instant::now() + SLOW_PROBE_AFTER, task))
         };
-        let mut looks = stream::iter(0..partitions)
+        let mut probes = stream::iter(0..partitions)
             .map(start)
-            .buffered(LOOK_AHEAD)
+            .buffered(PROBES_AHEAD)
             .boxed();
-        while let Some((partition, patience, mut task)) = looks.next().await {
-            match timeout_at(patience, &mut task).await {
-                Ok(looked) => match self.take_if(partition, looked.unwrap_or(Ok(None))).await? {
+        while let Some((partition, slow_at, mut task)) = probes.next().await {
+            match timeout_at(slow_at, &mut task).await {
+                Ok(probed) => match self
+                    .receive_if_ready(partition, probed.unwrap_or(Ok(None)))
+                    .await?
+                {
                     None => {}
                     found => return Ok(found),
                 },
@@ -163,10 +174,10 @@ impl Poll {
             }
         }
         // If there is time to watch afterwards, the slow partitions are covered then.
-        if Instant::now() + PATIENCE >= self.deadline {
+        if Instant::now() + SLOW_PROBE_AFTER >= self.deadline {
             let mut slow: stream::FuturesUnordered<_> = slow.into_iter().collect();
-            while let Some((partition, looked)) = slow.next().await {
-                if let Some(response) = self.take_if(partition, looked).await? {
+            while let Some((partition, probed)) = slow.next().await {
+                if let Some(response) = self.receive_if_ready(partition, probed).await? {
                     return Ok(Some(response));
                 }
             }
@@ -176,34 +187,34 @@ impl Poll {
 
     /// Long-polls all partitions until the deadline.
     async fn watch(&mut self) -> Result<Option<Response>> {
-        let look = self.look.clone();
+        let probe = self.probe.clone();
         let deadline = self.deadline;
-        let mut looks = JoinSet::new();
-        let wait = move |partition, pause: Duration, tried: Option<Mark>| {
-            let look = tried
-                .into_iter()
-                .fold(look.clone(), |look, mark| look.with("tried", mark));
+        let mut probes = JoinSet::new();
+        let wait = move |partition, pause: Duration, tried: Option<CountsDigest>| {
+            let probe = tried.into_iter().fold(probe.clone(), |probe, digest| {
+                probe.with_query("tried", digest)
+            });
             async move {
                 sleep(pause).await;
                 let left = deadline.saturating_duration_since(Instant::now());
-                let looked = look
-                    .with("wait_ms", left.as_millis())
-                    .waiting(left)
+                let probed = probe
+                    .with_query("wait_ms", left.as_millis())
+                    .allow_wait(left)
                     .get(partition)
                     .await;
-                (partition, looked)
+                (partition, probed)
             }
         };
         for partition in 0..self.partitions {
-            looks.spawn(wait(
+            probes.spawn(wait(
                 partition,
                 Duration::ZERO,
                 self.tried.get(&partition).copied(),
             ));
         }
-        while let Ok(Some(Ok((partition, looked)))) = timeout_at(deadline, looks.join_next()).await
+        while let Ok(Some(Ok((partition, probed)))) = timeout_at(deadline, probes.join_next()).await
         {
-            if let Some(response) = self.take_if(partition, looked).await? {
+            if let Some(response) = self.receive_if_ready(partition, probed).await? {
                 return Ok(Some(response));
             }
             let pause = if self.unavailable.contains(&partition) {
@@ -211,22 +222,22 @@ impl Poll {
             } else {
                 PAUSE_EMPTY
             };
-            looks.spawn(wait(partition, pause, self.tried.get(&partition).copied()));
+            probes.spawn(wait(partition, pause, self.tried.get(&partition).copied()));
         }
         Ok(None)
     }
 
-    async fn take_if(
+    async fn receive_if_ready(
         &mut self,
         partition: u32,
-        looked: Result<Option<Mark>>,
+        probed: Result<Option<CountsDigest>>,
     ) -> Result<Option<Response>> {
-        let taken = match looked {
-            Ok(Some(mark)) => {
-                self.tried.insert(partition, mark);
-                self.take
+        let taken = match probed {
+            Ok(Some(digest)) => {
+                self.tried.insert(partition, digest);
+                self.request
                     .clone()
-                    .waiting(Duration::ZERO)
+                    .allow_wait(Duration::ZERO)
                     .send(partition)
                     .await
                     .map(Some)
@@ -265,7 +276,7 @@ pub(super) struct Waiting {
     wait_ms: u64,
     interval_ms: u32,
     /// The digest of the counts at which a receive last returned nothing.
-    tried: Option<Mark>,
+    tried: Option<CountsDigest>,
 }
 
 /// Waits until a receive in this partition may get a message, and returns the digest of the counts.
@@ -277,7 +288,7 @@ pub(super) async fn ready(
         interval_ms,
         tried,
     }): Query<Waiting>,
-) -> Result<Json<Option<Mark>>> {
+) -> Result<Json<Option<CountsDigest>>> {
     Refusal::unless_at_most("wait_ms", wait_ms, WAIT_MS_MAX, "ms")?;
     let _counted = if wait_ms > 0 {
         caller.count_connection()?
@@ -298,11 +309,11 @@ pub(super) async fn ready(
             stat.published,
             stat.counts.failed,
         ];
-        let mark = counts
-            .into_iter()
-            .fold(0, |mark: Mark, count| mark.rotate_left(13) ^ count);
+        let digest = counts.into_iter().fold(0, |digest: CountsDigest, count| {
+            digest.rotate_left(13) ^ count
+        });
         if stat.ready > 0
-            && (tried != Some(mark) || begun.elapsed() >= RETRY_UNCHANGED)
+            && (tried != Some(digest) || begun.elapsed() >= RETRY_UNCHANGED)
             && service
                 .subs(context, &queue)
                 .await?
@@ -310,7 +321,7 @@ pub(super) async fn ready(
                 .iter()
                 .any(|sub| sub.name == name && !sub.paused)
         {
-            return Ok(Json(Some(mark)));
+            return Ok(Json(Some(digest)));
         }
         if Instant::now() >= deadline {
             return Ok(Json(None));

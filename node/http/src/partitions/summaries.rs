@@ -47,7 +47,7 @@ pub struct Selection<'a> {
     pub after: String,
     pub names: &'a (dyn Fn(&str) -> bool + Sync),
     /// The most queues to read per page, for a caller that needs only a few.
-    pub at_once: usize,
+    pub page_size: usize,
 }
 
 impl Selection<'_> {
@@ -55,7 +55,7 @@ impl Selection<'_> {
         Self {
             after,
             names: &|_| true,
-            at_once: usize::MAX,
+            page_size: usize::MAX,
         }
     }
 }
@@ -69,7 +69,7 @@ pub async fn walk(
     each: &mut (dyn FnMut(Summary) -> bool + Send),
 ) -> Result<()> {
     loop {
-        let (mut page, more) = page(caller, context, &wanted).await?;
+        let (mut page, more) = read_page(caller, context, &wanted).await?;
         add_in_transit(caller, context, &mut page).await?;
         if split(context.namespace()).1.is_none() {
             add_other_partitions(caller, context, &wanted.after, &mut page, partial).await?;
@@ -82,7 +82,7 @@ pub async fn walk(
 }
 
 /// The visible partitioned queues in a range of names, with their partition counts. Empty if the request names a partition.
-pub async fn partitioned(
+pub async fn partitioned_queues(
     caller: &Caller,
     after: &str,
     last: Option<&str>,
@@ -105,7 +105,7 @@ pub async fn partitioned(
 }
 
 /// Reads a page of queues with the statistics of the context's partition. Also returns whether there may be more.
-async fn page(
+async fn read_page(
     caller: &Caller,
     context: &Context,
     wanted: &Selection<'_>,
@@ -131,13 +131,13 @@ async fn page(
                 subs,
             });
         }
-        count < PAGE_SUBSCRIPTIONS && page.len() < wanted.at_once
+        count < PAGE_SUBSCRIPTIONS && page.len() < wanted.page_size
     };
     caller
         .service()
         .summaries(context, &wanted.after, add)
         .await?;
-    let more = count >= PAGE_SUBSCRIPTIONS || page.len() >= wanted.at_once;
+    let more = count >= PAGE_SUBSCRIPTIONS || page.len() >= wanted.page_size;
     Ok((page, more))
 }
 
@@ -178,11 +178,11 @@ async fn add_other_partitions(
         .map(|queue| queue.partitions)
         .max()
         .unwrap_or(0);
-    let ask = caller.ask(Method::GET, "/internal/summaries".into());
+    let ask = caller.subrequest(Method::GET, "/internal/summaries".into());
     let ask = ask
-        .with("namespace", context.namespace())
-        .with("after", after)
-        .with("last", last);
+        .with_query("namespace", context.namespace())
+        .with_query("after", after)
+        .with_query("last", last);
     let mut answers = ask.each::<Vec<Summary>>(1..partitions);
     while let Some((partition, answer)) = answers.next().await {
         let answer = partial.accept(answer)?;
@@ -220,7 +220,7 @@ pub(super) struct Names {
 }
 
 /// The queues of one partition in a range of names.
-pub(super) async fn of_partition(
+pub(super) async fn partition_summaries(
     caller: Caller,
     Query(Names { after, last }): Query<Names>,
 ) -> Result<Response> {
@@ -232,8 +232,8 @@ pub(super) async fn of_partition(
     let wanted = Selection {
         after,
         names: &|name| *name <= *last,
-        at_once: usize::MAX,
+        page_size: usize::MAX,
     };
     walk(&caller, &caller.context, wanted, Partial::NO, &mut add).await?;
-    caller.large(&found)
+    caller.json_response(&found)
 }

@@ -15,10 +15,10 @@ use sha2::{Digest as _, Sha256};
 
 #[cfg(test)]
 use super::publish::Raw;
-use super::publish::{Published, to_queue};
+use super::publish::{Published, publish_to_queue};
 #[cfg(test)]
 use crate::extract::conditions::IdempotencyKey;
-use crate::extract::conditions::{single, single_text};
+use crate::extract::conditions::{single_header, single_header_text};
 use crate::extract::{Caller, MessagesBody, Path, parse_borrowed};
 use crate::json::bounded;
 use crate::json::headers::HEADERS_PARSED_MAX;
@@ -78,17 +78,23 @@ async fn publish_events(
     body: MessagesBody,
 ) -> Result<Response> {
     let (messages, is_batch) = match body.media_type().as_str() {
-        "application/cloudevents+json" => (vec![structured(parse_borrowed(&body.bytes)?)?], false),
+        "application/cloudevents+json" => (
+            vec![parse_structured_mode(parse_borrowed(&body.bytes)?)?],
+            false,
+        ),
         "application/cloudevents-batch+json" => {
             let Batched(events) = parse_borrowed(&body.bytes)?;
             if events.is_empty() {
                 declared(&caller, &caller.context, &queue).await?;
-                return caller.large(&Published::Batch {
+                return caller.json_response(&Published::Batch {
                     receipts: Vec::new(),
                 });
             }
             (
-                events.into_iter().map(structured).collect::<Result<_>>()?,
+                events
+                    .into_iter()
+                    .map(parse_structured_mode)
+                    .collect::<Result<_>>()?,
                 true,
             )
         }
@@ -98,26 +104,26 @@ async fn publish_events(
                 "only the JSON event format is supported",
             ));
         }
-        _ => (vec![binary(&body)?], false),
+        _ => (vec![parse_binary_mode(&body)?], false),
     };
-    to_queue(&caller, queue, &body.headers, messages, is_batch).await
+    publish_to_queue(&caller, queue, &body.headers, messages, is_batch).await
 }
 
-fn binary(body: &MessagesBody) -> Result<Message> {
+fn parse_binary_mode(body: &MessagesBody) -> Result<Message> {
     let mut attributes = BTreeMap::new();
     for header in body.headers.keys().map(|name| name.as_str()) {
         let Some(name) = header.strip_prefix("ce-") else {
             continue;
         };
-        let value = unquoted(single(&body.headers, header)?.unwrap_or_default());
+        let value = unquoted(single_header(&body.headers, header)?.unwrap_or_default());
         let value = percent_encoding::percent_decode(&value);
         let value = value
             .decode_utf8()
             .map_err(|_| Problem::field(header, "is not valid UTF-8"))?;
         attributes.insert(name.to_owned(), value.into_owned());
     }
-    let content_type = single_text(&body.headers, "Content-Type")?.unwrap_or_default();
-    message(attributes, content_type.into(), body.bytes.clone())
+    let content_type = single_header_text(&body.headers, "Content-Type")?.unwrap_or_default();
+    event_to_message(attributes, content_type.into(), body.bytes.clone())
 }
 
 /// Unescapes a quoted string (RFC 9110). Any other value is returned unchanged.
@@ -134,7 +140,7 @@ fn unquoted(value: &[u8]) -> Vec<u8> {
     .collect()
 }
 
-fn structured(Structured(members): Structured<'_>) -> Result<Message> {
+fn parse_structured_mode(Structured(members): Structured<'_>) -> Result<Message> {
     let mut attributes = BTreeMap::new();
     let mut data = None;
     for (name, value) in members {
@@ -178,7 +184,7 @@ fn structured(Structured(members): Structured<'_>) -> Result<Message> {
             content_type.or_else(|| Some("application/json".into())),
         ),
     };
-    message(attributes, content_type.unwrap_or_default(), body)
+    event_to_message(attributes, content_type.unwrap_or_default(), body)
 }
 
 fn is_json(content_type: &str) -> bool {
@@ -191,7 +197,7 @@ fn is_json(content_type: &str) -> bool {
     media_type.ends_with("/json") || media_type.ends_with("+json")
 }
 
-fn message(
+fn event_to_message(
     attributes: BTreeMap<String, String>,
     content_type: String,
     body: Bytes,

@@ -302,7 +302,7 @@ async fn audit_log(
         .service()
         .acts(&caller.context, since_ms, &user, from, limit)
         .await?;
-    let shown = |(number, recorded): (u64, Recorded)| {
+    let to_json = |(number, recorded): (u64, Recorded)| {
         let action = kebab_case(recorded.act());
         let Recorded {
             time_ms,
@@ -323,8 +323,8 @@ async fn audit_log(
             done,
         }
     };
-    caller.large(&AuditLog {
-        records: found.acts.into_iter().map(shown).collect(),
+    caller.json_response(&AuditLog {
+        records: found.acts.into_iter().map(to_json).collect(),
         next: unless_default(found.next),
     })
 }

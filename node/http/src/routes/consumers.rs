@@ -48,8 +48,8 @@ struct Consumers {
     next: Option<String>,
 }
 
-async fn of(caller: &Caller, queue: &str, subscription: &str) -> Result<Vec<Consumer>> {
-    let shown = |one: ConsumerInfo| Consumer {
+async fn consumers_of(caller: &Caller, queue: &str, subscription: &str) -> Result<Vec<Consumer>> {
+    let to_json = |one: ConsumerInfo| Consumer {
         queue: queue.into(),
         subscription: subscription.into(),
         partition: caller.partition(),
@@ -65,7 +65,7 @@ async fn of(caller: &Caller, queue: &str, subscription: &str) -> Result<Vec<Cons
             .consumers(&caller.context, queue, subscription)
             .await,
     )? {
-        Outcome::Done((found, _)) => return Ok(found.into_iter().map(shown).collect()),
+        Outcome::Done((found, _)) => return Ok(found.into_iter().map(to_json).collect()),
         Outcome::Partitioned(partitions) => partitions,
     };
     let path = format!(
@@ -74,7 +74,7 @@ async fn of(caller: &Caller, queue: &str, subscription: &str) -> Result<Vec<Cons
         escape(subscription)
     );
     let mut answers = caller
-        .ask(Method::GET, path)
+        .subrequest(Method::GET, path)
         .each::<Consumers>(0..partitions);
     let mut all = Vec::new();
     while let Some((_, answer)) = answers.next().await {
@@ -107,8 +107,12 @@ async fn list_consumers(caller: Caller, Query(After { after }): Query<After>) ->
     )
     .await?;
     let mut consumers = Vec::new();
-    for found in
-        futures::future::join_all(sources.iter().map(|(queue, sub)| of(&caller, queue, sub))).await
+    for found in futures::future::join_all(
+        sources
+            .iter()
+            .map(|(queue, sub)| consumers_of(&caller, queue, sub)),
+    )
+    .await
     {
         match found {
             // It was deleted meanwhile.
@@ -120,7 +124,7 @@ async fn list_consumers(caller: Caller, Query(After { after }): Query<After>) ->
             found => consumers.extend(found?),
         }
     }
-    caller.large(&Consumers { consumers, next })
+    caller.json_response(&Consumers { consumers, next })
 }
 
 /// List a subscription's consumers
@@ -130,8 +134,8 @@ async fn subscription_consumers(
     caller: Caller,
     Path((queue, subscription)): Source,
 ) -> Result<Response> {
-    caller.large(&Consumers {
-        consumers: of(&caller, &queue, &subscription).await?,
+    caller.json_response(&Consumers {
+        consumers: consumers_of(&caller, &queue, &subscription).await?,
         next: None,
     })
 }
@@ -167,22 +171,22 @@ async fn list_producers(caller: Caller, Query(After { after }): Query<After>) ->
         .service()
         .producers(&caller.context, &after.unwrap_or_default(), 0)
         .await?;
-    let shown = |ProducerInfo {
-                     name,
-                     epoch,
-                     last_seq,
-                     used_at_ms,
-                     ttl_ms,
-                     ..
-                 }| Producer {
+    let to_json = |ProducerInfo {
+                       name,
+                       epoch,
+                       last_seq,
+                       used_at_ms,
+                       ttl_ms,
+                       ..
+                   }| Producer {
         name,
         epoch,
         last_seq,
         used_at: Time(used_at_ms),
         ttl_ms,
     };
-    caller.large(&Producers {
-        producers: found.into_iter().map(shown).collect(),
+    caller.json_response(&Producers {
+        producers: found.into_iter().map(to_json).collect(),
         more,
     })
 }

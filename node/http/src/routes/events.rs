@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 
 #[cfg(test)]
 use crate::extract::conditions::IdempotencyKey;
-use crate::extract::conditions::{idempotency, replayed};
+use crate::extract::conditions::{idempotency, replayed_header};
 use crate::extract::{Caller, Path, RawBody, parse_json};
 use crate::problem::Result;
 use crate::route::{Route, routes};
@@ -83,5 +83,5 @@ async fn signal(
         Some(JoinOutcome::Duplicate) => SignalOutcome::Duplicate,
         Some(JoinOutcome::Relayed) | None => SignalOutcome::Relayed,
     };
-    Ok((replayed(done.duplicate), Json(Signalled { outcome })))
+    Ok((replayed_header(done.duplicate), Json(Signalled { outcome })))
 }

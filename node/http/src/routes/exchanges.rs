@@ -95,15 +95,15 @@ async fn bindings(caller: &Caller, which: Which<'_>) -> Result<Bindings> {
         .bindings(&caller.context, which, &[])
         .await?;
     found.sort_by(|a, b| (&a.source, &a.target, &a.key).cmp(&(&b.source, &b.target, &b.key)));
-    let shown = |command::Binding {
-                     source,
-                     target,
-                     to_exchange,
-                     key,
-                     headers,
-                     match_any,
-                     labels: own,
-                 }| {
+    let to_json = |command::Binding {
+                       source,
+                       target,
+                       to_exchange,
+                       key,
+                       headers,
+                       match_any,
+                       labels: own,
+                   }| {
         let headers = headers
             .into_iter()
             .map(|rule| (rule.name, rule.value))
@@ -119,7 +119,7 @@ async fn bindings(caller: &Caller, which: Which<'_>) -> Result<Bindings> {
         }
     };
     Ok(Bindings {
-        bindings: found.into_iter().map(shown).collect(),
+        bindings: found.into_iter().map(to_json).collect(),
         more: !cursor.is_empty(),
     })
 }
@@ -132,7 +132,7 @@ async fn list_exchanges(caller: Caller, Query(After { after }): Query<After>) ->
         .service()
         .exchanges(&caller.context, after.unwrap_or_default())
         .await?;
-    let shown = |(name, one): (String, command::Exchange)| Exchange {
+    let to_json = |(name, one): (String, command::Exchange)| Exchange {
         name,
         kind: format!("{:?}", one.kind()).to_lowercase(),
         auto_delete: one.auto_delete,
@@ -141,8 +141,8 @@ async fn list_exchanges(caller: Caller, Query(After { after }): Query<After>) ->
         alternate: unless_default(one.alternate),
         labels: labels(one.labels),
     };
-    caller.large(&Exchanges {
-        exchanges: found.into_iter().map(shown).collect(),
+    caller.json_response(&Exchanges {
+        exchanges: found.into_iter().map(to_json).collect(),
         more,
     })
 }
@@ -151,7 +151,7 @@ async fn list_exchanges(caller: Caller, Query(After { after }): Query<After>) ->
 #[cfg_attr(test, utoipa::path(get, path = "/v1/exchanges/{exchange}/bindings", tag = "queues",
     responses((status = OK, description = "Up to 1,024 bindings.", body = Bindings))))]
 async fn list_bindings(caller: Caller, Path(exchange): Path<String>) -> Result<Response> {
-    caller.large(&bindings(&caller, Which::From(&exchange)).await?)
+    caller.json_response(&bindings(&caller, Which::From(&exchange)).await?)
 }
 
 /// Get the options and bindings of a queue
@@ -163,7 +163,7 @@ async fn get_queue_options(caller: Caller, Path(queue): Path<String>) -> Result<
         .dead_letter
         .map(|to| (to.exchange, to.routing_key))
         .unzip();
-    caller.large(&QueueOptions {
+    caller.json_response(&QueueOptions {
         labels: labels(options.labels),
         auto_delete: options.auto_delete,
         expires_ms: unless_default(options.expires_ms),

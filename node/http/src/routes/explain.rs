@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::subscriptions::Source;
 use crate::extract::{Caller, Path};
-use crate::json::values::{Time, key_out, unless_default};
+use crate::json::values::{Time, encode_key, unless_default};
 use crate::partitions::{Outcome, Partial};
 use crate::problem::Result;
 use crate::route::{Route, routes};
@@ -134,7 +134,7 @@ impl Obstacle {
     }
 
     fn at(self, position: u64, key: &[u8], until_ms: u64) -> Self {
-        let (key, key_base64) = key_out(key);
+        let (key, key_base64) = encode_key(key);
         Self {
             position: unless_default(position),
             key,
@@ -247,9 +247,7 @@ async fn explain(caller: Caller, Path((queue, subscription)): Source) -> Result<
     let context = &caller.context;
     let mut obstacles = match Outcome::of(service.explain(context, &queue, &subscription).await)? {
         Outcome::Done((found, _)) => found.into_iter().map(obstacle).collect(),
-        Outcome::Partitioned(partitions) => {
-            Box::pin(of_all_partitions(&caller, partitions)).await?
-        }
+        Outcome::Partitioned(partitions) => Box::pin(merge_partitions(&caller, partitions)).await?,
     };
     if let Some(partition) = caller.partition() {
         let count = service.in_transit(context, &queue).await?;
@@ -262,16 +260,16 @@ async fn explain(caller: Caller, Path((queue, subscription)): Source) -> Result<
             .iter_mut()
             .for_each(|one| one.partition = Some(partition));
     }
-    caller.large(&Explanation { obstacles })
+    caller.json_response(&Explanation { obstacles })
 }
 
-async fn of_all_partitions(caller: &Caller, partitions: u32) -> Result<Vec<Obstacle>> {
+async fn merge_partitions(caller: &Caller, partitions: u32) -> Result<Vec<Obstacle>> {
     use ObstacleKind as Kind;
     // Each obstacle with its rank in its partition, the most serious first.
     let mut ranked = Vec::new();
     // Obstacles that may apply to the whole queue, and how many partitions report each.
     let mut common = [(Kind::Paused, 0), (Kind::NoConsumer, 0), (Kind::Empty, 0)];
-    let mut answers = caller.again().each::<Explanation>(0..partitions);
+    let mut answers = caller.same_request().each::<Explanation>(0..partitions);
     let mut answered = 0;
     while let Some((partition, answer)) = answers.next().await {
         let Some(Explanation { obstacles }) = Partial::YES.accept(answer)? else {

@@ -16,7 +16,7 @@ use crate::json::message::Message;
 use crate::json::progress::{Progress, progress};
 use crate::json::respond;
 use crate::partitions::Outcome;
-use crate::partitions::summaries::partitioned;
+use crate::partitions::summaries::partitioned_queues;
 use crate::problem::{Problem, Result};
 use crate::route::{Route, routes};
 
@@ -92,17 +92,17 @@ async fn find_messages(
                     .admit_another(&caller.context, bind(caller.context.namespace(), 0))
                     .await?;
                 let page = service.find(&first, &text, &after).await?;
-                let queues = partitioned(&caller, &after, page.1.as_deref()).await?;
+                let queues = partitioned_queues(&caller, &after, page.1.as_deref()).await?;
                 (page, queues)
             }
         };
-    let shown = |Matches {
-                     queue,
-                     subscription,
-                     status,
-                     messages,
-                     is_complete,
-                 }: Matches| {
+    let to_json = |Matches {
+                       queue,
+                       subscription,
+                       status,
+                       messages,
+                       is_complete,
+                   }: Matches| {
         let partition = caller
             .partition()
             .or_else(|| queues.contains_key(&queue).then_some(0));
@@ -111,7 +111,8 @@ async fn find_messages(
             progress: progress(&queue, &subscription, partition, peeked),
         };
         let messages = messages.into_values().map(one).collect();
-        let status = status.map(|found| status::shown(&queue, &subscription, partition, found));
+        let status =
+            status.map(|found| status::to_message_status(&queue, &subscription, partition, found));
         let one = SubscriptionMatches {
             queue,
             subscription,
@@ -125,10 +126,10 @@ async fn find_messages(
             to_raw_value(&one).map_err(Problem::internal)?,
         ))
     };
-    let mut found = found.into_iter().map(shown).collect::<Result<Vec<_>>>()?;
+    let mut found = found.into_iter().map(to_json).collect::<Result<Vec<_>>>()?;
     // Partition 0 has every queue, so the other partitions' pages reach at least as far as its page.
     let mut answers = caller
-        .again()
+        .same_request()
         .each::<AllMatches>(1..queues.values().copied().max().unwrap_or(0));
     let mut bytes = found.iter().map(|(_, one)| one.get().len()).sum();
     loop {
@@ -146,7 +147,7 @@ async fn find_messages(
         }
     }
     found.sort_by(|one, other| one.0.cmp(&other.0));
-    caller.large(&AllMatches {
+    caller.json_response(&AllMatches {
         subscriptions: found.into_iter().map(|(_, one)| one).collect(),
         next,
     })

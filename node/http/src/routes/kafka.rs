@@ -52,14 +52,14 @@ async fn list_kafka_groups(
         .service()
         .group_offsets(&caller.context, &group.unwrap_or_default())
         .await?;
-    let shown = |GroupOffset {
-                     group,
-                     topic,
-                     partition,
-                     offset,
-                     end,
-                     lag,
-                 }| KafkaOffset {
+    let to_json = |GroupOffset {
+                       group,
+                       topic,
+                       partition,
+                       offset,
+                       end,
+                       lag,
+                   }| KafkaOffset {
         group,
         topic,
         partition,
@@ -67,8 +67,8 @@ async fn list_kafka_groups(
         end,
         lag,
     };
-    caller.large(&KafkaOffsets {
-        offsets: found.into_iter().map(shown).collect(),
+    caller.json_response(&KafkaOffsets {
+        offsets: found.into_iter().map(to_json).collect(),
         more,
     })
 }

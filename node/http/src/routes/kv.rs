@@ -16,7 +16,7 @@ use super::publish::Raw;
 #[cfg(test)]
 use crate::extract::conditions::IdempotencyKey;
 use crate::extract::conditions::{
-    etag, idempotency, if_match, replayed, single_text, tags, with_any,
+    etag, idempotency, if_match, replayed_header, single_header_text, tags, try_each_tag,
 };
 use crate::extract::{Caller, Path, Query, RawBody};
 use crate::json::values::{Time, text_or_base64};
@@ -40,7 +40,7 @@ struct Entry {
     expires_at: Option<Time>,
 }
 
-fn shown(
+fn to_entry(
     KvEntry {
         key,
         version,
@@ -90,8 +90,8 @@ async fn list_keys(caller: Caller, Query(query): Query<KeysQuery>) -> Result<Res
             .service()
             .list_keys(&caller.context, &prefix, &after, query.limit.unwrap_or(0));
     let ((found, more), _) = page.await?;
-    caller.large(&Entries {
-        entries: found.into_iter().map(shown).collect(),
+    caller.json_response(&Entries {
+        entries: found.into_iter().map(to_entry).collect(),
         more,
     })
 }
@@ -183,7 +183,7 @@ async fn get_key(
     if tags(&headers, "If-None-Match")?.is_some_and(has_tag) {
         return Ok((StatusCode::NOT_MODIFIED, etag(found.version)).into_response());
     }
-    Ok((etag(found.version), caller.large(&shown(found))?).into_response())
+    Ok((etag(found.version), caller.json_response(&to_entry(found))?).into_response())
 }
 
 #[cfg(test)]
@@ -236,7 +236,7 @@ async fn put_key(
     let version = done.versions.first().copied().unwrap_or(0);
     Ok((
         etag(version),
-        replayed(done.duplicate),
+        replayed_header(done.duplicate),
         Json(Written { version }),
     ))
 }
@@ -259,13 +259,16 @@ async fn delete_key(
         },
     )
     .await?;
-    Ok((StatusCode::NO_CONTENT, replayed(done.duplicate), ()))
+    Ok((StatusCode::NO_CONTENT, replayed_header(done.duplicate), ()))
 }
 
 async fn write(caller: &Caller, headers: &HeaderMap, put: Put) -> Result<Transacted> {
-    match (if_match(headers)?, single_text(headers, "If-None-Match")?) {
+    match (
+        if_match(headers)?,
+        single_header_text(headers, "If-None-Match")?,
+    ) {
         (Some(tags), None) => {
-            with_any(tags, |tag| {
+            try_each_tag(tags, |tag| {
                 write_if_match(caller, headers, &put, tag.number)
             })
             .await

@@ -15,10 +15,10 @@ use serde::{Deserialize, Serialize};
 use super::publish::Raw;
 use super::subscriptions::Source;
 use crate::extract::{Caller, JsonBody, Path, Query};
-use crate::json::message::{Message, decode, shorten};
+use crate::json::message::{Message, decode, truncate_body};
 use crate::json::progress::{Progress, progress};
 use crate::json::respond;
-use crate::json::values::{Start, Time, bytes_in, kebab_case, unless_default};
+use crate::json::values::{Start, Time, decode_bytes, kebab_case, unless_default};
 use crate::problem::{Problem, Result};
 use crate::route::{Route, routes};
 
@@ -173,7 +173,7 @@ async fn search(
     };
     let end = position_at(&caller, &queue, query.until).await?;
     if end == Some(1) {
-        return caller.large(&FoundMessages {
+        return caller.json_response(&FoundMessages {
             messages: Vec::new(),
             next: None,
         });
@@ -183,7 +183,7 @@ async fn search(
             .await?
             .unwrap_or(0),
         to_position: end.map_or(0, |end| end - 1),
-        key: bytes_in("key", query.key, query.key_base64)?,
+        key: decode_bytes("key", query.key, query.key_base64)?,
         filter: unless_default(filter),
     };
     let search = Search {
@@ -202,7 +202,7 @@ async fn search(
     let mut sizes = Vec::new();
     let cut = |message: &mut message::Message| {
         sizes.push(message.body.len());
-        shorten(
+        truncate_body(
             &mut message.body,
             query.max_body_bytes.unwrap_or(usize::MAX),
         );
@@ -211,7 +211,7 @@ async fn search(
         .service()
         .search(&caller.context, &search, query.count.unwrap_or(0), cut)
         .await?;
-    let shown = |((peeked, message), size): ((Peeked, _), _)| FoundMessage {
+    let to_json = |((peeked, message), size): ((Peeked, _), _)| FoundMessage {
         message: excerpt(peeked.position, peeked.published_at_ms, message, size),
         progress: progress(
             &search.queue,
@@ -220,8 +220,8 @@ async fn search(
             peeked,
         ),
     };
-    let messages = found.messages.into_iter().zip(sizes).map(shown).collect();
-    caller.large(&FoundMessages {
+    let messages = found.messages.into_iter().zip(sizes).map(to_json).collect();
+    caller.json_response(&FoundMessages {
         messages,
         next: unless_default(found.next),
     })
@@ -250,7 +250,7 @@ async fn position_at(caller: &Caller, queue: &str, time: Option<Time>) -> Result
 /// The queue and the position in a route.
 type Place = Path<(String, u64)>;
 
-async fn stored(caller: &Caller, queue: &str, position: u64) -> Result<read::Stored> {
+async fn read_stored(caller: &Caller, queue: &str, position: u64) -> Result<read::Stored> {
     match caller
         .service()
         .read_page(&caller.context, queue, &Start::position(position).0, 1)
@@ -317,15 +317,15 @@ async fn show_message(
         }));
     }
     // Read last, so that the request never waits while holding a message outside the send budget.
-    let stored = stored(&caller, &queue, position).await?;
+    let stored = read_stored(&caller, &queue, position).await?;
     let mut message = decode(stored.message)?;
     let body_bytes = message.body.len();
-    shorten(
+    truncate_body(
         &mut message.body,
         limit.max_body_bytes.unwrap_or(usize::MAX),
     );
     let message = excerpt(position, stored.published_at_ms, message, body_bytes);
-    caller.large(&MessageDetail {
+    caller.json_response(&MessageDetail {
         message,
         subscriptions,
     })
@@ -338,7 +338,7 @@ async fn download_body(
     caller: Caller,
     Path((queue, position)): Place,
 ) -> Result<impl IntoResponse> {
-    let body = decode(stored(&caller, &queue, position).await?.message)?.body;
+    let body = decode(read_stored(&caller, &queue, position).await?.message)?.body;
     // Never the publisher's content type, which could make a browser run the body.
     Ok((
         [(CONTENT_DISPOSITION, "attachment")],
@@ -440,16 +440,16 @@ async fn trace(
         .service()
         .trace(&caller.context, &queue, position, query.from.unwrap_or(0))
         .await?;
-    let shown = |TraceEvent {
-                     time_ms,
-                     kind,
-                     subscription,
-                     attempt,
-                     name,
-                     user,
-                     reason,
-                     ..
-                 }| MessageEvent {
+    let to_json = |TraceEvent {
+                       time_ms,
+                       kind,
+                       subscription,
+                       attempt,
+                       name,
+                       user,
+                       reason,
+                       ..
+                   }| MessageEvent {
         at: Time(time_ms),
         event: kebab_case(kind),
         subscription,
@@ -458,8 +458,8 @@ async fn trace(
         user,
         reason,
     };
-    let events = found.events.into_iter().map(shown).collect();
-    caller.large(&MessageTrace {
+    let events = found.events.into_iter().map(to_json).collect();
+    caller.json_response(&MessageTrace {
         events,
         next: unless_default(found.next),
     })

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 #[cfg(test)]
 use crate::extract::conditions::IfMatch;
-use crate::extract::conditions::{if_match, with_any};
+use crate::extract::conditions::{if_match, try_each_tag};
 use crate::extract::{After, Caller, JsonBody, Path, Query};
 use crate::json::values::unless_default;
 use crate::problem::{Problem, Result};
@@ -69,7 +69,7 @@ struct Namespaces {
     more: bool,
 }
 
-fn shown(
+fn to_namespace(
     Listed {
         info,
         shard,
@@ -136,8 +136,8 @@ async fn list_namespaces(caller: Caller, Query(After { after }): Query<After>) -
         .service()
         .namespaces(&caller.context, &after.unwrap_or_default(), 0)
         .await?;
-    caller.large(&Namespaces {
-        namespaces: found.into_iter().map(shown).collect(),
+    caller.json_response(&Namespaces {
+        namespaces: found.into_iter().map(to_namespace).collect(),
         more,
     })
 }
@@ -204,7 +204,7 @@ async fn put_namespace(
     let service = caller.service();
     let context = &caller.context;
     let name = &name;
-    with_any(tags, |tag| async move {
+    try_each_tag(tags, |tag| async move {
         Ok(service
             .update_namespace(context, name, quotas, tag.number)
             .await?)

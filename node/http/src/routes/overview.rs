@@ -107,7 +107,7 @@ struct Queues {
     more: bool,
 }
 
-fn row(
+fn to_queue_row(
     Summary {
         name,
         partitions,
@@ -152,7 +152,7 @@ async fn list_queues(
         queues.truncate(limit + 1);
     };
     let names = |name: &str| text.is_empty() || name.to_lowercase().contains(&text);
-    let at_once = if sort == Sort::Name {
+    let page_size = if sort == Sort::Name {
         limit + 1
     } else {
         usize::MAX
@@ -160,10 +160,10 @@ async fn list_queues(
     let wanted = Selection {
         after: query.after.unwrap_or_default(),
         names: &names,
-        at_once,
+        page_size,
     };
     let mut add = |queue| {
-        queues.push(row(queue));
+        queues.push(to_queue_row(queue));
         if queues.len() > 2 * limit + 1 {
             keep_best(&mut queues);
         }
@@ -173,7 +173,7 @@ async fn list_queues(
     keep_best(&mut queues);
     let more = queues.len() > limit;
     queues.truncate(limit);
-    caller.large(&Queues { queues, more })
+    caller.json_response(&Queues { queues, more })
 }
 
 /// `parked`: it has parked messages. `paused`: it is paused with a backlog. `no_consumer`: nobody takes its
@@ -271,7 +271,7 @@ async fn overview(caller: Caller, Query(partial): Query<Partial>) -> Result<Json
             keep_worst(&mut all.attention);
         }
         all.queues = all.queues + 1;
-        all.totals = all.totals.plus(row(queue).stats);
+        all.totals = all.totals.plus(to_queue_row(queue).stats);
         true
     };
     summaries::walk(
@@ -372,7 +372,7 @@ async fn history(
     let (mut points, partitions): (Vec<_>, _) = match found {
         Outcome::Done(points) if source.is_some() => (points.into_iter().map(point).collect(), 0),
         Outcome::Done(points) => {
-            let partitions = summaries::partitioned(caller, "", None)
+            let partitions = summaries::partitioned_queues(caller, "", None)
                 .await?
                 .into_values()
                 .max();
@@ -382,11 +382,11 @@ async fn history(
             )
         }
         Outcome::Partitioned(partitions) => (
-            caller.again().get::<RateHistory>(0).await?.points,
+            caller.same_request().get::<RateHistory>(0).await?.points,
             partitions,
         ),
     };
-    let mut answers = caller.again().each::<RateHistory>(1..partitions);
+    let mut answers = caller.same_request().each::<RateHistory>(1..partitions);
     while let Some((_, answer)) = answers.next().await {
         let other = Partial::YES
             .accept(answer)?
@@ -396,7 +396,7 @@ async fn history(
             .iter_mut()
             .for_each(|point| point.add_nearest(&other, step_ms));
     }
-    caller.large(&RateHistory { points })
+    caller.json_response(&RateHistory { points })
 }
 
 impl RatePoint {

@@ -13,8 +13,8 @@ use serde::{Deserialize, Deserializer, Serialize};
 use super::subscriptions::Source;
 use crate::extract::{Caller, JsonBody, Path, Query};
 use crate::json::headers::Headers;
-use crate::json::values::{Time, bytes_in, unless_default};
-use crate::partitions::{Ask, Outcome, changed};
+use crate::json::values::{Time, decode_bytes, unless_default};
+use crate::partitions::{Outcome, Subrequest, collect_changes};
 use crate::problem::{Problem, Result};
 use crate::route::{Route, routes};
 
@@ -74,7 +74,7 @@ async fn parked_reasons(
         .service()
         .parked_groups(&caller.context, search, query.by_kind.unwrap_or(false))
         .await?;
-    let shown = |(
+    let to_json = |(
         reason,
         Group {
             messages,
@@ -87,8 +87,8 @@ async fn parked_reasons(
         first_position,
         last_failed_at: Time::unless_zero(last_failed_ms),
     };
-    let reasons = found.by_reason.into_iter().map(shown).collect();
-    caller.large(&ParkedReasons {
+    let reasons = found.by_reason.into_iter().map(to_json).collect();
+    caller.json_response(&ParkedReasons {
         reasons,
         with_key: found.with_key,
         next: unless_default(found.next),
@@ -238,7 +238,7 @@ fn selector(given: &UnparkRequest) -> Result<Selector> {
     Ok(Selector {
         from_position: given.from_position.unwrap_or(0),
         to_position: given.to_position.unwrap_or(0),
-        key: bytes_in("key", given.key.clone(), given.key_base64.clone())?,
+        key: decode_bytes("key", given.key.clone(), given.key_base64.clone())?,
         filter: unless_default(filter),
     })
 }
@@ -249,7 +249,7 @@ async fn unpark(
     mut given: UnparkRequest,
     action: Action,
 ) -> Result<Unparked> {
-    let done = unpark_here(&caller, source, given.clone(), action).await;
+    let done = unpark_locally(&caller, source, given.clone(), action).await;
     if given.from_position.or(given.to_position).is_some()
         || given.positions.is_some()
         || given.resume != 0
@@ -261,12 +261,12 @@ async fn unpark(
         Outcome::Partitioned(partitions) => partitions,
     };
     given.per_second = given.per_second.div_ceil(partitions);
-    let ask = caller.again();
+    let ask = caller.same_request();
     let is_dry = given.dry_run;
     let each = move |partition| -> futures::future::BoxFuture<'static, _> {
-        Box::pin(unpark_to_the_end(ask.clone(), given.clone(), partition))
+        Box::pin(unpark_partition(ask.clone(), given.clone(), partition))
     };
-    let mut answers = Ask::each_with(0..partitions, each);
+    let mut answers = Subrequest::each_with(0..partitions, each);
     if is_dry {
         // A dry run changes nothing, so it can stop at the first error.
         let mut sum = Unparked::default();
@@ -275,19 +275,23 @@ async fn unpark(
         }
         return Ok(sum);
     }
-    Ok(changed(answers)
+    Ok(collect_changes(answers)
         .await?
         .iter()
         .fold(Unparked::default(), Unparked::plus))
 }
 
 /// Scans a partition to its end, because a single `next` cursor cannot resume several partitions.
-async fn unpark_to_the_end(ask: Ask, mut given: UnparkRequest, partition: u32) -> Result<Unparked> {
+async fn unpark_partition(
+    ask: Subrequest,
+    mut given: UnparkRequest,
+    partition: u32,
+) -> Result<Unparked> {
     let mut sum = Unparked::default();
     loop {
         let page: Unparked = ask
             .clone()
-            .waiting(Duration::ZERO)
+            .allow_wait(Duration::ZERO)
             .json(&given)?
             .get(partition)
             .await?;
@@ -309,7 +313,7 @@ impl Unparked {
     }
 }
 
-async fn unpark_here(
+async fn unpark_locally(
     caller: &Caller,
     Path((queue, subscription)): Source,
     given: UnparkRequest,

@@ -18,7 +18,7 @@ pub const ROUTES: &[Route] = routes![repartition_queue, add_partitions];
 /// New shards take a few seconds each to form.
 const ADDING_TIME_MAX: Duration = Duration::from_secs(50);
 /// How long to wait for a data shard to learn of its namespace's new partitions.
-const SPREADING_TIME_MAX: Duration = Duration::from_secs(10);
+const PROPAGATION_TIME_MAX: Duration = Duration::from_secs(10);
 const ADDING_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Deserialize)]
@@ -77,12 +77,12 @@ async fn repartition_queue(
             .service()
             .repartition(&caller.context, name.clone(), partitions, remap_keys)
     };
-    with_partitions(&caller, partitions, shards, raise).await?;
+    with_enough_partitions(&caller, partitions, shards, raise).await?;
     Ok(Json(PartitionCount { partitions }))
 }
 
 /// Applies a change, adding partitions to the caller's namespace if it has too few.
-pub async fn with_partitions<T, E, F>(
+pub async fn with_enough_partitions<T, E, F>(
     caller: &Caller,
     partitions: u32,
     shards: u32,
@@ -101,7 +101,7 @@ where
         match deadline {
             None => {
                 extend_namespace(caller, refusal, partitions, shards).await?;
-                deadline = Some(Instant::now() + SPREADING_TIME_MAX);
+                deadline = Some(Instant::now() + PROPAGATION_TIME_MAX);
             }
             Some(deadline) if Instant::now() < deadline => tokio::time::sleep(ADDING_PAUSE).await,
             Some(_) => return Err(refusal),
@@ -121,9 +121,9 @@ async fn extend_namespace(
         escape(caller.context.namespace())
     );
     let ask = caller
-        .ask(Method::PUT, path)
+        .subrequest(Method::PUT, path)
         .json(&NewPartitions { partitions, shards })?;
-    match ask.waiting(ADDING_TIME_MAX).send_global().await {
+    match ask.allow_wait(ADDING_TIME_MAX).send_global().await {
         Err(denied) if denied.reason() == Reason::PermissionDenied => Err(refusal),
         sent => sent.map(drop),
     }

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 #[cfg(test)]
 use crate::extract::conditions::IdempotencyKey;
-use crate::extract::conditions::{idempotency, replayed};
+use crate::extract::conditions::{idempotency, replayed_header};
 #[cfg(test)]
 use crate::extract::raw_message::MessageHeaders;
 use crate::extract::raw_message::{self};
@@ -106,7 +106,7 @@ struct Routed {
 }
 
 /// The request's messages, and whether they are a batch.
-fn messages(body: &MessagesBody) -> Result<(Vec<Message>, bool)> {
+fn parse_messages(body: &MessagesBody) -> Result<(Vec<Message>, bool)> {
     if body.media_type() != BATCH {
         return Ok((
             vec![raw_message::read(&body.headers, body.bytes.clone())?],
@@ -151,7 +151,7 @@ async fn store(
 }
 
 /// Stores messages in a queue, and responds with their receipts.
-pub async fn to_queue(
+pub async fn publish_to_queue(
     caller: &Caller,
     queue: String,
     headers: &HeaderMap,
@@ -177,7 +177,7 @@ pub async fn to_queue(
         .map_or(Published::Batch { receipts }, Published::One);
     Ok((
         StatusCode::CREATED,
-        replayed(done.duplicate),
+        replayed_header(done.duplicate),
         Json(published),
     )
         .into_response())
@@ -195,8 +195,8 @@ async fn publish(
     Path(queue): Path<String>,
     body: MessagesBody,
 ) -> Result<Response> {
-    let (messages, is_batch) = messages(&body)?;
-    to_queue(&caller, queue, &body.headers, messages, is_batch).await
+    let (messages, is_batch) = parse_messages(&body)?;
+    publish_to_queue(&caller, queue, &body.headers, messages, is_batch).await
 }
 
 /// Publish to every queue with a route for a subject
@@ -208,7 +208,7 @@ async fn publish_routed(
     Path(subject): Path<String>,
     body: MessagesBody,
 ) -> Result<Response> {
-    let (mut messages, _) = messages(&body)?;
+    let (mut messages, _) = parse_messages(&body)?;
     for message in &mut messages {
         if !message.subject.is_empty() && message.subject != subject {
             return Err(Problem::field(
@@ -226,7 +226,7 @@ async fn publish_routed(
         .collect();
     Ok((
         StatusCode::CREATED,
-        replayed(done.duplicate),
+        replayed_header(done.duplicate),
         Json(Routed { published }),
     )
         .into_response())

@@ -8,15 +8,15 @@ use quorate_machine::command::{CreateQueue, UpdateQueue};
 use quorate_node::service::reason::Reason;
 use serde::{Deserialize, Serialize};
 
-use super::partitions::with_partitions;
+use super::partitions::with_enough_partitions;
 use super::subscriptions::{self, Subscription};
 #[cfg(test)]
 use crate::extract::conditions::IfMatch;
-use crate::extract::conditions::{Tag, etag, if_match, with_any};
+use crate::extract::conditions::{Tag, etag, if_match, try_each_tag};
 use crate::extract::{Caller, JsonBody, Path, Query};
 use crate::json::settings::QueueSettings;
 use crate::json::values::Time;
-use crate::partitions::{Outcome, Partial, changed, escape};
+use crate::partitions::{Outcome, Partial, collect_changes, escape};
 use crate::problem::{Problem, Result};
 use crate::route::{Route, routes};
 
@@ -38,12 +38,12 @@ struct Queue {
     forwarded_from: Vec<String>,
 }
 
-async fn shown(caller: &Caller, name: &str, partial: Partial) -> Result<Response> {
+async fn queue_response(caller: &Caller, name: &str, partial: Partial) -> Result<Response> {
     let (queue, _) = caller.service().queue(&caller.context, name).await?;
     let tag = etag(format!("{}-{}", queue.revision, queue.created_at_ms));
     if queue.partitions > 0 && caller.partition().is_none() {
-        let whole = Box::pin(of_all_partitions(caller, name, queue.partitions, partial)).await?;
-        return Ok((tag, caller.large(&whole)?).into_response());
+        let whole = Box::pin(merge_partitions(caller, name, queue.partitions, partial)).await?;
+        return Ok((tag, caller.json_response(&whole)?).into_response());
     }
     let (warnings, forwarded_from) = caller.service().check_queue(&caller.context, name).await?;
     let queue = Queue {
@@ -58,13 +58,13 @@ async fn shown(caller: &Caller, name: &str, partial: Partial) -> Result<Response
     Ok((tag, Json(queue)).into_response())
 }
 
-async fn of_all_partitions(
+async fn merge_partitions(
     caller: &Caller,
     name: &str,
     partitions: u32,
     partial: Partial,
 ) -> Result<Queue> {
-    let ask = caller.ask(Method::GET, format!("/v1/queues/{}", escape(name)));
+    let ask = caller.subrequest(Method::GET, format!("/v1/queues/{}", escape(name)));
     let mut whole: Queue = ask.get(0).await?;
     whole
         .subscriptions
@@ -99,13 +99,13 @@ async fn of_all_partitions(
 }
 
 /// The subscriptions of a partitioned queue, with statistics summed over its partitions.
-pub async fn summed(
+pub async fn summed_subscriptions(
     caller: &Caller,
     name: &str,
     partitions: u32,
     partial: Partial,
 ) -> Result<Vec<Subscription>> {
-    Ok(of_all_partitions(caller, name, partitions, partial)
+    Ok(merge_partitions(caller, name, partitions, partial)
         .await?
         .subscriptions)
 }
@@ -118,7 +118,7 @@ async fn show_queue(
     Path(name): Path<String>,
     Query(partial): Query<Partial>,
 ) -> Result<Response> {
-    shown(&caller, &name, partial).await
+    queue_response(&caller, &name, partial).await
 }
 
 /// Create a queue, or replace its settings
@@ -169,7 +169,7 @@ async fn put_queue(
                 routes,
                 ..UpdateQueue::default()
             };
-            with_any(tags, |tag| update(&caller, new.clone(), tag)).await?;
+            try_each_tag(tags, |tag| update(&caller, new.clone(), tag)).await?;
             false
         }
         None => {
@@ -192,7 +192,7 @@ async fn put_queue(
                     partitions,
                 )
             };
-            with_partitions(&caller, partitions, shards, create)
+            with_enough_partitions(&caller, partitions, shards, create)
                 .await?
                 .1
         }
@@ -203,7 +203,7 @@ async fn put_queue(
         } else {
             StatusCode::OK
         },
-        shown(&caller, &name, Partial::YES).await?,
+        queue_response(&caller, &name, Partial::YES).await?,
     ))
 }
 
@@ -248,7 +248,7 @@ async fn delete_queue(caller: Caller, Path(name): Path<String>) -> Result<Status
 async fn purge_queue(caller: Caller, Path(name): Path<String>) -> Result<StatusCode> {
     let purged = caller.service().purge_queue(&caller.context, name).await;
     if let Outcome::Partitioned(partitions) = Outcome::of(purged)? {
-        changed::<()>(caller.again().each(0..partitions)).await?;
+        collect_changes::<()>(caller.same_request().each(0..partitions)).await?;
     }
     Ok(StatusCode::NO_CONTENT)
 }

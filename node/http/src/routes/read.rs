@@ -11,7 +11,7 @@ use quorate_machine::reply::Refusal;
 use quorate_node::service::read::Wanted;
 use serde::{Deserialize, Serialize};
 
-use crate::extract::conditions::single_text;
+use crate::extract::conditions::single_header_text;
 use crate::extract::{Caller, Path, Query};
 use crate::json::message::{Message, decode};
 use crate::json::respond;
@@ -58,7 +58,7 @@ struct MessagePage {
     more: bool,
 }
 
-fn shown(stored: Stored) -> Result<Message> {
+fn to_message(stored: Stored) -> Result<Message> {
     Ok(Message::new(
         stored.position,
         stored.published_at_ms,
@@ -87,10 +87,11 @@ async fn read(
         .get(ACCEPT)
         .is_some_and(|accept| accept.as_bytes().starts_with(b"text/event-stream"));
     if !query.follow.unwrap_or(wants_events) {
-        return caller
-            .large(&page(&caller, &queue, start, query.count.unwrap_or(COUNT_DEFAULT)).await?);
+        return caller.json_response(
+            &read_page(&caller, &queue, start, query.count.unwrap_or(COUNT_DEFAULT)).await?,
+        );
     }
-    let resumed = single_text(&headers, "Last-Event-ID")?
+    let resumed = single_header_text(&headers, "Last-Event-ID")?
         .map(str::parse::<u64>)
         .transpose();
     let resumed = resumed.map_err(|_| Problem::field("Last-Event-ID", "must be a position"))?;
@@ -98,7 +99,12 @@ async fn read(
     follow(&caller, queue, start, query.count.unwrap_or(0)).await
 }
 
-async fn page(caller: &Caller, queue: &str, mut start: Start, count: u64) -> Result<MessagePage> {
+async fn read_page(
+    caller: &Caller,
+    queue: &str,
+    mut start: Start,
+    count: u64,
+) -> Result<MessagePage> {
     Refusal::unless_at_most("count", count, PAGE_MAX.into(), "")?;
     let mut all = MessagePage::default();
     let mut bytes = 0;
@@ -120,7 +126,7 @@ async fn page(caller: &Caller, queue: &str, mut start: Start, count: u64) -> Res
         );
         for stored in part.messages {
             bytes += stored.message.len();
-            all.messages.push(shown(stored)?);
+            all.messages.push(to_message(stored)?);
         }
         if !all.more || all.messages.len() as u64 == count || bytes >= PEEK_BYTES_MAX {
             break;
@@ -172,7 +178,7 @@ fn events(page: Page) -> Result<Vec<Result<Event, axum::Error>>> {
         .map(|(from, to)| Ok(event("missing", &Missing { from, to })));
     let messages = page.messages.into_iter().map(|stored| {
         let id = stored.position.to_string();
-        Ok(event("message", &shown(stored)?).map(|event| event.id(id)))
+        Ok(event("message", &to_message(stored)?).map(|event| event.id(id)))
     });
     missing.chain(messages).collect()
 }

@@ -21,7 +21,7 @@ use crate::json::lease::{Lease, Settlement};
 use crate::json::message::{Message, decode};
 use crate::json::values::unless_default;
 use crate::json::{bounded, respond};
-use crate::partitions::{Ask, Outcome, poll};
+use crate::partitions::{Outcome, Subrequest, poll};
 use crate::problem::{Problem, ProblemBody, Result};
 use crate::route::{Route, routes};
 
@@ -129,12 +129,12 @@ async fn receive_from(
             .await,
     )? {
         Outcome::Done((bytes, permit)) => {
-            return Ok(respond::reserved("application/json", bytes, permit));
+            return Ok(respond::with_permit("application/json", bytes, permit));
         }
         Outcome::Partitioned(partitions) => partitions,
     };
     let take = caller
-        .again()
+        .same_request()
         .json(&json!({ "count": count, "lease_ms": lease_ms, "consumer": name }))?;
     let (queue, subscription) = source;
     let polled = Box::pin(poll::receive(
@@ -336,11 +336,11 @@ async fn settle_by_partition(
     }
     let mut asks = BTreeMap::new();
     for (partition, group) in groups {
-        asks.insert(partition, caller.again().json(&group)?);
+        asks.insert(partition, caller.same_request().json(&group)?);
     }
     let partitions = Vec::from_iter(asks.keys().copied()).into_iter();
     let mut answers = BTreeMap::new();
-    let mut sent = Ask::each_with(partitions, move |partition| {
+    let mut sent = Subrequest::each_with(partitions, move |partition| {
         asks[&partition].get::<Settled>(partition)
     });
     while let Some((partition, answer)) = sent.next().await {

@@ -67,7 +67,7 @@ struct Schedules {
     more: bool,
 }
 
-fn shown(stored: schedules::Schedule) -> Result<Schedule> {
+fn to_schedule(stored: schedules::Schedule) -> Result<Schedule> {
     let schedules::Schedule {
         name,
         cron,
@@ -106,8 +106,8 @@ async fn list_schedules(caller: Caller, Query(After { after }): Query<After>) ->
         .service()
         .schedules(&caller.context, &after.unwrap_or_default())
         .await?;
-    caller.large(&Schedules {
-        schedules: found.into_iter().map(shown).collect::<Result<_>>()?,
+    caller.json_response(&Schedules {
+        schedules: found.into_iter().map(to_schedule).collect::<Result<_>>()?,
         more,
     })
 }
@@ -136,7 +136,7 @@ async fn put_schedule(
         skip_missed,
         ..Default::default()
     };
-    shown(
+    to_schedule(
         caller
             .service()
             .put_schedule(&caller.context, schedule)

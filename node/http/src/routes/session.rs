@@ -11,7 +11,7 @@ use quorate_node::service::access::{Principal, Proof};
 use quorate_node::service::users::SESSION_PREFIX;
 use serde::Serialize;
 
-use super::users::{User, issue};
+use super::users::{User, issue_token};
 use crate::extract::{Caller, SESSION_COOKIE};
 use crate::problem::{Problem, Result};
 use crate::route::{Route, routes};
@@ -97,7 +97,7 @@ async fn log_in(caller: Caller, headers: HeaderMap) -> Result<impl IntoResponse>
                 "{SESSION_PREFIX}{}",
                 quorate_raft::hex(&caller.service().random_id()[..6])
             );
-            issue(&caller, &user.name, name, LIFETIME_SECONDS * 1000).await?
+            issue_token(&caller, &user.name, name, LIFETIME_SECONDS * 1000).await?
         }
         _ => {
             return Err(Problem::invalid(

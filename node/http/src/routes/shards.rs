@@ -149,7 +149,7 @@ async fn list_shards(caller: Caller) -> Result<Response> {
         to: unless_default(to),
         leadership: is_leadership,
     };
-    caller.large(&Shards {
+    caller.json_response(&Shards {
         nodes: nodes.into_iter().map(node).collect(),
         shards: shards.into_iter().map(shard).collect(),
         paused: is_paused,

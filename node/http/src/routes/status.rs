@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use crate::extract::{Caller, Path, Query};
 use crate::json::progress::{Progress, progress};
 use crate::json::values::{Time, json_or_base64, kebab_case};
-use crate::partitions::{Outcome, changed};
+use crate::partitions::{Outcome, collect_changes};
 use crate::problem::{Problem, Result};
 use crate::route::{Route, routes};
 
@@ -62,7 +62,7 @@ pub struct MessageStatus {
     result_base64: Option<String>,
 }
 
-pub fn shown(
+pub fn to_message_status(
     queue: &str,
     subscription: &str,
     partition: Option<u32>,
@@ -133,7 +133,7 @@ async fn message_status(
             "check the id; a finished message is known only for the subscription's keep_status_ms",
         )
     };
-    caller.large(&shown(
+    caller.json_response(&to_message_status(
         &queue,
         subscription,
         caller.partition(),
@@ -151,9 +151,9 @@ async fn in_any_partition(
     let ask = |wait_ms: u64| async move {
         let partition = partition_of_id(caller, partitions).await?;
         caller
-            .again()
-            .with("wait_ms", wait_ms)
-            .waiting(Duration::from_millis(wait_ms))
+            .same_request()
+            .with_query("wait_ms", wait_ms)
+            .allow_wait(Duration::from_millis(wait_ms))
             .send(partition)
             .await
     };
@@ -175,8 +175,8 @@ async fn partition_of_id(caller: &Caller, partitions: u32) -> Result<u32> {
         published_at: Time,
     }
     let mut answers = caller
-        .again()
-        .with("wait_ms", 0)
+        .same_request()
+        .with_query("wait_ms", 0)
         .each::<Found>(0..partitions);
     let mut latest = None;
     while let Some((partition, answer)) = answers.next().await {
@@ -218,7 +218,7 @@ async fn cancel_by_id(
         .await;
     if let Outcome::Partitioned(partitions) = Outcome::of(done)? {
         let mut answers: Vec<(u32, Result<()>)> =
-            caller.again().each(0..partitions).collect().await;
+            caller.same_request().each(0..partitions).collect().await;
         // Most partitions do not have the id. That is an error only if none has it.
         let is_absent = |(_, answer): &(u32, Result<()>)| {
             answer
@@ -228,7 +228,7 @@ async fn cancel_by_id(
         if !answers.iter().all(is_absent) {
             answers.retain(|answer| !is_absent(answer));
         }
-        changed(futures::stream::iter(answers).boxed()).await?;
+        collect_changes(futures::stream::iter(answers).boxed()).await?;
     }
     Ok(StatusCode::NO_CONTENT)
 }

@@ -12,12 +12,12 @@ use serde::{Deserialize, Serialize};
 use super::options::SubscriptionOptions;
 #[cfg(test)]
 use crate::extract::conditions::IfMatch;
-use crate::extract::conditions::{etag, if_match, with_any};
+use crate::extract::conditions::{etag, if_match, try_each_tag};
 use crate::extract::{Caller, JsonBody, Path, Query};
 use crate::json::settings::SubscriptionSettings;
 use crate::json::stats::Stats;
 use crate::json::values::{Start, unless_default};
-use crate::partitions::{Outcome, Partial, changed};
+use crate::partitions::{Outcome, Partial, collect_changes};
 use crate::problem::{Problem, Result};
 use crate::route::{Route, routes};
 
@@ -118,7 +118,10 @@ pub async fn all(caller: &Caller, queue: &str, partial: Partial) -> Result<Vec<S
     let found = match Outcome::of(caller.service().subs(&caller.context, queue).await)? {
         Outcome::Done((found, _)) => found,
         Outcome::Partitioned(count) => {
-            return Box::pin(super::queues::summed(caller, queue, count, partial)).await;
+            return Box::pin(super::queues::summed_subscriptions(
+                caller, queue, count, partial,
+            ))
+            .await;
         }
     };
     let in_transit = match caller.partition() {
@@ -126,16 +129,16 @@ pub async fn all(caller: &Caller, queue: &str, partial: Partial) -> Result<Vec<S
         None => None,
     };
     let rates = caller.service().current_rates(&caller.context);
-    let shown = |SubInfo {
-                     name,
-                     settings,
-                     filter,
-                     options,
-                     forward,
-                     revision,
-                     paused,
-                     stat,
-                 }| Subscription {
+    let to_json = |SubInfo {
+                       name,
+                       settings,
+                       filter,
+                       options,
+                       forward,
+                       revision,
+                       paused,
+                       stat,
+                   }| Subscription {
         stats: Stats {
             in_transit,
             ..Stats::new(&stat, rates.of(queue, &name))
@@ -153,10 +156,15 @@ pub async fn all(caller: &Caller, queue: &str, partial: Partial) -> Result<Vec<S
         by_partition: None,
         unavailable_partitions: None,
     };
-    Ok(found.into_iter().map(shown).collect())
+    Ok(found.into_iter().map(to_json).collect())
 }
 
-async fn shown(caller: &Caller, queue: &str, name: String, partial: Partial) -> Result<Response> {
+async fn subscription_response(
+    caller: &Caller,
+    queue: &str,
+    name: String,
+    partial: Partial,
+) -> Result<Response> {
     let found = all(caller, queue, partial)
         .await?
         .into_iter()
@@ -173,7 +181,7 @@ async fn list_subscriptions(
     Path(queue): Path<String>,
     Query(partial): Query<Partial>,
 ) -> Result<Response> {
-    caller.large(&Subscriptions {
+    caller.json_response(&Subscriptions {
         subscriptions: all(&caller, &queue, partial).await?,
     })
 }
@@ -186,7 +194,7 @@ async fn show_subscription(
     Path((queue, name)): Source,
     Query(partial): Query<Partial>,
 ) -> Result<Response> {
-    shown(&caller, &queue, name, partial).await
+    subscription_response(&caller, &queue, name, partial).await
 }
 
 /// Create a subscription, or replace its settings
@@ -223,7 +231,7 @@ async fn put_subscription(
                 ..UpdateSub::default()
             };
             let caller = &caller;
-            with_any(tags, |tag| async move {
+            try_each_tag(tags, |tag| async move {
                 Ok(caller
                     .service()
                     .update_sub(
@@ -263,7 +271,7 @@ async fn put_subscription(
     };
     Ok((
         status,
-        shown(&caller, &source.0, source.1, Partial::YES).await?,
+        subscription_response(&caller, &source.0, source.1, Partial::YES).await?,
     ))
 }
 
@@ -349,7 +357,10 @@ async fn seek(
         sought => match Outcome::of(sought)? {
             Outcome::Done(position) => Some(position),
             Outcome::Partitioned(partitions) => {
-                changed::<IgnoredAny>(caller.again().json(&given)?.each(0..partitions)).await?;
+                collect_changes::<IgnoredAny>(
+                    caller.same_request().json(&given)?.each(0..partitions),
+                )
+                .await?;
                 None
             }
         },

@@ -15,12 +15,12 @@ use serde::{Deserialize, Serialize};
 use super::publish::{Placement, placements};
 #[cfg(test)]
 use crate::extract::conditions::IdempotencyKey;
-use crate::extract::conditions::{idempotency, replayed};
+use crate::extract::conditions::{idempotency, replayed_header};
 use crate::extract::{Caller, MessagesBody, parse_json};
 use crate::json::bounded;
 use crate::json::lease::{Lease, Settlement};
 use crate::json::message::{NewMessage, encode};
-use crate::json::values::bytes_in;
+use crate::json::values::decode_bytes;
 use crate::partitions::cross_partition;
 use crate::problem::{Problem, Result};
 use crate::route::{Route, routes};
@@ -145,10 +145,10 @@ struct Committed {
     request_body = TransactRequest, responses((status = OK, description = "Committed.", body = Committed))))]
 async fn transact(caller: Caller, body: MessagesBody) -> Result<Response> {
     let given: TransactRequest = parse_json(&body.bytes)?;
-    if let Some(partition) = given.elsewhere(caller.partition())? {
+    if let Some(partition) = given.target_partition(caller.partition())? {
         drop(given);
         let ask = caller
-            .again()
+            .same_request()
             .header("idempotency-key", &body.headers)
             .body(body.bytes.clone());
         return ask.send(partition).await;
@@ -201,7 +201,7 @@ async fn transact(caller: Caller, body: MessagesBody) -> Result<Response> {
         cancel: cancel.into_iter().map(cancelled).collect(),
         take_parked: take_parked.into_iter().map(taken).collect(),
         publish,
-        put: put.into_iter().map(write).collect::<Result<_>>()?,
+        put: put.into_iter().map(to_put).collect::<Result<_>>()?,
         bytes: body.bytes.len(),
         ..Transaction::default()
     };
@@ -214,7 +214,7 @@ async fn transact(caller: Caller, body: MessagesBody) -> Result<Response> {
         placements(placed, first)
     });
     Ok((
-        replayed(done.duplicate),
+        replayed_header(done.duplicate),
         Json(Committed {
             published: published.collect(),
             versions: done.versions,
@@ -225,7 +225,7 @@ async fn transact(caller: Caller, body: MessagesBody) -> Result<Response> {
 
 impl TransactRequest {
     /// The partition of the request's leases, to which it must be forwarded. `None` if they have none, or the request has `named` one.
-    fn elsewhere(&self, named: Option<u32>) -> Result<Option<u32>> {
+    fn target_partition(&self, named: Option<u32>) -> Result<Option<u32>> {
         let required = self.require.iter().filter_map(|one| one.lease.as_ref());
         let mut leases = self.settle.iter().map(|one| &one.lease).chain(required);
         let Some(partition) = named.or_else(|| leases.clone().find_map(|lease| lease.partition))
@@ -344,7 +344,7 @@ fn batches(all: Vec<PublishTo>) -> Result<(Vec<Batch>, Vec<usize>)> {
     Ok((batches, first_indexes))
 }
 
-fn write(
+fn to_put(
     Put {
         key,
         value,
@@ -353,7 +353,7 @@ fn write(
         ttl_ms,
     }: Put,
 ) -> Result<command::Put> {
-    match (bytes_in("value", value, value_base64)?, delete) {
+    match (decode_bytes("value", value, value_base64)?, delete) {
         (Some(_), true) | (None, false) => Err(Problem::field(
             "put",
             "needs exactly one of value, value_base64 and delete",

@@ -159,7 +159,7 @@ async fn list_users(caller: Caller, Query(After { after }): Query<After>) -> Res
         .service()
         .users(&caller.context, &after.unwrap_or_default(), 0)
         .await?;
-    caller.large(&Users {
+    caller.json_response(&Users {
         users: found.into_iter().map(User::from).collect(),
         more,
     })
@@ -198,7 +198,7 @@ async fn create_user(
     Path(name): Path<String>,
     JsonBody(given): JsonBody<NewUser>,
 ) -> Result<StatusCode> {
-    let change = change(UserChange {
+    let change = to_change(UserChange {
         password: given.password,
         grant: given.grants,
         revoke: Vec::new(),
@@ -224,7 +224,7 @@ struct UserChange {
     revoke: Vec<Grant>,
 }
 
-fn change(
+fn to_change(
     UserChange {
         password,
         grant,
@@ -248,9 +248,9 @@ async fn update_user(
     Path(name): Path<String>,
     JsonBody(given): JsonBody<UserChange>,
 ) -> Result<StatusCode> {
-    let change = change(given);
+    let change = to_change(given);
     if !change.revoke.is_empty() {
-        check_held(
+        check_grants_exist(
             &caller.service().show_user(&caller.context, &name).await?,
             &change.revoke,
         )?;
@@ -263,7 +263,7 @@ async fn update_user(
 }
 
 /// Rejects a revocation that matches no grant, which would otherwise report success and change nothing.
-fn check_held(info: &UserInfo, revoked: &[command::Grant]) -> Result<()> {
+fn check_grants_exist(info: &UserInfo, revoked: &[command::Grant]) -> Result<()> {
     let is_held = |less: &&command::Grant| {
         info.user.grants.iter().any(|held| {
             (&held.namespace, held.resource, &held.pattern)
@@ -310,7 +310,7 @@ struct TokenSecret {
 }
 
 /// Creates a token, and returns its secret.
-pub async fn issue(caller: &Caller, user: &str, name: String, ttl_ms: u64) -> Result<Secret> {
+pub async fn issue_token(caller: &Caller, user: &str, name: String, ttl_ms: u64) -> Result<Secret> {
     let secret = caller.service().draw_token(user);
     let hash = Bytes::copy_from_slice(&secret.hash());
     caller
@@ -330,7 +330,7 @@ async fn create_token(
     Path(user): Path<String>,
     JsonBody(given): JsonBody<NewToken>,
 ) -> Result<(StatusCode, Json<TokenSecret>)> {
-    let secret = issue(&caller, &user, given.name, given.ttl_ms).await?;
+    let secret = issue_token(&caller, &user, given.name, given.ttl_ms).await?;
     Ok((
         StatusCode::CREATED,
         Json(TokenSecret {

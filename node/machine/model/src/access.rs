@@ -142,7 +142,7 @@ impl Queue {
     }
 
     /// Removes the batches that no subscription needs and retention does not keep.
-    pub(crate) fn tidy(&mut self) {
+    pub(crate) fn remove_unneeded_batches(&mut self) {
         for sub in self.subs.values_mut() {
             let open = sub.done_up_to;
             sub.done_up_to += sub.rows[open..]

@@ -8,21 +8,21 @@ use crate::validate::validate;
 
 impl Naive {
     /// Adds a command to the audit log, if it names the user who requested it.
-    pub(crate) fn note_act(&mut self, command: &Command, outcome: &Outcome) {
+    pub(crate) fn record_audit(&mut self, command: &Command, outcome: &Outcome) {
         let (Some(by), Some(op)) = (&command.by, &command.op) else {
             return;
         };
         if *outcome == Err(Refusal::AccessChanged) || validate(op).is_err() {
             return;
         }
-        let Some((act, namespace, subject)) = what(op) else {
+        let Some((act, namespace, subject)) = audit_target(op) else {
             return;
         };
-        let is_told = !matches!(op, Op::RecordAudit(note) if !note.done);
+        let is_reported_done = !matches!(op, Op::RecordAudit(note) if !note.done);
         let time_ms = self.now_ms;
         let by = by.clone();
         let act = act.into();
-        let done = is_told && outcome.is_ok();
+        let done = is_reported_done && outcome.is_ok();
         self.acts.push(Recorded {
             time_ms,
             by,
@@ -34,7 +34,7 @@ impl Naive {
     }
 }
 
-fn here(namespace: &str) -> String {
+fn namespace_or_default(namespace: &str) -> String {
     if namespace.is_empty() {
         "default"
     } else {
@@ -43,16 +43,33 @@ fn here(namespace: &str) -> String {
     .into()
 }
 
-fn what(op: &Op) -> Option<(Act, String, String)> {
-    let nowhere = String::new();
+/// The action, namespace and subject of an operation's audit record, if it has one.
+fn audit_target(op: &Op) -> Option<(Act, String, String)> {
+    let no_namespace = String::new();
     Some(match op {
-        Op::CreateQueue(one) => (Act::CreateQueue, here(&one.namespace), one.name.clone()),
-        Op::UpdateQueue(one) => (Act::UpdateQueue, here(&one.namespace), one.name.clone()),
-        Op::DeleteQueue(one) => (Act::DeleteQueue, here(&one.namespace), one.name.clone()),
-        Op::Purge(one) => (Act::PurgeQueue, here(&one.namespace), one.name.clone()),
+        Op::CreateQueue(one) => (
+            Act::CreateQueue,
+            namespace_or_default(&one.namespace),
+            one.name.clone(),
+        ),
+        Op::UpdateQueue(one) => (
+            Act::UpdateQueue,
+            namespace_or_default(&one.namespace),
+            one.name.clone(),
+        ),
+        Op::DeleteQueue(one) => (
+            Act::DeleteQueue,
+            namespace_or_default(&one.namespace),
+            one.name.clone(),
+        ),
+        Op::Purge(one) => (
+            Act::PurgeQueue,
+            namespace_or_default(&one.namespace),
+            one.name.clone(),
+        ),
         Op::Reschedule(one) => (
             Act::RescheduleMessage,
-            here(&one.namespace),
+            namespace_or_default(&one.namespace),
             one.queue.clone(),
         ),
         Op::CreateSub(_)
@@ -62,22 +79,22 @@ fn what(op: &Op) -> Option<(Act, String, String)> {
         | Op::Seek(_)
         | Op::Pause(_)
         | Op::Unpark(_) => subscription_act(op)?,
-        Op::PutUser(one) if one.user.is_none() => (Act::DeleteUser, nowhere, one.name.clone()),
-        Op::PutUser(one) if one.revision == 0 => (Act::CreateUser, nowhere, one.name.clone()),
-        Op::PutUser(one) => (Act::UpdateUser, nowhere, one.name.clone()),
+        Op::PutUser(one) if one.user.is_none() => (Act::DeleteUser, no_namespace, one.name.clone()),
+        Op::PutUser(one) if one.revision == 0 => (Act::CreateUser, no_namespace, one.name.clone()),
+        Op::PutUser(one) => (Act::UpdateUser, no_namespace, one.name.clone()),
         Op::PutNamespace(one) if one.quotas.is_none() => {
-            (Act::DeleteNamespace, nowhere, one.name.clone())
+            (Act::DeleteNamespace, no_namespace, one.name.clone())
         }
         Op::PutNamespace(one) if one.revision == 0 => {
-            (Act::CreateNamespace, nowhere, one.name.clone())
+            (Act::CreateNamespace, no_namespace, one.name.clone())
         }
-        Op::PutNamespace(one) => (Act::UpdateNamespace, nowhere, one.name.clone()),
-        Op::PlaceNamespace(one) => (Act::CreateNamespace, nowhere, one.name.clone()),
-        Op::RecordAudit(one) => (one.act(), nowhere, one.subject.clone()),
+        Op::PutNamespace(one) => (Act::UpdateNamespace, no_namespace, one.name.clone()),
+        Op::PlaceNamespace(one) => (Act::CreateNamespace, no_namespace, one.name.clone()),
+        Op::RecordAudit(one) => (one.act(), no_namespace, one.subject.clone()),
         Op::Transact(one) => schedule_act(one)?,
         Op::DeclareQueue(one) => (
             Act::CreateQueue,
-            here(&one.create.namespace),
+            namespace_or_default(&one.create.namespace),
             one.create.name.clone(),
         ),
         Op::PartitionQueue(one) => {
@@ -86,23 +103,18 @@ fn what(op: &Op) -> Option<(Act, String, String)> {
             } else {
                 Act::CreateQueue
             };
-            (act, here(&one.create.namespace), one.create.name.clone())
-        }
-        Op::RemoveQueue(one) => (Act::DeleteQueue, here(&one.namespace), one.name.clone()),
-        Op::DeclareExchange(one) => (Act::CreateExchange, here(&one.namespace), one.name.clone()),
-        Op::RemoveExchange(one) => (Act::DeleteExchange, here(&one.namespace), one.name.clone()),
-        Op::Bind(one) => {
-            let act = if one.remove {
-                Act::DeleteBinding
-            } else {
-                Act::CreateBinding
-            };
             (
                 act,
-                here(&one.namespace),
-                format!("{} -> {}", one.binding.source, one.binding.target),
+                namespace_or_default(&one.create.namespace),
+                one.create.name.clone(),
             )
         }
+        Op::RemoveQueue(one) => (
+            Act::DeleteQueue,
+            namespace_or_default(&one.namespace),
+            one.name.clone(),
+        ),
+        Op::DeclareExchange(_) | Op::RemoveExchange(_) | Op::Bind(_) => exchange_act(op)?,
         Op::RenewQueue(_)
         | Op::OpenProducer(_)
         | Op::CloseProducer(_)
@@ -130,49 +142,77 @@ fn subscription_act(op: &Op) -> Option<(Act, String, String)> {
     Some(match op {
         Op::CreateSub(one) => (
             Act::CreateSubscription,
-            here(&one.namespace),
+            namespace_or_default(&one.namespace),
             sub(&one.queue, &one.name),
         ),
         Op::UpdateSub(one) => (
             Act::UpdateSubscription,
-            here(&one.namespace),
+            namespace_or_default(&one.namespace),
             sub(&one.queue, &one.name),
         ),
         Op::SetSubOptions(one) => (
             Act::UpdateSubscription,
-            here(&one.namespace),
+            namespace_or_default(&one.namespace),
             sub(&one.queue, &one.name),
         ),
         Op::DeleteSub(one) => (
             Act::DeleteSubscription,
-            here(&one.namespace),
+            namespace_or_default(&one.namespace),
             sub(&one.queue, &one.name),
         ),
         Op::Seek(one) => (
             Act::SeekSubscription,
-            here(&one.namespace),
+            namespace_or_default(&one.namespace),
             sub(&one.queue, &one.name),
         ),
         Op::Pause(one) if one.paused => (
             Act::PauseSubscription,
-            here(&one.namespace),
+            namespace_or_default(&one.namespace),
             sub(&one.queue, &one.name),
         ),
         Op::Pause(one) => (
             Act::ResumeSubscription,
-            here(&one.namespace),
+            namespace_or_default(&one.namespace),
             sub(&one.queue, &one.name),
         ),
         Op::Unpark(one) if one.action == 1 => (
             Act::RedriveMessages,
-            here(&one.namespace),
+            namespace_or_default(&one.namespace),
             sub(&one.queue, &one.subscription),
         ),
         Op::Unpark(one) => (
             Act::DiscardMessages,
-            here(&one.namespace),
+            namespace_or_default(&one.namespace),
             sub(&one.queue, &one.subscription),
         ),
+        _ => return None,
+    })
+}
+
+fn exchange_act(op: &Op) -> Option<(Act, String, String)> {
+    Some(match op {
+        Op::DeclareExchange(one) => (
+            Act::CreateExchange,
+            namespace_or_default(&one.namespace),
+            one.name.clone(),
+        ),
+        Op::RemoveExchange(one) => (
+            Act::DeleteExchange,
+            namespace_or_default(&one.namespace),
+            one.name.clone(),
+        ),
+        Op::Bind(one) => {
+            let act = if one.remove {
+                Act::DeleteBinding
+            } else {
+                Act::CreateBinding
+            };
+            (
+                act,
+                namespace_or_default(&one.namespace),
+                format!("{} -> {}", one.binding.source, one.binding.target),
+            )
+        }
         _ => return None,
     })
 }
@@ -190,5 +230,9 @@ fn schedule_act(transaction: &Transact) -> Option<(Act, String, String)> {
         _ => Act::UpdateSchedule,
     };
     let name = put.key.strip_prefix("$schedule/")?;
-    Some((act, here(&transaction.namespace), name.to_owned()))
+    Some((
+        act,
+        namespace_or_default(&transaction.namespace),
+        name.to_owned(),
+    ))
 }

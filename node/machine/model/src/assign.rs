@@ -8,10 +8,10 @@ use quorate_machine::effect::Effect;
 use quorate_machine::tables::EventKind;
 use quorate_machine::work::Kind;
 
-use crate::naive::{At, Consumer, Naive, Queue, Sub, take_first};
+use crate::naive::{At, Consumer, Naive, Queue, Sub, take_step};
 
 /// A consumer, its credit in messages and bytes, and its priority.
-type Credited = (u64, usize, u64, i32);
+type ConsumerCredit = (u64, usize, u64, i32);
 
 /// The bytes of each message of a queue, by position.
 type Sizes = BTreeMap<u64, u64>;
@@ -27,7 +27,7 @@ impl Queue {
 
 impl Naive {
     /// Call before a publish, because limits on ready messages allow for what consumers would take at once.
-    pub(crate) fn note_free_credit(&mut self) {
+    pub(crate) fn update_free_credit(&mut self) {
         for queue in self
             .queues
             .values_mut()
@@ -36,9 +36,9 @@ impl Naive {
             let sizes = queue.sizes();
             for sub in queue.subs.values_mut() {
                 let free = sub
-                    .credited(&self.consumers)
+                    .consumer_credits(&self.consumers)
                     .into_iter()
-                    .map(|one| sub.free(&sizes, one) as u64);
+                    .map(|one| sub.free_slots(&sizes, one) as u64);
                 sub.free_credit = if sub.is_paused { 0 } else { free.sum() };
             }
         }
@@ -54,7 +54,7 @@ impl Naive {
                 .map(|place| (*place, 0))
                 .filter(|_| self.told.is_some()),
         );
-        while let Some(step) = take_first(&mut self.told, |step| step.kind == Kind::Assigned) {
+        while let Some(step) = take_step(&mut self.told, |step| step.kind == Kind::Assigned) {
             let place = (step.queue, step.sub);
             if step.first > 0 {
                 given.insert(place, step.end);
@@ -70,7 +70,7 @@ impl Naive {
             let sizes = queue.sizes();
             for sub in queue.subs.values_mut() {
                 sub.counts_leases = !self.is_before_exchanges;
-                let consumers = sub.credited(&self.consumers);
+                let consumers = sub.consumer_credits(&self.consumers);
                 let mut left = given.get(&(queue.id, sub.id)).copied().unwrap_or(u64::MAX);
                 if !sub.is_paused {
                     sub.assign(
@@ -93,7 +93,7 @@ impl Naive {
 
 impl Sub {
     /// The subscription's consumers. One that is on standby, or has not migrated after a seek or purge, has no credit.
-    fn credited(&self, all: &BTreeMap<u64, Consumer>) -> Vec<Credited> {
+    fn consumer_credits(&self, all: &BTreeMap<u64, Consumer>) -> Vec<ConsumerCredit> {
         let own = || {
             all.iter()
                 .filter(|(_, row)| (row.queue, row.sub) == (self.queue, self.id))
@@ -117,7 +117,7 @@ impl Sub {
     fn assign(
         &mut self,
         sizes: &Sizes,
-        consumers: &[Credited],
+        consumers: &[ConsumerCredit],
         now_ms: u64,
         left: &mut u64,
         effects: &mut Vec<Effect>,
@@ -126,7 +126,7 @@ impl Sub {
             while *left > 0
                 && let Some((position, consumer)) = self.next_within_limits(sizes, consumers)
             {
-                self.give(position, consumer, now_ms, effects);
+                self.grant_lease(position, consumer, now_ms, effects);
                 self.served_last = consumer;
                 *left = *left - 1;
             }
@@ -137,14 +137,14 @@ impl Sub {
             let Some(active) = consumers.first() else {
                 return;
             };
-            while self.free(sizes, *active) > 0 && *left > 0 {
-                let Some(next) = self.next_ones().first().copied() else {
+            while self.free_slots(sizes, *active) > 0 && *left > 0 {
+                let Some(next) = self.domain_heads().first().copied() else {
                     return;
                 };
                 if self.row(next).is_suspect() && !self.held(active.0).is_empty() {
                     return;
                 }
-                self.give(next, active.0, now_ms, effects);
+                self.grant_lease(next, active.0, now_ms, effects);
                 *left -= 1;
             }
             return;
@@ -152,7 +152,7 @@ impl Sub {
         while let Some((position, consumer)) =
             self.next_suspect(sizes, consumers).filter(|_| *left > 0)
         {
-            self.give(position, consumer, now_ms, effects);
+            self.grant_lease(position, consumer, now_ms, effects);
             self.served_last = consumer;
             *left -= 1;
         }
@@ -166,24 +166,28 @@ impl Sub {
         }
         let consumers = &consumers[..];
         loop {
-            while *left > 0 && self.continue_a_key(sizes, consumers, now_ms, effects) {
+            while *left > 0 && self.assign_from_held_key(sizes, consumers, now_ms, effects) {
                 *left -= 1;
             }
-            if *left == 0 || !self.deal_a_round(sizes, consumers, now_ms, left, effects) {
+            if *left == 0 || !self.assign_round(sizes, consumers, now_ms, left, effects) {
                 return;
             }
         }
     }
 
     /// The first message that the limits allow, suspects first, and the consumer whose turn it is.
-    fn next_within_limits(&self, sizes: &Sizes, consumers: &[Credited]) -> Option<(u64, u64)> {
+    fn next_within_limits(
+        &self,
+        sizes: &Sizes,
+        consumers: &[ConsumerCredit],
+    ) -> Option<(u64, u64)> {
         let allowed = self
-            .on_offer()
+            .available()
             .into_iter()
-            .filter(|position| self.allows(*position));
+            .filter(|position| self.limits_allow(*position));
         let position = allowed.min_by_key(|position| !self.row(*position).is_suspect())?;
         let is_suspect = self.row(position).is_suspect();
-        let mut all = self.waiting(sizes, consumers);
+        let mut all = self.consumers_with_credit(sizes, consumers);
         if self.order() == Order::Total {
             all.retain(|one| Some(one) == consumers.first());
         } else if !is_suspect {
@@ -197,7 +201,11 @@ impl Sub {
     }
 
     /// How many more messages a consumer may take, until its byte credit runs out.
-    fn free(&self, sizes: &Sizes, (consumer, credit, credit_bytes, _): Credited) -> usize {
+    fn free_slots(
+        &self,
+        sizes: &Sizes,
+        (consumer, credit, credit_bytes, _): ConsumerCredit,
+    ) -> usize {
         let held = self.held(consumer);
         let bytes: u64 = held.iter().map(|position| sizes[position]).sum();
         let has_a_suspect = held.iter().any(|position| self.row(*position).is_suspect());
@@ -208,8 +216,14 @@ impl Sub {
         }
     }
 
-    fn give(&mut self, position: u64, consumer: u64, now_ms: u64, effects: &mut Vec<Effect>) {
-        self.spend(position, now_ms);
+    fn grant_lease(
+        &mut self,
+        position: u64,
+        consumer: u64,
+        now_ms: u64,
+        effects: &mut Vec<Effect>,
+    ) {
+        self.count_delivery(position, now_ms);
         self.last_token = (self.last_token + 1).max(self.numbers_from);
         let token = self.last_token;
         let deadline_ms = now_ms.saturating_add(self.settings.lease_ms);
@@ -227,10 +241,10 @@ impl Sub {
     }
 
     /// Gives the first eligible consumer the lowest available message of a key that it already holds.
-    fn continue_a_key(
+    fn assign_from_held_key(
         &mut self,
         sizes: &Sizes,
-        consumers: &[Credited],
+        consumers: &[ConsumerCredit],
         now_ms: u64,
         effects: &mut Vec<Effect>,
     ) -> bool {
@@ -240,10 +254,10 @@ impl Sub {
         let holders = self.holders();
         for consumer in consumers
             .iter()
-            .filter(|consumer| self.free(sizes, **consumer) > 0)
+            .filter(|consumer| self.free_slots(sizes, **consumer) > 0)
         {
             for position in self
-                .next_ones()
+                .domain_heads()
                 .into_iter()
                 .filter(|at| !self.row(*at).is_suspect())
             {
@@ -251,7 +265,7 @@ impl Sub {
                     .get(&self.row(position).key)
                     .filter(|(holder, _)| *holder == consumer.0);
                 if held.is_some_and(|(_, held)| *held < self.settings.per_key_inflight as usize) {
-                    self.give(position, consumer.0, now_ms, effects);
+                    self.grant_lease(position, consumer.0, now_ms, effects);
                     return true;
                 }
             }
@@ -260,8 +274,8 @@ impl Sub {
     }
 
     /// The messages that any consumer could get, by priority and then position.
-    fn on_offer(&self) -> Vec<u64> {
-        let mut offered = self.next_ones();
+    fn available(&self) -> Vec<u64> {
+        let mut offered = self.domain_heads();
         if self.order() == Order::Key {
             let holders = self.holders();
             offered.retain(|position| !holders.contains_key(&self.row(*position).key));
@@ -271,33 +285,41 @@ impl Sub {
     }
 
     fn has_suspects(&self) -> bool {
-        self.on_offer()
+        self.available()
             .iter()
             .any(|position| self.row(*position).is_suspect())
     }
 
     /// The next suspect message, and an idle consumer for it. The earliest attached consumer is preferred.
-    fn next_suspect(&self, sizes: &Sizes, consumers: &[Credited]) -> Option<(u64, u64)> {
+    fn next_suspect(&self, sizes: &Sizes, consumers: &[ConsumerCredit]) -> Option<(u64, u64)> {
         let suspect = self
-            .on_offer()
+            .available()
             .into_iter()
             .find(|position| self.row(*position).is_suspect())?;
         let first = consumers
             .iter()
             .take(16)
             .find(|(_, credit, ..)| *credit > 0);
-        let others = self.waiting(sizes, consumers).into_iter().take(16);
+        let others = self
+            .consumers_with_credit(sizes, consumers)
+            .into_iter()
+            .take(16);
         let mut all = first.copied().into_iter().chain(others);
-        let idle = all.find(|one| self.free(sizes, *one) > 0 && self.held(one.0).is_empty())?;
+        let idle =
+            all.find(|one| self.free_slots(sizes, *one) > 0 && self.held(one.0).is_empty())?;
         Some((suspect, idle.0))
     }
 
     /// The consumers with credit left, in round-robin order after the one served last.
-    fn waiting(&self, sizes: &Sizes, consumers: &[Credited]) -> Vec<Credited> {
-        let mut waiting: Vec<Credited> = consumers
+    fn consumers_with_credit(
+        &self,
+        sizes: &Sizes,
+        consumers: &[ConsumerCredit],
+    ) -> Vec<ConsumerCredit> {
+        let mut waiting: Vec<ConsumerCredit> = consumers
             .iter()
             .copied()
-            .filter(|one| self.free(sizes, *one) > 0)
+            .filter(|one| self.free_slots(sizes, *one) > 0)
             .collect();
         let served = waiting
             .iter()
@@ -308,17 +330,17 @@ impl Sub {
     }
 
     /// Shares the available messages among the consumers with credit left, for one round.
-    fn deal_a_round(
+    fn assign_round(
         &mut self,
         sizes: &Sizes,
-        consumers: &[Credited],
+        consumers: &[ConsumerCredit],
         now_ms: u64,
         left: &mut u64,
         effects: &mut Vec<Effect>,
     ) -> bool {
-        let mut offered = self.on_offer();
+        let mut offered = self.available();
         offered.retain(|position| !self.row(*position).is_suspect());
-        let mut waiting = self.waiting(sizes, consumers);
+        let mut waiting = self.consumers_with_credit(sizes, consumers);
         let highest = waiting.iter().map(|(.., priority)| *priority).max();
         waiting.retain(|(.., priority)| Some(*priority) == highest);
         if offered.is_empty() || waiting.is_empty() {
@@ -326,17 +348,17 @@ impl Sub {
         }
         let share = offered.len().div_ceil(waiting.len());
         for consumer in waiting {
-            let most = usize::try_from(*left).unwrap_or(usize::MAX);
+            let limit = usize::try_from(*left).unwrap_or(usize::MAX);
             let take = self
-                .free(sizes, consumer)
+                .free_slots(sizes, consumer)
                 .min(share)
                 .min(offered.len())
-                .min(most);
+                .min(limit);
             for _ in 0..take {
-                if self.free(sizes, consumer) == 0 {
+                if self.free_slots(sizes, consumer) == 0 {
                     break; // its byte credit is used up
                 }
-                self.give(offered.remove(0), consumer.0, now_ms, effects);
+                self.grant_lease(offered.remove(0), consumer.0, now_ms, effects);
                 self.served_last = consumer.0;
                 *left -= 1;
             }

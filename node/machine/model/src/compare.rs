@@ -40,7 +40,7 @@ pub(crate) fn same<T: PartialEq + Debug>(what: &str, given: &T, expected: &T) ->
     ))
 }
 
-pub(crate) fn failed(error: impl std::fmt::Display) -> String {
+pub(crate) fn read_error(error: impl std::fmt::Display) -> String {
     format!("a read failed: {error}")
 }
 
@@ -72,7 +72,7 @@ pub fn note_sweeps(store: &impl Read, naive: &mut Naive) -> Same {
         .queues
         .values_mut()
         .for_each(|queue| queue.is_unswept = false);
-    while let Some((key, _)) = store.first(&from, &end).map_err(failed)? {
+    while let Some((key, _)) = store.first(&from, &end).map_err(read_error)? {
         let id = key
             .get(6..14)
             .and_then(|id| id.try_into().ok())
@@ -153,7 +153,7 @@ pub fn sent(store: &impl Read, applied: &Applied, naive: &Naive) -> Same {
         let Some(queue) = naive.queues.values().find(|queue| queue.id == lease.queue) else {
             continue;
         };
-        let sent = read::lease_messages(store, lease).map_err(failed)?;
+        let sent = read::lease_messages(store, lease).map_err(read_error)?;
         same(
             "number of messages of a lease",
             &sent.len(),
@@ -177,17 +177,21 @@ pub fn sent(store: &impl Read, applied: &Applied, naive: &Naive) -> Same {
 
 /// Compares the results of every read, over the whole state.
 pub fn reads(store: &impl Read, naive: &Naive) -> Same {
-    same("time", &read::now_ms(store).map_err(failed)?, &naive.now_ms)?;
+    same(
+        "time",
+        &read::now_ms(store).map_err(read_error)?,
+        &naive.now_ms,
+    )?;
     same(
         "active version",
-        &read::active_version(store).map_err(failed)?,
+        &read::active_version(store).map_err(read_error)?,
         &naive.version(),
     )?;
-    exchanges(store, naive)?;
+    compare_exchanges(store, naive)?;
     crate::partitions::compare::outboxes(store, naive)?;
     same(
         "data loss epoch",
-        &read::data_loss_epoch(store).map_err(failed)?,
+        &read::data_loss_epoch(store).map_err(read_error)?,
         &naive.data_loss_epoch,
     )?;
     for (path, queue) in &naive.queues {
@@ -197,12 +201,12 @@ pub fn reads(store: &impl Read, naive: &Naive) -> Same {
             .map(|row| quorate_terms::partitions::bind(namespace, row.own));
         let namespace = bound.as_deref().unwrap_or(namespace);
         let queue_name = QueueName { namespace, name };
-        subs(store, naive, queue_name, queue)?;
-        log(store, queue_name, queue)?;
-        let declared = read::declared(store, namespace, name).map_err(failed)?;
+        compare_subs(store, naive, queue_name, queue)?;
+        compare_log(store, queue_name, queue)?;
+        let declared = read::declared(store, namespace, name).map_err(read_error)?;
         let default = queue.subs.get("default").map(|sub| sub.id);
         let consumers = naive
-            .active(queue.id)
+            .active_consumers(queue.id)
             .filter(|(_, row)| Some(row.sub) == default)
             .count() as u32;
         same(
@@ -210,16 +214,17 @@ pub fn reads(store: &impl Read, naive: &Naive) -> Same {
             &(&declared.options, declared.consumers),
             &(&queue.declared.options, consumers),
         )?;
-        traces(store, queue_name, queue)?;
+        compare_traces(store, queue_name, queue)?;
         for (sub_name, sub) in &queue.subs {
-            let stat = uncompressed(read::stat(store, namespace, name, sub_name).map_err(failed)?);
+            let stat =
+                uncompressed(read::stat(store, namespace, name, sub_name).map_err(read_error)?);
             same(
                 &format!("figures of {path}/{sub_name}"),
                 &stat,
                 &view::stat(queue, sub, naive),
             )?;
-            attached(store, naive, queue_name, sub_name, sub)?;
-            peeks(store, naive, queue_name, sub_name, queue, sub, None)?;
+            compare_consumers(store, naive, queue_name, sub_name, sub)?;
+            compare_peeks(store, naive, queue_name, sub_name, queue, sub, None)?;
             for state in [
                 State::Ready,
                 State::Leased,
@@ -227,16 +232,16 @@ pub fn reads(store: &impl Read, naive: &Naive) -> Same {
                 State::Retrying,
                 State::Parked,
             ] {
-                peeks(store, naive, queue_name, sub_name, queue, sub, Some(state))?;
+                compare_peeks(store, naive, queue_name, sub_name, queue, sub, Some(state))?;
             }
-            held(store, naive, sub)?;
-            statuses(store, naive, queue_name, sub_name, queue, sub)?;
+            compare_leases(store, naive, sub)?;
+            compare_statuses(store, naive, queue_name, sub_name, queue, sub)?;
         }
     }
-    namespaces(store, naive)?;
-    users(store, naive)?;
-    acts(store, naive)?;
-    let listed = read::consumers(store).map_err(failed)?;
+    compare_namespaces(store, naive)?;
+    compare_users(store, naive)?;
+    compare_audit_log(store, naive)?;
+    let listed = read::consumers(store).map_err(read_error)?;
     let listed: Vec<_> = listed
         .iter()
         .map(|row| {
@@ -257,7 +262,7 @@ pub fn reads(store: &impl Read, naive: &Naive) -> Same {
 }
 
 /// Compares a subscription's options, and the status of each of its message ids.
-fn statuses(
+fn compare_statuses(
     store: &impl Read,
     naive: &Naive,
     QueueName { namespace, name }: QueueName<'_>,
@@ -267,7 +272,7 @@ fn statuses(
 ) -> Same {
     same(
         "options",
-        &read::sub_options(store, namespace, name, sub_name).map_err(failed)?,
+        &read::sub_options(store, namespace, name, sub_name).map_err(read_error)?,
         &sub.options,
     )?;
     let ids: BTreeSet<&str> = sub
@@ -278,7 +283,7 @@ fn statuses(
         .collect();
     // An unscanned message may turn out to be deleted.
     for id in ids.into_iter().filter(|_| !sub.is_behind()) {
-        let found = read::status(store, namespace, (name, sub_name), id).map_err(failed)?;
+        let found = read::status(store, namespace, (name, sub_name), id).map_err(read_error)?;
         same(
             &format!("the status of {id:?} in {name}/{sub_name}"),
             &found,
@@ -289,7 +294,7 @@ fn statuses(
 }
 
 /// Compares the audit log, read in pages and from a start time.
-fn acts(store: &impl Read, naive: &Naive) -> Same {
+fn compare_audit_log(store: &impl Read, naive: &Naive) -> Same {
     let since_ms = naive
         .acts
         .get(naive.acts.len() / 2)
@@ -298,7 +303,7 @@ fn acts(store: &impl Read, naive: &Naive) -> Same {
         let mut found = Vec::new();
         let mut from = 0;
         loop {
-            let page = read::acts(store, since_ms, "", from, 7).map_err(failed)?;
+            let page = read::acts(store, since_ms, "", from, 7).map_err(read_error)?;
             found.extend(page.acts.into_iter().map(|(_, act)| act));
             from = page.next;
             if from == 0 {
@@ -317,11 +322,11 @@ fn acts(store: &impl Read, naive: &Naive) -> Same {
 }
 
 /// Compares the users, the revisions that commands are checked against, and the catalogue.
-fn users(store: &impl Read, naive: &Naive) -> Same {
+fn compare_users(store: &impl Read, naive: &Naive) -> Same {
     let mut found: Vec<UserInfo> = Vec::new();
     let mut after: String = String::new();
     loop {
-        let (page, more) = read::users(store, &after, 2).map_err(failed)?;
+        let (page, more) = read::users(store, &after, 2).map_err(read_error)?;
         found.extend(page);
         match found.last() {
             Some(last) if more => after.clone_from(&last.name),
@@ -341,33 +346,33 @@ fn users(store: &impl Read, naive: &Naive) -> Same {
     for user in &found {
         same(
             "a revision",
-            &read::revision_of(store, user.id).map_err(failed)?,
+            &read::revision_of(store, user.id).map_err(read_error)?,
             &user.revision,
         )?;
     }
     same(
         "whether there are users",
-        &read::revision_of(store, 0).map_err(failed)?,
+        &read::revision_of(store, 0).map_err(read_error)?,
         &u64::from(naive.had_users),
     )?;
     same(
         "the catalogue's progress",
-        &read::catalogue_progress(store).map_err(failed)?,
+        &read::catalogue_progress(store).map_err(read_error)?,
         &naive.progress,
     )?;
     same(
         "the catalogue",
-        &read::catalogue(store).map_err(failed)?,
+        &read::catalogue(store).map_err(read_error)?,
         &naive.catalogue(),
     )
 }
 
 /// Compares the namespaces and their contents.
-fn namespaces(store: &impl Read, naive: &Naive) -> Same {
+fn compare_namespaces(store: &impl Read, naive: &Naive) -> Same {
     let mut found: Vec<NamespaceInfo> = Vec::new();
     let mut after: String = String::new();
     loop {
-        let (page, more) = read::namespaces(store, &after, 1).map_err(failed)?;
+        let (page, more) = read::namespaces(store, &after, 1).map_err(read_error)?;
         found.extend(page);
         match found.last() {
             Some(last) if more => after.clone_from(&last.name),
@@ -414,14 +419,14 @@ fn namespaces(store: &impl Read, naive: &Naive) -> Same {
             &held,
             &naive.held_in(name, space.id),
         )?;
-        queues_of(store, naive, name)?;
-        state(store, naive, name)?;
+        compare_queues(store, naive, name)?;
+        compare_kv(store, naive, name)?;
     }
     Ok(())
 }
 
 /// Compares a namespace's KV, read in pages and key by key.
-fn state(store: &impl Read, naive: &Naive, namespace: &str) -> Same {
+fn compare_kv(store: &impl Read, naive: &Naive, namespace: &str) -> Same {
     let expected: Vec<KvEntry> = naive
         .kv
         .iter()
@@ -437,7 +442,7 @@ fn state(store: &impl Read, naive: &Naive, namespace: &str) -> Same {
     let mut found: Vec<KvEntry> = Vec::new();
     let mut after: String = String::new();
     loop {
-        let (page, more) = read::kv_keys(store, namespace, "", &after, 3).map_err(failed)?;
+        let (page, more) = read::kv_keys(store, namespace, "", &after, 3).map_err(read_error)?;
         found.extend(page);
         match found.last() {
             Some(last) if more => after = last.key.clone(),
@@ -453,19 +458,19 @@ fn state(store: &impl Read, naive: &Naive, namespace: &str) -> Same {
         .collect();
     same(
         "the state, key by key",
-        &pages.map_err(failed)?.concat(),
+        &pages.map_err(read_error)?.concat(),
         &expected,
     )
 }
 
 /// Compares the leases of each consumer of a subscription, in token order.
-fn held(store: &impl Read, naive: &Naive, sub: &Sub) -> Same {
+fn compare_leases(store: &impl Read, naive: &Naive, sub: &Sub) -> Same {
     for consumer in naive
         .consumers
         .iter()
         .filter(|(_, row)| (row.queue, row.sub) == (sub.queue, sub.id))
     {
-        let given = read::held(store, *consumer.0).map_err(failed)?;
+        let given = read::held(store, *consumer.0).map_err(read_error)?;
         let leases: Vec<Lease> = given.leases.iter().flat_map(view::singles).collect();
         let mut expected: Vec<Lease> = sub
             .held(*consumer.0)
@@ -484,14 +489,14 @@ fn held(store: &impl Read, naive: &Naive, sub: &Sub) -> Same {
 }
 
 /// Compares a subscription's consumers, and how many messages each holds.
-fn attached(
+fn compare_consumers(
     store: &impl Read,
     naive: &Naive,
     QueueName { namespace, name }: QueueName<'_>,
     sub_name: &str,
     sub: &Sub,
 ) -> Same {
-    let listed = read::consumers_of(store, namespace, name, sub_name).map_err(failed)?;
+    let listed = read::consumers_of(store, namespace, name, sub_name).map_err(read_error)?;
     let given = listed.into_iter().map(|one| {
         (
             one.consumer,
@@ -537,8 +542,8 @@ fn uncompressed(stat: read::Stat) -> read::Stat {
     }
 }
 
-fn queues_of(store: &impl Read, naive: &Naive, namespace: &str) -> Same {
-    let (mut listed, more) = read::queues(store, namespace, "", 0).map_err(failed)?;
+fn compare_queues(store: &impl Read, naive: &Naive, namespace: &str) -> Same {
+    let (mut listed, more) = read::queues(store, namespace, "", 0).map_err(read_error)?;
     listed
         .iter_mut()
         .for_each(|queue| queue.stat = queue.stat.map(uncompressed));
@@ -568,13 +573,13 @@ fn queues_of(store: &impl Read, naive: &Naive, namespace: &str) -> Same {
     same("queues", &(listed, more), &(expected, false))
 }
 
-fn subs(
+fn compare_subs(
     store: &impl Read,
     naive: &Naive,
     QueueName { namespace, name }: QueueName<'_>,
     queue: &Queue,
 ) -> Same {
-    let mut listed = read::subs(store, namespace, name).map_err(failed)?;
+    let mut listed = read::subs(store, namespace, name).map_err(read_error)?;
     listed
         .iter_mut()
         .for_each(|sub| sub.stat = uncompressed(sub.stat));
@@ -593,7 +598,11 @@ fn subs(
 }
 
 /// Compares the traces of a sample of messages, in each existing subscription.
-fn traces(store: &impl Read, QueueName { namespace, name }: QueueName<'_>, queue: &Queue) -> Same {
+fn compare_traces(
+    store: &impl Read,
+    QueueName { namespace, name }: QueueName<'_>,
+    queue: &Queue,
+) -> Same {
     let trace_bytes = queue.settings.trace_bytes;
     let step = queue.messages.len() / 5 + 1;
     for position in queue
@@ -610,7 +619,7 @@ fn traces(store: &impl Read, QueueName { namespace, name }: QueueName<'_>, queue
                     from = page.next;
                 }
                 Err(ReadError::Refused(_)) if trace_bytes == 0 => {}
-                Err(error) => return Err(failed(error)),
+                Err(error) => return Err(read_error(error)),
             }
             if from == 0 {
                 break;
@@ -647,7 +656,11 @@ fn traces(store: &impl Read, QueueName { namespace, name }: QueueName<'_>, queue
 }
 
 /// Compares a queue's stored and missing messages, from the first position on.
-fn log(store: &impl Read, QueueName { namespace, name }: QueueName<'_>, queue: &Queue) -> Same {
+fn compare_log(
+    store: &impl Read,
+    QueueName { namespace, name }: QueueName<'_>,
+    queue: &Queue,
+) -> Same {
     if queue.is_unswept {
         return Ok(());
     }
@@ -659,7 +672,7 @@ fn log(store: &impl Read, QueueName { namespace, name }: QueueName<'_>, queue: &
             kind: StartKind::Position.into(),
             at,
         };
-        let page = read::messages(store, namespace, name, &start, 5).map_err(failed)?;
+        let page = read::messages(store, namespace, name, &start, 5).map_err(read_error)?;
         same(
             "where the page begins, and the end",
             &(page.from, page.end),
@@ -694,7 +707,7 @@ fn log(store: &impl Read, QueueName { namespace, name }: QueueName<'_>, queue: &
     same(&format!("what is missing of {name}"), &missing, &expected)
 }
 
-fn peeks(
+fn compare_peeks(
     store: &impl Read,
     naive: &Naive,
     QueueName { namespace, name }: QueueName<'_>,
@@ -708,7 +721,7 @@ fn peeks(
     let mut from: u64 = 0;
     loop {
         let (page, next) =
-            read::peek(store, namespace, name, sub_name, from, 7, state).map_err(failed)?;
+            read::peek(store, namespace, name, sub_name, from, 7, state).map_err(read_error)?;
         found.extend(page);
         from = next;
         if next == 0 {
@@ -719,15 +732,15 @@ fn peeks(
     same(&what, &found, &view::peek(naive, queue, sub, 0, state))
 }
 
-fn exchanges(store: &impl Read, naive: &Naive) -> Same {
+fn compare_exchanges(store: &impl Read, naive: &Naive) -> Same {
     for namespace in naive.spaces.keys().map(String::as_str).chain([""]) {
         let Some(topology) = naive
             .topologies
-            .get(&naive.space(namespace).map_err(failed)?.id)
+            .get(&naive.space(namespace).map_err(read_error)?.id)
         else {
             continue;
         };
-        let found = read::exchanges(store, namespace, "").map_err(failed)?.0;
+        let found = read::exchanges(store, namespace, "").map_err(read_error)?.0;
         let expected: Vec<_> = topology
             .exchanges
             .iter()
@@ -736,7 +749,7 @@ fn exchanges(store: &impl Read, naive: &Naive) -> Same {
         same("exchanges", &found, &expected)?;
         for (name, _) in found {
             let found = read::bindings(store, namespace, read::Bindings::From(&name), &[])
-                .map_err(failed)?
+                .map_err(read_error)?
                 .0;
             let expected: Vec<_> = topology
                 .bindings

@@ -8,7 +8,7 @@ use quorate_machine::message::{Header, Message};
 use quorate_machine::tables::Blocked;
 
 use crate::exchanges::headers_of;
-use crate::forward::Sent;
+use crate::forward::CopyResult;
 use crate::given_up::Unsent;
 use crate::naive::{self, Naive};
 use crate::namespaces::parts;
@@ -29,7 +29,7 @@ impl naive::Message {
 }
 
 /// Removes the headers with this name, and returns their values.
-fn take(message: &mut Message, name: &str) -> Vec<String> {
+fn take_headers(message: &mut Message, name: &str) -> Vec<String> {
     let taken = message.headers.extract_if(.., |header| header.name == name);
     taken
         .map(|header| String::from_utf8_lossy(&header.value).into())
@@ -37,7 +37,7 @@ fn take(message: &mut Message, name: &str) -> Vec<String> {
 }
 
 /// The queues in which the message was dead-lettered since its last rejection.
-fn unrejected(deaths: &[String]) -> Vec<&str> {
+fn queues_since_rejection(deaths: &[String]) -> Vec<&str> {
     let recent = deaths
         .iter()
         .take_while(|death| death.lines().nth(1) != Some("parked"));
@@ -66,7 +66,7 @@ pub(crate) fn class_of(copy: &Message, names: &[String]) -> String {
 
 impl Naive {
     /// Builds the dead letter with its updated history. Also returns the queues that it must not return to.
-    fn dead_copy(
+    fn build_dead_letter(
         &self,
         one: &Unsent,
         to: &DeadLetter,
@@ -79,12 +79,12 @@ impl Naive {
             ttl_ms: 0,
             ..one.copy.clone().unwrap_or_default()
         };
-        let exchange = take(&mut copy, EXCHANGE)
+        let exchange = take_headers(&mut copy, EXCHANGE)
             .into_iter()
             .next()
             .unwrap_or_default();
-        let mut keys = take(&mut copy, KEY);
-        let mut deaths = take(&mut copy, DEATH);
+        let mut keys = take_headers(&mut copy, KEY);
+        let mut deaths = take_headers(&mut copy, DEATH);
         if keys.is_empty() {
             keys.push(
                 if exchange.is_empty() {
@@ -101,7 +101,7 @@ impl Naive {
         });
         if one.from.2.as_word() != "parked"
             && !was_rejected
-            && unrejected(&deaths).contains(&from.as_str())
+            && queues_since_rejection(&deaths).contains(&from.as_str())
         {
             return Err("it came from there");
         }
@@ -124,7 +124,10 @@ impl Naive {
                 count.parse::<u64>().expect("a count") + 1
             ),
         );
-        let visited: Vec<String> = unrejected(&deaths).into_iter().map(str::to_owned).collect();
+        let visited: Vec<String> = queues_since_rejection(&deaths)
+            .into_iter()
+            .map(str::to_owned)
+            .collect();
         if self.has_outboxes && visited.len() <= DEATH_RECORDS_MAX {
             deaths.truncate(DEATH_RECORDS_MAX);
         }
@@ -148,10 +151,15 @@ impl Naive {
         Ok((copy, visited))
     }
 
-    pub(crate) fn dead_letter(&mut self, one: &Unsent, to: &DeadLetter, owners: &[u64]) -> Sent {
-        let (copy, visited) = match self.dead_copy(one, to) {
+    pub(crate) fn dead_letter(
+        &mut self,
+        one: &Unsent,
+        to: &DeadLetter,
+        owners: &[u64],
+    ) -> CopyResult {
+        let (copy, visited) = match self.build_dead_letter(one, to) {
             Ok(prepared) => prepared,
-            Err(why) => return Sent::Dropped(why),
+            Err(why) => return CopyResult::Dropped(why),
         };
         let namespace = parts(&one.to).0;
         let is_here = self
@@ -161,17 +169,17 @@ impl Naive {
             || self
                 .topology(namespace)
                 .is_ok_and(|all| all.exchanges.contains_key(&to.exchange));
-        let reached = self.reached(namespace, &copy, true);
+        let reached = self.reached_queues(namespace, &copy, true);
         if !is_here || !exists || reached.is_empty() && !self.has_outboxes {
-            return Sent::Blocked(Blocked::Unroutable);
+            return CopyResult::Blocked(Blocked::Unroutable);
         }
-        let mut stopped = self.reached(namespace, &copy, false);
+        let mut stopped = self.reached_queues(namespace, &copy, false);
         stopped.retain(|queue| self.has_outboxes && !reached.contains(queue));
         let source = self.queues.values().find(|queue| queue.id == one.from.0);
         let is_lossy =
             source.is_some_and(|queue| queue.declared.is_at_most_once()) && !one.has_waited;
         if reached.is_empty() && stopped.is_empty() && is_lossy {
-            return Sent::Dropped("it cannot be routed");
+            return CopyResult::Dropped("it cannot be routed");
         }
         let is_permitted = |model: &Self, queue: &String| {
             let entry = if to.exchange.is_empty() {
@@ -181,7 +189,7 @@ impl Naive {
             };
             owners
                 .iter()
-                .any(|owner| model.topology_may_pass(*owner, namespace, &one.source, entry))
+                .any(|owner| model.topology_may_forward(*owner, namespace, &one.source, entry))
         };
         let why = match reached.iter().all(|queue| is_permitted(self, queue)) {
             _ if reached.is_empty() => Blocked::Unroutable,
@@ -195,34 +203,34 @@ impl Naive {
         {
             return sent;
         }
-        let copy = [self.delayed(namespace, copy)];
-        let mut result = Sent::HandedOn;
+        let copy = [self.with_exchange_delay(namespace, copy)];
+        let mut result = CopyResult::Queued;
         for (is_stopped, queues) in [(false, reached), (true, stopped)] {
             let is_behind = self.outbox_of(&one.routed_to("", &[])).is_some();
-            let mut room = if is_behind { 0 } else { self.copies_at_once() };
+            let mut copies_left = if is_behind { 0 } else { self.copies_at_once() };
             for queue in queues {
                 let routed = Unsent {
                     is_stopped,
                     ..one.routed_to(&queue, &copy)
                 };
                 let sent = if !is_stopped && !is_permitted(self, &queue) {
-                    Sent::Blocked(Blocked::NotPermitted)
+                    CopyResult::Blocked(Blocked::NotPermitted)
                 } else if visited.contains(&queue) {
-                    Sent::Dropped("it came from there")
+                    CopyResult::Dropped("it came from there")
                 } else if !self.has_outboxes {
                     self.store_or_drop(one, &queue, &copy[0])
-                } else if room == 0 {
-                    self.postpone(routed, Blocked::Unspecified);
-                    Sent::HandedOn
+                } else if copies_left == 0 {
+                    self.move_to_outbox(routed, Blocked::Unspecified);
+                    CopyResult::Queued
                 } else {
-                    room -= 1;
-                    self.resume(&routed)
+                    copies_left -= 1;
+                    self.retry_routed(&routed)
                 };
-                if sent != Sent::HandedOn {
+                if sent != CopyResult::Queued {
                     result = sent
                         .problem()
                         .or_else(|| result.problem())
-                        .map_or(Sent::Stored, Sent::Dropped);
+                        .map_or(CopyResult::Stored, CopyResult::Dropped);
                 }
             }
         }
@@ -252,7 +260,7 @@ impl Naive {
     }
 
     /// Decides whether a dead letter must wait. It waits with its class, unless the cause blocks every class.
-    fn must_wait(&mut self, one: &Unsent, copy: &Message, why: Blocked) -> Option<Sent> {
+    fn must_wait(&mut self, one: &Unsent, copy: &Message, why: Blocked) -> Option<CopyResult> {
         let namespace = parts(&one.to).0;
         let name = copy.exchange().to_string();
         let leads_on = self.topology(namespace).is_ok_and(|all| {
@@ -269,7 +277,7 @@ impl Naive {
             _ => name.is_empty() || why == Blocked::Unroutable && leads_on,
         };
         let mut class = self.waiting_class(one, copy);
-        let named = self.named_headers(namespace, copy);
+        let named = self.routing_header_names(namespace, copy);
         if let Some(queue) = self
             .queues
             .values_mut()
@@ -287,8 +295,8 @@ impl Naive {
             class = Some(class_of(copy, &queue.class_headers));
         }
         if let Some(class) = class.filter(|class| one.class.as_ref() != Some(class)) {
-            return Some(Sent::Aside(why, class));
+            return Some(CopyResult::WaitsWithClass(why, class));
         }
-        (why != Blocked::Unspecified).then_some(Sent::Blocked(why))
+        (why != Blocked::Unspecified).then_some(CopyResult::Blocked(why))
     }
 }

@@ -21,7 +21,7 @@ pub struct Event {
 
 impl Event {
     /// An event that involves no lease.
-    pub(crate) fn of_nobody(position: u64, kind: EventKind) -> Self {
+    pub(crate) fn without_lease(position: u64, kind: EventKind) -> Self {
         Self {
             position,
             kind,

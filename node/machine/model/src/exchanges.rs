@@ -95,11 +95,13 @@ fn words(key: &str) -> Vec<&str> {
     }
 }
 
-fn is_topic(pattern: &[&str], key: &[&str]) -> bool {
+fn matches_topic(pattern: &[&str], key: &[&str]) -> bool {
     match (pattern, key) {
-        (["#", rest @ ..], _) => (0..=key.len()).any(|skipped| is_topic(rest, &key[skipped..])),
+        (["#", rest @ ..], _) => {
+            (0..=key.len()).any(|skipped| matches_topic(rest, &key[skipped..]))
+        }
         ([first, rest @ ..], [word, more @ ..]) => {
-            ["*", word].contains(first) && is_topic(rest, more)
+            ["*", word].contains(first) && matches_topic(rest, more)
         }
         _ => pattern.is_empty() && key.is_empty(),
     }
@@ -130,7 +132,7 @@ pub(crate) fn headers_of(message: &Message, has_outboxes: bool) -> Vec<(&[u8], O
     all
 }
 
-fn is_match(kind: Kind, binding: &Binding, message: &Message, has_outboxes: bool) -> bool {
+fn matches_binding(kind: Kind, binding: &Binding, message: &Message, has_outboxes: bool) -> bool {
     let all = headers_of(message, has_outboxes);
     let found = binding.headers.iter().filter(|rule| {
         let mut named = all.iter().filter(|(name, _)| *name == rule.name.as_bytes());
@@ -142,7 +144,7 @@ fn is_match(kind: Kind, binding: &Binding, message: &Message, has_outboxes: bool
         Kind::Topic => message
             .routing_keys()
             .iter()
-            .any(|key| is_topic(&words(&binding.key), &words(key))),
+            .any(|key| matches_topic(&words(&binding.key), &words(key))),
         Kind::Headers => {
             found.count()
                 >= if binding.match_any {
@@ -172,7 +174,7 @@ impl Naive {
             let (old, owners) = self.topology(&command.namespace)?.exchanges[&command.name].clone();
             let owners = match old.alternate == new.0.alternate {
                 true if owners == [0] => owners,
-                true => self.with_owners(&owners),
+                true => self.merged_owners(&owners),
                 false => new.1,
             };
             let changed = Exchange {
@@ -194,7 +196,7 @@ impl Naive {
         let is_same =
             !exchange.alternate.is_empty() && exchange.alternate == command.exchange.alternate;
         if self.has_outboxes && is_same && owners != [0] {
-            owners = self.with_owners(&owners);
+            owners = self.merged_owners(&owners);
         }
         self.topology(&command.namespace)?
             .exchanges
@@ -236,7 +238,7 @@ impl Naive {
             .cloned();
         let space = self.space(namespace)?.id;
         let is_new = before.is_none();
-        let owners = self.with_owners(&before.map(|(_, owners)| owners).unwrap_or_default());
+        let owners = self.merged_owners(&before.map(|(_, owners)| owners).unwrap_or_default());
         let twin = (
             space,
             Binding {
@@ -268,7 +270,7 @@ impl Naive {
     }
 
     /// Whether a user may read one queue or exchange and publish to another.
-    pub(crate) fn may_pass(&self, owner: u64, namespace: &str, from: &str, to: &str) -> bool {
+    pub(crate) fn may_forward(&self, owner: u64, namespace: &str, from: &str, to: &str) -> bool {
         self.may(
             owner,
             namespace,
@@ -282,8 +284,8 @@ impl Naive {
         )
     }
 
-    /// Like `may_pass`, for a dead-letter or alternate exchange.
-    pub(crate) fn topology_may_pass(
+    /// Like `may_forward`, for a dead-letter or alternate exchange.
+    pub(crate) fn topology_may_forward(
         &self,
         owner: u64,
         namespace: &str,
@@ -299,7 +301,7 @@ impl Naive {
     }
 
     /// Applies the `x-delay` header, if the message's exchange supports delays.
-    pub(crate) fn delayed(&mut self, namespace: &str, message: Message) -> Message {
+    pub(crate) fn with_exchange_delay(&mut self, namespace: &str, message: Message) -> Message {
         let delays = self
             .topology(namespace)
             .is_ok_and(|all| all.get(&message.exchange()).is_ok_and(|one| one.delays));
@@ -326,22 +328,26 @@ impl Naive {
     }
 
     /// The header names that the bindings on a message's path match on.
-    pub(crate) fn named_headers(&self, namespace: &str, message: &Message) -> BTreeSet<String> {
-        self.walk(namespace, message, false).1
+    pub(crate) fn routing_header_names(
+        &self,
+        namespace: &str,
+        message: &Message,
+    ) -> BTreeSet<String> {
+        self.route_message(namespace, message, false).1
     }
 
     /// The queues that a message reaches; without `checks_owners`, also through stopped bindings.
-    pub(crate) fn reached(
+    pub(crate) fn reached_queues(
         &self,
         namespace: &str,
         message: &Message,
         checks_owners: bool,
     ) -> BTreeSet<String> {
-        self.walk(namespace, message, checks_owners).0
+        self.route_message(namespace, message, checks_owners).0
     }
 
     /// Routes a message. Returns the queues reached, and the header names that bindings on the path match on.
-    fn walk(
+    fn route_message(
         &self,
         namespace: &str,
         message: &Message,
@@ -389,11 +395,14 @@ impl Naive {
                 .flat_map(|(one, _)| &one.headers);
             named.extend(rules.map(|rule| rule.name.clone()));
             let matched: Vec<_> = own
-                .filter(|(one, _)| is_match(exchange.kind(), one, message, self.has_outboxes))
+                .filter(|(one, _)| {
+                    matches_binding(exchange.kind(), one, message, self.has_outboxes)
+                })
                 .collect();
-            let may_pass =
-                |owner: &u64| self.topology_may_pass(*owner, namespace, name, &exchange.alternate);
-            if matched.is_empty() && (!checks_owners || owners.iter().any(may_pass)) {
+            let may_forward = |owner: &u64| {
+                self.topology_may_forward(*owner, namespace, name, &exchange.alternate)
+            };
+            if matched.is_empty() && (!checks_owners || owners.iter().any(may_forward)) {
                 exchanges.insert(exchange.alternate.clone());
             }
             for (one, _) in matched {
@@ -447,7 +456,7 @@ impl Naive {
     }
 
     /// The indexes, counted from `first`, of the messages that a stopped binding would have routed. Fails unless the command tolerates rejections.
-    fn missed(
+    fn missed_by_stopped_bindings(
         &self,
         command: &Transact,
         first: u32,
@@ -455,9 +464,9 @@ impl Naive {
     ) -> Result<Vec<u32>, Refusal> {
         let mut missed = Vec::new();
         for (index, message) in (first..).zip(messages).filter(|_| self.has_joins) {
-            let reached = self.reached(&command.namespace, message, true);
+            let reached = self.reached_queues(&command.namespace, message, true);
             match self
-                .reached(&command.namespace, message, false)
+                .reached_queues(&command.namespace, message, false)
                 .difference(&reached)
                 .next()
             {
@@ -496,14 +505,14 @@ impl Naive {
             .take(nth as usize)
             .map(|one| one.lengths.len() as u32)
             .sum();
-        let missed = self.missed(command, first, &messages)?;
+        let missed = self.missed_by_stopped_bindings(command, first, &messages)?;
         done.rejected.extend(&missed);
         let mut queues: BTreeMap<String, (Vec<u32>, Vec<Message>)> = BTreeMap::new();
         let mut shared = BTreeSet::new();
         for (index, message) in (first..).zip(messages) {
-            let reached = self.reached(namespace, &message, true);
+            let reached = self.reached_queues(namespace, &message, true);
             shared.extend(self.is_shared(&message, reached.len()).then_some(index));
-            let message = self.delayed(namespace, message);
+            let message = self.with_exchange_delay(namespace, message);
             match (reached.is_empty(), command.tolerance()) {
                 (true, _) if missed.contains(&index) => {}
                 (true, Tolerance::None) => {

@@ -8,7 +8,7 @@ use quorate_machine::reply::Refusal;
 use quorate_machine::tables::Blocked;
 
 use crate::dead_letter::class_of;
-use crate::forward::Sent;
+use crate::forward::CopyResult;
 use crate::given_up::Unsent;
 use crate::naive::Naive;
 use crate::namespaces::{parts, path};
@@ -83,12 +83,12 @@ impl Naive {
             first_version_copy: None,
             dead_letter: None,
         };
-        self.postpone(of_namespace.routed_to(name, messages), Blocked::Unspecified);
+        self.move_to_outbox(of_namespace.routed_to(name, messages), Blocked::Unspecified);
         Ok(())
     }
 
     /// Rejects a later batch of a transaction that would overtake a deferred one.
-    pub(crate) fn unless_deferred(&self, namespace: &str, queue: &str) -> Result<(), Refusal> {
+    pub(crate) fn check_not_deferred(&self, namespace: &str, queue: &str) -> Result<(), Refusal> {
         let what = "subscriptions that the publishes of a transaction reach";
         match self.deferred.contains(&path(namespace, queue)) {
             true => Err(Refusal::LimitReached {
@@ -100,7 +100,7 @@ impl Naive {
     }
 
     /// Retries a pending copy that is already routed.
-    pub(crate) fn resume(&mut self, one: &Unsent) -> Sent {
+    pub(crate) fn retry_routed(&mut self, one: &Unsent) -> CopyResult {
         let (messages, name) = one.routed.clone().expect("it is routed");
         let found = self
             .whole_queue(parts(&one.to).0, &name)
@@ -114,7 +114,7 @@ impl Naive {
         };
         if one.only.is_some() {
             if let Some(class) = waits_in(one) {
-                return Sent::Aside(Blocked::Unspecified, class);
+                return CopyResult::WaitsWithClass(Blocked::Unspecified, class);
             }
             let is_here = self
                 .space(parts(&one.to).0)
@@ -122,18 +122,21 @@ impl Naive {
             let leads = |checks| {
                 is_here
                     && self
-                        .reached(parts(&one.to).0, &messages[0], checks)
+                        .reached_queues(parts(&one.to).0, &messages[0], checks)
                         .contains(&name)
             };
             if one.is_stopped && !leads(true) {
                 return match one.class {
-                    _ if !leads(false) => Sent::Dropped("its binding was removed"),
-                    None => Sent::Aside(Blocked::NotPermitted, class_of(&messages[0], &[])),
-                    Some(_) => Sent::Blocked(Blocked::NotPermitted),
+                    _ if !leads(false) => CopyResult::Dropped("its binding was removed"),
+                    None => CopyResult::WaitsWithClass(
+                        Blocked::NotPermitted,
+                        class_of(&messages[0], &[]),
+                    ),
+                    Some(_) => CopyResult::Blocked(Blocked::NotPermitted),
                 };
             }
             let id = id.filter(|id| !one.is_published() || *id == one.from.0);
-            return id.map_or(Sent::Blocked(Blocked::NoQueue), |id| {
+            return id.map_or(CopyResult::Blocked(Blocked::NoQueue), |id| {
                 self.store(one, id, &name, &messages)
             });
         }
@@ -143,7 +146,7 @@ impl Naive {
         };
         match id {
             Some(id) if one.is_published() => own.from.0 = id,
-            None if one.is_published() => return Sent::HandedOn,
+            None if one.is_published() => return CopyResult::Queued,
             _ => {}
         }
         let mut rest = &messages[..];
@@ -151,16 +154,19 @@ impl Naive {
         if one.is_stopped || self.outbox_of(&own).is_some() || waits_in(&own).is_some() {
             why = Blocked::Unspecified;
         } else if let Some(id) = id {
-            if rest.len() > 1 && !one.singly && self.store(one, id, &name, rest) == Sent::Stored {
-                return Sent::Stored;
+            if rest.len() > 1
+                && !one.singly
+                && self.store(one, id, &name, rest) == CopyResult::Stored
+            {
+                return CopyResult::Stored;
             }
             loop {
                 match rest
                     .first()
                     .map(|next| self.store(one, id, &name, std::slice::from_ref(next)))
                 {
-                    None => return Sent::Stored,
-                    Some(Sent::Blocked(blocked)) => break why = blocked,
+                    None => return CopyResult::Stored,
+                    Some(CopyResult::Blocked(blocked)) => break why = blocked,
                     Some(_) => rest = &rest[1..],
                 }
             }
@@ -171,7 +177,7 @@ impl Naive {
             } else {
                 message.encoded_len() as u64
             };
-            self.postpone(
+            self.move_to_outbox(
                 Unsent {
                     bytes,
                     ..own.routed_to(&name, std::slice::from_ref(message))
@@ -179,13 +185,13 @@ impl Naive {
                 why,
             );
         }
-        Sent::HandedOn
+        CopyResult::Queued
     }
 
-    fn store(&mut self, one: &Unsent, id: u64, name: &str, messages: &[Message]) -> Sent {
+    fn store(&mut self, one: &Unsent, id: u64, name: &str, messages: &[Message]) -> CopyResult {
         let namespace = parts(&one.to).0;
         if one.is_published() && self.has_too_many_pending(id) {
-            return Sent::Blocked(Blocked::Full);
+            return CopyResult::Blocked(Blocked::Full);
         }
         let source = if one.is_published() {
             Source::Outbox
@@ -193,15 +199,15 @@ impl Naive {
             Source::Rule
         };
         match self.with_source(source, |own| own.deliver(namespace, name, messages)) {
-            Ok(_) => Sent::Stored,
-            Err(_) if !self.has_outboxes => Sent::Dropped("a queue rejected it"),
-            Err(Refusal::Invalid { .. }) => Sent::Blocked(Blocked::Unsuitable),
-            Err(_) => Sent::Blocked(Blocked::Full),
+            Ok(_) => CopyResult::Stored,
+            Err(_) if !self.has_outboxes => CopyResult::Dropped("a queue rejected it"),
+            Err(Refusal::Invalid { .. }) => CopyResult::Blocked(Blocked::Unsuitable),
+            Err(_) => CopyResult::Blocked(Blocked::Full),
         }
     }
 
     /// Stores a dead letter in a queue, in an entry before version 6.
-    pub(crate) fn store_or_drop(&mut self, one: &Unsent, name: &str, copy: &Message) -> Sent {
+    pub(crate) fn store_or_drop(&mut self, one: &Unsent, name: &str, copy: &Message) -> CopyResult {
         self.store(one, 0, name, std::slice::from_ref(copy))
     }
 }

@@ -25,7 +25,7 @@ pub(crate) fn require(holds: bool, field: &'static str) -> Result<(), Refusal> {
     if holds { Ok(()) } else { Err(invalid(field)) }
 }
 
-fn number(
+fn number_or_default(
     field: &'static str,
     given: u64,
     default: u64,
@@ -53,7 +53,7 @@ pub(crate) fn settings(given: &Settings) -> Result<Settings, Refusal> {
         Order::Unspecified => Order::None,
         order => order,
     };
-    let lease_ms = number(
+    let lease_ms = number_or_default(
         "lease_ms",
         given.lease_ms,
         LEASE_MS_DEFAULT,
@@ -67,8 +67,8 @@ pub(crate) fn settings(given: &Settings) -> Result<Settings, Refusal> {
         0 => BACKOFF_FIRST_MS_DEFAULT,
         last => BACKOFF_FIRST_MS_DEFAULT.min(last),
     };
-    let first = number("backoff_first_ms", first, first_default, 1, BACKOFF_MS_MAX)?;
-    let last = number(
+    let first = number_or_default("backoff_first_ms", first, first_default, 1, BACKOFF_MS_MAX)?;
+    let last = number_or_default(
         "backoff_last_ms",
         last,
         BACKOFF_LAST_MS_DEFAULT.max(first),
@@ -97,8 +97,9 @@ pub(crate) fn settings(given: &Settings) -> Result<Settings, Refusal> {
         per_key_inflight,
         auto_ack: given.auto_ack,
         max_lag: given.max_lag,
-        on_lag: when_full("on_lag", given.on_lag, given.max_lag > 0)?.into(),
-        max_deaths: number("max_deaths", given.max_deaths.into(), 5, 3, 1_000_000)? as u32,
+        on_lag: resolve_on_full("on_lag", given.on_lag, given.max_lag > 0)?.into(),
+        max_deaths: number_or_default("max_deaths", given.max_deaths.into(), 5, 3, 1_000_000)?
+            as u32,
     })
 }
 
@@ -124,7 +125,7 @@ fn on_exhausted(given: &Settings, order: Order) -> Result<OnExhausted, Refusal> 
 pub(crate) fn queue_settings(given: &QueueSettings) -> Result<QueueSettings, Refusal> {
     require(given.ttl_ms <= TTL_MS_MAX, "ttl_ms")?;
     let has_limit = given.max_length > 0 || given.max_bytes > 0;
-    let on_full = when_full("on_full", given.on_full, has_limit)?.into();
+    let on_full = resolve_on_full("on_full", given.on_full, has_limit)?.into();
     require(given.retain.for_ms <= TTL_MS_MAX, "retain")?;
     require(
         given.trace_bytes == 0 || (1 << 16..=1 << 30).contains(&given.trace_bytes),
@@ -163,7 +164,7 @@ pub(crate) fn keeping_compression(given: QueueSettings, existing: &QueueSettings
     }
 }
 
-fn when_full(field: &'static str, given: i32, has_limit: bool) -> Result<OnFull, Refusal> {
+fn resolve_on_full(field: &'static str, given: i32, has_limit: bool) -> Result<OnFull, Refusal> {
     let given = OnFull::try_from(given).map_err(|_| invalid(field))?;
     require(has_limit || given == OnFull::Unspecified, field)?;
     let is_default = has_limit && given == OnFull::Unspecified;
@@ -216,7 +217,7 @@ pub(crate) fn open(command: &OpenProducer) -> Result<u64, Refusal> {
         "session",
     )?;
     require(command.holder.len() == PRODUCER_HOLDER_BYTES, "holder")?;
-    number(
+    number_or_default(
         "ttl_ms",
         command.ttl_ms,
         PRODUCER_TTL_MS_DEFAULT,
@@ -253,13 +254,13 @@ pub(crate) fn seq(given: u64, acked: u64) -> Result<(), Refusal> {
 
 /// Validates a transaction's size.
 pub(crate) fn transaction(given: &Transact) -> Result<(), Refusal> {
-    let most = TRANSACTION_PARTS_MAX;
+    let limit = TRANSACTION_PARTS_MAX;
     let held = given.require.iter().map(|one| match &one.condition {
         Some(Condition::Held(leases)) => u64::from(leases.count),
         _ => 0,
     });
     require(
-        given.require.len() <= most && held.sum::<u64>() <= SETTLE_MESSAGES_MAX,
+        given.require.len() <= limit && held.sum::<u64>() <= SETTLE_MESSAGES_MAX,
         "require",
     )?;
     let settled: u64 = given
@@ -271,15 +272,15 @@ pub(crate) fn transaction(given: &Transact) -> Result<(), Refusal> {
         given.settle.len() <= SETTLE_RANGES_MAX && settled <= SETTLE_MESSAGES_MAX,
         "settle",
     )?;
-    require(given.cancel.len() <= most, "cancel")?;
-    require(given.take_parked.len() <= most, "take_parked")?;
+    require(given.cancel.len() <= limit, "cancel")?;
+    require(given.take_parked.len() <= limit, "take_parked")?;
     let messages: usize = given.publish.iter().map(|batch| batch.lengths.len()).sum();
     let bytes: usize = given.publish.iter().map(|batch| batch.messages.len()).sum();
     let is_of_a_size = messages <= TRANSACTION_MESSAGES_MAX && bytes <= PUBLISH_BYTES_MAX;
-    require(given.publish.len() <= most && is_of_a_size, "publish")?;
-    require(given.put.len() <= most, "put")?;
+    require(given.publish.len() <= limit && is_of_a_size, "publish")?;
+    require(given.put.len() <= limit, "put")?;
     let taken = given.settle.len() + given.cancel.len() + given.take_parked.len();
-    require(given.joins.len() <= most, "joins")?;
+    require(given.joins.len() <= limit, "joins")?;
     let written = given.publish.len() + given.put.len() + given.joins.len();
     require(given.require.len() + taken + written > 0, "transaction")
 }
@@ -316,14 +317,14 @@ pub(crate) fn attach(command: &Attach) -> Result<(u64, u64), Refusal> {
     require(command.session.len() == SESSION_NAME_BYTES, "session")?;
     require(command.name.len() <= CONSUMER_LABEL_BYTES_MAX, "name")?;
     credit(command.credit)?;
-    let bytes = number(
+    let bytes = number_or_default(
         "credit_bytes",
         command.credit_bytes,
         CREDIT_BYTES_DEFAULT,
         1,
         CREDIT_BYTES_MAX,
     )?;
-    let timeout_ms = number(
+    let timeout_ms = number_or_default(
         "session_timeout_ms",
         command.session_timeout_ms,
         SESSION_TIMEOUT_MS_DEFAULT,

@@ -36,12 +36,12 @@ fn matches(pattern: &[&str], subject: &[&str]) -> bool {
 }
 
 /// Whether a route's pattern matches a subject.
-pub(crate) fn is_route(pattern: &str, subject: &str) -> bool {
+pub(crate) fn matches_route(pattern: &str, subject: &str) -> bool {
     matches(&tokens(pattern), &tokens(subject))
 }
 
 /// Whether a message meets every condition.
-pub(crate) fn takes(filter: Option<&Filter>, message: &Message) -> bool {
+pub(crate) fn matches_filter(filter: Option<&Filter>, message: &Message) -> bool {
     let Some(filter) = filter else { return true };
     let subject =
         filter.subject.is_empty() || matches(&tokens(&filter.subject), &tokens(&message.subject));
@@ -92,7 +92,7 @@ mod tests {
                 ..Message::default()
             };
             assert_eq!(
-                takes(Some(&filter), &message),
+                matches_filter(Some(&filter), &message),
                 expected,
                 "{pattern} {subject}"
             );
@@ -119,14 +119,17 @@ mod tests {
             headers,
             ..Message::default()
         };
-        assert!(takes(
+        assert!(matches_filter(
             Some(&filter),
             &message(vec![header("b", "2"), header("a", "0"), header("a", "1")])
         ));
-        assert!(!takes(
+        assert!(!matches_filter(
             Some(&filter),
             &message(vec![header("a", "1"), header("b", "1")])
         ));
-        assert!(!takes(Some(&filter), &message(vec![header("a", "1")])));
+        assert!(!matches_filter(
+            Some(&filter),
+            &message(vec![header("a", "1")])
+        ));
     }
 }

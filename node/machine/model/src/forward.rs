@@ -11,31 +11,31 @@ use quorate_machine::work::Kind;
 use crate::event::Event;
 use crate::fields::{is_queue_name, require};
 use crate::given_up::{GivenUp, Unsent};
-use crate::naive::{Message, Naive, Queue, Sub, take_first};
+use crate::naive::{Message, Naive, Queue, Sub, take_step};
 use crate::namespaces::{parts, path};
 use crate::partitions::{Placing, Source};
 
 /// The most queues that a message is forwarded through.
-const THROUGH_MAX: usize = 8;
+const HOPS_MAX: usize = 8;
 
 /// The result of one attempt to copy a message.
 #[derive(Clone, PartialEq)]
-pub(crate) enum Sent {
+pub(crate) enum CopyResult {
     Stored,
     /// The copy was moved to the outboxes of its target queues.
-    HandedOn,
+    Queued,
     Blocked(Blocked),
     /// It has to wait with the other copies of this class.
-    Aside(Blocked, String),
+    WaitsWithClass(Blocked, String),
     Dropped(&'static str),
 }
 
-impl Sent {
+impl CopyResult {
     pub(crate) fn problem(&self) -> Option<&'static str> {
         match self {
-            Self::Stored | Self::HandedOn => None,
+            Self::Stored | Self::Queued => None,
             Self::Blocked(why) => Some(why.as_reason()),
-            Self::Aside(..) => Some(Blocked::Unroutable.as_reason()),
+            Self::WaitsWithClass(..) => Some(Blocked::Unroutable.as_reason()),
             Self::Dropped(why) => Some(why),
         }
     }
@@ -60,7 +60,7 @@ impl Sub {
             .failures
             .last()
             .map_or_else(String::new, |failure| failure.reason.clone());
-        let said = [
+        let forward_headers = [
             ("forwarded-on", on.as_word().to_owned()),
             ("forwarded-from", self.names.0.clone()),
             ("forwarded-subscription", self.names.1.clone()),
@@ -76,7 +76,7 @@ impl Sub {
         self.given_up.push(GivenUp {
             position,
             on,
-            said: said.map(header).to_vec(),
+            forward_headers: forward_headers.map(header).to_vec(),
         });
     }
 }
@@ -84,7 +84,7 @@ impl Sub {
 /// Builds the forwarded copy of a message. `None` if it would loop, or has passed through too many queues.
 fn copy(
     stored: &Message,
-    mut said: Vec<Header>,
+    mut forward_headers: Vec<Header>,
     from: &str,
     to: &str,
     is_first_version: bool,
@@ -104,19 +104,19 @@ fn copy(
     if !through.contains(&from) {
         through.push(from);
     }
-    if through.contains(&to) || through.len() > THROUGH_MAX {
+    if through.contains(&to) || through.len() > HOPS_MAX {
         return None;
     }
-    said.push(Header {
+    forward_headers.push(Header {
         name: "forwarded-id".into(),
         value: of.id.clone().into(),
     });
-    said.push(Header {
+    forward_headers.push(Header {
         name: "forwarded-through".into(),
         value: through.join(",").into(),
     });
     let is_replaced = |header: &Header| {
-        said.iter().any(|new| new.name == header.name)
+        forward_headers.iter().any(|new| new.name == header.name)
             || is_first_version && header.name.starts_with("forwarded-")
     };
     let own: Vec<Header> = of
@@ -127,7 +127,11 @@ fn copy(
         .collect();
     let headers = own
         .into_iter()
-        .chain(said.into_iter().filter(|header| !header.value.is_empty()))
+        .chain(
+            forward_headers
+                .into_iter()
+                .filter(|header| !header.value.is_empty()),
+        )
         .collect();
     Some(message::Message {
         key: of.key.clone(),
@@ -142,7 +146,11 @@ fn copy(
 
 impl Naive {
     /// Rejects rules that name a missing queue.
-    pub(crate) fn find_forward(&self, namespace: &str, rules: &Forward) -> Result<(), Refusal> {
+    pub(crate) fn check_forward_targets(
+        &self,
+        namespace: &str,
+        rules: &Forward,
+    ) -> Result<(), Refusal> {
         // Only partition 0 has all queues, so the others trust its check.
         let mut targets = rules
             .queues()
@@ -154,11 +162,16 @@ impl Naive {
     }
 
     /// Turns the messages that a command or a forward just gave up on into pending copies.
-    pub(crate) fn note_given_up(&mut self) {
+    pub(crate) fn collect_given_up(&mut self) {
         for (place, queue) in &mut self.queues {
             let namespace = parts(place).0;
             for sub in queue.subs.values_mut() {
-                for GivenUp { position, on, said } in std::mem::take(&mut sub.given_up) {
+                for GivenUp {
+                    position,
+                    on,
+                    forward_headers,
+                } in std::mem::take(&mut sub.given_up)
+                {
                     let message = &queue.messages[(position - 1 - queue.before) as usize];
                     let to = sub.forward.to(on);
                     let dead_letter = queue
@@ -167,10 +180,11 @@ impl Naive {
                         .dead_letter
                         .clone()
                         .filter(|_| to.is_empty());
-                    let first_version_copy = copy(message, said.clone(), &sub.names.0, to, true);
+                    let first_version_copy =
+                        copy(message, forward_headers.clone(), &sub.names.0, to, true);
                     let (copy, owners, subscription) = match dead_letter {
                         None => (
-                            copy(message, said, &sub.names.0, to, false),
+                            copy(message, forward_headers, &sub.names.0, to, false),
                             vec![sub.owner],
                             sub.names.1.clone(),
                         ),
@@ -207,83 +221,85 @@ impl Naive {
 
     /// After an entry's commands, forwards as many copies as the machine reports, or all without a report.
     pub(crate) fn forward_all(&mut self) {
-        self.line_up();
+        self.enqueue_given_up();
         self.forwarded.clear();
         self.apply_pressure(false);
         self.retry_outboxes();
         let is_asked = self.told.is_some();
-        let step = take_first(&mut self.told, |step| step.kind == Kind::Forwarded);
-        let most = step.map_or(if is_asked { 0 } else { u64::MAX }, |step| step.end);
-        if most == 0 && !self.unsent.is_empty() {
-            self.complain("nothing was forwarded, and something is to be".into());
+        let step = take_step(&mut self.told, |step| step.kind == Kind::Forwarded);
+        let limit = step.map_or(if is_asked { 0 } else { u64::MAX }, |step| step.end);
+        if limit == 0 && !self.unsent.is_empty() {
+            self.record_mismatch("nothing was forwarded, and something is to be".into());
         }
-        for sent in 0..most {
+        for sent in 0..limit {
             let Some(next) = self.unsent.pop_front() else {
                 if is_asked {
-                    self.complain(format!(
-                        "{most} messages were forwarded, and there were {sent}"
+                    self.record_mismatch(format!(
+                        "{limit} messages were forwarded, and there were {sent}"
                     ));
                 }
                 break;
             };
             let is_behind = self.has_outboxes && self.outbox_of(&next).is_some();
             match if is_behind {
-                Sent::Blocked(Blocked::Unspecified)
+                CopyResult::Blocked(Blocked::Unspecified)
             } else {
                 self.send(&next, &next.owners)
             } {
-                Sent::Blocked(why) if self.has_outboxes => self.postpone(next, why),
-                Sent::Aside(..) => self.postpone(next, Blocked::Unspecified),
-                sent => self.account(&next, &sent),
+                CopyResult::Blocked(why) if self.has_outboxes => self.move_to_outbox(next, why),
+                CopyResult::WaitsWithClass(..) => self.move_to_outbox(next, Blocked::Unspecified),
+                sent => self.record_result(&next, &sent),
             }
         }
         for _ in 0..step.map_or(0, |step| step.first) {
             match self.unsent.pop_front() {
-                Some(next) => self.postpone(next, Blocked::Unspecified),
-                None => self.complain("more copies were postponed than there were".into()),
+                Some(next) => self.move_to_outbox(next, Blocked::Unspecified),
+                None => self.record_mismatch("more copies were postponed than there were".into()),
             }
         }
         self.apply_pressure(true);
     }
 
     /// Sorts the new pending copies, and appends them to the forwarding queue.
-    fn line_up(&mut self) {
+    fn enqueue_given_up(&mut self) {
         let mut given_up = std::mem::take(&mut self.given_up);
         given_up.sort_by_key(|one| (one.from, one.position));
         self.unsent.extend(given_up);
     }
 
-    pub(crate) fn send(&mut self, one: &Unsent, owners: &[u64]) -> Sent {
+    pub(crate) fn send(&mut self, one: &Unsent, owners: &[u64]) -> CopyResult {
         let sent = match &one.dead_letter {
-            _ if one.routed.is_some() => self.resume(one),
+            _ if one.routed.is_some() => self.retry_routed(one),
             Some(to) => self.dead_letter(one, to, owners),
             None => self.send_by_rule(one, owners),
         };
-        if sent != Sent::HandedOn && !one.is_published() {
+        if sent != CopyResult::Queued && !one.is_published() {
             self.forwarded.push((one.from.2, sent.problem()));
         }
-        self.queues.values_mut().for_each(Queue::tidy);
-        self.note_given_up();
-        self.line_up();
+        self.queues
+            .values_mut()
+            .for_each(Queue::remove_unneeded_batches);
+        self.collect_given_up();
+        self.enqueue_given_up();
         sent
     }
 
-    fn send_by_rule(&mut self, one: &Unsent, owners: &[u64]) -> Sent {
+    fn send_by_rule(&mut self, one: &Unsent, owners: &[u64]) -> CopyResult {
         let (namespace, to) = parts(&one.to);
         if !owners
             .iter()
-            .any(|owner| self.may_pass(*owner, namespace, &one.source, to))
+            .any(|owner| self.may_forward(*owner, namespace, &one.source, to))
         {
-            return Sent::Blocked(Blocked::NotPermitted);
+            return CopyResult::Blocked(Blocked::NotPermitted);
         }
         let target = self
             .queues
             .get(&one.to)
             .filter(|queue| queue.namespace == one.namespace);
         let has_source = self.queues.values().any(|queue| queue.id == one.from.0);
-        let passes = has_source && self.passes(namespace, to);
+        let passes = has_source && self.must_relay_to_first(namespace, to);
         if target.is_none() && !passes {
-            return Sent::Blocked(Blocked::NoQueue);
+            return CopyResult::Blocked(Blocked::NoQueue);
         }
         let copy = if self.is_first_version {
             &one.first_version_copy
@@ -291,26 +307,26 @@ impl Naive {
             &one.copy
         };
         let Some(mut copy) = copy.clone() else {
-            return Sent::Dropped("it came from there");
+            return CopyResult::Dropped("it came from there");
         };
         if target.is_some_and(|queue| !queue.settings.priorities) {
             copy.priority = 0;
         }
         let bytes = [Bytes::from(copy.encode_to_vec())];
         let stored = self.with_source(Source::Rule, |own| match passes {
-            true => own.pass(namespace, to, &bytes),
+            true => own.relay_to_first(namespace, to, &bytes),
             false => own.publish_to(namespace, to, &bytes, 0),
         });
         match stored {
-            Ok(_) => Sent::Stored,
-            Err(Refusal::Invalid { .. }) => Sent::Blocked(Blocked::Unsuitable),
-            Err(_) => Sent::Blocked(Blocked::Full),
+            Ok(_) => CopyResult::Stored,
+            Err(Refusal::Invalid { .. }) => CopyResult::Blocked(Blocked::Unsuitable),
+            Err(_) => CopyResult::Blocked(Blocked::Full),
         }
     }
 
     /// Records a final result.
-    pub(crate) fn account(&mut self, one: &Unsent, sent: &Sent) {
-        if *sent == Sent::HandedOn {
+    pub(crate) fn record_result(&mut self, one: &Unsent, sent: &CopyResult) {
+        if *sent == CopyResult::Queued {
             return;
         }
         let (queue, sub, _) = one.from;
@@ -334,7 +350,7 @@ impl Naive {
         sub.counts.not_forwarded += u64::from(problem.is_some());
         sub.traced.push(Event {
             reason,
-            ..Event::of_nobody(one.position, kind)
+            ..Event::without_lease(one.position, kind)
         });
     }
 }

@@ -9,7 +9,7 @@ pub struct GivenUp {
     pub(crate) position: u64,
     pub(crate) on: ForwardOn,
     /// The `forwarded-*` headers for its copy.
-    pub(crate) said: Vec<Header>,
+    pub(crate) forward_headers: Vec<Header>,
 }
 
 /// A pending copy of a message.

@@ -34,8 +34,9 @@ impl Declared {
     /// Whether the queue's argument, or else its policy, says to park rejected messages.
     pub(crate) fn parks_rejects(&self) -> bool {
         let find = |name| self.options.labels.iter().find(|label| label.name == name);
-        let said = find("x-quorate-on-reject").or_else(|| find("amqp.policy.x-quorate-on-reject"));
-        said.is_some_and(|label| label.value == "park")
+        let setting =
+            find("x-quorate-on-reject").or_else(|| find("amqp.policy.x-quorate-on-reject"));
+        setting.is_some_and(|label| label.value == "park")
     }
 }
 
@@ -49,7 +50,7 @@ impl Naive {
         }: &DeclareQueue,
     ) -> Outcome {
         if self.queue(&create.namespace, &create.name).is_err() && !replace {
-            self.create(create)?;
+            self.create_queue(create)?;
             let declared = Declared {
                 options: options.clone(),
                 owners: vec![self.owner],
@@ -73,7 +74,7 @@ impl Naive {
             && declared.owners.iter().any(|user| *user != 0)
         {
             self.queue(&create.namespace, &create.name)?.declared.owners =
-                self.with_owners(&declared.owners);
+                self.merged_owners(&declared.owners);
         }
         if *replace {
             let owner = self.owner;
@@ -95,7 +96,7 @@ impl Naive {
 
     pub(crate) fn renew(&mut self, namespace: &str, name: &str) -> Outcome {
         let id = self.queue(namespace, name)?.id;
-        self.used(id, false);
+        self.update_lifetime(id, false);
         Ok(Reply::Done)
     }
 
@@ -108,7 +109,7 @@ impl Naive {
             .all(|row| matches!(row.at, At::Done | At::Parked { .. } | At::Leased { .. }));
         let id = queue.id;
         let name = command.name.clone();
-        if command.if_unused && self.active(id).count() > 0 {
+        if command.if_unused && self.active_consumers(id).count() > 0 {
             return Err(Refusal::InUse {
                 name,
                 what: "consumers",
@@ -125,7 +126,7 @@ impl Naive {
     }
 
     /// The consumers of a queue that are not passive.
-    pub(crate) fn active(&self, queue: u64) -> impl Iterator<Item = (&u64, &Consumer)> {
+    pub(crate) fn active_consumers(&self, queue: u64) -> impl Iterator<Item = (&u64, &Consumer)> {
         self.consumers
             .iter()
             .filter(move |(_, row)| row.queue == queue && row.role != Role::Passive)
@@ -139,7 +140,7 @@ impl Naive {
         attach: &Attach,
     ) -> Result<(), Refusal> {
         let other = self
-            .active(queue)
+            .active_consumers(queue)
             .find(|(id, row)| row.sub == sub && Some(**id) != own);
         let what = match (attach.role(), other.map(|(_, row)| row.role)) {
             (Role::Shared | Role::Exclusive, Some(Role::Exclusive)) => "an exclusive consumer",
@@ -152,8 +153,8 @@ impl Naive {
         })
     }
 
-    pub(crate) fn used(&mut self, id: u64, had_consumer: bool) {
-        let is_unused = self.active(id).count() == 0;
+    pub(crate) fn update_lifetime(&mut self, id: u64, had_consumer: bool) {
+        let is_unused = self.active_consumers(id).count() == 0;
         let declared = &mut self
             .queues
             .values_mut()
@@ -172,7 +173,7 @@ impl Naive {
     }
 
     fn has_outbound(&mut self, id: u64) -> bool {
-        self.note_given_up();
+        self.collect_given_up();
         let is_new = self.given_up.iter().any(|one| one.from.0 == id);
         self.has_outboxes && (is_new || self.pending(id).0 > self.inbound(id))
     }
@@ -197,7 +198,7 @@ impl Naive {
                 .expect("it exists")
                 .0,
         );
-        self.delete(&DeleteQueue {
+        self.delete_queue(&DeleteQueue {
             namespace: namespace.into(),
             name: name.into(),
         })

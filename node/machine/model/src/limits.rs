@@ -47,16 +47,16 @@ impl Sub {
     }
 
     /// Whether the limits allow a delivery of this message.
-    pub(crate) fn allows(&self, position: u64) -> bool {
+    pub(crate) fn limits_allow(&self, position: u64) -> bool {
         let tenant = self.tenant_of(position);
-        let most = self.options.max_concurrency as usize;
+        let limit = self.options.max_concurrency as usize;
         let leased = self
             .open()
             .filter(|row| matches!(row.at, At::Leased { .. }));
         let leased = leased
             .filter(|row| tenant == WHOLE_SUBSCRIPTION || row.tenant == tenant)
             .count();
-        (most == 0 || leased < most)
+        (limit == 0 || leased < limit)
             && self
                 .buckets
                 .get(&tenant)
@@ -64,7 +64,7 @@ impl Sub {
     }
 
     /// Counts a delivery against the limits.
-    pub(crate) fn spend(&mut self, position: u64, now_ms: u64) {
+    pub(crate) fn count_delivery(&mut self, position: u64, now_ms: u64) {
         let tenant = self.tenant_of(position);
         self.row_mut(position).tenant = tenant;
         let SubOptions {

@@ -437,7 +437,7 @@ pub(crate) fn invalid(field: &'static str) -> Refusal {
 }
 
 /// Removes and returns the machine's next reported step, if it satisfies the predicate.
-pub(crate) fn take_first(
+pub(crate) fn take_step(
     told: &mut Option<Vec<Step>>,
     is_one: impl Fn(&Step) -> bool,
 ) -> Option<Step> {

@@ -41,7 +41,7 @@ impl Naive {
         let before = self.effects.len();
         self.assign_all();
         self.end_credit_once(before);
-        self.date_statuses();
+        self.timestamp_statuses();
     }
 
     /// Applies a log entry, doing only the background work that the machine reports in `steps`.
@@ -62,16 +62,18 @@ impl Naive {
         self.transit.placing = Placing::of(op);
         self.transit.span = None;
         let answer = self.redefine(op).unwrap_or_else(|| self.dispatch(op));
-        self.note_given_up();
-        self.queues.values_mut().for_each(Queue::tidy);
+        self.collect_given_up();
+        self.queues
+            .values_mut()
+            .for_each(Queue::remove_unneeded_batches);
         answer
     }
 
     pub(crate) fn dispatch(&mut self, op: &Op) -> Outcome {
         match op {
-            Op::CreateQueue(command) => self.create(command),
-            Op::UpdateQueue(command) => self.update(command),
-            Op::DeleteQueue(command) => self.delete(command),
+            Op::CreateQueue(command) => self.create_queue(command),
+            Op::UpdateQueue(command) => self.update_queue(command),
+            Op::DeleteQueue(command) => self.delete_queue(command),
             Op::Purge(command) => self.purge(command),
             Op::CreateSub(command) => self.create_sub(command),
             Op::UpdateSub(command) => self.update_sub(command),
@@ -79,7 +81,7 @@ impl Naive {
             Op::Pause(command) => self.pause(command),
             Op::Seek(command) => self.seek(command),
             Op::OpenProducer(command) => self.open(command),
-            Op::CloseProducer(command) => self.close(command.producer, command.epoch),
+            Op::CloseProducer(command) => self.close_producer(command.producer, command.epoch),
             Op::Publish(command) => self.publish(command),
             Op::Attach(command) => self.attach(command),
             Op::Credit(command) => self.credit(command),

@@ -12,9 +12,9 @@ use crate::naive::{At, Row, Sub};
 
 /// The state of a message after its lease ended.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Went {
+pub(crate) enum Disposition {
     /// It was requeued ahead of the later messages.
-    Back,
+    Requeued,
     /// It was parked in place, and blocks the later messages.
     Blocked,
     /// It left the delivery order.
@@ -23,19 +23,22 @@ pub(crate) enum Went {
     LeftWithKey,
 }
 
-impl Went {
+impl Disposition {
     /// Whether the leases of later messages in its domain must be revoked.
     pub(crate) fn revokes(self) -> bool {
-        matches!(self, Went::Back | Went::Blocked | Went::LeftWithKey)
+        matches!(
+            self,
+            Disposition::Requeued | Disposition::Blocked | Disposition::LeftWithKey
+        )
     }
 
     /// How it left the delivery order, unless it was requeued.
     pub(crate) fn left(self) -> Option<LeftHow> {
         match self {
-            Went::Back => None,
-            Went::Blocked => Some(LeftHow::Blocked),
-            Went::Left(how) => Some(how),
-            Went::LeftWithKey => Some(LeftHow::Parked),
+            Disposition::Requeued => None,
+            Disposition::Blocked => Some(LeftHow::Blocked),
+            Disposition::Left(how) => Some(how),
+            Disposition::LeftWithKey => Some(LeftHow::Parked),
         }
     }
 }
@@ -66,8 +69,8 @@ impl Sub {
     }
 
     /// The next message of each ordering domain, if it is ready and its key is not parked, in position order.
-    pub(crate) fn next_ones(&self) -> Vec<u64> {
-        let mut next_ones = Vec::new();
+    pub(crate) fn domain_heads(&self) -> Vec<u64> {
+        let mut domain_heads = Vec::new();
         let mut keys: BTreeSet<&Bytes> = BTreeSet::new();
         for row in self.open() {
             if matches!(
@@ -85,13 +88,13 @@ impl Sub {
                 Order::Total | Order::None | Order::Unspecified => true,
             };
             if is_first && row.at == At::Ready && !self.is_in_parked_key(row) {
-                next_ones.push(row.position);
+                domain_heads.push(row.position);
             }
             if self.order() == Order::Total {
                 break; // there is one domain
             }
         }
-        next_ones
+        domain_heads
     }
 
     /// For each key with leased messages: the consumer, and how many it holds.
@@ -108,16 +111,16 @@ impl Sub {
     }
 
     /// Requeues a message, or expires it if its TTL has run out.
-    pub(crate) fn go_back(&mut self, position: u64, to: At, now_ms: u64) -> Went {
+    pub(crate) fn requeue(&mut self, position: u64, to: At, now_ms: u64) -> Disposition {
         if self.row(position).is_expired(now_ms) {
             self.trace(position, EventKind::Expired, "");
             self.give_up(position, ForwardOn::Expired);
             self.row_mut(position).at = At::Done;
             self.counts.expired += 1;
-            return Went::Left(LeftHow::Expired);
+            return Disposition::Left(LeftHow::Expired);
         }
         self.row_mut(position).at = to;
-        Went::Back
+        Disposition::Requeued
     }
 
     /// Whether a message is behind one of these in its domain.
@@ -144,7 +147,7 @@ impl Sub {
                 lease: self.lease(position),
             });
             self.trace(position, EventKind::Revoked, "");
-            self.go_back(position, At::Ready, now_ms);
+            self.requeue(position, At::Ready, now_ms);
         }
     }
 }

@@ -10,9 +10,9 @@ use quorate_machine::reply::Refusal;
 use quorate_machine::tables::Blocked;
 use quorate_machine::work::Kind;
 
-use crate::forward::Sent;
+use crate::forward::CopyResult;
 use crate::given_up::Unsent;
-use crate::naive::{Naive, take_first};
+use crate::naive::{Naive, take_step};
 use crate::namespaces::parts;
 
 /// The pending copies from one subscription to one target. Never empty.
@@ -100,7 +100,7 @@ impl Naive {
         }
     }
 
-    pub(crate) fn postpone(&mut self, one: Unsent, why: Blocked) {
+    pub(crate) fn move_to_outbox(&mut self, one: Unsent, why: Blocked) {
         let now_ms = self.now_ms;
         let known = self.outbox_of(&one);
         let others = self.outboxes_of(one.from.0);
@@ -145,19 +145,19 @@ impl Naive {
             } else {
                 u64::MAX
             };
-            let step = take_first(&mut self.told, |step| {
+            let step = take_step(&mut self.told, |step| {
                 (step.kind, step.first) == (Kind::Retried, id)
             });
-            let most = step.map_or(all, |step| step.end);
-            if most > 0 {
-                self.drain(id, most);
+            let limit = step.map_or(all, |step| step.end);
+            if limit > 0 {
+                self.drain(id, limit);
             } else if nth == 0 && self.has_outboxes {
-                self.complain(format!("outbox {id} is due, and was not tried"));
+                self.record_mismatch(format!("outbox {id} is due, and was not tried"));
             }
         }
     }
 
-    fn drain(&mut self, id: u64, most: u64) {
+    fn drain(&mut self, id: u64, limit: u64) {
         let Some(mut outbox) = self.outboxes.remove(&id) else {
             return;
         };
@@ -167,7 +167,7 @@ impl Naive {
             .copies
             .iter_mut()
             .for_each(|one| one.has_waited |= outbox.blocked == Blocked::Unroutable);
-        for _ in 0..most {
+        for _ in 0..limit {
             let Some(one) = outbox
                 .copies
                 .front()
@@ -195,12 +195,14 @@ impl Naive {
                 ..one.clone()
             };
             match self.send(one, &owners) {
-                Sent::Aside(why, class) if keeps => self.postpone(aside(class), why),
-                Sent::Blocked(why @ Blocked::Unsuitable) if keeps && one.class.is_none() => {
-                    self.postpone(aside(String::new()), why)
+                CopyResult::WaitsWithClass(why, class) if keeps => {
+                    self.move_to_outbox(aside(class), why)
                 }
-                Sent::Blocked(why) if keeps => blocked = why,
-                sent => self.account(one, &sent),
+                CopyResult::Blocked(why @ Blocked::Unsuitable) if keeps && one.class.is_none() => {
+                    self.move_to_outbox(aside(String::new()), why)
+                }
+                CopyResult::Blocked(why) if keeps => blocked = why,
+                sent => self.record_result(one, &sent),
             }
             if blocked == Blocked::Unspecified {
                 outbox.copies.pop_front();
@@ -234,17 +236,17 @@ impl Naive {
     }
 
     /// The caller, followed by the earlier owners that still exist.
-    pub(crate) fn with_owners(&self, before: &[u64]) -> Vec<u64> {
+    pub(crate) fn merged_owners(&self, before: &[u64]) -> Vec<u64> {
         let exists = |user: &u64| self.users.values().any(|known| known.id == *user);
         let others = before
             .iter()
             .copied()
             .filter(|user| *user != self.owner && exists(user));
-        let most = if self.has_outboxes && self.owner != 0 {
+        let limit = if self.has_outboxes && self.owner != 0 {
             8
         } else {
             1
         };
-        [self.owner].into_iter().chain(others).take(most).collect()
+        [self.owner].into_iter().chain(others).take(limit).collect()
     }
 }

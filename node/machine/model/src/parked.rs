@@ -7,8 +7,8 @@ use quorate_machine::tables::{EventKind, Failure};
 use quorate_machine::work::{Kind, Step, number_of_key};
 
 use crate::job::Job;
-use crate::naive::{At, Message, Naive, Row, Sub, take_first};
-use crate::order::Went;
+use crate::naive::{At, Message, Naive, Row, Sub, take_step};
+use crate::order::Disposition;
 use crate::{fields, filter};
 
 /// How many failures are kept per message.
@@ -31,12 +31,12 @@ impl Sub {
     }
 
     /// Records why a message failed, if a reason was given.
-    pub(crate) fn note(&mut self, position: u64, reason: &str, now_ms: u64) {
-        self.note_failure(position, reason, "", now_ms);
+    pub(crate) fn record_reason(&mut self, position: u64, reason: &str, now_ms: u64) {
+        self.record_failure(position, reason, "", now_ms);
     }
 
     /// Records a failure. A stack trace replaces any earlier one.
-    pub(crate) fn note_failure(&mut self, position: u64, reason: &str, stack: &str, now_ms: u64) {
+    pub(crate) fn record_failure(&mut self, position: u64, reason: &str, stack: &str, now_ms: u64) {
         if reason.is_empty() && stack.is_empty() {
             return;
         }
@@ -62,30 +62,30 @@ impl Sub {
     }
 
     /// Counts a failed attempt, and requeues or exhausts the message.
-    pub(crate) fn fail(&mut self, position: u64, to: At, now_ms: u64) -> Went {
+    pub(crate) fn fail(&mut self, position: u64, to: At, now_ms: u64) -> Disposition {
         self.counts.failed += 1;
         if !self.is_exhausted(position) {
             let row = self.row_mut(position);
             row.attempt = row.attempt.saturating_add(1);
             row.deaths = 0;
-            return self.go_back(position, to, now_ms);
+            return self.requeue(position, to, now_ms);
         }
         self.exhaust(position, now_ms)
     }
 
     /// Counts the death of the consumer that held a message, and requeues or exhausts the message.
-    pub(crate) fn die_of(&mut self, position: u64, now_ms: u64) -> Went {
+    pub(crate) fn count_consumer_death(&mut self, position: u64, now_ms: u64) -> Disposition {
         if self.row(position).is_suspect() {
-            self.note(position, "its consumer died", now_ms);
+            self.record_reason(position, "its consumer died", now_ms);
         }
         self.row_mut(position).deaths += 1;
         if self.row(position).deaths < self.settings.max_deaths {
-            return self.go_back(position, At::Ready, now_ms);
+            return self.requeue(position, At::Ready, now_ms);
         }
         self.exhaust(position, now_ms)
     }
 
-    fn exhaust(&mut self, position: u64, now_ms: u64) -> Went {
+    fn exhaust(&mut self, position: u64, now_ms: u64) -> Disposition {
         let on_exhausted = self.settings.on_exhausted();
         let is_over = on_exhausted == OnExhausted::Block && self.row(position).is_expired(now_ms);
         if on_exhausted != OnExhausted::Discard && !is_over {
@@ -98,28 +98,28 @@ impl Sub {
             OnExhausted::Park | OnExhausted::Unspecified => self.park(position, false),
             OnExhausted::ParkKey => self.park(position, true),
             OnExhausted::Block => {
-                let went = self.go_back(position, At::Parked { blocks: true }, now_ms);
+                let disposition = self.requeue(position, At::Parked { blocks: true }, now_ms);
                 self.row_mut(position).is_kept = true;
-                if went == Went::Back {
-                    Went::Blocked
+                if disposition == Disposition::Requeued {
+                    Disposition::Blocked
                 } else {
-                    went
+                    disposition
                 }
             }
             OnExhausted::Discard => {
                 self.discard(position);
-                Went::Left(LeftHow::Discarded)
+                Disposition::Left(LeftHow::Discarded)
             }
         }
     }
 
     /// Parks a message at a consumer's request.
-    pub(crate) fn park_on_demand(&mut self, position: u64, discards: bool) -> Went {
+    pub(crate) fn park_on_demand(&mut self, position: u64, discards: bool) -> Disposition {
         self.counts.failed += 1;
         self.give_up(position, ForwardOn::Parked);
         if (discards || self.dead_letters) && self.forward.parked.is_empty() {
             self.discard(position);
-            return Went::Left(LeftHow::Discarded);
+            return Disposition::Left(LeftHow::Discarded);
         }
         self.park(
             position,
@@ -127,16 +127,16 @@ impl Sub {
         )
     }
 
-    fn park(&mut self, position: u64, with_key: bool) -> Went {
+    fn park(&mut self, position: u64, with_key: bool) -> Disposition {
         let row = self.row_mut(position);
         row.at = At::Parked { blocks: false };
         row.is_kept = true;
         let key = row.key.clone();
         if !with_key || key.is_empty() {
-            return Went::Left(LeftHow::Parked);
+            return Disposition::Left(LeftHow::Parked);
         }
         self.parked_keys.insert(key);
-        Went::LeftWithKey
+        Disposition::LeftWithKey
     }
 
     fn discard(&mut self, position: u64) {
@@ -157,7 +157,7 @@ impl Sub {
             .filter(|row| matches!(row.at, At::Parked { .. }))
         {
             let is_within = row.position >= from && (to == 0 || row.position <= to);
-            let is_taken = filter::takes(
+            let is_taken = filter::matches_filter(
                 filter,
                 &messages[(row.position - 1 - self.before) as usize].content,
             );
@@ -250,32 +250,32 @@ impl Naive {
         job.keys = self.selected_by(&job).1;
         if self.told.is_none() {
             let (positions, keys) = self.selected_by(&job);
-            let count = self.carry_out_on(&job, positions, keys);
+            let count = self.apply_job_action(&job, positions, keys);
             return Ok(Reply::Unparked {
                 messages: count as u64,
                 job: 0,
             });
         }
-        take_first(&mut self.told, |step| step.kind == Kind::Unpark);
-        let messages = self.go_on_with(&mut job);
-        let job = self.put_aside(job);
+        take_step(&mut self.told, |step| step.kind == Kind::Unpark);
+        let messages = self.replay_job_steps(&mut job);
+        let job = self.save_unfinished_job(job);
         Ok(Reply::Unparked { messages, job })
     }
 
     /// Continues a job in a tick.
-    pub(crate) fn carry_on(&mut self, id: u64) {
+    pub(crate) fn continue_job(&mut self, id: u64) {
         let Some(mut job) = self.jobs.remove(&id) else {
-            return self.complain(format!("there is no job {id}"));
+            return self.record_mismatch(format!("there is no job {id}"));
         };
         let queue = self.queues.values().find(|queue| queue.id == job.queue);
         if queue.is_some_and(|queue| queue.subs.values().any(|sub| sub.id == job.sub)) {
-            self.go_on_with(&mut job);
-            self.put_aside(job);
+            self.replay_job_steps(&mut job);
+            self.save_unfinished_job(job);
         }
     }
 
     /// Replays the job's steps that the machine reported. Returns how many messages they affected.
-    fn go_on_with(&mut self, job: &mut Job) -> u64 {
+    fn replay_job_steps(&mut self, job: &mut Job) -> u64 {
         let mut messages = 0;
         let is_of_job = |step: &Step| {
             matches!(
@@ -283,28 +283,30 @@ impl Naive {
                 Kind::Unparked | Kind::DiscardedInKey | Kind::UnparkedKey
             )
         };
-        while let Some(step) = take_first(&mut self.told, is_of_job) {
+        while let Some(step) = take_step(&mut self.told, is_of_job) {
             let (mut positions, mut keys) = self.selected_by(job);
             keys.retain(|key| number_of_key(key) == step.first);
             if step.kind == Kind::Unparked {
                 if positions.iter().any(|position| *position < step.first) {
-                    self.complain(format!("{step:?}, and of {positions:?} nothing was done"));
+                    self.record_mismatch(format!(
+                        "{step:?}, and of {positions:?} nothing was done"
+                    ));
                 }
                 positions.retain(|position| (step.first..step.end).contains(position));
-                messages += self.carry_out_on(job, positions, Vec::new()) as u64;
+                messages += self.apply_job_action(job, positions, Vec::new()) as u64;
                 job.next = step.end;
                 continue;
             }
             if !positions.is_empty() || keys.is_empty() {
-                self.complain(format!(
+                self.record_mismatch(format!(
                     "{step:?} of {keys:?}, and {positions:?} come first"
                 ));
             }
             messages += match step.kind {
-                Kind::DiscardedInKey => self.discard_in(job, &keys, step.end),
+                Kind::DiscardedInKey => self.discard_in_keys(job, &keys, step.end),
                 _ => {
                     job.keys.retain(|key| !keys.contains(key));
-                    self.carry_out_on(job, Vec::new(), keys) as u64
+                    self.apply_job_action(job, Vec::new(), keys) as u64
                 }
             };
         }
@@ -312,8 +314,8 @@ impl Naive {
     }
 
     /// Saves the rest of a job for a later tick, if the machine reports one. Returns the job's id, or 0.
-    fn put_aside(&mut self, job: Job) -> u64 {
-        match take_first(&mut self.told, |step| step.kind == Kind::JobLeft) {
+    fn save_unfinished_job(&mut self, job: Job) -> u64 {
+        match take_step(&mut self.told, |step| step.kind == Kind::JobLeft) {
             Some(step) => {
                 self.jobs.insert(
                     step.first,
@@ -328,7 +330,7 @@ impl Naive {
                 let mut left = self.selected_by(&job);
                 left.1.retain(|key| job.keys.contains(key));
                 if left != (Vec::new(), Vec::new()) {
-                    self.complain(format!("a job is over, and {left:?} is left"));
+                    self.record_mismatch(format!("a job is over, and {left:?} is left"));
                 }
                 0
             }
@@ -348,7 +350,7 @@ impl Naive {
         (positions, keys)
     }
 
-    fn carry_out_on(&mut self, job: &Job, positions: Vec<u64>, keys: Vec<Bytes>) -> usize {
+    fn apply_job_action(&mut self, job: &Job, positions: Vec<u64>, keys: Vec<Bytes>) -> usize {
         let sub = self.sub_of(job.queue, job.sub);
         match job.action {
             Action::Discard => sub.discard_parked(positions, &keys, job.end),
@@ -357,7 +359,7 @@ impl Naive {
     }
 
     /// Discards the first `count` messages that are parked with these keys.
-    fn discard_in(&mut self, job: &Job, keys: &[Bytes], count: u64) -> u64 {
+    fn discard_in_keys(&mut self, job: &Job, keys: &[Bytes], count: u64) -> u64 {
         let sub = self.sub_of(job.queue, job.sub);
         let mut positions = sub.parked_with(keys);
         positions.retain(|position| *position < job.end);

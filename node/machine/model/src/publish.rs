@@ -12,7 +12,7 @@ use quorate_machine::tables::EventKind;
 use quorate_machine::work::{Kind, Step};
 
 use crate::fields;
-use crate::naive::{At, Message, Naive, Producer, Queue, Row, Sub, Together, invalid, take_first};
+use crate::naive::{At, Message, Naive, Producer, Queue, Row, Sub, Together, invalid, take_step};
 use crate::partitions::{Placing, Transit};
 
 impl Naive {
@@ -56,7 +56,7 @@ impl Naive {
         }))
     }
 
-    pub(crate) fn close(&mut self, producer: u64, epoch: u64) -> Outcome {
+    pub(crate) fn close_producer(&mut self, producer: u64, epoch: u64) -> Outcome {
         let row = self
             .producers
             .get(&producer)
@@ -74,7 +74,7 @@ impl Naive {
 
     pub(crate) fn publish(&mut self, command: &Publish) -> Outcome {
         fields::messages(&command.lengths, &command.messages)?;
-        let messages = cut(&command.lengths, &command.messages);
+        let messages = split_messages(&command.lengths, &command.messages);
         let queue = self.whole_queue(&command.namespace, &command.queue)?;
         queue.check_messages(&messages, command.attributes)?;
         let queue_id = queue.id;
@@ -159,7 +159,7 @@ impl Naive {
 
 impl Queue {
     /// Stores messages together, skipping those whose id the queue already has. Returns their positions.
-    pub(crate) fn take_in(
+    pub(crate) fn store_messages(
         &mut self,
         messages: &[Bytes],
         transit: &Transit,
@@ -168,7 +168,7 @@ impl Queue {
         effects: &mut Vec<Effect>,
     ) -> Result<Vec<PositionRun>, Refusal> {
         let is_relayed = matches!(transit.placing, Placing::Arrived | Placing::Passing);
-        let known = self.known_by_id(messages, transit.is_joining);
+        let known = self.find_duplicates(messages, transit.is_joining);
         let is_new = |at: &usize| known[*at].is_none();
         let fresh: Vec<u64> = (0..messages.len())
             .filter(is_new)
@@ -181,7 +181,7 @@ impl Queue {
         let is_empty = || {
             self.subs
                 .values()
-                .all(|sub| Self::size(&self.messages, sub).0 == 0)
+                .all(|sub| Self::backlog(&self.messages, sub).0 == 0)
         };
         let drops_nothing = messages.len() == 1 && is_oversized(&fresh);
         let body = |at: usize| {
@@ -192,7 +192,7 @@ impl Queue {
         };
         if !(is_oversized(&fresh) && (is_empty() || self.settings.on_full() == OnFull::DropOldest))
         {
-            self.check_room(&fresh, transit.replaces_timer)?;
+            self.check_capacity(&fresh, transit.replaces_timer)?;
             self.check_ready_limit(
                 &(0..messages.len())
                     .filter(is_new)
@@ -212,12 +212,12 @@ impl Queue {
         let first = positions.first().map_or(0, |run| run.first_position);
         let is_this =
             |step: &Step| (step.kind, step.queue, step.first) == (Kind::Joined, self.id, first);
-        let is_joined = !fresh.is_empty() && take_first(told, is_this).is_some();
-        self.batch(&positions, now_ms, is_joined);
-        self.leave_unseen(told);
+        let is_joined = !fresh.is_empty() && take_step(told, is_this).is_some();
+        self.record_batches(&positions, now_ms, is_joined);
+        self.mark_unscanned(told);
         if !fresh.is_empty() && !drops_nothing {
             self.trim_after_publish(told);
-            self.make_room(told, effects);
+            self.drop_oldest(told, effects);
         }
         if !fresh.is_empty() {
             // Only ticks apply retention by age.
@@ -227,12 +227,12 @@ impl Queue {
     }
 
     /// Marks as unscanned the messages that the machine reports as such.
-    fn leave_unseen(&mut self, told: &mut Option<Vec<Step>>) {
+    fn mark_unscanned(&mut self, told: &mut Option<Vec<Step>>) {
         let id = self.id;
         let next = self.next_position();
         let is_here =
             |step: &Step| (step.kind, step.queue) == (Kind::Unseen, id) && step.first < next;
-        while let Some(step) = take_first(told, is_here) {
+        while let Some(step) = take_step(told, is_here) {
             let sub = self.subs.values_mut().find(|sub| sub.id == step.sub);
             let rows = sub.into_iter().flat_map(|sub| sub.rows.iter_mut());
             rows.filter(|row| row.position >= step.first)
@@ -256,7 +256,7 @@ impl Queue {
     }
 
     /// A subscription's backlog, in messages and bytes.
-    fn size(messages: &[Message], sub: &Sub) -> (u64, u64) {
+    fn backlog(messages: &[Message], sub: &Sub) -> (u64, u64) {
         let left = || sub.open().filter(|row| row.at != At::Done);
         let bytes = |row: &Row| {
             messages[(row.position - 1 - sub.before) as usize]
@@ -270,8 +270,8 @@ impl Queue {
     }
 
     /// Rejects messages that exceed the queue's limits, or that would be dropped at once.
-    fn check_room(&self, fresh: &[u64], replaces_timer: bool) -> Result<(), Refusal> {
-        let (max_length, max_bytes) = self.limits_on_all();
+    fn check_capacity(&self, fresh: &[u64], replaces_timer: bool) -> Result<(), Refusal> {
+        let (max_length, max_bytes) = self.total_limits();
         if fresh.is_empty() {
             return Ok(());
         }
@@ -279,7 +279,7 @@ impl Queue {
         let sizes = || {
             self.subs
                 .values()
-                .map(|sub| Self::size(&self.messages, sub))
+                .map(|sub| Self::backlog(&self.messages, sub))
         };
         let longest = sizes()
             .map(|(length, _)| length)
@@ -314,7 +314,7 @@ impl Queue {
             }
         }
         for (name, sub) in self.subs.iter().filter(|_| !replaces_timer) {
-            let holds = Self::size(&self.messages, sub).0;
+            let holds = Self::backlog(&self.messages, sub).0;
             let limit = sub.settings.max_lag;
             if limit > 0 && holds + count > limit && sub.settings.on_lag() != OnFull::DropOldest {
                 return Err(Refusal::LagReached {
@@ -329,22 +329,22 @@ impl Queue {
     }
 
     /// Drops the oldest messages of each subscription that exceeds a limit.
-    fn make_room(&mut self, told: &mut Option<Vec<Step>>, effects: &mut Vec<Effect>) {
+    fn drop_oldest(&mut self, told: &mut Option<Vec<Step>>, effects: &mut Vec<Effect>) {
         let mut dropped: BTreeMap<u32, u64> = BTreeMap::new();
         let queue = self.id;
         let tail = self.next_position();
         let is_of_this =
             |step: &Step| step.kind == Kind::Dropped && step.queue == queue && step.first == tail;
-        while let Some(step) = take_first(told, is_of_this) {
+        while let Some(step) = take_step(told, is_of_this) {
             dropped.insert(step.sub, step.end);
         }
-        let (max_length, max_bytes) = self.limits_on_all();
+        let (max_length, max_bytes) = self.total_limits();
         let drops = self.settings.on_full() == OnFull::DropOldest;
         for sub in self.subs.values_mut() {
             let max_lag = sub.settings.max_lag;
             let drops_lag = max_lag > 0 && sub.settings.on_lag() == OnFull::DropOldest;
             for _ in 0..dropped.get(&sub.id).copied().unwrap_or(u64::MAX) {
-                let (length, bytes) = Self::size(&self.messages, sub);
+                let (length, bytes) = Self::backlog(&self.messages, sub);
                 let queue_is_full =
                     max_length > 0 && length > max_length || max_bytes > 0 && bytes > max_bytes;
                 let has_too_much = drops && queue_is_full || drops_lag && length > max_lag;
@@ -355,13 +355,13 @@ impl Queue {
                 let Some(oldest) = oldest.filter(|_| has_too_much) else {
                     break;
                 };
-                sub.drop_one(oldest, effects);
+                sub.drop_message(oldest, effects);
             }
         }
     }
 
     /// Whether an unscanned message is still kept. Retention may delete its batch without waiting for the scan.
-    pub(crate) fn keeps_unseen(&self, position: u64) -> bool {
+    pub(crate) fn keeps_unscanned(&self, position: u64) -> bool {
         let mut batches = self
             .batches
             .iter()
@@ -375,7 +375,7 @@ impl Queue {
             .positions()
             .rev()
             .find(|at| self.message(*at).content.id == id)?;
-        let stays = self.keeps_unseen(last);
+        let stays = self.keeps_unscanned(last);
         let is_left = |at: At| at != At::Done && (at != At::Unseen || stays);
         self.subs
             .values()
@@ -384,7 +384,7 @@ impl Queue {
     }
 
     /// For each message, the position of an earlier one with the same id, in the queue or in this publish.
-    fn known_by_id(&self, messages: &[Bytes], is_joining: bool) -> Vec<Option<u64>> {
+    fn find_duplicates(&self, messages: &[Bytes], is_joining: bool) -> Vec<Option<u64>> {
         let mut known: Vec<Option<u64>> = Vec::new();
         let mut new: Vec<String> = Vec::new();
         for bytes in messages {
@@ -413,7 +413,7 @@ impl Queue {
     }
 
     /// Records the batches of a publish. A duplicate ends a batch. With `open`, the first messages extend the previous batch.
-    fn batch(&mut self, positions: &[PositionRun], published_at_ms: u64, mut open: bool) {
+    fn record_batches(&mut self, positions: &[PositionRun], published_at_ms: u64, mut open: bool) {
         for run in positions {
             let first = run.first_position;
             match self.batches.last_mut() {
@@ -454,7 +454,7 @@ impl Queue {
                 was_forwarded: false,
                 limited_bytes: 0,
             };
-            self.subs.values_mut().for_each(|sub| sub.note_new(&lost));
+            self.subs.values_mut().for_each(|sub| sub.add_row(&lost));
             self.messages.push(lost);
         }
     }
@@ -493,9 +493,9 @@ impl Queue {
         for sub in self.subs.values_mut() {
             let is_behind = sub.is_behind();
             sub.statuses.remove(&message.content.id);
-            sub.note_new(&message);
+            sub.add_row(&message);
             if !is_behind {
-                sub.look(&message, sub.before + sub.rows.len() as u64, true, now_ms);
+                sub.scan(&message, sub.before + sub.rows.len() as u64, true, now_ms);
             }
         }
         self.messages.push(message);
@@ -506,7 +506,7 @@ impl Queue {
 }
 
 /// Splits a publish's concatenated messages.
-pub(crate) fn cut(lengths: &[u32], messages: &Bytes) -> Vec<Bytes> {
+pub(crate) fn split_messages(lengths: &[u32], messages: &Bytes) -> Vec<Bytes> {
     let mut rest = messages.clone();
     lengths
         .iter()

@@ -11,7 +11,7 @@ use quorate_machine::tables::EventKind;
 use quorate_machine::work::Kind;
 
 use crate::fields;
-use crate::naive::{At, Consumer, Ends, Naive, Queue, Sub, invalid, take_first};
+use crate::naive::{At, Consumer, Ends, Naive, Queue, Sub, invalid, take_step};
 use crate::namespaces::{check, path};
 use crate::subs::NewSub;
 
@@ -19,7 +19,7 @@ use crate::subs::NewSub;
 const TOMBSTONES_MAX: usize = 100_000;
 
 impl Naive {
-    pub(crate) fn create(&mut self, command: &CreateQueue) -> Outcome {
+    pub(crate) fn create_queue(&mut self, command: &CreateQueue) -> Outcome {
         let space = self.space(&command.namespace)?;
         let settings = fields::settings(&command.settings)?;
         let queue = fields::queue_settings(&command.queue)?;
@@ -47,7 +47,7 @@ impl Naive {
                 queue,
             });
         }
-        self.find_forward(&command.namespace, &command.forward)?;
+        self.check_forward_targets(&command.namespace, &command.forward)?;
         let held = self.held_in(&command.namespace, space.id);
         check("queues", held.queues + 1, space.quotas.queues)?;
         check(
@@ -106,7 +106,7 @@ impl Naive {
         })
     }
 
-    pub(crate) fn update(&mut self, command: &UpdateQueue) -> Outcome {
+    pub(crate) fn update_queue(&mut self, command: &UpdateQueue) -> Outcome {
         let now_ms = self.now_ms;
         let mut effects = Vec::new();
         let owner = self.owner;
@@ -136,32 +136,32 @@ impl Naive {
         queue.routes.clone_from(&command.routes);
         queue.revision += u64::from(is_new);
         if bounds_are_new {
-            queue.apply_bounds_anew(now_ms, &mut effects);
+            queue.reapply_retention(now_ms, &mut effects);
         }
         let revision = queue.revision;
         self.effects.extend(effects);
         Ok(Reply::Updated { revision })
     }
 
-    pub(crate) fn delete(&mut self, command: &DeleteQueue) -> Outcome {
+    pub(crate) fn delete_queue(&mut self, command: &DeleteQueue) -> Outcome {
         let queue = self.queue(&command.namespace, &command.name)?;
         let id = queue.id;
         let position = queue.next_position() - 1;
         let tokens = queue.subs.values().map(|sub| sub.last_token);
         let token = tokens.fold(queue.last_token, u64::max);
         self.keep_older_markers(id, &command.name);
-        self.note_given_up();
+        self.collect_given_up();
         self.topology(&command.namespace)?
             .unbind(|one| !one.to_exchange && one.target == command.name);
         self.queues.remove(&path(&command.namespace, &command.name));
-        self.remember(&command.namespace, &command.name, Ends { position, token })?;
+        self.add_tombstone(&command.namespace, &command.name, Ends { position, token })?;
         self.end_consumers(id, None);
         self.unswept = true;
         Ok(Reply::Done)
     }
 
     /// Adds a tombstone for a deleted queue. If there are too many, the oldest is merged into the namespace's floor.
-    fn remember(&mut self, namespace: &str, name: &str, ends: Ends) -> Result<(), Refusal> {
+    fn add_tombstone(&mut self, namespace: &str, name: &str, ends: Ends) -> Result<(), Refusal> {
         let mut space = self.space(namespace)?;
         if ends.position <= space.floor.position && ends.token <= space.floor.token {
             return Ok(());
@@ -204,7 +204,7 @@ impl Naive {
             }
         }
         if self.told.is_some() {
-            self.end_told();
+            self.end_reported_consumers();
         } else {
             let ended: Vec<u64> = std::mem::take(&mut self.ending).into_keys().collect();
             self.effects
@@ -213,7 +213,7 @@ impl Naive {
     }
 
     /// Ends the reported consumers of deleted subscriptions. Stops at one that is not ending yet, since its step may belong to a later command of the entry. Returns how many ended.
-    pub(crate) fn end_told(&mut self) -> usize {
+    pub(crate) fn end_reported_consumers(&mut self) -> usize {
         let mut steps = 0;
         let Self {
             told,
@@ -221,7 +221,7 @@ impl Naive {
             effects,
             ..
         } = self;
-        while let Some(step) = take_first(told, |step| {
+        while let Some(step) = take_step(told, |step| {
             step.kind == Kind::Ended && ending.contains_key(&step.first)
         }) {
             steps += 1;
@@ -275,7 +275,7 @@ impl Naive {
                 }
             }
             self.renumber(id, before, after);
-            self.follow_at_once(id, after);
+            self.migrate_sub_consumers(id, after);
         }
         Ok(Reply::Done)
     }

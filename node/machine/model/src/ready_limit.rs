@@ -6,11 +6,11 @@ use quorate_machine::command::{OnFull, Order};
 use quorate_machine::reply::Refusal;
 use quorate_machine::work::{Kind, Step};
 
-use crate::naive::{At, Naive, Queue, Row, Sub, take_first};
+use crate::naive::{At, Naive, Queue, Row, Sub, take_step};
 
 impl Queue {
     /// The length and byte limits that count every message; 0 means none.
-    pub(crate) fn limits_on_all(&self) -> (u64, u64) {
+    pub(crate) fn total_limits(&self) -> (u64, u64) {
         if self.declared.options.ready_limit.is_some() {
             (0, 0)
         } else {
@@ -19,7 +19,7 @@ impl Queue {
     }
 
     /// The length and byte limits on ready messages, if the queue has this overflow policy.
-    fn limits_on_ready(&self, on_full: OnFull) -> Option<(u64, u64)> {
+    fn ready_limits(&self, on_full: OnFull) -> Option<(u64, u64)> {
         let ready = self
             .declared
             .options
@@ -47,7 +47,7 @@ impl Queue {
 
     pub(crate) fn check_ready_limit(&self, bodies: &[u64]) -> Result<(), Refusal> {
         let (Some((max_length, max_bytes)), Some(largest)) =
-            (self.limits_on_ready(OnFull::Reject), bodies.iter().max())
+            (self.ready_limits(OnFull::Reject), bodies.iter().max())
         else {
             return Ok(());
         };
@@ -89,8 +89,8 @@ impl Queue {
     }
 
     /// The message that a subscription has to drop next.
-    fn surplus(&self, name: &str) -> Option<u64> {
-        let (max_length, max_bytes) = self.limits_on_ready(OnFull::DropOldest)?;
+    fn next_to_drop(&self, name: &str) -> Option<u64> {
+        let (max_length, max_bytes) = self.ready_limits(OnFull::DropOldest)?;
         let sub = &self.subs[name];
         let (length, bytes) = self.ready(sub);
         let turn = |row: &&Row| match sub.order() {
@@ -107,13 +107,13 @@ impl Queue {
     }
 
     /// Drops excess messages, up to a limit. Returns how many were dropped.
-    fn trim(&mut self, name: &str, most: u64) -> u64 {
+    fn trim(&mut self, name: &str, limit: u64) -> u64 {
         let mut dropped = 0;
-        while let Some(position) = self.surplus(name).filter(|_| dropped < most) {
+        while let Some(position) = self.next_to_drop(name).filter(|_| dropped < limit) {
             self.subs
                 .get_mut(name)
                 .expect("it exists")
-                .drop_one(position, &mut Vec::new());
+                .drop_message(position, &mut Vec::new());
             dropped += 1;
         }
         dropped
@@ -122,7 +122,7 @@ impl Queue {
     pub(crate) fn trim_after_publish(&mut self, told: &mut Option<Vec<Step>>) {
         let place = (Kind::Trimmed, self.id, self.next_position());
         let mut stopped = Vec::new();
-        while let Some(step) = take_first(told, |step| (step.kind, step.queue, step.first) == place)
+        while let Some(step) = take_step(told, |step| (step.kind, step.queue, step.first) == place)
         {
             stopped.push(step);
         }
@@ -158,7 +158,7 @@ impl Naive {
             sub.single_active && matches!(own[..], [first, _, ..] if first.credit == 0)
         };
         all.filter(|(_, queue, sub)| {
-            queue.surplus(sub).is_some() && !is_handing_over(&queue.subs[*sub])
+            queue.next_to_drop(sub).is_some() && !is_handing_over(&queue.subs[*sub])
         })
         .map(|(path, _, sub)| (path.clone(), sub.clone()))
         .collect()
@@ -167,27 +167,29 @@ impl Naive {
     /// At the start of an entry, drops as many excess messages as the machine reports, or all without a report.
     pub(crate) fn trim_all(&mut self) {
         let mut steps = Vec::new();
-        while let Some(step) = take_first(&mut self.told, |step| {
+        while let Some(step) = take_step(&mut self.told, |step| {
             step.kind == Kind::Trimmed && step.first == 0
         }) {
             steps.push(step);
         }
-        let untold = if self.told.is_some() { 0 } else { u64::MAX };
+        let default_limit = if self.told.is_some() { 0 } else { u64::MAX };
         let mut left: u64 = steps.iter().map(|step| step.end).sum();
         for (path, name) in self.over_limit() {
             let queue = self.queues.get_mut(&path).expect("it exists");
             let step = steps
                 .iter()
                 .find(|step| (step.queue, step.sub) == (queue.id, queue.subs[&name].id));
-            let most = step.map_or(untold, |step| step.end);
-            left = left.saturating_sub(queue.trim(&name, most));
+            let limit = step.map_or(default_limit, |step| step.end);
+            left = left.saturating_sub(queue.trim(&name, limit));
         }
         if left > 0 {
-            self.complain(format!(
+            self.record_mismatch(format!(
                 "{left} messages were dropped that were within their limit"
             ));
         }
-        self.note_given_up();
-        self.queues.values_mut().for_each(Queue::tidy);
+        self.collect_given_up();
+        self.queues
+            .values_mut()
+            .for_each(Queue::remove_unneeded_batches);
     }
 }

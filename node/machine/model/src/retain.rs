@@ -8,7 +8,7 @@ use crate::naive::{At, Queue, Sub, Together};
 
 impl Sub {
     /// Drops a message, even if it is leased or parked.
-    pub(crate) fn drop_one(&mut self, position: u64, effects: &mut Vec<Effect>) {
+    pub(crate) fn drop_message(&mut self, position: u64, effects: &mut Vec<Effect>) {
         if matches!(self.row(position).at, At::Done | At::Unseen) {
             return;
         }
@@ -56,7 +56,7 @@ impl Queue {
     }
 
     /// Whether a batch exceeds a retention limit on size or count, or on age at the given time.
-    pub(crate) fn is_beyond(&self, batch: &Together, time_ms: u64) -> bool {
+    pub(crate) fn exceeds_retention(&self, batch: &Together, time_ms: u64) -> bool {
         let Retain { bytes, count, .. } = self.settings.retain;
         let after = self.messages_from(batch.end);
         let bytes_after = || {
@@ -76,7 +76,7 @@ impl Queue {
     /// Marks the batches that exceed the retention limits. Without `until_done`, also drops their unfinished messages.
     pub(crate) fn retain(&mut self, time_ms: u64, effects: &mut Vec<Effect>) {
         for at in 0..self.batches.len() {
-            if self.is_beyond(&self.batches[at], time_ms) {
+            if self.exceeds_retention(&self.batches[at], time_ms) {
                 self.batches[at].is_past = true;
             }
         }
@@ -95,13 +95,13 @@ impl Queue {
             .collect();
         for sub in self.subs.values_mut() {
             for position in &unwanted {
-                sub.drop_one(*position, effects);
+                sub.drop_message(*position, effects);
             }
         }
     }
 
     /// Re-evaluates all batches after the retention limits changed.
-    pub(crate) fn apply_bounds_anew(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
+    pub(crate) fn reapply_retention(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
         for batch in &mut self.batches {
             batch.is_past = false;
         }

@@ -7,7 +7,7 @@ use quorate_machine::tables::EventKind;
 use quorate_machine::work::{Kind, Step};
 
 use crate::fields;
-use crate::naive::{At, Consumer, Naive, Sub, invalid, take_first};
+use crate::naive::{At, Consumer, Naive, Sub, invalid, take_step};
 use crate::namespaces::check;
 
 /// The credit limit for a consumer whose leases can be revoked together.
@@ -31,11 +31,11 @@ impl Sub {
 
 impl Sub {
     /// Releases a message whose consumer's session has ended.
-    fn let_go_of(&mut self, position: u64, died: bool, now_ms: u64) {
+    fn release_message(&mut self, position: u64, died: bool, now_ms: u64) {
         self.trace(position, EventKind::Released, "");
         match died {
-            true => self.die_of(position, now_ms),
-            false => self.go_back(position, At::Ready, now_ms),
+            true => self.count_consumer_death(position, now_ms),
+            false => self.requeue(position, At::Ready, now_ms),
         };
     }
 }
@@ -122,7 +122,7 @@ impl Naive {
             .into_iter()
             .map(|position| sub.lease(position))
             .collect();
-        self.used(queue_id, was_active);
+        self.update_lifetime(queue_id, was_active);
         self.attached_once.extend(command.once.then_some(consumer));
         Ok(Reply::Attached(Attached {
             consumer,
@@ -158,7 +158,11 @@ impl Naive {
             .collect()
     }
 
-    fn holder(&mut self, consumer: u64, generation: u64) -> Result<&mut Consumer, Refusal> {
+    fn current_consumer(
+        &mut self,
+        consumer: u64,
+        generation: u64,
+    ) -> Result<&mut Consumer, Refusal> {
         let row = self
             .consumers
             .get_mut(&consumer)
@@ -174,11 +178,11 @@ impl Naive {
 
     pub(crate) fn credit(&mut self, command: &Credit) -> Outcome {
         fields::credit(command.credit)?;
-        let row = self.holder(command.consumer, command.generation)?;
+        let row = self.current_consumer(command.consumer, command.generation)?;
         let queue = row.queue;
         let sub = row.sub;
         let credit = self.sub_of(queue, sub).credit(command.credit);
-        let row = self.holder(command.consumer, command.generation)?;
+        let row = self.current_consumer(command.consumer, command.generation)?;
         row.credit = credit;
         row.away = command.away();
         Ok(Reply::Done)
@@ -190,7 +194,7 @@ impl Naive {
             generation,
             died,
         } = *command;
-        let row = self.holder(consumer, generation)?;
+        let row = self.current_consumer(consumer, generation)?;
         let queue = row.queue;
         let number = row.sub;
         let now_ms = self.now_ms;
@@ -198,13 +202,13 @@ impl Naive {
         // No other consumer holds messages in these ordering domains, so there are no later leases to revoke.
         let held = sub.held(consumer);
         let is_left = |step: &Step| step.kind == Kind::Leaving && step.first == consumer;
-        let left = take_first(&mut self.told, is_left).map(|step| step.end);
+        let left = take_step(&mut self.told, is_left).map(|step| step.end);
         let sub = self.sub_of(queue, number);
         for position in held
             .into_iter()
             .filter(|position| left.is_none_or(|left| *position < left))
         {
-            sub.let_go_of(position, died, now_ms);
+            sub.release_message(position, died, now_ms);
         }
         if left.is_some() {
             self.leaving.insert(consumer, (queue, number, died));
@@ -215,15 +219,15 @@ impl Naive {
             .remove(&consumer)
             .is_some_and(|row| row.role != Role::Passive);
         self.effects.push(Effect::Ended { consumer });
-        self.used(queue, was_active);
+        self.update_lifetime(queue, was_active);
         Ok(Reply::Done)
     }
 
     /// In a tick, releases the leases of ended consumers, as far as the machine reports. Returns true if none remain.
-    pub(crate) fn release(&mut self) -> bool {
+    pub(crate) fn release_ended_leases(&mut self) -> bool {
         let some = !self.leaving.is_empty();
         let mut steps = 0;
-        while let Some(step) = take_first(&mut self.told, |step| step.kind == Kind::Released) {
+        while let Some(step) = take_step(&mut self.told, |step| step.kind == Kind::Released) {
             steps += 1;
             let now_ms = self.now_ms;
             self.left_behind.remove(&step.first);
@@ -236,14 +240,14 @@ impl Naive {
                 .into_iter()
                 .filter(|position| *position < step.end)
             {
-                sub.let_go_of(position, died, now_ms);
+                sub.release_message(position, died, now_ms);
             }
             if sub.held(step.first).is_empty() {
                 self.leaving.remove(&step.first);
             }
         }
         if some && steps == 0 {
-            self.complain("nothing was released of what ended consumers hold".into());
+            self.record_mismatch("nothing was released of what ended consumers hold".into());
         }
         // A tick also visits consumers whose subscription was deleted. It may run out of budget, but always visits at least one, so no step means that none is left.
         if steps == 0 {

@@ -54,7 +54,7 @@ impl Naive {
                         refusal,
                     });
                 }
-                (Ok(()), Some(last)) if last_was_valid && continues(last, range) => {
+                (Ok(()), Some(last)) if last_was_valid && extends_range(last, range) => {
                     last.count += range.count
                 }
                 (Ok(()), _) => joined.push(*range),
@@ -72,9 +72,9 @@ impl Naive {
                     .and_then(|at| command.reasons.get(at));
                 let context = self.settle_context();
                 let sub = self.sub_of(queue, sub);
-                let held = sub.judge(command.consumer, range, &mut refused);
+                let held = sub.held_in_range(command.consumer, range, &mut refused);
                 let reason = reason.map_or("", String::as_str);
-                left.extend(sub.carry_out(range, &held, reason, &context, now_ms, &mut effects));
+                left.extend(sub.settle_range(range, &held, reason, &context, now_ms, &mut effects));
             }
         }
         let revoked = effects.iter().filter_map(|effect| match effect {
@@ -91,7 +91,7 @@ impl Naive {
     }
 }
 
-fn continues(last: &SettleRange, next: &SettleRange) -> bool {
+fn extends_range(last: &SettleRange, next: &SettleRange) -> bool {
     // Other outcomes ignore the reason.
     let has_a_reason = matches!(next.outcome(), To::Retry | To::Park);
     last.first_position + u64::from(last.count) == next.first_position
@@ -103,7 +103,12 @@ fn continues(last: &SettleRange, next: &SettleRange) -> bool {
 
 impl Sub {
     /// The positions of a range that the consumer holds under the given tokens. The others are added to `refused`.
-    fn judge(&self, consumer: u64, range: &SettleRange, refused: &mut Vec<NotSettled>) -> Vec<u64> {
+    fn held_in_range(
+        &self,
+        consumer: u64,
+        range: &SettleRange,
+        refused: &mut Vec<NotSettled>,
+    ) -> Vec<u64> {
         let mut held = Vec::new();
         for (position, token) in (range.first_position..)
             .zip(range.first_token..)
@@ -135,7 +140,7 @@ impl Sub {
     }
 
     /// Settles the held messages of a range. Returns those that were retried or released but not requeued.
-    pub(crate) fn carry_out(
+    pub(crate) fn settle_range(
         &mut self,
         range: &SettleRange,
         held: &[u64],
@@ -158,7 +163,7 @@ impl Sub {
                 To::Retry => self.trace(*position, EventKind::Failed, reason),
                 To::Park => self.trace(*position, EventKind::Parked, reason),
             }
-            let went = match range.outcome() {
+            let disposition = match range.outcome() {
                 To::Unspecified => panic!("such a range is refused"),
                 To::Ack => {
                     self.row_mut(*position).at = At::Done;
@@ -176,20 +181,20 @@ impl Sub {
                     }
                     continue;
                 }
-                To::Release if range.delay_ms > 0 => self.go_back(
+                To::Release if range.delay_ms > 0 => self.requeue(
                     *position,
                     At::Retrying {
                         at_ms: now_ms.saturating_add(range.delay_ms),
                     },
                     now_ms,
                 ),
-                To::Release => self.go_back(*position, At::Ready, now_ms),
+                To::Release => self.requeue(*position, At::Ready, now_ms),
                 To::Retry if range.delay_ms == 1 && context.is_current => {
-                    self.note_failure(*position, reason, stack, now_ms);
+                    self.record_failure(*position, reason, stack, now_ms);
                     self.fail(*position, At::Ready, now_ms)
                 }
                 To::Retry => {
-                    self.note_failure(*position, reason, stack, now_ms);
+                    self.record_failure(*position, reason, stack, now_ms);
                     let delay_ms = match range.delay_ms {
                         0 => self.backoff_ms(*position, range.first_token, now_ms),
                         given => given,
@@ -203,7 +208,7 @@ impl Sub {
                     )
                 }
                 To::Park => {
-                    self.note_failure(*position, reason, stack, now_ms);
+                    self.record_failure(*position, reason, stack, now_ms);
                     let at = self.row(*position).at;
                     let discarding = &context.discarding;
                     let discards =
@@ -211,10 +216,10 @@ impl Sub {
                     self.park_on_demand(*position, discards)
                 }
             };
-            if went.revokes() {
+            if disposition.revokes() {
                 back.push(*position);
             }
-            if let (To::Retry | To::Release, Some(how)) = (range.outcome(), went.left()) {
+            if let (To::Retry | To::Release, Some(how)) = (range.outcome(), disposition.left()) {
                 left.push(Left {
                     first_position: *position,
                     count: 1,

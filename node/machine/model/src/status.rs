@@ -26,16 +26,16 @@ pub struct Record {
 }
 
 impl Sub {
-    fn tracks(&self, position: u64) -> bool {
+    fn keeps_status(&self, position: u64) -> bool {
         self.options.keep_status_ms > 0 && !self.row(position).id.is_empty()
     }
 
-    pub(crate) fn note_outcome(&mut self, position: u64, outcome: EventKind) {
+    pub(crate) fn record_outcome(&mut self, position: u64, outcome: EventKind) {
         use EventKind::{Acknowledged, Cancelled, Discarded, Dropped, Expired};
         if matches!(
             outcome,
             Acknowledged | Cancelled | Discarded | Dropped | Expired
-        ) && self.tracks(position)
+        ) && self.keeps_status(position)
         {
             let row = self.row(position).clone();
             let keep_ms = self.options.keep_status_ms;
@@ -55,7 +55,7 @@ impl Sub {
     /// Stores a result or a progress report. Call after the range was settled.
     pub(crate) fn report(&mut self, range: &SettleRange, value: &Bytes) {
         let position = range.first_position;
-        if !self.tracks(position) {
+        if !self.keeps_status(position) {
             return;
         }
         let id = self.row(position).id.clone();
@@ -68,7 +68,7 @@ impl Sub {
 
 impl Naive {
     /// At the end of an entry, timestamps the new records and removes the expired ones.
-    pub(crate) fn date_statuses(&mut self) {
+    pub(crate) fn timestamp_statuses(&mut self) {
         let now_ms = self.now_ms;
         for sub in self
             .queues

@@ -13,7 +13,7 @@ use quorate_machine::tables::EventKind;
 use quorate_machine::work::{Kind, Step};
 
 use crate::event::Event;
-use crate::naive::{At, Consumer, Message, Naive, Queue, Row, Sub, invalid, take_first};
+use crate::naive::{At, Consumer, Message, Naive, Queue, Row, Sub, invalid, take_step};
 use crate::namespaces::check;
 use crate::{fields, filter};
 
@@ -34,7 +34,7 @@ pub(crate) struct NewSub<'a> {
 
 impl Sub {
     /// Adds an unscanned row for a new message.
-    pub(crate) fn note_new(&mut self, message: &Message) {
+    pub(crate) fn add_row(&mut self, message: &Message) {
         self.rows.push(Row {
             position: self.before + self.rows.len() as u64 + 1,
             key: message.content.key.clone(),
@@ -63,9 +63,9 @@ impl Sub {
     }
 
     /// Scans a message. All earlier ones must be scanned already.
-    pub(crate) fn look(&mut self, message: &Message, position: u64, is_wanted: bool, now_ms: u64) {
+    pub(crate) fn scan(&mut self, message: &Message, position: u64, is_wanted: bool, now_ms: u64) {
         let expires_ms = message.expires_ms();
-        let at = if !is_wanted || !filter::takes(self.filter.as_ref(), &message.content) {
+        let at = if !is_wanted || !filter::matches_filter(self.filter.as_ref(), &message.content) {
             At::Done
         } else if expires_ms.is_some_and(|expires_ms| expires_ms <= now_ms) {
             self.counts.expired += 1;
@@ -112,32 +112,32 @@ impl Queue {
     }
 
     /// Rebuilds a subscription's rows, and scans from `start` as far as the machine reports, or to the end without a report.
-    fn look_from(&self, sub: &mut Sub, start: u64, now_ms: u64, told: &mut Option<Vec<Step>>) {
+    fn rescan_from(&self, sub: &mut Sub, start: u64, now_ms: u64, told: &mut Option<Vec<Step>>) {
         self.messages
             .iter()
-            .for_each(|message| sub.note_new(message));
+            .for_each(|message| sub.add_row(message));
         sub.rows
             .iter_mut()
             .filter(|row| row.position < start)
             .for_each(|row| row.at = At::Done);
         let all = told.is_none();
-        let to = match take_first(told, |step| {
+        let to = match take_step(told, |step| {
             step.kind == Kind::Begun && step.queue == self.id
         }) {
             Some(step) => step.end,
             None if all => self.next_position(),
             None => start,
         };
-        self.look_up_to(sub, to, now_ms);
+        self.scan_up_to(sub, to, now_ms);
     }
 
     /// Scans a subscription's unscanned messages up to a position.
-    pub(crate) fn look_up_to(&self, sub: &mut Sub, to: u64, now_ms: u64) {
+    pub(crate) fn scan_up_to(&self, sub: &mut Sub, to: u64, now_ms: u64) {
         let is_next = |row: &&Row| row.at == At::Unseen && row.position < to;
         let positions: Vec<u64> = sub.open().filter(is_next).map(|row| row.position).collect();
         for position in positions {
             let is_there = self.is_stored(position) && !self.is_superseded(position);
-            sub.look(self.message(position), position, is_there, now_ms);
+            sub.scan(self.message(position), position, is_there, now_ms);
         }
     }
 
@@ -181,7 +181,7 @@ impl Queue {
             statuses: BTreeMap::new(),
             traced: Vec::new(),
         };
-        self.look_from(&mut sub, start, now_ms, told);
+        self.rescan_from(&mut sub, start, now_ms, told);
         self.subs.insert(new.name.into(), sub);
         Ok(())
     }
@@ -189,7 +189,7 @@ impl Queue {
 
 impl Sub {
     /// Migrates consumers after a seek or purge, revoking their leases: as far as the machine reports, or all without a report. Returns the number of steps.
-    pub(crate) fn follow(
+    pub(crate) fn migrate_consumers(
         &mut self,
         told: &mut Option<Vec<Step>>,
         number: u32,
@@ -208,7 +208,7 @@ impl Sub {
                 );
             }
         }
-        while let Some(step) = take_first(told, is_here) {
+        while let Some(step) = take_step(told, is_here) {
             steps += 1;
             let consumer = step.first;
             let end = step.end;
@@ -238,23 +238,25 @@ impl Naive {
     }
 
     /// Migrates as many of a subscription's consumers as the machine reports, or all without a report. Returns the number of steps.
-    pub(crate) fn follow_at_once(&mut self, queue: u64, sub: u32) -> usize {
+    pub(crate) fn migrate_sub_consumers(&mut self, queue: u64, sub: u32) -> usize {
         let mut told = self.told.take();
         let mut effects = Vec::new();
-        let steps = self.sub_of(queue, sub).follow(&mut told, sub, &mut effects);
+        let steps = self
+            .sub_of(queue, sub)
+            .migrate_consumers(&mut told, sub, &mut effects);
         self.told = told;
         self.effects.extend(effects);
         steps
     }
 
     /// In a tick, continues to migrate and end consumers. Returns true if none remain.
-    pub(crate) fn follow_on(&mut self) -> bool {
+    pub(crate) fn continue_migrations(&mut self) -> bool {
         let is_left = |naive: &Self| {
             let mut subs = naive.queues.values().flat_map(|queue| queue.subs.values());
             !naive.ending.is_empty() || subs.any(|sub| !sub.following.is_empty())
         };
         let some = is_left(self);
-        let mut steps = self.end_told();
+        let mut steps = self.end_reported_consumers();
         // A step for an unknown subscription number belongs to a later command of the same entry.
         while let Some(Step {
             queue,
@@ -267,13 +269,13 @@ impl Naive {
                 .values()
                 .any(|row| row.id == queue && row.subs.values().any(|row| row.id == sub))
         {
-            match self.follow_at_once(queue, sub) {
+            match self.migrate_sub_consumers(queue, sub) {
                 0 => break,
                 more => steps += more,
             }
         }
         if some && steps == 0 {
-            self.complain("nobody followed, and nobody ended".into());
+            self.record_mismatch("nobody followed, and nobody ended".into());
         }
         !is_left(self)
     }
@@ -309,7 +311,7 @@ impl Naive {
                 created: false,
             });
         }
-        self.find_forward(&command.namespace, &command.forward)?;
+        self.check_forward_targets(&command.namespace, &command.forward)?;
         let queue = self.queue(&command.namespace, &command.queue)?;
         if queue.settings.priorities && settings.order() != Order::None {
             return Err(invalid("order"));
@@ -340,7 +342,7 @@ impl Naive {
     }
 
     pub(crate) fn update_sub(&mut self, command: &UpdateSub) -> Outcome {
-        let forward = self.find_forward(&command.namespace, &command.forward);
+        let forward = self.check_forward_targets(&command.namespace, &command.forward);
         let owner = self.owner;
         let sub = self
             .queue(&command.namespace, &command.queue)?
@@ -390,7 +392,7 @@ impl Naive {
         queue.subs.retain(|_, row| row.id != sub);
         queue.is_unswept = true;
         self.end_consumers(queue_id, Some(sub));
-        self.used(queue_id, false);
+        self.update_lifetime(queue_id, false);
         Ok(Reply::Done)
     }
 
@@ -433,12 +435,12 @@ impl Naive {
         };
         let mut steps = told.clone();
         let mut revoked = Vec::new();
-        sub.follow(&mut steps, queue.last_sub + 1, &mut revoked);
+        sub.migrate_consumers(&mut steps, queue.last_sub + 1, &mut revoked);
         told = steps;
         let sought = queue.positions().filter(|at| *at >= position);
-        let sought = sought.map(|at| Event::of_nobody(at, EventKind::Sought));
+        let sought = sought.map(|at| Event::without_lease(at, EventKind::Sought));
         sub.traced.extend(sought);
-        queue.look_from(&mut sub, position, now_ms, &mut told);
+        queue.rescan_from(&mut sub, position, now_ms, &mut told);
         queue.is_unswept = true;
         queue.last_sub += 1;
         let queue_id = queue.id;

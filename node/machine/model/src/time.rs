@@ -9,8 +9,8 @@ use quorate_machine::reply::{Outcome, Refusal, Reply};
 use quorate_machine::tables::EventKind;
 use quorate_machine::work::{Kind, Step};
 
-use crate::naive::{At, Naive, Queue, Row, Sub, invalid, take_first};
-use crate::order::Went;
+use crate::naive::{At, Naive, Queue, Row, Sub, invalid, take_step};
+use crate::order::Disposition;
 
 /// The longest delay of a message.
 const TEN_YEARS_MS: u64 = 10 * 365 * 24 * 60 * 60 * 1000;
@@ -34,11 +34,11 @@ impl Naive {
     pub(crate) fn tick(&mut self) -> Outcome {
         let due = self.due();
         match self.told.is_some() {
-            true => self.carry_out_told(due),
+            true => self.replay_tick(due),
             false => {
                 self.refill(None);
                 for one in due {
-                    self.carry_out_due(one);
+                    self.fire_timer(one);
                 }
                 for queue in self.queues.values_mut() {
                     queue.retain(self.now_ms, &mut self.effects);
@@ -144,11 +144,11 @@ impl Naive {
     }
 
     /// Replays the steps that the machine reports for its tick, and checks that they skip no earlier timer.
-    fn carry_out_told(&mut self, due: Vec<Due>) {
-        if take_first(&mut self.told, |step| step.kind == Kind::Tick).is_none() {
-            self.complain("a tick does not say that it began".into());
+    fn replay_tick(&mut self, due: Vec<Due>) {
+        if take_step(&mut self.told, |step| step.kind == Kind::Tick).is_none() {
+            self.record_mismatch("a tick does not say that it began".into());
         }
-        let released = self.release() && self.follow_on();
+        let released = self.release_ended_leases() && self.continue_migrations();
         let behind = self
             .queues
             .values()
@@ -156,7 +156,7 @@ impl Naive {
         let behind: Vec<_> = behind.map(|queue| queue.id).collect();
         let mut rest = &due[..];
         let mut steps = 0;
-        while let Some(step) = take_first(&mut self.told, |step| {
+        while let Some(step) = take_step(&mut self.told, |step| {
             matches!(step.kind, Kind::Join) || (Kind::Lease..=Kind::Refill).contains(&step.kind)
         }) {
             steps += 1;
@@ -181,44 +181,46 @@ impl Naive {
                 },
             };
             let before = rest.partition_point(|one| *one < given);
-            if let Some(skipped) = rest[..before].iter().find(|one| self.is_open(**one)) {
-                self.complain(format!("{step:?} came before {skipped:?}"));
+            if let Some(skipped) = rest[..before].iter().find(|one| self.is_pending(**one)) {
+                self.record_mismatch(format!("{step:?} came before {skipped:?}"));
             }
             rest = &rest[before..];
-            rest = &rest[self.carry_out_step(step, rest)..];
+            rest = &rest[self.replay_step(step, rest)..];
         }
         if let Some(left) = rest
             .iter()
-            .find(|one| released && steps == 0 && self.is_open(**one))
+            .find(|one| released && steps == 0 && self.is_pending(**one))
         {
-            self.complain(format!("a tick did nothing, and {left:?} was due"));
+            self.record_mismatch(format!("a tick did nothing, and {left:?} was due"));
         }
         // Removed messages can no longer be scanned.
-        self.queues.values_mut().for_each(Queue::tidy);
-        let mut looks = 0;
-        while let Some(step) = take_first(&mut self.told, |step| step.kind == Kind::Seen) {
-            self.look_on(step);
-            looks += 1;
+        self.queues
+            .values_mut()
+            .for_each(Queue::remove_unneeded_batches);
+        let mut scans = 0;
+        while let Some(step) = take_step(&mut self.told, |step| step.kind == Kind::Seen) {
+            self.continue_scan(step);
+            scans += 1;
         }
         // A queue may have expired in this tick.
-        if looks == 0 && self.queues.values().any(|queue| behind.contains(&queue.id)) {
-            self.complain("no subscription looked at what it had not seen".into());
+        if scans == 0 && self.queues.values().any(|queue| behind.contains(&queue.id)) {
+            self.record_mismatch("no subscription looked at what it had not seen".into());
         }
     }
 
     /// Fires the timers that a step covers. Returns how many are finished.
-    fn carry_out_step(&mut self, step: Step, due: &[Due]) -> usize {
+    fn replay_step(&mut self, step: Step, due: &[Due]) -> usize {
         let is_in = |one: &&Due| {
             (one.time_ms, one.kind, one.queue, one.sub)
                 == (step.time_ms, step.kind, step.queue, step.sub)
         };
         let some = match step.kind {
             Kind::Retain => {
-                self.let_go(step);
+                self.expire_batches(step);
                 return 0; // the same timer may have more steps
             }
             Kind::Job => {
-                self.carry_on(step.first);
+                self.continue_job(step.first);
                 return due.iter().take(1).take_while(is_in).count();
             }
             Kind::Kv | Kind::Join => due.iter().take(1).take_while(is_in).count(),
@@ -228,12 +230,12 @@ impl Naive {
                 .take_while(|one| one.first < step.end)
                 .count(),
         };
-        due[..some].iter().for_each(|one| self.carry_out_due(*one));
+        due[..some].iter().for_each(|one| self.fire_timer(*one));
         some
     }
 
     /// Removes batches that exceed the age limit, as far as the machine got.
-    fn let_go(&mut self, step: Step) {
+    fn expire_batches(&mut self, step: Step) {
         let Some(queue) = self
             .queues
             .values_mut()
@@ -242,16 +244,16 @@ impl Naive {
             return;
         };
         let wrong = queue
-            .let_go(step.time_ms, step.first, step.end, &mut self.effects)
+            .expire_batches(step.time_ms, step.first, step.end, &mut self.effects)
             .err();
         wrong
             .into_iter()
-            .for_each(|wrong| self.complain(format!("{step:?}: {wrong}")));
+            .for_each(|wrong| self.record_mismatch(format!("{step:?}: {wrong}")));
     }
 
     /// Continues the scan of a subscription that is behind.
-    fn look_on(&mut self, step: Step) {
-        self.take_turn((step.queue, step.sub));
+    fn continue_scan(&mut self, step: Step) {
+        self.check_scan_fairness((step.queue, step.sub));
         let now_ms = self.now_ms;
         let Some(queue) = self
             .queues
@@ -275,18 +277,18 @@ impl Naive {
             .open()
             .find(|row| row.at == At::Unseen)
             .map(|row| row.position);
-        queue.look_up_to(&mut sub, step.end, now_ms);
+        queue.scan_up_to(&mut sub, step.end, now_ms);
         queue.subs.insert(name, sub);
         let is_first = |next| (step.first..next).all(|between| queue.message(between).is_lost);
         if next.is_some_and(|next| next < step.first || !is_first(next)) {
-            self.complain(format!(
+            self.record_mismatch(format!(
                 "{step:?}, and {next:?} is the first that it has not looked at"
             ));
         }
     }
 
     /// Checks that no subscription gets a second turn while another waits for its first.
-    fn take_turn(&mut self, of: (u64, u32)) {
+    fn check_scan_fairness(&mut self, of: (u64, u32)) {
         let before = std::mem::take(&mut self.passed_over);
         let subs = self
             .queues
@@ -298,7 +300,7 @@ impl Naive {
         for waiting in behind.filter(|id| *id != of).collect::<Vec<_>>() {
             let first = before.get(&waiting).copied();
             if first == Some(of) {
-                self.complain(format!(
+                self.record_mismatch(format!(
                     "{of:?} examines messages again, and {waiting:?} has had no turn"
                 ));
             }
@@ -307,7 +309,7 @@ impl Naive {
     }
 
     /// Whether firing this timer would still have an effect.
-    fn is_open(&self, due: Due) -> bool {
+    fn is_pending(&self, due: Due) -> bool {
         let queue = self.queues.values().find(|queue| queue.id == due.queue);
         match due.kind {
             Kind::Producer => self
@@ -340,9 +342,9 @@ impl Naive {
     }
 
     /// Fires a timer, unless an earlier one has made it obsolete.
-    fn carry_out_due(&mut self, due: Due) {
+    fn fire_timer(&mut self, due: Due) {
         let now_ms = self.now_ms;
-        let is_open = self.is_open(due);
+        let is_pending = self.is_pending(due);
         match due.kind {
             Kind::Producer => {
                 if let Some(row) = self.producers.get_mut(&due.first) {
@@ -370,12 +372,12 @@ impl Naive {
         if due.kind == Kind::Retain {
             let next = queue.next_position();
             // The range covers the whole queue, so batches within the limits are not an error.
-            let _ = queue.let_go(due.time_ms, 0, next, &mut self.effects);
+            let _ = queue.expire_batches(due.time_ms, 0, next, &mut self.effects);
         }
         let Some(sub) = queue
             .subs
             .values_mut()
-            .find(|sub| sub.id == due.sub && is_open)
+            .find(|sub| sub.id == due.sub && is_pending)
         else {
             return;
         };
@@ -388,14 +390,14 @@ impl Naive {
                     .consumers
                     .get(&consumer)
                     .map_or(Away::Unheard, |row| row.away);
-                sub.lease_over(due.first, holder, now_ms, &mut self.effects);
+                sub.expire_lease(due.first, holder, now_ms, &mut self.effects);
             }
             Kind::Retry | Kind::Delay => sub.row_mut(due.first).at = At::Ready,
             _ => {}
         }
     }
 
-    pub(crate) fn complain(&mut self, wrong: String) {
+    pub(crate) fn record_mismatch(&mut self, wrong: String) {
         self.wrong.get_or_insert(wrong);
     }
 
@@ -474,7 +476,7 @@ impl Queue {
     }
 
     /// Drops the messages before `to` from the batches that overlap `from..to`. Returns an error if one of them is within the retention limits at this time.
-    fn let_go(
+    fn expire_batches(
         &mut self,
         time_ms: u64,
         from: u64,
@@ -489,12 +491,12 @@ impl Queue {
             if end <= from || first >= to {
                 continue;
             }
-            if !self.is_beyond(&self.batches[at], time_ms) {
+            if !self.exceeds_retention(&self.batches[at], time_ms) {
                 wrong = Err(format!("the batch at {first} is within the bounds"));
                 continue;
             }
             for sub in self.subs.values_mut().filter(|_| !waits) {
-                (first..end.min(to)).for_each(|position| sub.drop_one(position, effects));
+                (first..end.min(to)).for_each(|position| sub.drop_message(position, effects));
             }
             if end <= to {
                 self.batches[at].is_past = true;
@@ -527,7 +529,13 @@ impl Sub {
     }
 
     /// Expires a lease. If that requeues the message or parks its key, the later leases in its domain expire too if they are due, and are revoked otherwise.
-    fn lease_over(&mut self, position: u64, holder: Away, now_ms: u64, effects: &mut Vec<Effect>) {
+    fn expire_lease(
+        &mut self,
+        position: u64,
+        holder: Away,
+        now_ms: u64,
+        effects: &mut Vec<Effect>,
+    ) {
         if !self.end_lease(position, holder, now_ms, effects).revokes() {
             return;
         }
@@ -552,7 +560,7 @@ impl Sub {
         holder: Away,
         now_ms: u64,
         effects: &mut Vec<Effect>,
-    ) -> Went {
+    ) -> Disposition {
         if let At::Leased { consumer, .. } = self.row(position).at {
             effects.push(Effect::Revoked {
                 consumer,
@@ -562,11 +570,11 @@ impl Sub {
         self.trace(position, EventKind::LeaseExpired, "");
         match holder {
             Away::No => {}
-            Away::Lost => return self.die_of(position, now_ms),
-            Away::Unheard => return self.go_back(position, At::Ready, now_ms),
+            Away::Lost => return self.count_consumer_death(position, now_ms),
+            Away::Unheard => return self.requeue(position, At::Ready, now_ms),
         }
         if self.is_exhausted(position) {
-            self.note(position, LEASE_EXPIRED, now_ms);
+            self.record_reason(position, LEASE_EXPIRED, now_ms);
         }
         self.fail(position, At::Ready, now_ms)
     }

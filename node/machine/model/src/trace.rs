@@ -23,13 +23,13 @@ impl Sub {
             attempt,
             reason: reason.into(),
         });
-        self.note_outcome(position, kind);
+        self.record_outcome(position, kind);
     }
 }
 
 impl Queue {
     /// Records an event that applies to all subscriptions.
     pub(crate) fn trace(&mut self, position: u64, kind: EventKind) {
-        self.traced.push(Event::of_nobody(position, kind));
+        self.traced.push(Event::without_lease(position, kind));
     }
 }

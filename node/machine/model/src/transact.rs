@@ -14,11 +14,11 @@ use quorate_machine::reply::{
 };
 
 use crate::fields;
-use crate::filter::is_route;
+use crate::filter::matches_route;
 use crate::naive::{At, Kept, Naive, Queue, Sub, invalid};
 use crate::namespaces::{check, parts, path, stored};
 use crate::partitions::partition;
-use crate::publish::cut;
+use crate::publish::split_messages;
 
 impl Naive {
     pub(crate) fn transact(&mut self, command: &Transact) -> Outcome {
@@ -55,7 +55,7 @@ impl Naive {
             if let Some(told) = &mut own.told {
                 told.splice(..0, undone);
             }
-            own.carry_out_all(command)
+            own.apply_transaction(command)
         });
         self.deferred.clear();
         let done = Transacted {
@@ -70,9 +70,9 @@ impl Naive {
         Ok(Reply::Transacted(done))
     }
 
-    fn carry_out_all(&mut self, command: &Transact) -> Result<Transacted, Refusal> {
+    fn apply_transaction(&mut self, command: &Transact) -> Result<Transacted, Refusal> {
         for (nth, require) in (0..).zip(&command.require) {
-            if let Some(found) = self.unmet(command, require)? {
+            if let Some(found) = self.unmet_precondition(command, require)? {
                 return Err(Refusal::PreconditionFailed {
                     part: Part::Require,
                     nth,
@@ -189,7 +189,7 @@ impl Naive {
             attributes,
         } = &command.publish[nth as usize];
         fields::messages(lengths, messages)?;
-        let messages = cut(lengths, messages);
+        let messages = split_messages(lengths, messages);
         let placed = |positions| {
             vec![Placed {
                 queue: queue.clone(),
@@ -199,14 +199,16 @@ impl Naive {
         };
         let published = match queue.as_str() {
             "$exchanges" if partition(namespace) > 0 => {
-                return self.pass_to_exchanges(command, nth, &messages, done);
+                return self.relay_to_exchanges(command, nth, &messages, done);
             }
             "$exchanges" => return self.publish_to_exchanges(command, nth, &messages, done),
             "" if !command.routes.is_empty() => self.route_as_reported(command, nth, &messages)?,
-            _ if self.passes(namespace, queue) => placed(self.pass(namespace, queue, &messages)?),
+            _ if self.must_relay_to_first(namespace, queue) => {
+                placed(self.relay_to_first(namespace, queue, &messages)?)
+            }
             "" => self.route(namespace, nth, &messages)?,
             _ => {
-                self.unless_deferred(namespace, queue)?;
+                self.check_not_deferred(namespace, queue)?;
                 placed(self.publish_to(namespace, queue, &messages, *attributes)?)
             }
         };
@@ -215,7 +217,11 @@ impl Naive {
     }
 
     /// Checks a precondition. Returns the actual state if it does not hold.
-    fn unmet(&mut self, command: &Transact, require: &Require) -> Result<Option<Found>, Refusal> {
+    fn unmet_precondition(
+        &mut self,
+        command: &Transact,
+        require: &Require,
+    ) -> Result<Option<Found>, Refusal> {
         let namespace = &command.namespace;
         Ok(
             match require
@@ -263,7 +269,7 @@ impl Naive {
                     fields::range(&range, &[])?;
                     let leaving: Vec<u64> = self.leaving.keys().copied().collect();
                     let sub = self.queue(namespace, queue)?.sub(subscription)?;
-                    sub.held_as_named(&range, &leaving)
+                    sub.held_with_tokens(&range, &leaving)
                         .err()
                         .map(Found::NotHeld)
                 }
@@ -285,7 +291,7 @@ impl Naive {
             .queue(&command.namespace, &lease.queue)?
             .sub(&lease.subscription)?;
         let held = sub
-            .held_as_named(&lease.range, &leaving)
+            .held_with_tokens(&lease.range, &leaving)
             .map_err(|position| Refusal::PreconditionFailed {
                 part: Part::Settle,
                 nth,
@@ -294,7 +300,7 @@ impl Naive {
         let reason = (lease.range.reason as usize)
             .checked_sub(1)
             .and_then(|at| command.reasons.get(at));
-        sub.carry_out(
+        sub.settle_range(
             &lease.range,
             &held,
             reason.map_or("", String::as_str),
@@ -332,7 +338,10 @@ impl Naive {
     ) -> Result<Vec<Placed>, Refusal> {
         let content = |bytes: &Bytes| Message::decode(bytes.clone()).unwrap_or_default();
         let takes = |naive: &Self, queue: &Queue, subject: &str| {
-            queue.routes.iter().any(|route| is_route(route, subject))
+            queue
+                .routes
+                .iter()
+                .any(|route| matches_route(route, subject))
                 && naive.may(
                     queue.owner,
                     namespace,
@@ -344,7 +353,10 @@ impl Naive {
         for message in messages {
             let subject = content(message).subject;
             let is_stopped = |(_, queue): &(&String, &Queue)| {
-                let matches = queue.routes.iter().any(|route| is_route(route, &subject));
+                let matches = queue
+                    .routes
+                    .iter()
+                    .any(|route| matches_route(route, &subject));
                 self.has_joins && queue.namespace == id && matches && !takes(self, queue, &subject)
             };
             if let Some((path, _)) = self.queues.iter().find(is_stopped) {
@@ -375,7 +387,7 @@ impl Naive {
                 let attributes = some
                     .iter()
                     .fold(0, |all, bytes| all | attributes(&content(bytes)));
-                self.unless_deferred(namespace, &queue)?;
+                self.check_not_deferred(namespace, &queue)?;
                 let positions = self.publish_to(namespace, &queue, &some, attributes)?;
                 placed.push(Placed {
                     queue,
@@ -467,7 +479,7 @@ impl Naive {
 
 impl Sub {
     /// The positions of a range, if one consumer holds all of them under the given tokens. Otherwise the error is the first position that does not match.
-    fn held_as_named(&self, range: &SettleRange, leaving: &[u64]) -> Result<Vec<u64>, u64> {
+    fn held_with_tokens(&self, range: &SettleRange, leaving: &[u64]) -> Result<Vec<u64>, u64> {
         let holder = |position: u64| match self.find(position)?.at {
             At::Leased { consumer, .. } if !leaving.contains(&consumer) => Some(consumer),
             _ => None,

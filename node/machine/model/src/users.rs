@@ -9,7 +9,7 @@ use quorate_machine::limits::{
 use quorate_machine::reply::{Outcome, Refusal, Reply};
 
 use crate::fields::{is_name, require};
-use crate::filter::{is_pattern, is_route};
+use crate::filter::{is_pattern, matches_route};
 use crate::naive::{Known, Naive};
 
 const ALL: &str = "*";
@@ -37,7 +37,7 @@ impl Naive {
             Err(Refusal::AccessChanged)
         };
         self.owner = 0;
-        self.note_act(command, &outcome);
+        self.record_audit(command, &outcome);
         Some(outcome)
     }
 
@@ -108,7 +108,7 @@ impl Naive {
                 limit: USERS_MAX,
             });
         }
-        if !users.values().any(|known| can_do_everything(&known.user)) {
+        if !users.values().any(|known| is_cluster_admin(&known.user)) {
             return Err(Refusal::LastAdmin);
         }
         self.last_user += u64::from(known.is_none());
@@ -136,7 +136,7 @@ fn permits(
     let namespace = crate::partitions::plain(namespace);
     let matches = |grant: &Grant| match (resource, grant.pattern.strip_suffix(ALL)) {
         _ if resource != grant.resource() => false,
-        (Resource::Subject, _) => is_route(&grant.pattern, name),
+        (Resource::Subject, _) => matches_route(&grant.pattern, name),
         (_, Some(prefix)) => name.starts_with(prefix),
         (_, None) => name == grant.pattern,
     };
@@ -151,10 +151,10 @@ fn permits(
     here.any(|grant| grant.permissions.contains(&ADMIN) || has(grant) && matches(grant))
 }
 
-fn can_do_everything(user: &User) -> bool {
-    let gets_in =
+fn is_cluster_admin(user: &User) -> bool {
+    let can_log_in =
         !user.password.is_empty() || user.tokens.iter().any(|token| token.expires_ms == 0);
-    gets_in
+    can_log_in
         && user
             .grants
             .iter()

@@ -24,10 +24,10 @@ pub(crate) fn validate(op: &Op) -> Result<(), Refusal> {
     )?;
     match op {
         Op::CreateQueue(one) => {
-            names(&one.namespace, &[("name", &one.name)])?;
+            check_names(&one.namespace, &[("name", &one.name)])?;
             let settings = fields::settings(&one.settings)?;
             let queue = fields::queue_settings(&one.queue)?;
-            filter(one.filter.as_ref())?;
+            check_filter(one.filter.as_ref())?;
             forward::check(&one.forward, &one.name)?;
             require(
                 !queue.priorities || settings.order() == Order::None,
@@ -36,39 +36,39 @@ pub(crate) fn validate(op: &Op) -> Result<(), Refusal> {
             fields::routes(&one.routes)
         }
         Op::UpdateQueue(one) => {
-            names(&one.namespace, &[("name", &one.name)])?;
+            check_names(&one.namespace, &[("name", &one.name)])?;
             fields::queue_settings(&one.queue)?;
             fields::routes(&one.routes)
         }
-        Op::DeleteQueue(one) => names(&one.namespace, &[("name", &one.name)]),
-        Op::Purge(one) => names(&one.namespace, &[("name", &one.name)]),
+        Op::DeleteQueue(one) => check_names(&one.namespace, &[("name", &one.name)]),
+        Op::Purge(one) => check_names(&one.namespace, &[("name", &one.name)]),
         Op::CreateSub(one) => {
-            names(&one.namespace, &[("queue", &one.queue)])?;
+            check_names(&one.namespace, &[("queue", &one.queue)])?;
             require(fields::is_name(&one.name), "name")?;
             fields::settings(&one.settings)?;
-            filter(one.filter.as_ref())?;
+            check_filter(one.filter.as_ref())?;
             forward::check(&one.forward, &one.queue)?;
-            start(one.start.kind)
+            check_start(one.start.kind)
         }
         Op::UpdateSub(one) => {
-            of_sub(&one.namespace, &one.queue, "name", &one.name)?;
+            check_sub(&one.namespace, &one.queue, "name", &one.name)?;
             fields::settings(&one.settings)?;
-            filter(one.filter.as_ref())?;
+            check_filter(one.filter.as_ref())?;
             forward::check(&one.forward, &one.queue)
         }
-        Op::DeleteSub(one) => of_sub(&one.namespace, &one.queue, "name", &one.name),
-        Op::Pause(one) => of_sub(&one.namespace, &one.queue, "name", &one.name),
+        Op::DeleteSub(one) => check_sub(&one.namespace, &one.queue, "name", &one.name),
+        Op::Pause(one) => check_sub(&one.namespace, &one.queue, "name", &one.name),
         Op::Seek(one) => {
-            of_sub(&one.namespace, &one.queue, "name", &one.name)?;
-            start(one.to.kind)
+            check_sub(&one.namespace, &one.queue, "name", &one.name)?;
+            check_start(one.to.kind)
         }
         Op::Reschedule(one) => {
-            names(&one.namespace, &[("queue", &one.queue)])?;
+            check_names(&one.namespace, &[("queue", &one.queue)])?;
             require(one.position == 0 || one.id.is_empty(), "id")?;
             require(one.id.len() <= MESSAGE_ID_BYTES_MAX, "id")
         }
         Op::Unpark(one) => {
-            of_sub(
+            check_sub(
                 &one.namespace,
                 &one.queue,
                 "subscription",
@@ -88,30 +88,30 @@ pub(crate) fn validate(op: &Op) -> Result<(), Refusal> {
             require(partitions::is_stored_namespace(&one.name), "name")?;
             require(one.name != "default" || one.quotas.is_some(), "name")
         }
-        _ => of_sessions(op),
+        _ => validate_other_ops(op),
     }
 }
 
-fn of_sessions(op: &Op) -> Result<(), Refusal> {
+fn validate_other_ops(op: &Op) -> Result<(), Refusal> {
     match op {
         Op::OpenProducer(one) => {
-            names(&one.namespace, &[])?;
+            check_names(&one.namespace, &[])?;
             fields::open(one).map(drop)
         }
         Op::Publish(one) => {
-            names(&one.namespace, &[("queue", &one.queue)])?;
-            batch(&one.lengths, &one.messages)?;
+            check_names(&one.namespace, &[("queue", &one.queue)])?;
+            check_batch(&one.lengths, &one.messages)?;
             require(
                 one.first_seq > 0 || one.producer == 0 && one.epoch == 0,
                 "first_seq",
             )
         }
-        Op::Transact(one) => transact(one),
+        Op::Transact(one) => validate_transaction(one),
         Op::PartitionQueue(_) | Op::Relay(_) | Op::TrimRelayed(_) | Op::AvoidPartitions(_) => {
             partitions::validate(op)
         }
         Op::Attach(one) => {
-            of_sub(
+            check_sub(
                 &one.namespace,
                 &one.queue,
                 "subscription",
@@ -122,22 +122,22 @@ fn of_sessions(op: &Op) -> Result<(), Refusal> {
         }
         Op::Credit(one) => fields::credit(one.credit),
         Op::Settle(one) => {
-            counts("ranges", one.ranges.iter())?;
-            reasons(&one.reasons)
+            check_ranges("ranges", one.ranges.iter())?;
+            check_reasons(&one.reasons)
         }
         Op::DeclareQueue(one) => validate(&Op::CreateQueue(one.create.clone())),
         Op::SetSubOptions(one) => {
-            of_sub(&one.namespace, &one.queue, "name", &one.name)?;
+            check_sub(&one.namespace, &one.queue, "name", &one.name)?;
             crate::limits::validate(&one.options)
         }
-        Op::RenewQueue(one) => names(&one.namespace, &[("name", &one.name)]),
-        Op::RemoveQueue(one) => names(&one.namespace, &[("name", &one.name)]),
+        Op::RenewQueue(one) => check_names(&one.namespace, &[("name", &one.name)]),
+        Op::RemoveQueue(one) => check_names(&one.namespace, &[("name", &one.name)]),
         Op::DeclareExchange(one) => {
-            names(&one.namespace, &[("name", &one.name)])?;
+            check_names(&one.namespace, &[("name", &one.name)])?;
             require((0..4).contains(&one.exchange.kind), "kind")
         }
-        Op::RemoveExchange(one) => names(&one.namespace, &[("name", &one.name)]),
-        Op::Bind(one) => names(
+        Op::RemoveExchange(one) => check_names(&one.namespace, &[("name", &one.name)]),
+        Op::Bind(one) => check_names(
             &one.namespace,
             &[
                 ("source", &one.binding.source),
@@ -148,33 +148,33 @@ fn of_sessions(op: &Op) -> Result<(), Refusal> {
     }
 }
 
-fn names(namespace: &str, given: &[(&'static str, &str)]) -> Result<(), Refusal> {
+fn check_names(namespace: &str, given: &[(&'static str, &str)]) -> Result<(), Refusal> {
     require(partitions::is_namespace(namespace), "namespace")?;
     given
         .iter()
         .try_for_each(|(field, name)| require(fields::is_queue_name(name), field))
 }
 
-fn of_sub(namespace: &str, queue: &str, field: &'static str, sub: &str) -> Result<(), Refusal> {
+fn check_sub(namespace: &str, queue: &str, field: &'static str, sub: &str) -> Result<(), Refusal> {
     let sub = if sub.is_empty() { "default" } else { sub };
-    names(namespace, &[("queue", queue)])?;
+    check_names(namespace, &[("queue", queue)])?;
     require(fields::is_name(sub), field)
 }
 
-fn filter(given: Option<&Filter>) -> Result<(), Refusal> {
+fn check_filter(given: Option<&Filter>) -> Result<(), Refusal> {
     fields::filter(given).map(drop)
 }
 
-fn start(kind: i32) -> Result<(), Refusal> {
+fn check_start(kind: i32) -> Result<(), Refusal> {
     require((0..=4).contains(&kind), "start")
 }
 
-fn batch(lengths: &[u32], messages: &[u8]) -> Result<(), Refusal> {
+fn check_batch(lengths: &[u32], messages: &[u8]) -> Result<(), Refusal> {
     require(lengths.len() <= PUBLISH_MESSAGES_MAX, "messages")?;
     fields::messages(lengths, messages)
 }
 
-fn counts<'a>(
+fn check_ranges<'a>(
     field: &'static str,
     ranges: impl Iterator<Item = &'a SettleRange>,
 ) -> Result<(), Refusal> {
@@ -185,7 +185,7 @@ fn counts<'a>(
     )
 }
 
-fn reasons(reasons: &[String]) -> Result<(), Refusal> {
+fn check_reasons(reasons: &[String]) -> Result<(), Refusal> {
     require(reasons.len() <= SETTLE_RANGES_MAX, "reasons")?;
     reasons
         .iter()
@@ -196,8 +196,8 @@ fn reasons(reasons: &[String]) -> Result<(), Refusal> {
         })
 }
 
-fn transact(one: &Transact) -> Result<(), Refusal> {
-    names(&one.namespace, &[])?;
+fn validate_transaction(one: &Transact) -> Result<(), Refusal> {
+    check_names(&one.namespace, &[])?;
     require(one.seq > 0 || one.producer == 0 && one.epoch == 0, "seq")?;
     require((0..3).contains(&one.tolerance), "tolerance")?;
     fields::transaction(one)?;
@@ -208,9 +208,9 @@ fn transact(one: &Transact) -> Result<(), Refusal> {
             .ok_or_else(|| invalid("require"))?
         {
             Condition::Version(wanted) => fields::key(&wanted.key)?,
-            Condition::Tail(wanted) => names("", &[("queue", &wanted.queue)])?,
+            Condition::Tail(wanted) => check_names("", &[("queue", &wanted.queue)])?,
             Condition::LengthBelow(wanted) => {
-                of_sub("", &wanted.queue, "subscription", &wanted.subscription)?;
+                check_sub("", &wanted.queue, "subscription", &wanted.subscription)?;
             }
             Condition::Held(LeaseRange {
                 queue,
@@ -219,7 +219,7 @@ fn transact(one: &Transact) -> Result<(), Refusal> {
                 count,
                 first_token,
             }) => {
-                of_sub("", queue, "subscription", subscription)?;
+                check_sub("", queue, "subscription", subscription)?;
                 let first_position = *first_position;
                 let count = *count;
                 let first_token = *first_token;
@@ -235,18 +235,18 @@ fn transact(one: &Transact) -> Result<(), Refusal> {
             }
         }
     }
-    reasons(&one.reasons)?;
+    check_reasons(&one.reasons)?;
     for lease in &one.settle {
-        of_sub("", &lease.queue, "subscription", &lease.subscription)?;
+        check_sub("", &lease.queue, "subscription", &lease.subscription)?;
         fields::range(&lease.range, &one.reasons)?;
     }
     for cancel in &one.cancel {
-        names("", &[("queue", &cancel.queue)])?;
+        check_names("", &[("queue", &cancel.queue)])?;
         require(cancel.position == 0 || cancel.id.is_empty(), "id")?;
         require(cancel.id.len() <= MESSAGE_ID_BYTES_MAX, "id")?;
     }
     for parked in &one.take_parked {
-        of_sub("", &parked.queue, "subscription", &parked.subscription)?;
+        check_sub("", &parked.queue, "subscription", &parked.subscription)?;
     }
     for publish in &one.publish {
         require(
@@ -254,7 +254,7 @@ fn transact(one: &Transact) -> Result<(), Refusal> {
                 || fields::is_queue_name(&publish.queue),
             "queue",
         )?;
-        batch(&publish.lengths, &publish.messages)?;
+        check_batch(&publish.lengths, &publish.messages)?;
     }
     one.put.iter().try_for_each(fields::put)?;
     one.joins.iter().try_for_each(crate::joins::validate)?;

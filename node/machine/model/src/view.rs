@@ -40,9 +40,9 @@ fn refusal(refusal: &Refusal) -> String {
 pub fn reply(outcome: &Outcome) -> String {
     match outcome {
         Err(given) => refusal(given),
-        Ok(Reply::Published { positions }) => format!("at {:?}", places(positions)),
+        Ok(Reply::Published { positions }) => format!("at {:?}", expand_positions(positions)),
         Ok(Reply::Relaying { positions, transit }) => {
-            format!("at {:?}, {transit:?}", places(positions))
+            format!("at {:?}, {transit:?}", expand_positions(positions))
         }
         Ok(Reply::Relayed {
             next,
@@ -58,7 +58,13 @@ pub fn reply(outcome: &Outcome) -> String {
             let published: Vec<_> = done
                 .published
                 .iter()
-                .map(|placed| (placed.nth, &placed.queue, places(&placed.positions)))
+                .map(|placed| {
+                    (
+                        placed.nth,
+                        &placed.queue,
+                        expand_positions(&placed.positions),
+                    )
+                })
                 .collect();
             format!(
                 "at {published:?}, versions {:?}, duplicate {}, skipped {:?}, deferred {}, {:?}",
@@ -109,7 +115,7 @@ pub fn reply(outcome: &Outcome) -> String {
 }
 
 /// Expands runs into single positions, each with its duplicate flag.
-fn places(runs: &[PositionRun]) -> Vec<(u64, bool)> {
+fn expand_positions(runs: &[PositionRun]) -> Vec<(u64, bool)> {
     let each = |run: &PositionRun| {
         let PositionRun {
             first_position: first,

@@ -71,7 +71,7 @@ pub(crate) fn validate(join: &Join) -> Result<(), Refusal> {
 }
 
 /// Why a step conflicts with its key's record, if it does. `record` is `None` if the value is not a record.
-fn misfit(join: &Join, record: Option<&Record>) -> Option<String> {
+fn conflict(join: &Join, record: Option<&Record>) -> Option<String> {
     let is_fan_in = matches!(join.kind(), JoinKind::Child | JoinKind::Timeout);
     let problem = match record.filter(|record| record.children().is_some() == is_fan_in) {
         None => "holds a value that is no record of this step; use another name".into(),
@@ -110,7 +110,7 @@ impl Naive {
             None if join.home != partition(namespace) => {
                 (JoinOutcome::Relayed, self.relay_join(&home, join)?)
             }
-            record => self.decide(&mut home, join, record)?,
+            record => self.apply_step(&mut home, join, record)?,
         };
         done.published
             .extend(home.published.map(|placed| Placed { nth, ..placed }));
@@ -120,15 +120,15 @@ impl Naive {
     }
 
     /// Applies a step that another partition has relayed.
-    pub(crate) fn take_join(&mut self, namespace: &str, join: &Join) -> Result<(), Refusal> {
+    pub(crate) fn receive_join(&mut self, namespace: &str, join: &Join) -> Result<(), Refusal> {
         if join.removes {
-            return self.take_removal(namespace, join);
+            return self.receive_removal(namespace, join);
         }
         let mut home = Home::new(namespace, true);
         let reason = match self.record(&home, join) {
             Ok(record) => {
                 return self
-                    .atomically(|own| own.decide(&mut home, join, record))
+                    .atomically(|own| own.apply_step(&mut home, join, record))
                     .map(drop);
             }
             Err(reason) => reason,
@@ -139,7 +139,7 @@ impl Naive {
                 delay_ms: join.timeout_ms,
                 ..decode(join.message.clone())
             };
-            self.publish_decided(
+            self.publish_join_message(
                 &mut home,
                 &join.queue,
                 &with_header(message, TIMEOUT_HEADER, &reason),
@@ -174,7 +174,7 @@ impl Naive {
     }
 
     /// The message of a waiter without a timer, unless its queue was purged or deleted.
-    fn kept_message(&self, home: &Home, then: &Value) -> Option<Message> {
+    fn untimed_waiter_message(&self, home: &Home, then: &Value) -> Option<Message> {
         let is_current =
             then["epoch"].is_null() || then["epoch"] == self.epoch(home, text(&then["queue"]));
         is_current.then(|| {
@@ -198,7 +198,7 @@ impl Naive {
         {
             return Ok(None);
         }
-        misfit(join, record.as_ref()).map_or(Ok(record), Err)
+        conflict(join, record.as_ref()).map_or(Ok(record), Err)
     }
 
     fn relay_join(&mut self, here: &Home, join: &Join) -> Result<u64, Refusal> {
@@ -261,7 +261,7 @@ impl Naive {
     }
 
     /// Applies a step to its record. Returns the outcome and the record's new version.
-    fn decide(
+    fn apply_step(
         &mut self,
         home: &mut Home,
         join: &Join,
@@ -277,8 +277,8 @@ impl Naive {
             )?;
         }
         let (record, outcome) = match join.kind() {
-            JoinKind::Child | JoinKind::Timeout => self.decide_fan_in(home, join, record)?,
-            JoinKind::Wait | JoinKind::Signal => self.decide_event(home, join, record)?,
+            JoinKind::Child | JoinKind::Timeout => self.apply_fan_in_step(home, join, record)?,
+            JoinKind::Wait | JoinKind::Signal => self.apply_event_step(home, join, record)?,
         };
         let waits_ms = if record.kind.starts_with("waiting") {
             join.timeout_ms
@@ -291,7 +291,7 @@ impl Naive {
         ))
     }
 
-    fn decide_fan_in(
+    fn apply_fan_in_step(
         &mut self,
         home: &mut Home,
         join: &Join,
@@ -332,11 +332,11 @@ impl Naive {
                 },
             ));
         }
-        self.publish_decided(home, &join.queue, &decode(join.message.clone()))?;
+        self.publish_join_message(home, &join.queue, &decode(join.message.clone()))?;
         Ok((record, JoinOutcome::Delivered))
     }
 
-    fn decide_event(
+    fn apply_event_step(
         &mut self,
         home: &mut Home,
         join: &Join,
@@ -353,8 +353,8 @@ impl Naive {
                 event = text(&record.body);
                 Some(decode(join.message.clone()))
             }
-            "waiting" => self.take_timer(home, &record.body, &join.key)?,
-            "waiting_without_timer" => self.kept_message(home, &record.body),
+            "waiting" => self.cancel_timer(home, &record.body, &join.key)?,
+            "waiting_without_timer" => self.untimed_waiter_message(home, &record.body),
             "late" => return Ok((record, JoinOutcome::Late)),
             _ => return Ok((record, JoinOutcome::Duplicate)),
         };
@@ -371,7 +371,7 @@ impl Naive {
         }
         self.transit.replaces_timer = record.kind == "waiting";
         let published =
-            self.publish_decided(home, queue, &with_header(message, EVENT_HEADER, event));
+            self.publish_join_message(home, queue, &with_header(message, EVENT_HEADER, event));
         self.transit.replaces_timer = false;
         self.transit.placing = placing;
         published?;
@@ -461,16 +461,16 @@ impl Naive {
                 done.len(),
                 listed.concat().join(", ")
             );
-            self.publish_decided(home, &queue, &with_header(kept, TIMEOUT_HEADER, &state))?;
+            self.publish_join_message(home, &queue, &with_header(kept, TIMEOUT_HEADER, &state))?;
             return Ok(Record::new("expired_fan_in", children.clone()));
         }
         then["due_ms"] = 0.into();
         match if record.kind == "waiting" {
-            self.take_timer(home, &then, key)
+            self.cancel_timer(home, &then, key)
         } else {
-            Ok(self.kept_message(home, &then))
+            Ok(self.untimed_waiter_message(home, &then))
         } {
-            Ok(Some(message)) => self.publish_decided(home, &queue, &message)?,
+            Ok(Some(message)) => self.publish_join_message(home, &queue, &message)?,
             Ok(None) => {}
             Err(_) => then["due_ms"] = (self.now_ms + JOIN_RETRY_MS).into(),
         }

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::Home;
 use super::record::text;
-use crate::naive::take_first;
+use crate::naive::take_step;
 use crate::naive::{At, Naive};
 use crate::namespaces::path;
 use crate::partitions::{Parcel, Placing, RELAYED, Way};
@@ -32,7 +32,7 @@ pub(super) fn with_header(mut message: Message, name: &str, value: &str) -> Mess
 
 impl Naive {
     /// Publishes a step's message. For an accepted step, it waits in an outbox if its queue rejects it, or earlier messages are waiting.
-    pub(super) fn publish_decided(
+    pub(super) fn publish_join_message(
         &mut self,
         home: &mut Home,
         queue: &str,
@@ -47,11 +47,11 @@ impl Naive {
         let lacks_queue = |source| partitioning.is_none_or(|row| source >= row.count);
         let stored = match home.is_accepted {
             true if self.has_outbox(&way) || self.transit.behind.is_some_and(lacks_queue) => None,
-            true => self.store_decided(home, queue, message).ok(),
-            false if self.passes(&home.namespace, queue) => {
-                Some(self.pass(&home.namespace, queue, &encoded)?)
+            true => self.store_join_message(home, queue, message).ok(),
+            false if self.must_relay_to_first(&home.namespace, queue) => {
+                Some(self.relay_to_first(&home.namespace, queue, &encoded)?)
             }
-            false => Some(self.store_decided(home, queue, message)?),
+            false => Some(self.store_join_message(home, queue, message)?),
         };
         let positions = stored.unwrap_or_else(|| {
             self.send_parcel(Parcel::new(way, encoded));
@@ -65,7 +65,7 @@ impl Naive {
         Ok(())
     }
 
-    fn store_decided(
+    fn store_join_message(
         &mut self,
         home: &Home,
         queue: &str,
@@ -76,7 +76,7 @@ impl Naive {
             .check_messages(&encoded, attributes(message))?;
         let step = home
             .is_accepted
-            .then(|| take_first(&mut self.told, |step| step.kind == Kind::JoinStores));
+            .then(|| take_step(&mut self.told, |step| step.kind == Kind::JoinStores));
         if step.flatten().is_some_and(|step| step.first == 1) {
             self.refuse_for_bytes(&home.namespace)?;
         }
@@ -95,7 +95,7 @@ impl Naive {
     ) -> Result<Option<bool>, Refusal> {
         let message = with_header(decode(join.message.clone()), TIMEOUT_HEADER, NO_EVENT);
         let is_elsewhere = match self.whole_queue(&home.namespace, &join.queue)?.partitioning {
-            Some(row) => self.home(&message, row)? != Some(row.own),
+            Some(row) => self.partition_of(&message, row)? != Some(row.own),
             None => false,
         };
         let queue = self.whole_queue(&home.namespace, &join.queue)?;
@@ -122,7 +122,7 @@ impl Naive {
         }
         let delay_ms = join.timeout_ms.max(1) + u64::from(is_elsewhere) * JOIN_TIMER_MARGIN_MS;
         let placing = std::mem::replace(&mut self.transit.placing, Placing::Chosen);
-        let positions = self.store_decided(
+        let positions = self.store_join_message(
             home,
             &join.queue,
             &Message {
@@ -140,7 +140,7 @@ impl Naive {
     }
 
     /// Cancels the message with this id if it is still delayed, and returns it without its delay.
-    pub(super) fn take_timer(
+    pub(super) fn cancel_timer(
         &mut self,
         home: &Home,
         then: &Value,
@@ -153,7 +153,7 @@ impl Naive {
         let position = then["timer"]
             .as_u64()
             .or_else(|| found.find_id(id).filter(|_| then["epoch"].is_null()));
-        let Some(position) = position.filter(|at| found.keeps_unseen(*at)) else {
+        let Some(position) = position.filter(|at| found.keeps_unscanned(*at)) else {
             return Ok(None);
         };
         if found

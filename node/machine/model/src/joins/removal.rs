@@ -45,7 +45,7 @@ impl Naive {
         Ok(false)
     }
 
-    pub(super) fn take_removal(&mut self, namespace: &str, join: &Join) -> Result<(), Refusal> {
+    pub(super) fn receive_removal(&mut self, namespace: &str, join: &Join) -> Result<(), Refusal> {
         let Join { key, queue, .. } = join.clone();
         if self.record_at(namespace, &key).is_none() {
             Ok(())
@@ -107,15 +107,15 @@ impl Naive {
         };
         let mut home = Home::new(namespace, true);
         let message = match kind.as_str() {
-            "waiting" => self.take_timer(&home, &body, &put.key)?,
-            _ => self.kept_message(&home, &body),
+            "waiting" => self.cancel_timer(&home, &body, &put.key)?,
+            _ => self.untimed_waiter_message(&home, &body),
         };
         let Some(message) = message else {
             return Ok(());
         };
         let delay_ms = due_ms.saturating_sub(self.now_ms);
         let placing = std::mem::replace(&mut self.transit.placing, Placing::Passing);
-        let published = self.publish_decided(
+        let published = self.publish_join_message(
             &mut home,
             text(&body["queue"]),
             &Message {

@@ -24,7 +24,7 @@ impl Naive {
         let home = Home::new(namespace, true);
         if kind != "waiting_without_timer"
             || body["queue"] != queue
-            || self.kept_message(&home, &body).is_none()
+            || self.untimed_waiter_message(&home, &body).is_none()
         {
             return Ok(false);
         }
@@ -82,11 +82,11 @@ impl Naive {
             })
             .filter(|(.., record)| record.kind == "waiting" && record.body["queue"] == queue)
             .collect();
-        let most =
+        let limit =
             TIMERS_WITHDRAWN_MAX.div_ceil(self.whole_queue(namespace, queue)?.subs.len().max(1));
         let home = Home::new(namespace, true);
-        for (key, due_ms, mut record) in waiters.drain(..most.min(waiters.len())) {
-            if self.take_timer(&home, &record.body, &key)?.is_some() {
+        for (key, due_ms, mut record) in waiters.drain(..limit.min(waiters.len())) {
+            if self.cancel_timer(&home, &record.body, &key)?.is_some() {
                 record.kind = "waiting_without_timer".into();
                 record.body["epoch"] = self.epoch(&home, queue);
                 record

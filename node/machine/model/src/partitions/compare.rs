@@ -8,10 +8,10 @@ use quorate_machine::store::Read;
 use quorate_terms::partitions::bind;
 
 use super::{Parcel, Way};
-use crate::compare::{Same, failed, same};
+use crate::compare::{Same, read_error, same};
 use crate::naive::Naive;
 use crate::namespaces::path;
-use crate::publish::cut;
+use crate::publish::split_messages;
 
 /// Compares every outbox, and its oldest parcels as the target would receive them.
 pub(crate) fn outboxes(store: &impl Read, naive: &Naive) -> Same {
@@ -22,14 +22,14 @@ pub(crate) fn outboxes(store: &impl Read, naive: &Naive) -> Same {
             .or_default()
             .push((*number, parcel));
     }
-    let found = read::outboxes(store, None).map_err(failed)?;
+    let found = read::outboxes(store, None).map_err(read_error)?;
     same(
         "the number of outboxes to other partitions",
         &found.len(),
         &expected.len(),
     )?;
     for outbox in found {
-        let waiting = read::waiting(store, &outbox.key).map_err(failed)?;
+        let waiting = read::waiting(store, &outbox.key).map_err(read_error)?;
         let first = waiting
             .first()
             .and_then(|first| naive.transit.parcels.get(&first.numbers.start));
@@ -70,16 +70,16 @@ pub(crate) fn outboxes(store: &impl Read, naive: &Naive) -> Same {
                 &(&numbers, &naive.targets_of(parcel)),
             )?;
             if !given.targets.is_empty() {
-                content(store, naive, &outbox, *number)?;
+                compare_parcel(store, naive, &outbox, *number)?;
             }
         }
     }
     Ok(())
 }
 
-fn content(store: &impl Read, naive: &Naive, outbox: &Outbound, number: u64) -> Same {
+fn compare_parcel(store: &impl Read, naive: &Naive, outbox: &Outbound, number: u64) -> Same {
     let parcel = &naive.transit.parcels[&number];
-    let relay = read::relay(store, outbox, outbox.target, &[number]).map_err(failed)?;
+    let relay = read::relay(store, outbox, outbox.target, &[number]).map_err(read_error)?;
     let given = relay
         .parcels
         .first()
@@ -87,7 +87,7 @@ fn content(store: &impl Read, naive: &Naive, outbox: &Outbound, number: u64) -> 
     let what = format!("parcel {number}");
     same(
         &what,
-        &cut(&given.lengths, &given.messages),
+        &split_messages(&given.lengths, &given.messages),
         &parcel.messages,
     )?;
     let routed_to = given.is_routed.then_some(given.origin);

@@ -48,7 +48,7 @@ fn sub_definition((name, sub): (&String, &Sub)) -> SubDefinition {
 }
 
 /// The subscriptions of one definition that are missing or different in the other.
-fn differing(one: &Definition, other: &Definition) -> Vec<String> {
+fn differing_subs(one: &Definition, other: &Definition) -> Vec<String> {
     one.subs
         .iter()
         .filter(|sub| !other.subs.contains(sub))
@@ -119,8 +119,11 @@ impl Naive {
                 {
                     sub.start = start;
                 }
-                after.changed_subs =
-                    [differing(&before, &after), differing(&after, &before)].concat();
+                after.changed_subs = [
+                    differing_subs(&before, &after),
+                    differing_subs(&after, &before),
+                ]
+                .concat();
                 before
                     .subs
                     .retain(|sub| after.changed_subs.contains(&sub.name));
@@ -140,7 +143,7 @@ impl Naive {
             let reply = if command.raises {
                 Reply::Done
             } else {
-                own.create(&command.create)?
+                own.create_queue(&command.create)?
             };
             let queue = own.whole_queue(namespace, name)?;
             let before = queue.partitioning.map_or(0, |row| row.count);
@@ -223,7 +226,7 @@ impl Naive {
             options.single_active || options.ready_limit.is_some() || options.dead_letter.is_some();
         require(!has_lifetime && !has_others, "options")?;
         require(
-            self.active(queue.id)
+            self.active_consumers(queue.id)
                 .all(|(_, consumer)| consumer.role != Role::Exclusive),
             "role",
         )
@@ -268,7 +271,7 @@ impl Naive {
         }
     }
 
-    pub(super) fn take_definition(
+    pub(super) fn receive_definition(
         &mut self,
         namespace: &str,
         number: u64,
@@ -279,7 +282,7 @@ impl Naive {
         let is_outdated =
             |row: Partitioning| sent.known < row.defined && row.defined < sent.lost_below;
         if partition(namespace) == 0 || sent.partitions > 0 && row.is_some_and(is_outdated) {
-            self.complain(format!(
+            self.record_mismatch(format!(
                 "partition 0 has lost a definition of {}, which is not modelled",
                 sent.name
             ));
@@ -294,7 +297,7 @@ impl Naive {
         if partition(namespace) < sent.partitions {
             self.adopt(&place, sent)?;
         } else if self.queues.contains_key(&place) {
-            self.delete(&DeleteQueue {
+            self.delete_queue(&DeleteQueue {
                 namespace: namespace.into(),
                 name: sent.name,
             })?;
@@ -318,7 +321,7 @@ impl Naive {
                 name: name.into(),
                 ..CreateQueue::default()
             };
-            self.create(&CreateQueue {
+            self.create_queue(&CreateQueue {
                 settings,
                 queue: wanted.queue,
                 ..names
@@ -356,7 +359,7 @@ impl Naive {
             name: name.into(),
             ..UpdateQueue::default()
         };
-        self.update(&UpdateQueue {
+        self.update_queue(&UpdateQueue {
             queue: wanted.queue,
             ..names
         })

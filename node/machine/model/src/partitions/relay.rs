@@ -11,7 +11,7 @@ use quorate_machine::reply::{Outcome, Refusal, Reply, Span};
 use super::{Movement, Placing, Source};
 use crate::hints::Hint;
 use crate::naive::{Naive, invalid};
-use crate::publish::cut;
+use crate::publish::split_messages;
 
 /// How far a partition has received another partition's outbox.
 #[derive(Clone, Copy, Debug, Default)]
@@ -56,7 +56,7 @@ impl Naive {
             Placing::Arrived
         };
         let mut next = before.next.max(passed);
-        let blocked = self.take_all(command, &mut next).err().map(Box::new);
+        let blocked = self.receive_parcels(command, &mut next).err().map(Box::new);
         if is_by_name {
             self.transit.passed.insert(name, next);
             let floor = self
@@ -116,10 +116,10 @@ impl Naive {
             return Err(missing);
         };
         for parcel in gone.iter().filter(|parcel| parcel.end() > passed) {
-            self.note_taken(
+            self.record_received(
                 command,
                 parcel.number,
-                &cut(&parcel.lengths, &parcel.messages),
+                &split_messages(&parcel.lengths, &parcel.messages),
                 true,
             );
         }
@@ -151,14 +151,14 @@ impl Naive {
     }
 
     /// Receives each parcel whole, or else message by message.
-    fn take_all(&mut self, command: &Relay, next: &mut u64) -> Result<(), Refusal> {
+    fn receive_parcels(&mut self, command: &Relay, next: &mut u64) -> Result<(), Refusal> {
         for parcel in &command.parcels {
-            let mut rest = cut(&parcel.lengths, &parcel.messages);
+            let mut rest = split_messages(&parcel.lengths, &parcel.messages);
             rest.drain(..rest.len().min(next.saturating_sub(parcel.number) as usize));
             let mut step = rest.len();
             while !rest.is_empty() {
                 let number = parcel.end() - rest.len() as u64;
-                match self.take_some(command, parcel, number, &rest[..step]) {
+                match self.receive_messages(command, parcel, number, &rest[..step]) {
                     Err(_) if step > 1 => step = 1,
                     Err(refusal) => return Err(refusal),
                     Ok(()) => {
@@ -174,7 +174,7 @@ impl Naive {
         Ok(())
     }
 
-    fn take_some(
+    fn receive_messages(
         &mut self,
         command: &Relay,
         parcel: &Parcel,
@@ -193,7 +193,7 @@ impl Naive {
         };
         let is_stored =
             self.with_source(source, |own| own.store_relayed(command, parcel, messages))?;
-        self.note_taken(command, number, messages, !is_stored);
+        self.record_received(command, number, messages, !is_stored);
         Ok(())
     }
 
@@ -212,13 +212,13 @@ impl Naive {
         if command.cargo() == Cargo::Definitions {
             let definition =
                 Definition::decode(messages[0].clone()).map_err(|_| invalid("parcels"))?;
-            self.atomically(|own| own.take_definition(namespace, parcel.number, definition))?;
+            self.atomically(|own| own.receive_definition(namespace, parcel.number, definition))?;
             return Ok(true);
         }
         if command.cargo() == Cargo::Joins {
             let join = Join::decode(messages[0].clone()).map_err(|_| invalid("parcels"))?;
             self.transit.behind = parcel.is_behind.then_some(command.source);
-            let taken = self.with_source(Source::Client, |own| own.take_join(namespace, &join));
+            let taken = self.with_source(Source::Client, |own| own.receive_join(namespace, &join));
             self.transit.behind = None;
             return taken.map(|()| true);
         }
@@ -265,7 +265,13 @@ impl Naive {
         stored.map(|_| true)
     }
 
-    fn note_taken(&mut self, command: &Relay, first: u64, messages: &[Bytes], is_discarded: bool) {
+    fn record_received(
+        &mut self,
+        command: &Relay,
+        first: u64,
+        messages: &[Bytes],
+        is_discarded: bool,
+    ) {
         self.transit
             .movements
             .extend(

@@ -110,7 +110,7 @@ impl Naive {
         };
         let homes: Vec<Option<u32>> = messages
             .iter()
-            .map(|message| self.home(&decode(message), row))
+            .map(|message| self.partition_of(&decode(message), row))
             .collect::<Result<_, _>>()?;
         let rotates = self.transit.placing != Placing::Local && homes.contains(&None);
         let turn = if rotates {
@@ -171,7 +171,7 @@ impl Naive {
     }
 
     /// The partition that a message's `partition` field, key or id selects, if any.
-    pub(crate) fn home(
+    pub(crate) fn partition_of(
         &self,
         message: &Message,
         row: Partitioning,
@@ -195,7 +195,7 @@ impl Naive {
         name: &str,
         messages: &[Bytes],
     ) -> Result<Vec<PositionRun>, Refusal> {
-        self.note_free_credit();
+        self.update_free_credit();
         let Self {
             queues,
             told,
@@ -210,7 +210,7 @@ impl Naive {
             .expect("the caller has found it");
         // Backpressure from pending copies never rejects a forwarded message.
         let pressure = queue.pressure.take_if(|_| transit.source == Source::Rule);
-        let positions = queue.take_in(messages, transit, *now_ms, told, effects);
+        let positions = queue.store_messages(messages, transit, *now_ms, told, effects);
         queue.pressure = pressure.or_else(|| queue.pressure.take());
         for run in positions.iter().flatten().filter(|run| !run.duplicate) {
             let index = (run.first_position - 1 - queue.before) as usize;
@@ -221,12 +221,12 @@ impl Naive {
     }
 
     /// Whether this partition lacks the queue, and so relays its messages to partition 0.
-    pub(crate) fn passes(&self, namespace: &str, queue: &str) -> bool {
+    pub(crate) fn must_relay_to_first(&self, namespace: &str, queue: &str) -> bool {
         partition(namespace) > 0 && !self.queues.contains_key(&path(namespace, queue))
     }
 
     /// Relays messages to partition 0. Without a queue name, they are routed by subject there.
-    pub(crate) fn pass(
+    pub(crate) fn relay_to_first(
         &mut self,
         namespace: &str,
         queue: &str,
@@ -266,8 +266,8 @@ impl Naive {
             let attributes = batch.iter().fold(0, |all, it| {
                 all | quorate_machine::message::attributes(&decode(it))
             });
-            let positions = match self.passes(&command.namespace, queue) {
-                true => self.pass(&command.namespace, queue, &batch)?,
+            let positions = match self.must_relay_to_first(&command.namespace, queue) {
+                true => self.relay_to_first(&command.namespace, queue, &batch)?,
                 false => self.publish_to(&command.namespace, queue, &batch, attributes)?,
             };
             placed.push(Placed {
@@ -280,7 +280,7 @@ impl Naive {
     }
 
     /// Publishes through exchanges from a partition other than 0. Each queue's copies are relayed to partition 0 in their own outbox.
-    pub(crate) fn pass_to_exchanges(
+    pub(crate) fn relay_to_exchanges(
         &mut self,
         command: &Transact,
         nth: u32,

@@ -75,7 +75,7 @@ impl World {
         };
         let namespace = String::new();
         let name = "q".into();
-        world.done(Op::CreateQueue(CreateQueue {
+        world.apply_ok(Op::CreateQueue(CreateQueue {
             namespace,
             name,
             settings,
@@ -94,13 +94,13 @@ impl World {
     }
 
     /// Applies an entry with one command.
-    fn entry(&mut self, op: Op) -> Outcome {
+    fn apply_op(&mut self, op: Op) -> Outcome {
         let mut answers = self.naive.apply(&Batch::new(self.now_ms, vec![op.into()]));
         answers.remove(0)
     }
 
-    fn done(&mut self, op: Op) -> Reply {
-        self.entry(op).expect("it is not refused")
+    fn apply_ok(&mut self, op: Op) -> Reply {
+        self.apply_op(op).expect("it is not refused")
     }
 
     fn add_sub(&mut self, name: &str, settings: Settings, kind: StartKind, at: u64) -> Outcome {
@@ -108,7 +108,7 @@ impl World {
             kind: kind.into(),
             at,
         };
-        self.entry(Op::CreateSub(CreateSub {
+        self.apply_op(Op::CreateSub(CreateSub {
             namespace: String::new(),
             queue: "q".into(),
             name: name.into(),
@@ -135,11 +135,11 @@ impl World {
             attributes,
             ..Publish::default()
         };
-        self.done(Op::Publish(publish));
+        self.apply_ok(Op::Publish(publish));
     }
 
     fn attach(&mut self, sub: &str, session: u8, credit: u32) -> u64 {
-        let reply = self.done(Op::Attach(Attach {
+        let reply = self.apply_ok(Op::Attach(Attach {
             queue: "q".into(),
             subscription: sub.into(),
             session: vec![session; 16].into(),
@@ -167,7 +167,7 @@ impl World {
             reason: u32::from(!reason.is_empty()),
         };
         let ranges = ranges.iter().map(range).collect();
-        let reply = self.done(Op::Settle(Settle {
+        let reply = self.apply_ok(Op::Settle(Settle {
             consumer,
             ranges,
             reasons: vec![reason.into()],
@@ -188,12 +188,12 @@ impl World {
 
     fn tick_after(&mut self, ms: u64) {
         self.now_ms += ms;
-        self.done(Op::Tick(Tick {}));
+        self.apply_ok(Op::Tick(Tick {}));
     }
 
     fn unpark(&mut self, action: Action, selector: Selector) -> u64 {
         let subscription = String::new();
-        let reply = self.done(Op::Unpark(Unpark {
+        let reply = self.apply_ok(Op::Unpark(Unpark {
             namespace: String::new(),
             queue: "q".into(),
             subscription,

@@ -60,7 +60,7 @@ fn messages_for_keys_a_consumer_already_holds_are_delivered_before_other_keys() 
     world.publish(&keyed("ab"));
     world.publish(&keyed("cba"));
     assert_eq!(world.states("default"), "12rrr");
-    world.done(pause(true));
+    world.apply_ok(pause(true));
     for consumer in holders {
         let credit = quorate_machine::command::Credit {
             consumer,
@@ -68,9 +68,9 @@ fn messages_for_keys_a_consumer_already_holds_are_delivered_before_other_keys() 
             credit: 5,
             away: 0,
         };
-        world.done(Op::Credit(credit));
+        world.apply_ok(Op::Credit(credit));
     }
-    world.done(pause(false));
+    world.apply_ok(pause(false));
     assert_eq!(
         (world.states("default"), world.assigned()),
         ("12121".into(), vec![5, 4, 3])
@@ -186,13 +186,13 @@ fn a_paused_subscription_leases_nothing_until_it_is_resumed() {
             paused,
         })
     };
-    world.done(pause(true));
+    world.apply_ok(pause(true));
     let one = world.attach("", 1, 9);
     world.publish(&keyed("--"));
     assert_eq!(world.states("default"), "rr");
-    world.done(pause(false));
+    world.apply_ok(pause(false));
     assert_eq!(world.states("default"), "11");
-    world.done(pause(true));
+    world.apply_ok(pause(true));
     world.settle_one(one, To::Release, 1);
     assert_eq!(world.states("default"), "r1");
 }

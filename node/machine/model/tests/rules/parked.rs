@@ -154,14 +154,14 @@ fn removing_a_dead_letter_unblocks_later_messages() {
             nth: 0,
             found,
         };
-        assert_eq!(world.entry(take(2)), Err(refused));
-        world.done(take(1));
+        assert_eq!(world.apply_op(take(2)), Err(refused));
+        world.apply_ok(take(1));
         assert_eq!(
             world.states("default").replace('r', "1"),
             after,
             "{order:?}"
         );
-        assert!(world.entry(take(1)).is_err());
+        assert!(world.apply_op(take(1)).is_err());
     }
 }
 

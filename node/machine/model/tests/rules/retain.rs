@@ -20,7 +20,7 @@ fn update(world: &mut World, retain: Retain) -> Outcome {
         retain,
         ..QueueSettings::default()
     };
-    world.entry(Op::UpdateQueue(UpdateQueue {
+    world.apply_op(Op::UpdateQueue(UpdateQueue {
         name: "q".into(),
         queue,
         ..UpdateQueue::default()
@@ -166,7 +166,7 @@ fn key_compaction_drops_superseded_messages_immediately() {
         messages: keyless.1,
         ..Publish::default()
     };
-    let refused = world.entry(Op::Publish(publish));
+    let refused = world.apply_op(Op::Publish(publish));
     assert!(matches!(
         refused,
         Err(Refusal::Invalid { field: "key", .. })

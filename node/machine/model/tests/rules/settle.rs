@@ -136,7 +136,7 @@ fn invalid_failure_reasons_are_rejected_when_settling_messages() {
         range(3, To::Ack, 3),
     ];
     let reasons = vec!["x".repeat(257)];
-    let refused = world.entry(Op::Settle(Settle {
+    let refused = world.apply_op(Op::Settle(Settle {
         consumer,
         ranges: ranges.clone(),
         reasons,
@@ -151,7 +151,7 @@ fn invalid_failure_reasons_are_rejected_when_settling_messages() {
         ),
         "{refused:?}"
     );
-    let reply = world.done(Op::Settle(Settle {
+    let reply = world.apply_ok(Op::Settle(Settle {
         consumer,
         ranges,
         reasons: vec!["fine".into()],

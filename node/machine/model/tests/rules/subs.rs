@@ -13,7 +13,7 @@ fn invalid(field: &'static str) -> Outcome {
 }
 
 fn seek(world: &mut World, kind: StartKind, at: u64) -> Outcome {
-    world.entry(Op::Seek(Seek {
+    world.apply_op(Op::Seek(Seek {
         namespace: String::new(),
         queue: "q".into(),
         name: String::new(),
@@ -118,21 +118,24 @@ fn filter_change_affects_only_later_messages() {
         })
     };
     assert_eq!(
-        world.entry(update("", 1, Order::None)),
+        world.apply_op(update("", 1, Order::None)),
         Ok(Reply::Updated { revision: 1 })
     );
     assert_eq!(
-        world.entry(update("a.>", 1, Order::None)),
+        world.apply_op(update("a.>", 1, Order::None)),
         Ok(Reply::Updated { revision: 2 })
     );
     let changed = Refusal::RevisionChanged {
         given: 1,
         current: 2,
     };
-    assert_eq!(world.entry(update("b", 1, Order::None)), Err(changed));
-    assert_eq!(world.entry(update("b", 0, Order::Total)), invalid("order"));
+    assert_eq!(world.apply_op(update("b", 1, Order::None)), Err(changed));
     assert_eq!(
-        world.entry(update("b.", 0, Order::Total)),
+        world.apply_op(update("b", 0, Order::Total)),
+        invalid("order")
+    );
+    assert_eq!(
+        world.apply_op(update("b.", 0, Order::Total)),
         invalid("filter")
     );
     world.publish(&[subject("a.b"), subject("b")]);
@@ -145,7 +148,7 @@ fn filter_change_affects_only_later_messages() {
 #[test]
 fn batch_matching_no_subscription_is_not_stored() {
     let mut world = World::new(settings(Order::None));
-    world.done(Op::UpdateSub(UpdateSub {
+    world.apply_ok(Op::UpdateSub(UpdateSub {
         namespace: String::new(),
         queue: "q".into(),
         name: String::new(),
@@ -188,7 +191,7 @@ fn priorities_and_ordering_are_mutually_exclusive() {
     world
         .add_sub("t", settings(Order::Total), StartKind::Latest, 0)
         .expect("it is fine");
-    assert_eq!(world.entry(update(true)), invalid("priorities"));
+    assert_eq!(world.apply_op(update(true)), invalid("priorities"));
     let delete = |name: &str| {
         Op::DeleteSub(DeleteSub {
             namespace: String::new(),
@@ -196,9 +199,9 @@ fn priorities_and_ordering_are_mutually_exclusive() {
             name: name.into(),
         })
     };
-    world.done(delete("t"));
+    world.apply_ok(delete("t"));
     assert_eq!(
-        world.entry(update(true)),
+        world.apply_op(update(true)),
         Ok(Reply::Updated { revision: 2 })
     );
     assert_eq!(
@@ -206,7 +209,7 @@ fn priorities_and_ordering_are_mutually_exclusive() {
         invalid("order")
     );
     assert_eq!(
-        world.entry(delete("default")),
+        world.apply_op(delete("default")),
         Err(Refusal::LastSubscription)
     );
 }
@@ -328,7 +331,7 @@ fn purge_keeps_leased_messages() {
     let one = world.attach("", 1, 9);
     world.settle_one(one, To::Park, 1);
     assert_eq!(world.states("default"), "p1pp");
-    world.done(Op::Purge(Purge {
+    world.apply_ok(Op::Purge(Purge {
         namespace: String::new(),
         name: "q".into(),
     }));

@@ -15,7 +15,7 @@ fn expiring(ttl_ms: u64) -> Message {
 
 fn reschedule(world: &mut World, position: u64, deliver_at_ms: u64) -> Outcome {
     let namespace = String::new();
-    world.entry(Op::Reschedule(Reschedule {
+    world.apply_op(Op::Reschedule(Reschedule {
         namespace,
         queue: "q".into(),
         position,
@@ -217,7 +217,7 @@ fn lease_expiry_revokes_the_leases_of_later_messages_with_the_same_key() {
     world.settle_one(one, To::Extend, 1);
     world.settle_one(one, To::Extend, 3);
     world.now_ms += 500;
-    world.done(Op::Tick(Tick {}));
+    world.apply_ok(Op::Tick(Tick {}));
     assert_eq!(world.revoked(), [2, 3, 4]);
     let attempts: Vec<u32> = world
         .sub("default")
@@ -251,7 +251,7 @@ fn timers_due_at_the_same_time_fire_in_namespace_then_queue_order() {
         naive: Naive::default(),
         now_ms: 10_000,
     };
-    world.done(Op::PutNamespace(PutNamespace {
+    world.apply_ok(Op::PutNamespace(PutNamespace {
         name: "shop".into(),
         revision: 0,
         quotas: Some(Quotas::default()),
@@ -269,7 +269,7 @@ fn timers_due_at_the_same_time_fire_in_namespace_then_queue_order() {
             settings,
             ..CreateQueue::default()
         };
-        world.done(Op::CreateQueue(created));
+        world.apply_ok(Op::CreateQueue(created));
         let (lengths, messages) = Publish::pack(&delayed.each_ref().map(|one| one.encode_to_vec()));
         let attributes = attributes(&delayed[0]);
         let publish = Publish {
@@ -280,7 +280,7 @@ fn timers_due_at_the_same_time_fire_in_namespace_then_queue_order() {
             attributes,
             ..Publish::default()
         };
-        world.done(Op::Publish(publish));
+        world.apply_ok(Op::Publish(publish));
     }
     let due = |queue| Step {
         time_ms: 10_050,
