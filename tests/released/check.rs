@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-/// Fails if a line of `tests/released/NAME.txt` is not among those found. Additions pass, and
-/// `QUORATE_GOLDEN=write` records them; nothing removes a line.
+/// Fails if a line of `tests/released/NAME.txt` is missing from `found`. Additions pass, and `QUORATE_GOLDEN=write` records them. Lines are never removed.
 pub fn assert_kept(name: &str, found: impl IntoIterator<Item = String>) {
     // Every package that includes this file is two folders below the root.
     let path =

@@ -9,10 +9,10 @@ use serde_json::Value;
 pub struct Object(pub Value);
 
 impl Object {
-    /// The objects in a text with several documents.
+    /// Parses the objects in a multi-document YAML text.
     ///
     /// # Errors
-    /// It is no YAML.
+    /// The text is not valid YAML.
     pub fn read_all(text: &str) -> Result<Vec<Object>, String> {
         let all: Vec<Value> =
             serde_saphyr::from_multiple(text).map_err(|e| format!("{e}\n{text}"))?;
@@ -23,22 +23,22 @@ impl Object {
             .collect())
     }
 
-    /// Such as `StatefulSet`.
+    /// The object's kind, such as `StatefulSet`.
     pub fn kind(&self) -> &str {
         self.text("/kind")
     }
 
-    /// Its name.
+    /// The object's name.
     pub fn name(&self) -> &str {
         self.text("/metadata/name")
     }
 
-    /// The value at a place such as `/spec/template`, or null.
+    /// The value at a JSON pointer such as `/spec/template`, or null.
     pub fn at(&self, pointer: &str) -> &Value {
         self.0.pointer(pointer).unwrap_or(&Value::Null)
     }
 
-    /// The text at a place.
+    /// The string at a JSON pointer.
     #[track_caller]
     pub fn text(&self, pointer: &str) -> &str {
         self.at(pointer)
@@ -46,7 +46,7 @@ impl Object {
             .unwrap_or_else(|| panic!("no text at {pointer}: {}", self.0))
     }
 
-    /// The number at a place.
+    /// The integer at a JSON pointer.
     #[track_caller]
     pub fn number(&self, pointer: &str) -> i64 {
         self.at(pointer)
@@ -54,12 +54,12 @@ impl Object {
             .unwrap_or_else(|| panic!("no number at {pointer}: {}", self.0))
     }
 
-    /// The list at a place; empty if there is none.
+    /// The array at a JSON pointer, or an empty one.
     pub fn list(&self, pointer: &str) -> &[Value] {
         self.at(pointer).as_array().map_or(&[], Vec::as_slice)
     }
 
-    /// The texts at a place, such as labels.
+    /// The map of strings at a JSON pointer, such as labels.
     pub fn texts(&self, pointer: &str) -> BTreeMap<String, String> {
         let pairs = self.at(pointer).as_object().into_iter().flatten();
         pairs
@@ -67,7 +67,7 @@ impl Object {
             .collect()
     }
 
-    /// The pod that it is or makes, with metadata and spec.
+    /// The object itself if it is a pod, or else its pod template, if any.
     pub fn pod(&self) -> Option<Object> {
         match self.kind() {
             "Pod" => Some(self.clone()),
@@ -86,7 +86,7 @@ pub fn find<'a>(objects: &'a [Object], kind: &str, name: &str) -> &'a Object {
     found.unwrap_or_else(|| panic!("there is no {kind} {name}"))
 }
 
-/// The one object of this kind.
+/// The only object of this kind.
 #[track_caller]
 pub fn only<'a>(objects: &'a [Object], kind: &str) -> &'a Object {
     let found: Vec<&Object> = objects

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::Object;
 
-/// A pod of a set, a job, or one of its own. Each has one container.
+/// A standalone pod, or one of a stateful set or job. Each has one container.
 #[derive(Debug, Clone)]
 pub struct Pod {
     /// Its name, such as `quorate-0`.
@@ -18,7 +18,7 @@ pub struct Pod {
     index: u32,
 }
 
-/// Where Kubernetes asks whether a container is well.
+/// The endpoint of a container's health probe.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Probe {
     /// `http` or `https`.
@@ -28,7 +28,7 @@ pub struct Probe {
 }
 
 impl Pod {
-    /// A new pod with this number, of a set; of other objects their only one.
+    /// The pod with this ordinal in a stateful set, or the only pod of another object.
     #[track_caller]
     pub fn of(owner: &Object, index: u32) -> Self {
         let object = owner.pod().expect("it makes pods");
@@ -44,12 +44,12 @@ impl Pod {
         }
     }
 
-    /// A value of its container, or null.
+    /// The value at a JSON pointer within the container, or null.
     pub fn container(&self, pointer: &str) -> &Value {
         self.object.at(&format!("/spec/containers/0{pointer}"))
     }
 
-    /// Arguments of the program.
+    /// The container's arguments.
     pub fn arguments(&self) -> Vec<String> {
         let arguments = self.container("/args").as_array().expect("arguments");
         arguments
@@ -58,7 +58,7 @@ impl Pod {
             .collect()
     }
 
-    /// The environment, on a host with this address. Names in `$(…)` are replaced if they were there before.
+    /// The container's environment on a host with this address. `$(…)` references to earlier variables are expanded.
     #[track_caller]
     pub fn variables(&self, host_ip: &str) -> BTreeMap<String, String> {
         let mut known: BTreeMap<String, String> = BTreeMap::new();
@@ -106,7 +106,7 @@ impl Pod {
         files
     }
 
-    /// `startupProbe`, `readinessProbe` or `livenessProbe`.
+    /// The probe named `startupProbe`, `readinessProbe` or `livenessProbe`.
     #[track_caller]
     pub fn probe(&self, name: &str) -> Probe {
         let probe = self.container(&format!("/{name}"));
@@ -125,7 +125,7 @@ impl Pod {
         }
     }
 
-    /// From the decision to stop it to SIGTERM, and to SIGKILL, in seconds.
+    /// The seconds from the start of termination until SIGTERM, and until SIGKILL.
     pub fn stop_seconds(&self) -> (i64, i64) {
         let pause = self
             .container("/lifecycle/preStop/sleep/seconds")

@@ -8,7 +8,7 @@ use std::process::Command;
 use crate::tools::{Tools, root};
 use crate::{Object, tools};
 
-/// What would be installed or upgraded, and with which values.
+/// A Helm release to install or upgrade, with its values.
 #[derive(Debug, Clone)]
 pub struct Release {
     name: String,
@@ -26,20 +26,20 @@ impl Release {
         }
     }
 
-    /// Of a [copy](copy_chart) of the chart.
+    /// Uses a [copy](copy_chart) of the chart.
     #[must_use]
     pub fn of(mut self, chart: &Path) -> Self {
         self.chart = chart.into();
         self
     }
 
-    /// With a file of values.
+    /// Adds a values file.
     #[must_use]
     pub fn values(self, file: &Path) -> Self {
         self.with(&["--values", file.to_str().expect("a path in UTF-8")])
     }
 
-    /// With values as `helm --set` takes them: `replicaCount=5`.
+    /// Adds values in the syntax of `helm --set`, such as `replicaCount=5`.
     #[must_use]
     pub fn set(self, values: &[&str]) -> Self {
         values
@@ -47,25 +47,25 @@ impl Release {
             .fold(self, |release, value| release.with(&["--set", value]))
     }
 
-    /// On a version of Kubernetes, such as `1.33`.
+    /// Sets the Kubernetes version, such as `1.33`.
     #[must_use]
     pub fn on(self, version: &str) -> Self {
         self.with(&["--kube-version", version])
     }
 
-    /// In another namespace.
+    /// Sets the namespace.
     #[must_use]
     pub fn namespace(self, name: &str) -> Self {
         self.with(&["--namespace", name])
     }
 
-    /// As an upgrade of a release that is there.
+    /// Renders an upgrade of an existing release.
     #[must_use]
     pub fn upgrade(self) -> Self {
         self.with(&["--is-upgrade"])
     }
 
-    /// Lets the chart look at what a Kubernetes cluster has, whose API is at this address.
+    /// Lets the chart's `lookup` calls query the Kubernetes API server at this address.
     #[must_use]
     pub fn asking(self, address: SocketAddr) -> Self {
         let api = format!("http://{address}");
@@ -86,7 +86,7 @@ impl Release {
     /// The text that Helm renders, with hooks and tests.
     ///
     /// # Errors
-    /// What Helm says against it.
+    /// Helm's error output, if it fails.
     pub fn text(&self) -> Result<String, String> {
         self.run(&["template"], &[])
     }
@@ -94,17 +94,17 @@ impl Release {
     /// The objects that Helm renders, with hooks and tests.
     ///
     /// # Panics
-    /// If there is an error.
+    /// If rendering or parsing fails.
     #[track_caller]
     pub fn objects(&self) -> Vec<Object> {
         let objects = self.text().and_then(|text| Object::read_all(&text));
         objects.unwrap_or_else(|error| panic!("{self:?}: {error}"))
     }
 
-    /// What the user is shown after the installation.
+    /// The notes that Helm shows after an installation.
     ///
     /// # Errors
-    /// What Helm says against it.
+    /// Helm's error output, if it fails.
     pub fn notes(&self) -> Result<String, String> {
         let said = self.run(&["install"], &["--dry-run=client"])?;
         Ok(said
@@ -122,7 +122,7 @@ impl Release {
             .arg(&self.chart)
             .args(&self.arguments)
             .args(more);
-        // No cluster of the user's is asked, nor changed.
+        // Never query or change the user's own cluster.
         command.env("KUBECONFIG", "/dev/null");
         let output = command.output().expect("helm");
         let text = |bytes| String::from_utf8(bytes).expect("UTF-8");
@@ -134,7 +134,7 @@ impl Release {
     }
 }
 
-/// Copies the chart into a directory, to change it there.
+/// Copies the chart into a directory, so that a test can modify it.
 pub fn copy_chart(to: &Path) {
     copy(&root().join("helm/quorate"), to);
 }

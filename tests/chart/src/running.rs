@@ -6,9 +6,9 @@ use std::{env, fs};
 
 use tokio::time::Instant;
 
-/// Names the program under test; by default it is the one that was built with the tests.
+/// The environment variable that names the binary under test. The default is the one built with the tests.
 const PROGRAM: &str = "QUORATE_PROGRAM";
-/// Between two looks at a condition.
+/// How often to poll a condition.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The program under test.
@@ -29,7 +29,7 @@ pub fn program() -> PathBuf {
     program
 }
 
-/// Looks again and again until `look` gives something.
+/// Polls `look` until it returns a value. Panics if that takes longer than `patience`.
 pub async fn until<T>(what: &str, patience: Duration, look: impl AsyncFn() -> Option<T>) -> T {
     let deadline = Instant::now() + patience;
     loop {

@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::Object;
 use crate::tools::{Tools, root};
 
-/// Words of a schema that demand nothing.
+/// Schema keywords that impose no constraint.
 const SILENT: [&str; 6] = [
     "$comment",
     "$defs",
@@ -21,7 +21,7 @@ const SILENT: [&str; 6] = [
     "format",
 ];
 
-/// The schemas of one version of Kubernetes, and those of the objects that others added to it.
+/// The schemas of one Kubernetes version, and those of third-party custom resources.
 #[derive(Debug)]
 pub struct Schemas {
     dir: PathBuf,
@@ -30,7 +30,7 @@ pub struct Schemas {
 }
 
 impl Schemas {
-    /// Those of a version such as `1.33`.
+    /// Loads the schemas of a version such as `1.33`.
     pub fn of(tools: &Tools, version: &str) -> Self {
         let dir = tools.schemas.join(format!("v{version}.0-local-strict"));
         Self {
@@ -40,7 +40,7 @@ impl Schemas {
         }
     }
 
-    /// What is wrong with an object: places and reasons.
+    /// Validates an object. Each error has a path and a reason.
     pub fn errors(&mut self, object: &Object) -> Vec<String> {
         let kind = object.kind().to_lowercase();
         let api = object.text("/apiVersion");
@@ -158,7 +158,7 @@ impl Check<'_> {
             self.shared
         }
         .pointer(pointer);
-        // A definition of the shared file names others of it without the file.
+        // Definitions in the shared file refer to each other without a file name.
         found
             .or_else(|| self.shared.pointer(pointer))
             .unwrap_or_else(|| panic!("no definition {reference}"))

@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
-/// Where Helm and the schemas of Kubernetes are.
+/// The paths of Helm and the Kubernetes schemas.
 #[derive(Debug)]
 pub struct Tools {
-    /// The program.
+    /// The Helm binary.
     pub helm: PathBuf,
-    /// A directory for each version of Kubernetes.
+    /// Contains a directory for each Kubernetes version.
     pub schemas: PathBuf,
 }
 
@@ -31,7 +31,7 @@ pub fn tools() -> &'static Tools {
 fn fetch() -> Tools {
     let dir = root().join("target/chart-tools");
     fs::create_dir_all(&dir).expect("a directory for the tools");
-    // Tests run in processes of their own, and only one of them may download.
+    // Tests run in separate processes, and only one of them may download.
     let lock = File::create(dir.join("lock")).expect("a lock file");
     lock.lock().expect("the lock");
     let output = Command::new("sh")

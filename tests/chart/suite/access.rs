@@ -17,7 +17,7 @@ fn host(address: &str) -> &str {
     address.rsplit_once(':').expect("a port").0
 }
 
-/// Whether a certificate with this name is one for the host.
+/// Whether a certificate name, which may be a wildcard, matches the host.
 fn covers(name: &str, host: &str) -> bool {
     let below = name.strip_prefix("*.");
     name == host
@@ -71,7 +71,7 @@ fn tls_certificate_covers_every_pod_identity_and_client_address() {
     );
 }
 
-/// A file that Kubernetes mounts by itself, with `subPath`, stays as it was when the secret changes.
+/// Kubernetes does not update a file that is mounted with `subPath` when its secret changes.
 #[test]
 fn certificates_are_mounted_without_subpath_so_that_renewals_reach_the_pods() {
     let objects = example("tls-secret").objects();
@@ -237,7 +237,7 @@ fn member_removal_hook_is_a_pre_upgrade_job_rendered_only_when_needed_or_forced(
         args[..4],
         ["cluster", "shrink", "--to", "3"].map(Value::from)
     );
-    // Helm itself waits for five minutes.
+    // Helm's own timeout is five minutes.
     assert!(job.number("/spec/activeDeadlineSeconds") < 300);
 }
 

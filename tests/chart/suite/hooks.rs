@@ -3,7 +3,7 @@
 use chart::{Object, Release, only};
 use serde_json::json;
 
-/// The pod of the nodes, and those of the hooks.
+/// The pod template of the nodes, and the pods of the hooks.
 fn pods(values: &[&str]) -> (Object, [Object; 2]) {
     let objects = Release::new("rel")
         .upgrade()

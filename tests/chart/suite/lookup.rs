@@ -8,7 +8,7 @@ use std::thread;
 use chart::{Object, Release};
 use serde_json::{Value, json};
 
-/// Groups of the API, their versions, and the kinds that the chart has of them.
+/// The API groups, with their versions and the kinds that the chart uses.
 const APIS: [(&str, &str, &[&str]); 4] = [
     ("", "v1", &["ConfigMap", "Pod", "Service", "ServiceAccount"]),
     ("apps", "apps/v1", &["StatefulSet"]),
@@ -16,7 +16,7 @@ const APIS: [(&str, &str, &[&str]); 4] = [
     ("policy", "policy/v1", &["PodDisruptionBudget"]),
 ];
 
-/// Which kinds there are.
+/// The discovery response that lists these kinds.
 fn kinds(version: &str, kinds: &[&str]) -> Value {
     let resource = |kind: &&str| {
         let name = format!("{}s", kind.to_lowercase());
@@ -33,7 +33,7 @@ fn groups() -> Value {
     json!({ "kind": "APIGroupList", "groups": groups.collect::<Vec<_>>() })
 }
 
-/// Answers a request as a Kubernetes cluster does in which the set of this name has this `spec`.
+/// Answers a request like a Kubernetes API server whose stateful set `set` has this `spec`.
 fn answer(mut stream: TcpStream, set: &str, spec: &Value) -> io::Result<()> {
     let mut request = String::new();
     let mut lines = BufReader::new(&stream);
@@ -73,12 +73,12 @@ fn answer(mut stream: TcpStream, set: &str, spec: &Value) -> io::Result<()> {
     )
 }
 
-/// What an upgrade installs and runs where the set of the release has this name and so many pods.
+/// The objects that an upgrade renders if the stateful set `set` exists with `replicas` pods.
 pub fn upgrade(release: &Release, set: &str, replicas: u32) -> Vec<Object> {
     try_upgrade(release, set, &json!({ "replicas": replicas })).expect("objects")
 }
 
-/// The same for a set with this `spec`, or what Helm says against it.
+/// Like [`upgrade`], for a stateful set with this `spec`. Returns Helm's error if it fails.
 pub fn try_upgrade(release: &Release, set: &str, spec: &Value) -> Result<Vec<Object>, String> {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("an address");

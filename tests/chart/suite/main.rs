@@ -21,7 +21,7 @@ use std::path::PathBuf;
 
 use chart::root;
 
-/// The files of values that show how the chart is used; tools of other people look for them in `ci/`, too.
+/// The example values files. They are in `ci/`, where third-party tools look for them too.
 fn examples() -> Vec<PathBuf> {
     let entries = std::fs::read_dir(root().join("helm/quorate/ci")).expect("the examples");
     let mut files: Vec<PathBuf> = entries

@@ -7,9 +7,9 @@ use chart::{Object, Release, Schemas, Tools, root, tools};
 
 use crate::{examples, object_rules};
 
-/// The oldest version that the chart admits, one between, and the newest that there are schemas of.
+/// The oldest version that the chart supports, an intermediate one, and the newest with schemas.
 const VERSIONS: [&str; 3] = ["1.30", "1.34", "1.37"];
-/// YAML takes three of them for something else than a text.
+/// Release names. Unless they are quoted, YAML parses the last three as booleans or numbers.
 const NAMES: [&str; 4] = ["rel", "n", "on", "1e3"];
 
 #[test]
@@ -61,7 +61,7 @@ fn helm_lint_passes() {
     }
 }
 
-/// With the step before scaling down, which only upgrades have.
+/// Renders every example as an upgrade, so that the scale-down hook is included.
 fn render(name: &str, version: &str) -> Vec<(String, Vec<Object>)> {
     let all = examples().into_iter().map(|example| {
         let release = Release::new(name).on(version).values(&example).upgrade();

@@ -13,7 +13,7 @@ pub fn template(release: &Release) -> Value {
     nodes(release).at("/spec/template").clone()
 }
 
-/// The settings in the file that the program reads.
+/// The settings in the node's configuration file.
 pub fn settings(objects: &[Object]) -> toml::Table {
     let pod = Pod::of(only(objects, "StatefulSet"), 0);
     let arguments = pod.arguments();
@@ -57,14 +57,14 @@ fn server_config_changes_restart_pods_but_scaling_and_service_changes_do_not() {
         checksum(&release),
         "a setting that changes restarts the nodes"
     );
-    // Another tag restarts them, too, but not because of the file.
+    // A new image tag restarts the pods too, but must not change the configuration checksum.
     assert_eq!(
         checksum(&release.clone().set(&["image.tag=next"])),
         checksum(&release)
     );
 }
 
-/// Kubernetes refuses to change them: a new version of the chart could not be installed over an old one.
+/// Kubernetes rejects changes to immutable fields, so a new chart version could not upgrade an old one.
 #[test]
 fn chart_upgrade_does_not_change_immutable_fields() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -208,7 +208,7 @@ fn disabling_bootstrap_configures_nodes_to_join_an_existing_cluster() {
 
 #[test]
 fn termination_grace_period_covers_node_shutdown() {
-    /// The node itself takes no longer after SIGTERM.
+    /// The longest that a node takes to stop after SIGTERM.
     const DRAIN_SECONDS: i64 = 20;
     let nodes = nodes(&Release::new("rel").set(&["terminationGracePeriodSeconds=30"]));
     let (pause, grace) = Pod::of(&nodes, 0).stop_seconds();
@@ -288,7 +288,7 @@ fn image_digest_takes_precedence_over_the_tag() {
     );
 }
 
-/// The settings of the program, as its source lists them.
+/// The names of the server's settings, parsed from its source code.
 fn known() -> Vec<String> {
     let source = root().join("node/cli/src/server/settings.rs");
     let source = fs::read_to_string(source).expect("the settings of the program");
@@ -311,7 +311,7 @@ fn every_server_setting_is_in_the_values_schema_or_set_by_the_chart() {
     let free = schema["properties"]["config"]["properties"]
         .as_object()
         .expect("settings");
-    /// The chart sets them itself, from other values.
+    /// The settings that the chart derives from other values.
     const OWN: [&str; 23] = [
         "name",
         "pod-uid",

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use chart::Object;
 use serde_json::Value;
 
-/// What is wrong with the objects of a release, hooks included.
+/// Returns the rule violations in a release's objects, including hooks.
 pub fn errors(objects: &[Object]) -> Vec<String> {
     let mut wrong = Vec::new();
     let mut seen = BTreeSet::new();
@@ -41,8 +41,7 @@ pub fn errors(objects: &[Object]) -> Vec<String> {
     wrong
 }
 
-/// The names of services are labels of DNS that begin with a letter; others may have dots and begin with a
-/// digit.
+/// Service names are DNS labels that start with a letter. Other names may contain dots and start with a digit.
 fn is_name(name: &str, of_service: bool) -> bool {
     let allowed = |c: char| {
         c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-' || c == '.' && !of_service
@@ -141,7 +140,7 @@ fn container_errors(container: &Value, volumes: &BTreeSet<&str>) -> Vec<String> 
     wrong
 }
 
-/// Whether a selector finds an object with these labels.
+/// Whether a selector matches these labels.
 pub fn selects(selector: &BTreeMap<String, String>, labels: &BTreeMap<String, String>) -> bool {
     !selector.is_empty()
         && selector
@@ -149,11 +148,11 @@ pub fn selects(selector: &BTreeMap<String, String>, labels: &BTreeMap<String, St
             .all(|(key, value)| labels.get(key) == Some(value))
 }
 
-/// A service leads to the nodes alone, and to ports that they have.
+/// Checks that a service selects only the nodes, and targets ports that they have.
 fn service_errors(service: &Object, objects: &[Object]) -> Vec<String> {
     let mut wrong = Vec::new();
     let mut selector = service.texts("/spec/selector");
-    // Kubernetes itself gives each pod of a set this label.
+    // Kubernetes adds this label to each pod of a stateful set.
     selector.remove("statefulset.kubernetes.io/pod-name");
     for object in objects {
         let Some(pod) = object.pod() else { continue };

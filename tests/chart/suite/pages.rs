@@ -5,7 +5,7 @@ use std::fs;
 
 use chart::{Release, only, root};
 
-/// The lines of the blocks of commands.
+/// The lines of a page's `sh` code blocks.
 fn commands(page: &str) -> Vec<&str> {
     let blocks = page
         .split("```sh\n")

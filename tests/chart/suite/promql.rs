@@ -15,7 +15,7 @@ const DASHBOARDS: &str = "helm/quorate/dashboards";
 const PAGES: &str = "docs/operations/runbooks";
 const TABLE: &str = "node/src/service/metrics/table.rs";
 
-/// Three nodes that do well: a metric with its labels, its value on n1, which leads, and on the others.
+/// The series of three healthy nodes: a metric with its labels, its value on the leader n1, and its value on the others.
 const WELL: [(&str, &str, &str); 32] = [
     ("quorate_build_info commit=1", "1", "1"),
     ("quorate_cluster_info cluster_id=c1", "1", "1"),
@@ -75,9 +75,7 @@ const WELL: [(&str, &str, &str); 32] = [
     ("quorate_queue_oldest_age_seconds queue=q", "20", ""),
 ];
 
-/// What changes: the beginning of a series, of which `n` are those of all nodes, and a value for each minute
-/// as promtool reads them, where `=` is the value of before. A series that is not there begins.
-/// Then the alerts that fire after so many minutes. In the eighth there are none yet.
+/// The series that change, and the alerts that must fire at given minutes. None may fire at minute 8. A change is a series prefix, in which `n` matches all nodes, and per-minute values in promtool's notation, in which `=` is the healthy value. A prefix that matches nothing adds a series.
 type Case = (
     &'static [(&'static str, &'static str)],
     &'static [(u32, &'static [&'static str])],
@@ -98,12 +96,12 @@ const CASES: [Case; 45] = [
             (40, &[]),
         ],
     ),
-    // It is cut off, and still believes that it leads.
+    // The leader is cut off, and still believes that it leads.
     (
         &[("n1 quorate_ready check=in_touch", "1x9 0x5 1x30")],
         &[(12, &["QuorateNoLeader"]), (20, &[])],
     ),
-    // All are away at once.
+    // All nodes are down at once.
     (
         &[("n", "=x9 stale _x59 =x9")],
         &[
@@ -112,7 +110,7 @@ const CASES: [Case; 45] = [
             (75, &[]),
         ],
     ),
-    // Another one leads, which nobody needs to know.
+    // A leader change needs no alert.
     (
         &[
             ("n1 quorate_leader", "1x9 0x30"),
@@ -126,7 +124,7 @@ const CASES: [Case; 45] = [
         ],
         &[(11, &[]), (16, &[]), (30, &[])],
     ),
-    // One of three does not answer, whatever node leads.
+    // One of three voters is silent, across a leader change.
     (
         &[
             ("n1 quorate_leader", "1x24 0x30"),
@@ -154,7 +152,7 @@ const CASES: [Case; 45] = [
             (45, &[]),
         ],
     ),
-    // A learner has no vote to lose.
+    // A silent learner does not endanger the quorum.
     (
         &[(
             "n1 quorate_member_answers shard=0 member=n4 role=learner",
@@ -162,7 +160,7 @@ const CASES: [Case; 45] = [
         )],
         &[(30, &["QuorateMemberSilent"])],
     ),
-    // One of five.
+    // One of five voters is silent.
     (
         &[
             ("n1 quorate_members", "5x60"),
@@ -242,7 +240,7 @@ const CASES: [Case; 45] = [
         ],
         &[(30, &["QuorateSlowPublishes"]), (55, &[])],
     ),
-    // The seconds of a test are counted from 1970.
+    // The test's clock starts at the Unix epoch.
     (
         &[(
             "n1 quorate_certificate_expiry_timestamp_seconds",
@@ -306,7 +304,7 @@ const CASES: [Case; 45] = [
         ],
         &[(13, &[]), (17, &["QuorateNamespaceNearLimit"]), (40, &[])],
     ),
-    // A subscription that is new.
+    // A new subscription that already has parked messages.
     (
         &[("n1 quorate_queue_parked queue=new", "_x10 3x90")],
         &[(13, &["QuorateParkedGrow"]), (50, &[])],
@@ -467,7 +465,7 @@ fn dashboards() -> BTreeMap<String, Object> {
         .collect()
 }
 
-/// The table of all metrics: full names, each with its labels.
+/// Parses the metrics table into full metric names and their labels.
 fn metrics() -> BTreeMap<String, Vec<String>> {
     let text = read(TABLE);
     let quoted = |text: &str| -> Vec<String> {
@@ -630,7 +628,7 @@ fn dashboards_are_portable_across_grafana_instances() {
 /// Runs `promtool test rules`.
 fn promtool(tests: &Value) {
     let dir = tempfile::tempdir().expect("a directory");
-    let file = dir.path().join("tests.json"); // which is YAML, too
+    let file = dir.path().join("tests.json"); // JSON is valid YAML
     let all =
         json!({ "rule_files": [root().join(RULES)], "evaluation_interval": "1m", "tests": tests });
     fs::write(&file, all.to_string()).expect("a file");
@@ -643,7 +641,7 @@ fn promtool(tests: &Value) {
     assert!(ran.status.success(), "{said}");
 }
 
-/// `n1 metric a=b` as Prometheus writes it.
+/// Converts `n1 metric a=b` to Prometheus's series notation.
 fn series(job: &str, short: &str) -> String {
     let mut words = short.split_whitespace();
     let node = words.next().expect("a node");
@@ -688,7 +686,7 @@ fn input(job: &str, (changes, _): &Case) -> Vec<Value> {
         .collect()
 }
 
-/// Each case is a cluster of its own. Prometheus watches many at once: the few long ones, and the others.
+/// Each case is a separate job. They are evaluated in two groups: the few long cases, and the rest.
 #[test]
 #[ignore = "full tier: needs promtool"]
 fn each_alert_fires_and_resolves() {

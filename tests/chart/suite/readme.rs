@@ -15,7 +15,7 @@ fn file(name: &str) -> String {
     fs::read_to_string(root().join("helm/quorate").join(name)).expect(name)
 }
 
-/// A value with a comment that begins with `# --`: its path, its default, and the comment.
+/// The path, default and comment of each value whose comment begins with `# --`.
 fn documented(text: &str) -> Vec<(String, String, String)> {
     let defaults = Object::read_all(text).expect("values").remove(0);
     let mut path: Vec<&str> = Vec::new();
@@ -80,7 +80,7 @@ fn the_table_of_values_is_up_to_date() {
     );
 }
 
-/// Adds the paths of all values that are no maps.
+/// Collects the paths of all leaf values.
 fn leaves(value: &Value, path: &str, found: &mut Vec<String>) {
     match value.as_object().filter(|map| !map.is_empty()) {
         Some(map) => map

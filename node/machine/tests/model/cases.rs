@@ -1,6 +1,6 @@
 //! The cases that the random search must cover.
 
-/// What a search has to come across.
+/// The edge cases that the generated histories must reach.
 pub const CASES: [&str; 161] = [
     "forwarded when exhausted",
     "forwarded when parked",

@@ -16,22 +16,22 @@ use quorate_model::naive::Naive;
 
 use crate::{Entry, encoded};
 
-/// Cures that a subscription may take: messages are few.
+/// The most remedies to apply to one subscription. Histories have few messages.
 const CURES_MAX: usize = 2000;
-/// Ticks that may pass before the time of something comes.
+/// The most ticks to wait for an obstacle to clear.
 const TICKS_MAX: usize = 2000;
 
-/// A state whose every subscription is to be emptied.
+/// Empties every subscription of a state by following the advice of `explain`.
 pub struct Cured {
     store: MemoryStore,
     clock_ms: u64,
     next_deadline_ms: Option<u64>,
     sessions: u8,
-    /// How often each obstacle was cured.
+    /// How often each obstacle was remedied.
     pub met: BTreeMap<String, u64>,
 }
 
-/// What stands in the way of messages, by name. The rest is rare: `tests/suite/explain.rs` has it.
+/// The obstacles that the search must reach. The others are rare, and `tests/suite/explain.rs` covers them.
 pub const OBSTACLES: [&str; 12] = [
     "Paused",
     "NoConsumer",
@@ -47,7 +47,7 @@ pub const OBSTACLES: [&str; 12] = [
     "Parked",
 ];
 
-/// The state after some entries.
+/// Returns the state that results from applying `entries`.
 pub fn after(entries: &[Entry]) -> Result<MemoryStore, String> {
     let mut naive = Naive::default();
     let mut store = MemoryStore::new();
@@ -72,7 +72,7 @@ pub fn after(entries: &[Entry]) -> Result<MemoryStore, String> {
     Ok(store)
 }
 
-/// A subscription by its names: namespace, queue and its own.
+/// Namespace, queue and subscription name.
 type Of<'a> = (&'a str, &'a str, &'a str);
 
 impl Cured {
@@ -85,7 +85,7 @@ impl Cured {
             sessions: 100,
             met: BTreeMap::new(),
         };
-        // Nobody is kept out by a quota.
+        // Lift all quotas, so that none rejects a remedy.
         let (namespaces, _) =
             read::namespaces(&cured.store, "", 0).map_err(|error| error.to_string())?;
         for NamespaceInfo { name, revision, .. } in namespaces {
@@ -112,12 +112,12 @@ impl Cured {
     fn look(&self, (namespace, queue, sub): Of<'_>) -> Result<(Vec<Obstacle>, Stat), String> {
         let (mut obstacles, stat) =
             read::explain(&self.store, namespace, queue, sub).map_err(|e| e.to_string())?;
-        // A fan-in holds up no stored message.
+        // An open fan-in blocks no stored message.
         obstacles.retain(|one| !matches!(one, Obstacle::FanIn { .. }));
         Ok((obstacles, stat))
     }
 
-    /// Empties every subscription there is.
+    /// Empties every subscription.
     pub fn empty_all(&mut self) -> Result<(), String> {
         for namespace in ["default", "shop"] {
             let Ok((queues, _)) = read::queues(&self.store, namespace, "", 0) else {
@@ -133,7 +133,7 @@ impl Cured {
         Ok(())
     }
 
-    /// Does what `explain` says until nothing is left.
+    /// Remedies the first obstacle that `explain` reports, until the subscription is empty.
     fn empty(&mut self, of: Of<'_>) -> Result<(), String> {
         for _ in 0..CURES_MAX {
             let (obstacles, stat) = self.look(of)?;
@@ -246,7 +246,7 @@ impl Cured {
                 };
                 self.entry(Op::Unpark(unpark)).map(drop)
             }
-            // Time passes.
+            // These clear with time.
             Some(
                 Obstacle::Looking { .. }
                 | Obstacle::RateLimit { .. }
@@ -262,7 +262,7 @@ impl Cured {
         }
     }
 
-    /// Everybody acknowledges what they hold.
+    /// Acknowledges the leases of every consumer of the subscription.
     fn settle(&mut self, of: Of<'_>) -> Result<(), String> {
         let consumers =
             read::consumers_of(&self.store, of.0, of.1, of.2).map_err(|error| error.to_string())?;

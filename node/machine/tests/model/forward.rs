@@ -8,8 +8,7 @@ use crate::ops::QUEUES;
 use crate::settings::Spoilt;
 use crate::tally::add;
 
-/// What a subscription forwards if nothing else is said: to queues that are there from the start, and were
-/// there before it. What is in another namespace forwards nothing.
+/// A subscription's default forward rules. They target only initial queues that were created before the subscription. The queue in the other namespace forwards nothing.
 pub fn usual(queue: usize, sub: usize) -> Forward {
     match (queue, sub) {
         (1 | 2, 0) => rules(&QUEUES[..queue], queue + 1),
@@ -21,7 +20,7 @@ pub fn usual(queue: usize, sub: usize) -> Forward {
     }
 }
 
-/// Rules that name these queues, and for one of the events none.
+/// Rules that target these queues for three of the four events.
 fn rules(queues: &[&str], share: usize) -> Forward {
     let to = |event: usize| match (share + event) % 4 {
         3 => String::new(),
@@ -35,8 +34,7 @@ fn rules(queues: &[&str], share: usize) -> Forward {
     }
 }
 
-/// What a subscription forwards after an update: mostly what it did, or to any queue that is there, so that
-/// messages go round until they came from where they are to go.
+/// The forward rules for an update: unchanged, or to any other existing queue. This creates cycles, so that messages reach loop detection.
 pub fn updated(
     naive: &Naive,
     queue: usize,

@@ -8,7 +8,7 @@ use quorate_machine::message::Message;
 
 use crate::ops::QUEUES;
 
-/// A few steps for the queues of the default namespace. Names are few, so that steps meet.
+/// A few steps for the queues of the default namespace. They use few names, so that they collide.
 pub fn joins() -> impl Strategy<Value = Vec<Join>> {
     use JoinKind::{Child, Signal, Timeout, Wait};
     let kind = select(&[Child, Child, Child, Timeout, Wait, Wait, Signal, Signal][..]);

@@ -42,7 +42,7 @@ use quorate_machine::{FORMAT_VERSION, MemoryStore, apply_within, check, digest, 
 use quorate_model::naive::Naive;
 use quorate_model::{compare, view};
 
-/// So many histories are searched for what the search has to meet.
+/// The number of histories that the coverage tests generate.
 const CASES_COUNTED: usize = 2000;
 
 /// The key prefix of a sweep for new retention bounds that its entry could not finish.
@@ -59,7 +59,7 @@ fn cases() -> u32 {
         .unwrap_or(128)
 }
 
-/// All rows as one byte string, and back: what a snapshot does.
+/// Serializes all rows and reads them back, as a snapshot does.
 fn rebuilt(store: &MemoryStore) -> MemoryStore {
     let mut bytes = Vec::new();
     for (key, value) in store.rows() {
@@ -105,8 +105,7 @@ fn entry() -> impl Strategy<Value = Entry> {
         })
 }
 
-/// Mostly entries as they come; now and then a few in which somebody fails with whatever it holds, again and
-/// again.
+/// Mostly independent random entries, with occasional runs in which a consumer repeatedly fails all its leases.
 fn entries() -> impl Strategy<Value = Vec<Entry>> {
     let setup = prop::array::uniform3(retain::created()).prop_map(|retain| Entry {
         advance_ms: 0,
@@ -130,7 +129,7 @@ fn entries() -> impl Strategy<Value = Vec<Entry>> {
     })
 }
 
-/// The same, with queue options and exchanges.
+/// Like [`entries`], with queue options and exchanges.
 fn routed_entries() -> impl Strategy<Value = Vec<Entry>> {
     let options = prop::array::uniform3(topology::options());
     let routing = prop::collection::vec(topology::routing(), 0..40);
@@ -204,30 +203,29 @@ fn encoded(version: u32, clock_ms: u64, verbs: &[Op]) -> Bytes {
     Batch::pack(version, clock_ms, commands.collect())
 }
 
-/// Whether a step is of what comes after the commands of an entry, or the first of that.
+/// Whether a step belongs to the work that follows an entry's commands.
 fn is_of_end(step: &Step) -> bool {
     matches!(step.kind, Kind::Retried | Kind::Forwarded | Kind::Assigned)
 }
 
-/// How often something happened.
+/// How often each case occurred.
 type Tally = BTreeMap<&'static str, u64>;
 
-/// The machine twice: one replica is torn down to bytes now and then.
+/// Two replicas of the state machine. The second is occasionally serialized and rebuilt.
 struct Machine {
     store: MemoryStore,
     replica: MemoryStore,
-    /// What an entry may do before it leaves the rest.
+    /// The row budget of an entry. Work beyond it is deferred.
     rows_max: u64,
-    /// Whether entries leave work to later ones: the budget is small, or an entry has used all of it.
+    /// Whether entries may defer work: the budget is small, or an entry has exhausted it.
     is_cut: bool,
-    /// It has done what the model cannot follow, which ends the history.
+    /// Set once the machine does something that the model cannot follow. This ends the history.
     is_beyond_model: bool,
     upgrade: Upgrade,
 }
 
 impl Machine {
-    /// Before an entry: its first command is refused if that is foreseen, and as everybody would if it is
-    /// unlawful.
+    /// Checks an entry's first command before it is applied: `validate` must fail exactly as the model does, and `precheck` may reject only a command that the model rejects too.
     fn prechecks(&self, op: &Op, expected: &Outcome, tally: &mut Tally) -> Result<(), String> {
         let foreseen = op
             .precheck(&self.store)
@@ -241,7 +239,7 @@ impl Machine {
                 "it is {invalid:?}, and the model says {expected:?}"
             ));
         }
-        // Of two reasons another may be told.
+        // If there are two reasons to reject it, the precheck may report the other one.
         match foreseen {
             Some(refusal) if expected.is_ok() => {
                 Err(format!("foreseen was {refusal:?}, and it is {expected:?}"))
@@ -270,8 +268,7 @@ impl Machine {
         }
     }
 
-    /// Whether the model is told how far the machine got: it does all there is to do, unless there is little
-    /// room. A tick is told of in any case, and so is a publish, which may share a chunk.
+    /// Whether the model needs the machine's steps for this command. With a full budget the machine finishes all work, so only ticks and publishes, which may share a chunk, need them.
     fn is_asked(&self, op: &Op) -> bool {
         matches!(op, Op::Tick(_) | Op::Publish(_) | Op::Transact(_)) || self.is_cut
     }
@@ -310,7 +307,7 @@ impl Machine {
         Ok((steps.copied().collect(), applied.undone_by(last), store))
     }
 
-    /// What an entry does before its commands.
+    /// The steps that an entry performs before its commands.
     fn begun(&self, clock_ms: u64) -> Result<Vec<Step>, String> {
         let applied = apply_within(
             &mut self.store.clone(),
@@ -326,8 +323,7 @@ impl Machine {
             .collect())
     }
 
-    /// What an entry forwards, and what it hands out and does not get through with, after its commands.
-    /// `None` if it has room for everything, so that the model needs no hint.
+    /// The steps that follow an entry's commands, such as forwarding and assigning leases. `None` if the budget covers everything, so that the model needs no hint.
     fn ended(&self, clock_ms: u64, verbs: &[Op]) -> Result<Option<Vec<Step>>, String> {
         let mut store = self.store.clone();
         let applied = apply_within(
@@ -347,7 +343,7 @@ impl Machine {
         }))
     }
 
-    /// Applies an entry and holds what comes of it against the model.
+    /// Applies an entry and compares the result with the model.
     fn entry(
         &mut self,
         bytes: &Bytes,
@@ -401,7 +397,7 @@ impl Machine {
     }
 }
 
-/// With `QUORATE_LOUD` set, a failure is told when it is met, before it is made smaller.
+/// With `QUORATE_LOUD` set, prints a failure as soon as it occurs, before shrinking.
 fn failed(problem: String) -> TestCaseError {
     if std::env::var_os("QUORATE_LOUD").is_some() {
         eprintln!("{problem}");
@@ -409,7 +405,7 @@ fn failed(problem: String) -> TestCaseError {
     TestCaseError::fail(problem)
 }
 
-/// Carries out entries by the model and, if there is one, by the machine.
+/// Applies entries to the model, and to the machine if one is given.
 fn run(
     entries: Vec<Entry>,
     mut machine: Option<Machine>,
@@ -417,7 +413,7 @@ fn run(
 ) -> Result<(), TestCaseError> {
     let mut naive = Naive::default();
     let mut names = rules::Names::default();
-    // Without a machine, some histories still get to fan-outs that take several entries.
+    // Without a machine, give some histories a small budget, so that fan-outs still span several entries.
     naive.entry_rows = entries.len().is_multiple_of(4).then_some(ROWS_PER_COPY);
     let mut clock_ms = 1_000_000u64;
     for entry in entries {
@@ -430,7 +426,7 @@ fn run(
         naive.begin(version, clock_ms);
         naive.told = None;
         if let Some(machine) = &mut machine {
-            // Trimming has a smaller budget than its entry. The marks that it did not reach stay.
+            // Trimming has a smaller budget than its entry, so queues can remain marked as over their limit.
             machine.is_cut |= !naive.over_limit().is_empty();
         }
         let mut verbs: Vec<Op> = Vec::new();
@@ -517,8 +513,7 @@ proptest! {
         run(entries, Some(Machine::with(rows_max.unwrap_or(ENTRY_ROWS), Upgrade::NONE)), &mut Tally::new())?;
     }
 
-    /// An entry that has hardly begun leaves the rest to the next: order, figures and answers are those of
-    /// the model that does as much.
+    /// With a tiny budget, entries defer most of their work. Ordering, statistics and replies must match a model that does the same amount.
     #[test]
     fn state_machine_with_a_small_work_budget_matches_the_model(entries in entries(), rows_max in 1u64..400, upgrade in upgrade()) {
         run(entries, Some(Machine::with(rows_max, upgrade)), &mut Tally::new())?;
@@ -527,14 +522,14 @@ proptest! {
 
 proptest! {
     #![proptest_config(Config { cases: cases() / 4, max_shrink_iters: 5000, failure_persistence: None, ..Config::default() })]
-    /// Whatever stands in the way of a message is told by `explain`, and gives way to its cure.
+    /// `explain` reports every obstacle to delivery, and the matching remedy removes it.
     #[test]
     fn following_the_explain_commands_advice_always_empties_the_queue(entries in entries()) {
         explained::after(&entries).and_then(explained::Cured::new).and_then(|mut one| one.empty_all()).map_err(failed)?;
     }
 }
 
-/// Each obstacle comes up among some histories, which are always the same.
+/// Each obstacle must occur in a fixed set of histories.
 #[test]
 #[ignore = "full tier: slow"]
 fn generated_cases_exercise_the_explain_commands_advice_for_every_cause_of_a_stall() {
@@ -559,8 +554,7 @@ fn generated_cases_exercise_the_explain_commands_advice_for_every_cause_of_a_sta
     assert!(met.values().all(|times| *times >= 5), "{met:?}");
 }
 
-/// A search that never meets a case proves nothing about it: each of these must come up, with the same seed
-/// always. That the machine does as the model in each of them is the other test's affair.
+/// A search proves nothing about a case that it never reaches, so each listed case must occur with a fixed seed. The other tests check that the machine matches the model.
 #[test]
 #[ignore = "full tier: slow"]
 fn generated_command_sequences_cover_every_listed_edge_case() {

@@ -11,9 +11,9 @@ const NAMES: [&str; 3] = ["shop", "bank", "default"];
 #[derive(Clone, Copy, Debug)]
 pub struct Putting {
     name: &'static str,
-    /// None: the namespace is deleted.
+    /// The base of the quotas, or `None` to delete the namespace.
     most: Option<u64>,
-    /// Not the revision that it has.
+    /// Whether to send the wrong revision.
     stale: bool,
 }
 
@@ -29,7 +29,7 @@ impl Putting {
     pub fn resolve(self, naive: &Naive) -> Op {
         let revision =
             naive.space(self.name).map_or(0, |space| space.revision) + u64::from(self.stale);
-        // What everybody works in has room.
+        // Most commands use the default namespace, so its quotas are generous.
         let more = if self.name == "default" { 1000 } else { 0 };
         let some = |most: u64| if most == 0 { 0 } else { most + more };
         let quotas = self.most.map(|most| Quotas {
@@ -58,7 +58,7 @@ pub fn putting() -> impl Strategy<Value = Putting> {
         .prop_map(|(name, most, stale)| Putting { name, most, stale })
 }
 
-/// A command whose queue is named by a path, in the namespace of that.
+/// Moves a command into the namespace that its queue's name is qualified with, if any.
 pub fn placed(mut op: Op) -> Op {
     let (namespace, queues): (&mut String, Vec<&mut String>) = match &mut op {
         Op::CreateQueue(one) => (&mut one.namespace, vec![&mut one.name]),
@@ -121,7 +121,7 @@ pub fn placed(mut op: Op) -> Op {
     op
 }
 
-/// What came of a change of a namespace, for the tally; and of whatever reached a quota.
+/// The coverage case for a namespace change, a quota rejection or a write to another namespace.
 pub fn case(op: &Op, answer: &Outcome) -> Option<&'static str> {
     match (op, answer) {
         (_, Err(Refusal::QuotaReached { .. })) => Some("quota reached"),

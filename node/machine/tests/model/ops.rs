@@ -31,7 +31,7 @@ pub const QUEUES: [&str; 6] = [
 ];
 pub const SUBS: [&str; 4] = ["default", "one", "two", "three"];
 
-/// A queue and one of its subscriptions, by number.
+/// Indexes into `QUEUES` and `SUBS`.
 pub type Place = (usize, usize);
 
 #[derive(Clone, Debug)]
@@ -151,7 +151,7 @@ pub enum Resume {
     Another,
 }
 
-/// Mostly one of the queues that are there from the start.
+/// Mostly one of the queues that [`setup`] creates.
 pub fn queue() -> impl Strategy<Value = usize> {
     prop_oneof![18 => 0usize..3, 9 => Just(2usize), 3 => 3usize..5, 6 => Just(5usize)]
 }
@@ -178,12 +178,12 @@ pub fn op() -> impl Strategy<Value = Input> {
         1 => (0i32..25, prop::bool::weighted(0.1)).prop_map(|(act, long)| Input::RecordAudit { act, long }),
         6 => namespaces::putting().prop_map(Input::PutNamespace),
         1 => (0u32..=FORMAT_VERSION).prop_map(|to| Input::RaiseVersion { to }),
-        // Now and then below what there is already.
+        // Sometimes below the numbers already in use.
         1 => (0u64..60).prop_map(|numbers_from| Input::BeginEpoch { numbers_from }),
     ]
 }
 
-/// A tick, and a settle that fails with all that one of the consumers holds.
+/// A tick, and a settle in which one consumer fails all its leases.
 pub fn failing() -> impl Strategy<Value = Vec<Input>> {
     (0usize..256).prop_map(|consumer| {
         vec![
@@ -263,7 +263,7 @@ fn of_messages() -> impl Strategy<Value = Input> {
     ]
 }
 
-/// A world in which something can happen: the rest of the setting up is left to chance.
+/// Creates the initial queues, subscriptions and sessions. Any others come from random commands.
 pub fn setup(retain: [Drawn; 3]) -> Vec<Input> {
     let create = |queue: usize| Input::Create {
         queue,
@@ -317,18 +317,18 @@ pub fn setup(retain: [Drawn; 3]) -> Vec<Input> {
     ops
 }
 
-/// One of several, by a share of 256 of them.
+/// Picks the element that lies `share / 256` of the way through the slice.
 pub fn share_of<T>(of: &[T], share: usize) -> Option<&T> {
     of.get(share % 256 * of.len() / 256)
 }
 
-/// The queue and the subscription of a place, if they are there.
+/// The queue and the subscription at these indexes, if they exist.
 pub fn find(naive: &Naive, (queue, sub): Place) -> Option<(&Queue, &Sub)> {
     let queue = naive.queues.get(QUEUES[queue])?;
     Some((queue, queue.subs.get(SUBS[sub])?))
 }
 
-/// The name of a subscription, where nothing may stand for `default`.
+/// The name of a subscription. With `short`, `default` is given as the empty string.
 pub fn sub_name(sub: usize, short: bool) -> String {
     if sub == 0 && short {
         String::new()
@@ -350,7 +350,7 @@ fn attach(session: u8, place: Place, credit: u32) -> Op {
         credit,
         session_timeout_ms: 5000,
         name: format!("worker {session}"),
-        // As few as one message has, or as many as some have, or the default.
+        // The default, or enough for one message or for a few.
         credit_bytes: [0, 1, 40, 200][usize::from(session) % 4],
         ..Attach::default()
     })

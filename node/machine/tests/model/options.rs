@@ -16,7 +16,7 @@ use crate::{publish, settle, transact};
 /// Changes the command of another input.
 #[derive(Clone, Debug)]
 pub enum Change {
-    /// Makes a pause into a change of that subscription's options.
+    /// Turns a pause into a change of that subscription's options.
     Options(SubOptions),
     /// Gives each message an id, and one of three tenants.
     Identified(u8),

@@ -8,11 +8,11 @@ use crate::ops::{Place, QUEUES, find, namespace, share_of, sub_name};
 use crate::publish::KEYS;
 use crate::settings::Filtered;
 
-/// Which parked messages.
+/// Selects parked messages.
 #[derive(Clone, Copy, Debug)]
 pub enum Chosen {
     All,
-    /// Those of a message's key.
+    /// All with the key of the picked message.
     Key,
     One,
     Before,
@@ -25,7 +25,7 @@ pub enum Chosen {
     BadFilter,
 }
 
-/// When a delayed message is to be due.
+/// The new due time of a delayed message.
 #[derive(Clone, Copy, Debug)]
 pub enum When {
     Never,
@@ -59,7 +59,7 @@ pub fn when() -> impl Strategy<Value = When> {
     ]
 }
 
-/// Mostly where something is parked: then the place is only where to begin looking.
+/// A redrive or discard. It usually targets a subscription that has parked messages, searching from `place`.
 pub fn unpark(naive: &Naive, place: Place, share: u8, action: i32, chosen: Chosen) -> Op {
     let parked_at = |place: Place| match find(naive, place) {
         Some((_, sub)) => sub.open().filter(|row| sub.is_parked(row)).collect(),
@@ -74,7 +74,7 @@ pub fn unpark(naive: &Naive, place: Place, share: u8, action: i32, chosen: Chose
         }
     }
     let mut parked = parked_at(place);
-    // Those that were not parked with their key are rarer, and say more.
+    // Prefer messages that were parked individually: they are rarer than those of a parked key, and test more.
     let is_single = |row: &&Row| matches!(row.at, At::Parked { .. });
     if !share.is_multiple_of(4) && parked.iter().any(is_single) {
         parked.retain(is_single);
@@ -135,7 +135,7 @@ pub fn unpark(naive: &Naive, place: Place, share: u8, action: i32, chosen: Chose
     })
 }
 
-/// Mostly a message that is delayed somewhere.
+/// Reschedules a message, usually one that is delayed in some subscription.
 pub fn reschedule(naive: &Naive, queue: usize, share: u8, when: When) -> Op {
     let delayed_in = |queue: &Queue| {
         let rows = queue.subs.values().flat_map(|sub| sub.open());

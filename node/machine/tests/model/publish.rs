@@ -32,11 +32,11 @@ enum Twist {
     OldEpoch,
     AcksAhead,
     LengthsOff,
-    /// Priorities even where there are none.
+    /// Sets priorities even if the queue does not support them.
     Prioritised,
 }
 
-/// What is special about a message.
+/// The random properties of one message.
 #[derive(Clone, Copy, Debug)]
 struct Written {
     id: Id,
@@ -52,7 +52,7 @@ struct Written {
 enum Id {
     None,
     Own,
-    /// One that others have too.
+    /// An id that other messages share.
     Common(u8),
 }
 
@@ -60,7 +60,7 @@ enum Id {
 enum Time {
     AtOnce,
     After(u64),
-    /// So much after now, or before.
+    /// A delivery time, as an offset from now in milliseconds.
     At(i64),
 }
 
@@ -101,7 +101,7 @@ pub fn publishing() -> impl Strategy<Value = Publishing> {
         1 => Just(Twist::Prioritised),
     ];
     let acks = prop_oneof![4 => Just(0u64), 1 => 1u64..5];
-    // Some batches are all plain: those are what the machine is fast at.
+    // Batches of plain messages take the machine's fast path.
     let plain = Written {
         id: Id::None,
         key: 0,
@@ -180,7 +180,7 @@ impl Publishing {
             .is_some_and(|queue| queue.settings.priorities);
         let with_priority = has_priorities || matches!(self.twist, Twist::Prioritised);
         let body = |at: usize| Bytes::from(vec![at as u8; (salt * 7 + at * 3) % 40]);
-        // Mostly all have keys where they need them.
+        // A latest-per-key queue requires keys, so usually give every message one.
         let need_keys = naive
             .queues
             .get(name)
@@ -241,7 +241,7 @@ impl Publishing {
     }
 }
 
-/// Id, epoch, last and acknowledged sequence number.
+/// Returns a producer's id, epoch, and last and acknowledged sequence numbers.
 pub fn known_producer(naive: &Naive, name: u8) -> (u64, u64, u64, u64) {
     let name = format!("producer-{name}");
     let named = naive.producers.iter().find(|(_, row)| row.name == name);

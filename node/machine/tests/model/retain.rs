@@ -9,10 +9,10 @@ use quorate_model::naive::{At, Naive, Queue, Sub, Together};
 use crate::Tally;
 use crate::tally::add;
 
-/// What a queue retains; none: what it did, or nothing special if it is new.
+/// Generated retention settings. `None` keeps those of an existing queue, and gives a new one the defaults.
 pub type Drawn = Option<Retain>;
 
-/// Bounds so tight that they bite.
+/// Limits that are low enough to evict messages.
 fn bounds() -> impl Strategy<Value = Retain> {
     let none = Retain::default();
     prop_oneof![
@@ -25,7 +25,7 @@ fn bounds() -> impl Strategy<Value = Retain> {
     ]
 }
 
-/// For a new queue.
+/// Retention settings for a new queue.
 pub fn created() -> impl Strategy<Value = Drawn> {
     let latest = |retain: Retain| Retain {
         latest_per_key: true,
@@ -45,7 +45,7 @@ pub fn created() -> impl Strategy<Value = Drawn> {
     prop_oneof![5 => Just(None), 4 => one]
 }
 
-/// For one that is there, and sometimes for one that is not of its kind.
+/// Retention settings for an update. Some are invalid, or try to change `latest_per_key`.
 pub fn updated() -> impl Strategy<Value = Drawn> {
     let one = (bounds(), any::<bool>(), prop::bool::weighted(0.25));
     let one = one.prop_map(|(retain, until_done, latest_per_key)| Retain {
@@ -62,14 +62,14 @@ pub fn updated() -> impl Strategy<Value = Drawn> {
     ]
 }
 
-/// What a command says.
+/// The retention settings to put in a create command.
 pub fn of_created(queue: Option<&Queue>, drawn: Drawn) -> Retain {
     drawn
         .or_else(|| queue.map(|queue| queue.settings.retain))
         .unwrap_or_default()
 }
 
-/// What a command says.
+/// The retention settings to put in an update command.
 pub fn of_updated(queue: Option<&Queue>, drawn: Drawn) -> Retain {
     let Some(queue) = queue else {
         return drawn.unwrap_or_default();
@@ -77,7 +77,7 @@ pub fn of_updated(queue: Option<&Queue>, drawn: Drawn) -> Retain {
     let known = queue.settings.retain;
     match drawn {
         Some(retain) => {
-            // Mostly of the same kind: another is refused.
+            // A drawn `true` flips the queue's setting, which must be rejected.
             let differs = retain.latest_per_key;
             Retain {
                 latest_per_key: known.latest_per_key != differs,
@@ -96,7 +96,7 @@ impl Was {
         Self(queue.clone())
     }
 
-    /// Counts what a command brought about.
+    /// Counts the retention cases that a command caused.
     pub fn count(
         &self,
         naive: &Naive,
@@ -168,7 +168,7 @@ impl Was {
         }
     }
 
-    /// Counts a move back to what is done, and kept.
+    /// Counts a seek back to a retained message that was already done.
     pub fn sought(&self, queue: &Queue, name: &str, answer: &Outcome, tally: &mut Tally) {
         let name = if name.is_empty() { "default" } else { name };
         let at = |queue: &Queue, position: u64| {
@@ -188,7 +188,7 @@ fn dropped(queue: &Queue) -> u64 {
     queue.subs.values().map(|sub| sub.counts.dropped).sum()
 }
 
-/// Counts what an entry left behind.
+/// Counts the retention cases in a queue's state after an entry.
 pub fn standing(queue: &Queue, tally: &mut Tally) {
     let is_done = |position: u64| {
         queue

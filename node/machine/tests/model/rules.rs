@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorate_machine::command::Order;
 use quorate_model::naive::{At, Consumer, Naive, Queue, Row, Sub};
 
-/// How far positions and tokens of names ever were. It outlives what has the names.
+/// The highest position and token issued under each name, kept even after its deletion.
 #[derive(Default)]
 pub struct Names {
     positions: BTreeMap<String, u64>,
@@ -13,7 +13,7 @@ pub struct Names {
 }
 
 impl Names {
-    /// Whatever was deleted and made again: what a name gives out only grows.
+    /// Checks that a name's positions and tokens never decrease, even if it is deleted and recreated.
     pub fn check(&mut self, naive: &Naive) -> Result<(), String> {
         for (name, queue) in &naive.queues {
             let last = queue.next_position() - 1;
@@ -36,7 +36,7 @@ impl Names {
     }
 }
 
-/// Nothing, or which rule is broken.
+/// Returns the first violated invariant as an error.
 pub fn check(naive: &Naive) -> Result<(), String> {
     for (name, queue) in &naive.queues {
         for (sub_name, sub) in &queue.subs {
@@ -170,14 +170,14 @@ fn parked(sub: &Sub) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether it goes out alone.
+/// Whether the message is suspected of crashing consumers, and so must be leased alone.
 fn is_suspect(row: &Row) -> bool {
     row.deaths >= 2
 }
 
-/// What is on offer is offered to nobody, or nobody could take it.
+/// Checks that no message stays ready while a consumer could take it.
 fn nothing_waits_in_vain(naive: &Naive, queue: &Queue, sub: &Sub) -> Result<(), String> {
-    // Who has not followed the subscription, or is on standby, gets nothing.
+    // Standby consumers get nothing, nor do those that are still losing their leases after a seek.
     let is_passive = |id: &u64| naive.consumers[id].role == quorate_machine::command::Role::Passive;
     let oldest = consumers(naive, queue, sub)
         .map(|(id, _)| id)
@@ -190,7 +190,7 @@ fn nothing_waits_in_vain(naive: &Naive, queue: &Queue, sub: &Sub) -> Result<(), 
             let bytes = |position| queue.message(position).bytes.len() as u64;
             sub.held(*id).into_iter().map(bytes).sum::<u64>() < row.credit_bytes
         })
-        // What somebody may have died of is all that its holder has.
+        // A consumer that holds a suspect message gets no other.
         .filter(|(id, _)| {
             sub.held(*id)
                 .iter()
@@ -209,7 +209,7 @@ fn nothing_waits_in_vain(naive: &Naive, queue: &Queue, sub: &Sub) -> Result<(), 
         .filter(|_| is_waited_for);
     let active = consumers(naive, queue, sub).next();
     if naive.unassigned.contains(&(queue.id, sub.id)) || sub.is_limited() {
-        return Ok(()); // the next entry goes on, or `limits.rs` decides
+        return Ok(()); // work is deferred, or `limits.rs` covers it
     }
     for row in sub.open().filter(|row| row.at == At::Ready) {
         let waits = |other: &Row| {

@@ -6,7 +6,7 @@ use quorate_machine::command::{
 };
 use quorate_machine::message::Header;
 
-/// What is wrong with settings, a filter or a name.
+/// The defect, if any, to inject into settings, a filter or a name.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Spoilt {
     No,
@@ -15,15 +15,15 @@ pub enum Spoilt {
     Forward(usize),
     Name,
     Namespace,
-    /// A zero where a default is meant: nothing is wrong, but it is said in another way.
+    /// Leaves a field at zero to mean its default. This is valid.
     Defaults,
 }
 
-/// What a subscription takes.
+/// A subscription's filter.
 #[derive(Clone, Copy, Debug)]
 pub enum Filtered {
     No,
-    /// One without a condition.
+    /// A filter without conditions.
     Empty,
     Some(usize),
 }
@@ -65,8 +65,7 @@ fn of(
     }
 }
 
-/// All the kinds of subscriptions there are. The first four have order `none`, the next four `total`, the
-/// rest `key`.
+/// The subscription settings to draw from. The first four have order `none`, the next four `total`, and the next eight `key`. The last four limit the lag.
 fn shapes() -> Vec<Settings> {
     use OnExhausted::{Block, Discard, Park, ParkKey, Unspecified};
     vec![
@@ -131,7 +130,7 @@ pub fn shape(at: usize) -> Settings {
     shapes[at % shapes.len()]
 }
 
-/// One of the shapes of an order, so that an update is not refused for that.
+/// Picks settings with this order, because an update cannot change it.
 pub fn shape_of(order: Order, at: usize) -> Settings {
     let is_same =
         |shape: &Settings| shape.order() == order || (shape.order == 0 && order == Order::None);
@@ -139,7 +138,7 @@ pub fn shape_of(order: Order, at: usize) -> Settings {
     shapes[at % shapes.len()]
 }
 
-/// What a subscription has if nothing else is said.
+/// A subscription's default settings.
 pub fn usual(queue: usize, sub: usize) -> Settings {
     let shape = match queue % 3 {
         0 => [0, 1, 2, 3],
@@ -153,7 +152,7 @@ pub fn queue_settings(queue: usize) -> QueueSettings {
     QueueSettings {
         ttl_ms: if queue == 3 { 900 } else { 0 },
         priorities: queue == 0,
-        // One of them keeps no trace.
+        // One queue has tracing disabled.
         trace_bytes: if queue == 2 { 0 } else { 1 << 30 },
         ..QueueSettings::default()
     }
@@ -296,7 +295,7 @@ impl Spoilt {
         }
     }
 
-    /// `queue`: whose subscription it is.
+    /// `queue` is the queue that the subscription belongs to.
     pub fn forward(self, good: Forward, queue: &str) -> Forward {
         match self {
             Spoilt::Forward(0) => Forward {

@@ -6,23 +6,23 @@ use quorate_model::naive::{At, Naive, Row, Sub};
 
 use crate::ops::share_of;
 
-/// The reasons that every settle brings along; one says nothing, and the last is too long now and then.
+/// The failure reasons sent with every settle. One is empty, and the last is sometimes made too long.
 const REASONS: [&str; 4] = ["no luck", "out of order", "", "x"];
 
-/// What is settled after the first message.
+/// Selects the messages that are settled along with the first.
 #[derive(Clone, Copy, Debug)]
 enum Along {
-    /// The positions and tokens that follow, in a range.
+    /// Consecutive positions and tokens, as one range.
     Range,
-    /// The same one by one.
+    /// Consecutive positions and tokens, as one range each.
     Singly,
-    /// What the consumer holds behind it, one by one.
+    /// The consumer's following leases, as one range each.
     Held,
 }
 
 #[derive(Clone, Debug)]
 pub struct Pick {
-    /// Which of the held messages, as a share of 256 of them.
+    /// Selects the first lease, in 256ths of the consumer's leases.
     start: u8,
     count: u64,
     outcome: i32,
@@ -62,7 +62,7 @@ pub fn pick() -> impl Strategy<Value = Pick> {
                 start,
                 count,
                 outcome,
-                // Only now and then where it is refused.
+                // An ack or a park with a delay is rejected, so generate that only occasionally.
                 delay_ms: if matches!(outcome, 1 | 5) && delay_ms % 8 != 0 {
                     0
                 } else {
@@ -82,7 +82,7 @@ pub fn sub_of(naive: &Naive, consumer: u64) -> Option<&Sub> {
     queue.subs.values().find(|sub| sub.id == row.sub)
 }
 
-/// A settle by one of those that hold something, mostly; or else by anyone.
+/// A settle, usually by a consumer that holds leases and otherwise by `anyone`.
 pub fn resolve(naive: &Naive, share: usize, anyone: u64, picks: &[Pick]) -> Op {
     let holds = |id: &u64| sub_of(naive, *id).is_some_and(|sub| !sub.held(*id).is_empty());
     let holders: Vec<u64> = naive.consumers.keys().copied().filter(holds).collect();
@@ -104,7 +104,7 @@ pub fn resolve(naive: &Naive, share: usize, anyone: u64, picks: &[Pick]) -> Op {
 }
 
 impl Pick {
-    /// All that is held, to be retried soon.
+    /// Retries all of a consumer's leases after a minimal delay.
     pub fn failing() -> Self {
         Pick {
             start: 0,

@@ -15,20 +15,20 @@ use crate::retain::{Drawn, of_created, of_updated};
 use crate::settings::{Filtered, Spoilt, queue_settings, shape, shape_of, usual};
 use crate::tally::add;
 
-/// Where a subscription begins, or goes on.
+/// Where a new subscription starts, or a seek moves to.
 #[derive(Clone, Copy, Debug)]
 pub enum Begin {
     Earliest,
     Unspecified,
     Latest,
-    /// A share of what is stored, and a little to both sides.
+    /// A position in the stored range or just outside it, in 256ths.
     Position(u8),
-    /// A share of the times at which something was published, so much off.
+    /// The publish time of a message, selected in 256ths, plus an offset in milliseconds.
     Time(u8, i64),
     Unknown,
 }
 
-/// Which revision a change is for.
+/// The revision that an update expects.
 #[derive(Clone, Copy, Debug)]
 pub enum Revision {
     Any,
@@ -52,8 +52,7 @@ pub fn revision() -> impl Strategy<Value = Revision> {
 }
 
 impl Begin {
-    /// What the machine still stores of what is not needed any more is its own affair until the next tick:
-    /// until then a subscription begins where that cannot be seen.
+    /// Until the next tick, the model cannot know which obsolete messages the machine still stores. In that case this starts at the latest message, where they make no difference.
     fn start(self, queue: Option<&Queue>) -> Start {
         let of = |kind: StartKind, at| Start {
             kind: kind.into(),
@@ -129,7 +128,7 @@ pub fn create_queue(naive: &Naive, queue: usize, spoilt: Spoilt, drawn: Drawn) -
     })
 }
 
-/// The routes that a queue has at first.
+/// A queue's initial subject routes.
 fn routes(queue: usize) -> Vec<String> {
     let routes: &[&str] = match queue {
         0 => &["orders.>", "orders"],
@@ -152,7 +151,7 @@ pub fn update_queue(
     let revision = revision.of(known.map(|row| row.revision));
     // A queue that had priorities mostly keeps them.
     let priorities = priorities || (queue == 0 && ttl_ms % 4 != 3);
-    // Sometimes it gets a limit, which the next updates mostly take away again.
+    // Sometimes add a limit. Later updates usually remove it again.
     let (max_length, max_bytes) = match ttl_ms % 7 {
         1 | 4 => (4 + ttl_ms % 9, 0),
         2 => (0, 60 + ttl_ms % 200),
@@ -212,7 +211,7 @@ pub fn create_sub(
     let queue = naive.queues.get(QUEUES[place.0]);
     let known = find(naive, place).map(|(_, sub)| sub);
     let settings = shape_at.map_or_else(|| usual(place.0, place.1), shape);
-    // Mostly again what is there, if it is there.
+    // If the subscription exists, usually repeat its settings.
     let (settings, filter, forward) = match known {
         Some(sub) if shape_at.is_none() => (sub.settings, sub.filter.clone(), sub.forward.clone()),
         _ => (
@@ -307,13 +306,13 @@ pub fn seek(naive: &Naive, place: Place, begin: Begin) -> Op {
     })
 }
 
-/// A name has to be used, given up and given again in one history for these: they are rarer than the others.
+/// These cases are rarer than the others: one history has to use a name, delete it and create it again.
 pub const GOES_ON: [&str; 2] = [
     "a queue goes on under its name",
     "a subscription goes on with the tokens",
 ];
 
-/// Counts names that go on where a former queue or subscription of theirs ended.
+/// Counts recreated queues and subscriptions that continue their predecessor's positions or tokens.
 pub fn count(naive: &Naive, op: &Op, answer: &Outcome, tally: &mut Tally) {
     match (op, answer) {
         (Op::CreateQueue(command), Ok(Reply::QueueCreated { created: true, .. })) => {

@@ -77,7 +77,7 @@ fn of_reply(reply: &Reply) -> &'static str {
             match (is_duplicate.contains(&true), is_duplicate.contains(&false)) {
                 (false, _) => "new messages",
                 (true, false) => "known messages",
-                // Sequence numbers are known from the front, so this one must have been known by its id.
+                // Duplicates by sequence number form a prefix, so a later duplicate was detected by its id.
                 _ if is_duplicate.windows(2).any(|pair| !pair[0] && pair[1]) => "known by an id",
                 _ => "messages known in part",
             }
@@ -96,7 +96,7 @@ fn of_reply(reply: &Reply) -> &'static str {
     }
 }
 
-/// The last message, if an earlier one had its id.
+/// The position of the last message, if it reuses the id of an earlier one.
 fn id_again(queue: &Queue) -> Option<u64> {
     let (last, earlier) = queue.messages.split_last()?;
     let id = &last.content.id;
@@ -104,7 +104,7 @@ fn id_again(queue: &Queue) -> Option<u64> {
     has_it.then(|| queue.next_position() - 1)
 }
 
-/// Everything about subscriptions, by the ids of queue and subscription.
+/// All subscriptions, by queue id and subscription id.
 type Subs = BTreeMap<(u64, u32), Sub>;
 
 fn subs(naive: &Naive) -> Subs {
@@ -112,7 +112,7 @@ fn subs(naive: &Naive) -> Subs {
     all.map(|sub| ((sub.queue, sub.id), sub.clone())).collect()
 }
 
-/// How it was before a command.
+/// The model's state before a command.
 pub struct Before {
     subs: Subs,
     revisions: BTreeMap<u64, u64>,
@@ -142,7 +142,7 @@ impl Before {
         }
     }
 
-    /// Counts what a command brought about.
+    /// Counts the cases that a command caused.
     pub fn count(&self, naive: &Naive, op: &Op, answer: &Outcome, tally: &mut Tally) {
         match answer {
             Ok(reply) => add(tally, of_reply(reply), 1),
@@ -232,7 +232,7 @@ impl Before {
         );
     }
 
-    /// Counts what a command's effects say. Whether a lease was revoked.
+    /// Counts the cases in a command's effects. Returns whether a lease was revoked.
     fn effects(&self, naive: &Naive, op: &Op, tally: &mut Tally) -> bool {
         let mut revoked = false;
         for effect in &naive.effects[self.effects..] {
@@ -288,7 +288,7 @@ impl Before {
         }
     }
 
-    /// Whether any settings did.
+    /// Whether any queue or subscription has a new revision.
     fn changes(&self, naive: &Naive) -> bool {
         let queues = naive
             .queues
@@ -376,7 +376,7 @@ fn begun(start: &Start) -> &'static str {
     }
 }
 
-/// Counts a message that stands elsewhere now.
+/// Counts the cases for a message whose state changed.
 fn changed(old: &Row, row: &Row, sub: &Sub, tally: &mut Tally) {
     let noted = row.failures.len() > old.failures.len();
     let said = row.failures.last().map(|failure| failure.reason.as_str());
@@ -435,7 +435,7 @@ fn changed(old: &Row, row: &Row, sub: &Sub, tally: &mut Tally) {
     );
 }
 
-/// Counts what an entry left behind.
+/// Counts the cases in the effects of an entry and in the state after it.
 pub fn count(naive: &Naive, tally: &mut Tally) {
     for effect in &naive.effects {
         let case = match effect {

@@ -44,7 +44,7 @@ const PATTERNS: &[&str] = &[
     ".#",
 ];
 
-/// What a search has to meet.
+/// The routing cases that the generated histories must reach.
 pub const CASES: [&str; 9] = [
     "over a limit on ready messages",
     "fan-out deferred",
@@ -60,13 +60,13 @@ pub const CASES: [&str; 9] = [
 /// Changes the command of another input.
 #[derive(Clone, Debug)]
 pub enum Twist {
-    /// With a limit on messages and one on bytes, and whether they reject.
+    /// Queue options, with a message limit, a byte limit, and whether a full queue rejects publishes.
     Options(QueueOptions, (u64, u64, bool)),
     /// A role, a priority, whether the consumer discards what it parks, and whether it attaches once.
     Role(i32, i32, bool, bool),
     /// Replaces the options of an existing queue.
     Replace(Box<Twist>),
-    /// Exchanges and routing keys for the messages in turn, and a tolerance.
+    /// Exchanges and routing keys, assigned to the messages in rotation, and a `Tolerance`.
     Via(Vec<(String, Vec<&'static str>)>, i32),
 }
 
@@ -295,7 +295,7 @@ impl Twist {
                     create.queue.max_bytes = *max_bytes;
                     create.queue.on_full = on_full.into();
                 }
-                // So that messages die in several queues.
+                // A short TTL, so that messages are dead-lettered by several queues in a row.
                 if options.max_priority > 0 {
                     create.queue.ttl_ms = 100;
                 }

@@ -22,12 +22,12 @@ pub struct Transacting {
     acks: u64,
     require: Vec<Wanted>,
     settle: Vec<(u8, Pick)>,
-    /// Which of them are routed by their subjects.
+    /// Each batch, and whether it is routed by subject.
     publish: Vec<(bool, Publishing)>,
     put: Vec<Putting>,
-    /// A share of what is delayed, or so much behind it.
+    /// Picks a delayed message in 256ths, with an offset to its position and the `if_delayed` flag.
     cancel: Vec<(u8, u64, bool)>,
-    /// A share of what is parked, or so much behind it.
+    /// Picks a parked message in 256ths, with an offset to its position.
     take_parked: Vec<(u8, u64)>,
     joins: Vec<Join>,
 }
@@ -35,7 +35,7 @@ pub struct Transacting {
 #[derive(Clone, Copy, Debug)]
 enum Twist {
     Next,
-    /// With a gap in the numbers.
+    /// Skips some sequence numbers.
     Later,
     NoSession,
     Repeat,
@@ -79,7 +79,7 @@ fn putting() -> impl Strategy<Value = Putting> {
     let ttl_ms = prop_oneof![3 => Just(0u64), 1 => 1u64..900];
     let key = prop_oneof![30 => 0usize..3, 1 => Just(3usize)];
     (key, length, prop::bool::weighted(0.2), ttl_ms).prop_map(|(key, length, delete, ttl_ms)| {
-        // Now and then what is deleted has a value.
+        // Occasionally a delete keeps its value, which is invalid.
         let (length, ttl_ms) = if delete && length != 7 {
             (0, 0)
         } else {
@@ -145,7 +145,7 @@ pub fn transacting() -> impl Strategy<Value = Transacting> {
         )
 }
 
-/// A lease that somebody holds: queue, subscription, position, token.
+/// Picks a current lease: its queue, subscription, position and token.
 fn some_lease(naive: &Naive, share: u8) -> Option<(String, String, u64, u64)> {
     let mut held = Vec::new();
     for (queue_name, queue) in &naive.queues {
@@ -160,7 +160,7 @@ fn some_lease(naive: &Naive, share: u8) -> Option<(String, String, u64, u64)> {
     share_of(&held, share.into()).cloned()
 }
 
-/// A message that is delayed somewhere, by its id if it has one, or one behind it.
+/// Cancels a delayed message, by its id if it has one. A nonzero `off` targets a later position instead.
 fn some_delayed(naive: &Naive, share: u8, off: u64, if_delayed: bool) -> Cancel {
     let mut found = Vec::new();
     for (name, queue) in &naive.queues {
@@ -199,7 +199,7 @@ fn some_delayed(naive: &Naive, share: u8, off: u64, if_delayed: bool) -> Cancel 
     }
 }
 
-/// A message that is parked somewhere, or one behind it.
+/// Takes a parked message. A nonzero `off` targets a later position instead.
 fn some_parked(naive: &Naive, share: u8, off: u64) -> TakeParked {
     let mut found = Vec::new();
     for (queue_name, queue) in &naive.queues {
@@ -318,7 +318,7 @@ impl Transacting {
             let publish = publish_to(publishing.resolve(naive));
             let queue = match (is_routed, full) {
                 (true, _) => String::new(),
-                // Where there may be no room.
+                // Target a queue that may be full.
                 (false, Some(name)) if self.acks == 2 => name.clone(),
                 _ => publish.queue.clone(),
             };
@@ -401,7 +401,7 @@ fn names_of(naive: &Naive, queue: u64, sub: u32) -> (String, String) {
     })
 }
 
-/// What came of a transaction, for the tally.
+/// The coverage case for a transaction's outcome.
 pub fn case(command: &Transact, answer: &Outcome) -> &'static str {
     let is_step =
         !command.settle.is_empty() && !command.publish.is_empty() && !command.put.is_empty();

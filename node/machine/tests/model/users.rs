@@ -10,11 +10,11 @@ const NAMES: [&str; 3] = ["ada", "ben", "auth0|7 c"];
 #[derive(Clone, Copy, Debug)]
 pub struct Putting {
     name: usize,
-    /// None: the user is deleted.
+    /// The kind of user, or `None` to delete it.
     shape: Option<usize>,
-    /// Not the revision that the user has.
+    /// Whether to send the wrong revision.
     stale: bool,
-    /// What is wrong with it.
+    /// The defect to inject, if any.
     spoilt: Option<usize>,
 }
 
@@ -64,7 +64,7 @@ fn shaped(shape: usize) -> User {
             grants: vec![admin()],
             ..User::default()
         },
-        // Some day it does not get in any more.
+        // Its only credential expires.
         2 => User {
             tokens: vec![token("a", 9)],
             grants: vec![admin()],
@@ -91,7 +91,7 @@ fn shaped(shape: usize) -> User {
     }
 }
 
-/// One thing that no user can have.
+/// Makes the user invalid in the way that `how` selects.
 fn spoil(user: &mut User, how: usize) {
     let peek = &[Permission::Peek];
     match how {

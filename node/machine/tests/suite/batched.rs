@@ -27,7 +27,7 @@ pub fn packed(version: u32, ops: &[Op]) -> Bytes {
     Batch::pack(version, 1_000, commands.collect())
 }
 
-/// A message for each key; an empty one is no key.
+/// A batch with one message for each key. An empty string means no key.
 pub fn to(queue: &str, keys: impl IntoIterator<Item = String>) -> PublishTo {
     let message = |key: String| Message {
         body: format!("of {key:300}").into(),

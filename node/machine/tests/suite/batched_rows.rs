@@ -119,7 +119,7 @@ impl Load {
         .into()]);
     }
 
-    /// Rows per message, with its first publish.
+    /// Returns the average number of rows accessed per message, including its first publish.
     fn run(mut self, mut settle: impl FnMut(&mut Self, Vec<Got>)) -> f64 {
         self.rows = 0;
         for _ in 0..ROUNDS {

@@ -79,7 +79,7 @@ impl Both {
         })
     }
 
-    /// Lets every outbox become due, also those that an exchange then fills.
+    /// Advances time until every outbox is due, including those that an exchange fills as a result.
     pub fn wait(&mut self) {
         for _ in 0..2 {
             self.time_ms += OUTBOX_RETRY_MS_MAX;

@@ -12,10 +12,10 @@ use quorate_machine::reply::Reply;
 use quorate_machine::work::Kind;
 use quorate_machine::{MemoryStore, read};
 
-/// What is begun when an entry is full is gone through with.
+/// An entry finishes the step that it is in when its budget runs out, so it may exceed the budget.
 const ROWS_MAX: u64 = ENTRY_ROWS + ENTRY_ROWS / 2;
 const BATCH: u64 = 4096;
-/// Each holds at most 1024 messages where several of a key may be leased.
+/// With several leases allowed per key, a consumer holds at most 1024 messages.
 const CONSUMERS: u8 = 24;
 
 fn keyed() -> Settings {
@@ -79,8 +79,7 @@ fn subscribe(world: &mut World, name: &str, settings: Settings) {
     world.one(Op::CreateSub(command)).expect("the name is free");
 }
 
-/// Lets time pass until nothing is due any more. Returns how many entries that took; each did something, and
-/// none too much.
+/// Ticks until nothing is due, and checks that each entry stays within the row limit. Returns the number of entries.
 fn catch_up(world: &mut World) -> u64 {
     for entries in 1.. {
         world.one(Op::Tick(Tick {})).expect("a tick is carried out");
@@ -217,7 +216,7 @@ fn message_expiry_in_many_subscriptions_is_spread_over_several_log_entries() {
         world
             .one(publish((0..BATCH).map(message)))
             .expect("there is room");
-        catch_up(&mut world); // what they have not looked at yet
+        catch_up(&mut world); // let the subscriptions scan the batch
     }
     world.after(5000);
     let entries = catch_up(&mut world);
@@ -320,8 +319,7 @@ fn timers_fire_in_deadline_order_across_log_entries() {
     assert_ne!(world.store, MemoryStore::new());
 }
 
-/// What a consumer holds of a key that ended is not released yet, so nobody gets more of the key; least of
-/// all itself.
+/// A detached consumer's leases may be released over several entries. Until then, no consumer gets more messages of those keys, least of all the detached one.
 #[test]
 fn detached_consumer_gets_no_more_messages_for_its_keys() {
     let mut world = World {
@@ -370,8 +368,7 @@ fn detached_consumer_gets_no_more_messages_for_its_keys() {
     assert_eq!((world.stat().leased, world.stat().ready), (3, 0));
 }
 
-/// A transaction may publish to one queue several times. Each time drops what it may, and which step is of
-/// which publish has to be known: the model took the second for the first.
+/// A transaction may publish to one queue several times, and each publish may drop messages. The steps must identify their publish, or the model confuses them.
 #[test]
 fn each_publish_in_a_transaction_reports_dropped_messages() {
     let mut world = World::new();

@@ -18,10 +18,9 @@ use quorate_machine::limits::{
 };
 use quorate_machine::message::{Message, attributes};
 
-/// The most that an entry has: what it may do before it leaves the rest, and the longest batch that it had
-/// begun to delete.
+/// The most rows that an entry may touch: its budget, plus the longest batch that it has begun to delete.
 pub const ROWS_MAX: u64 = 30_000;
-/// The most that a command has that is no tick.
+/// The most rows that a command other than a tick may touch.
 const COMMAND_ROWS: u64 = 17_000;
 const SUBS: usize = 8;
 const BATCHES: u64 = 2;
@@ -38,7 +37,7 @@ fn settings() -> Settings {
     }
 }
 
-/// With everything that a message can have.
+/// A message with an id, a key, a subject and a TTL.
 fn message(number: u64) -> Message {
     Message {
         id: format!("id {number}"),
@@ -80,7 +79,7 @@ fn catch_up(world: &mut World) {
     }
 }
 
-/// Long batches and short ones in subscriptions with keys, of which one has leased as much as it can.
+/// A queue with long and short batches and key-ordered subscriptions. One consumer has a credit of `leased`.
 fn world(leased: u32, trace_bytes: u64) -> World {
     let mut world = World {
         unchecked: true,
@@ -138,7 +137,7 @@ fn world(leased: u32, trace_bytes: u64) -> World {
     world
 }
 
-/// The ranges that settle what the consumer holds, each message by itself.
+/// Ranges that settle the consumer's leases, one for each message.
 fn ranges(world: &World, outcome: Outcome) -> Vec<SettleRange> {
     held_singly(
         &world.store,
@@ -177,7 +176,7 @@ fn everything_at_once(world: &World) -> Op {
     })
 }
 
-/// Each verb with what it does to a world of its own.
+/// The worst case of each operation, with its name.
 #[allow(clippy::too_many_lines)] // a table of cases
 fn cases(world: &World) -> Vec<(&'static str, Op)> {
     let name = || "jobs".to_owned();
@@ -316,8 +315,7 @@ fn cases(world: &World) -> Vec<(&'static str, Op)> {
     ]
 }
 
-/// Applies each verb to a copy of the state, and the ticks that follow; calls with the name and the rows of
-/// each entry.
+/// Applies each case to a copy of the state, followed by the ticks that it causes. Calls `each` with the name, row count and duration of every entry.
 fn apply_all(trace_bytes: u64, clock: Clock, mut each: impl FnMut(&str, u64, Option<Duration>)) {
     let held = world(4096, trace_bytes);
     let mut parked = world(4096, trace_bytes);
@@ -346,7 +344,7 @@ fn apply_all(trace_bytes: u64, clock: Clock, mut each: impl FnMut(&str, u64, Opt
             if !world.is_due() {
                 break;
             }
-            // There are many alike: the time is taken of some, and of all that touch more rows than most.
+            // Most ticks are alike, so time only every eighth, and any that touches unusually many rows.
             let rows_min = if tick % 8 == 0 { 0 } else { 10_500 };
             let (_, time) = world.measured(Op::Tick(Tick {}), clock, rows_min);
             each("a tick after it", world.rows(), time);
@@ -354,7 +352,7 @@ fn apply_all(trace_bytes: u64, clock: Clock, mut each: impl FnMut(&str, u64, Opt
     }
 }
 
-/// Without a trace of the messages, and with one of a size that there is always something to remove.
+/// Trace sizes: disabled, and small enough that there are always events to evict.
 const TRACES: [u64; 2] = [0, 64 * 1024];
 
 #[test]
@@ -399,7 +397,7 @@ fn kafka_style_log_operations_stay_within_the_row_access_limit_per_raft_entry() 
     assert!(ON_LOGS.iter().all(|op| met.contains(op)));
 }
 
-/// These change a few rows of their own, whatever the queues hold. What follows from them is left to ticks.
+/// These touch only a few rows, whatever the queues hold. Any follow-up work is left to ticks.
 const FEW_ROWS: [&str; 19] = [
     "AvoidPartitions",
     "PutLayout",
@@ -449,7 +447,7 @@ fn every_operation_has_a_worst_case_test_or_touches_few_rows() {
     );
 }
 
-/// How long it takes: figures for the documents, and of a release build a verdict.
+/// Prints timings for the docs. The limit that it asserts holds only for a release build.
 #[test]
 #[ignore = "a measurement, of a release build"]
 fn how_long_a_row_access_takes() {

@@ -17,17 +17,16 @@ use quorate_machine::limits::PURGE_HELD_MAX;
 use quorate_machine::read;
 use quorate_machine::reply::{Refusal, Reply};
 
-/// So many of the ticks after each are looked at.
+/// The number of ticks to check after each case.
 const TICKS: usize = 30;
-/// And of these the time is taken, as of any other that touches more rows than most.
+/// The number of those ticks that are always timed. Later ones are timed only from `MANY_ROWS` rows.
 const TICKS_TIMED: usize = 4;
 const MANY_ROWS: u64 = 10_500;
 
-/// So many more rows a trace of the messages adds at most.
+/// The most rows that message tracing adds to an entry.
 const TRACE_ROWS: u64 = 500;
 
-/// Applies each case to a copy of its state, and the ticks that follow; calls with its name, whether it is a
-/// tick, and the rows, and the time of each entry.
+/// Applies each case to a copy of its state, followed by the ticks that it causes. For every entry, calls `each` with the case's name, whether it is a tick, its row count, its row limit and its duration.
 fn apply_all(
     worlds: &Worlds,
     clock: Clock,
@@ -72,7 +71,7 @@ fn log_entries_stay_within_the_row_access_limit_at_maximum_fan_out() {
     assert!(too_many.is_empty(), "{too_many:?}");
 }
 
-/// How long it takes: a figure for the documents, and of a release build a verdict.
+/// Prints timings for the docs. The limit that it asserts holds only for a release build.
 #[test]
 #[ignore = "a measurement, of a release build"]
 fn how_long_entries_take_at_maximum_fan_out() {
@@ -110,7 +109,7 @@ fn purge_is_rejected_while_too_many_messages_are_leased() {
     world
         .one(attach(1, "", PURGE_HELD_MAX as u32 + 1))
         .expect("there is room");
-    catch_up(&mut world); // they are handed out by several entries
+    catch_up(&mut world); // leasing them takes several entries
     let purge = || {
         Op::Purge(Purge {
             name: queue(),
@@ -180,7 +179,7 @@ fn behind(names: [&str; 3]) -> World {
     world
 }
 
-/// Their rows would add up over many deleted queues, and one tick would meet them all.
+/// Otherwise their rows would accumulate over many deleted queues, and one tick would have to visit them all.
 #[test]
 fn deleting_a_queue_removes_subscriptions_that_are_still_scanning_its_backlog() {
     let mut world = behind(["first", "second", "third"]);

@@ -15,8 +15,7 @@ use quorate_machine::limits::{
 use quorate_machine::message::{Message, attributes};
 use quorate_machine::read;
 
-/// What a case is called, the state it begins with, the command, and the most rows that it and each tick
-/// after it touch.
+/// A case's name, its initial state, its command, and the row limit for that command and each later tick.
 pub type Case<'a> = (&'static str, &'a World, Op, u64);
 
 pub fn queue() -> String {
@@ -66,7 +65,7 @@ pub fn publish(messages: impl Iterator<Item = Message>) -> Op {
     })
 }
 
-/// Messages with a key each of so many, and with ids from a number on.
+/// `count` messages with ids numbered from `from`, spread over `keys` keys.
 pub fn messages(from: u64, count: u64, keys: u64) -> impl Iterator<Item = Message> {
     (from..from + count).map(move |number| Message {
         id: format!("id {number}"),
@@ -77,14 +76,14 @@ pub fn messages(from: u64, count: u64, keys: u64) -> impl Iterator<Item = Messag
     })
 }
 
-/// Does whatever is left to do.
+/// Ticks until no work is due.
 pub fn catch_up(world: &mut World) {
     while world.is_due() {
         world.one(Op::Tick(Tick {})).expect("a tick is carried out");
     }
 }
 
-/// What is kept of what happened to messages: nothing, or so little that there is always something to remove.
+/// Whether messages are traced. The trace is so small that there are always events to evict.
 #[derive(Clone, Copy)]
 pub struct Traced(pub bool);
 
@@ -133,8 +132,7 @@ fn add_subs(world: &mut World, settings: Settings) {
     }
 }
 
-/// One subscription with keys has as many consumers as it may, of which each holds some messages; and the
-/// first consumer a great many.
+/// A key-ordered subscription with the maximum number of consumers. Each holds a few messages, except the first, which holds 20,000.
 fn with_consumers(traced: Traced) -> World {
     let mut world = new_world(keyed(1), traced.queue());
     for number in 0..10 {
@@ -152,8 +150,7 @@ fn with_consumers(traced: Traced) -> World {
     world
 }
 
-/// A queue with as many subscriptions as there may be, of which all but the last are done with what was
-/// published, and each has consumers.
+/// A queue with the maximum number of subscriptions, each with consumers. All but the last have acknowledged their messages.
 fn with_subs(traced: Traced) -> World {
     let settings = keyed(1);
     let mut world = new_world(
@@ -192,7 +189,7 @@ fn with_subs(traced: Traced) -> World {
     world
 }
 
-/// The consumer that was attached first of those of a subscription.
+/// The id of the first consumer of subscription `number`.
 fn world_consumer(world: &World, number: u64) -> u64 {
     let all = read::consumers(&world.store).expect("memory works");
     let session = Bytes::copy_from_slice(&u128::from(number * 20 + 1).to_be_bytes());
@@ -202,7 +199,7 @@ fn world_consumer(world: &World, number: u64) -> u64 {
         .consumer
 }
 
-/// What settles what a consumer holds, message by message.
+/// A command that settles a consumer's leases, with one range for each message.
 pub fn settle(world: &World, consumer: u64, outcome: Outcome) -> Op {
     let ranges = held_singly(&world.store, consumer, outcome, 0);
     Op::Settle(Settle {
@@ -212,7 +209,7 @@ pub fn settle(world: &World, consumer: u64, outcome: Outcome) -> Op {
     })
 }
 
-/// The same without every second message: what continues each other would count as one range.
+/// Drops every second range of a settle, because adjacent ranges would be merged.
 fn every_second(op: Op) -> Op {
     let Op::Settle(Settle {
         consumer,
@@ -236,7 +233,7 @@ fn settle_all(world: &mut World, consumer: u64) {
     catch_up(world);
 }
 
-/// One consumer holds all that may go back with the first message of a key, of several keys.
+/// One consumer that holds the maximum number of leases for each of several keys. Releasing a key's first message revokes the rest.
 fn with_many_of_a_key(traced: Traced) -> World {
     let mut world = new_world(keyed(PER_KEY_INFLIGHT_MAX), traced.queue());
     for number in 0..2 {
@@ -250,8 +247,7 @@ fn with_many_of_a_key(traced: Traced) -> World {
     world
 }
 
-/// A log of the latest message of each key, which nobody has to be done with, in as many subscriptions as
-/// there may be.
+/// A latest-per-key queue that does not wait for acknowledgements, with the maximum number of subscriptions.
 fn with_latest(traced: Traced) -> World {
     let retain = Retain {
         latest_per_key: true,
@@ -273,8 +269,7 @@ fn with_latest(traced: Traced) -> World {
     world
 }
 
-/// As many queues as a transaction reaches, and some more, with a route for the same subject; somebody waits
-/// at each of them.
+/// More queues than a transaction may reach, with routes for the same subjects. Each has a waiting consumer.
 fn with_routes(traced: Traced) -> World {
     let mut world = new_world(keyed(1), traced.queue());
     for number in 0..=TRANSACTION_REACH_MAX {
@@ -333,8 +328,7 @@ fn routed(subject: &str, messages: u64) -> Op {
     })
 }
 
-/// The same, and as many and as long values over others as there may be: what is read of the former ones
-/// counts, too.
+/// Like [`routed`], plus the maximum number of KV writes of the maximum size. They overwrite each other, because reading the old values counts too.
 fn routed_and_put(subject: &str, messages: u64) -> Op {
     let Op::Transact(transact) = routed(subject, messages) else {
         unreachable!()
@@ -351,7 +345,7 @@ fn routed_and_put(subject: &str, messages: u64) -> Op {
     })
 }
 
-/// A producer with receipts that do not continue each other, and the publish that says that it has them.
+/// A producer with many receipts that cannot be merged, and a publish that acknowledges them all.
 fn with_receipts(traced: Traced) -> (World, Op) {
     let mut world = new_world(Settings::default(), traced.queue());
     let other = CreateQueue {

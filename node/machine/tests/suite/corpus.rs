@@ -14,7 +14,7 @@ fn inputs(target: &str) -> Vec<Vec<u8>> {
     let files = fs::read_dir(dir)
         .expect("the inputs")
         .map(|file| file.expect("a file").path());
-    // The fuzzer's own are named by a hash, and not in the repository.
+    // Inputs that the fuzzer generated are named by a hash, and are not checked in.
     let kept = files.filter(|file| file.file_name().is_some_and(|name| name.len() < 40));
     kept.map(|file| fs::read(file).expect("an input")).collect()
 }
@@ -34,7 +34,7 @@ fn fuzz_corpus_entries_preserve_invariants() {
     }
 }
 
-/// `held-by-nobody` had a tick look at the same row for ever.
+/// The input `held-by-nobody` guards against a tick that loops forever on one row.
 #[test]
 fn applying_a_log_entry_to_corrupt_snapshots_from_the_fuzz_corpus_does_not_panic() {
     let inputs = inputs("snapshot");

@@ -5,7 +5,7 @@ use quorate_machine::command::{CloseProducer, Op, Order, Publish};
 use quorate_machine::limits::{PRODUCER_UNACKED_MAX, PUBLISH_MESSAGES_MAX};
 use quorate_machine::reply::{Outcome, PositionRun, ProducerOpened, Refusal, Reply};
 
-/// The first `duplicates` messages were known, the others are new.
+/// The expected reply to a publish whose first `duplicates` messages are duplicates.
 fn published(runs: &[(u64, u32)], duplicates: u32) -> Outcome {
     let mut positions: Vec<PositionRun> = Vec::new();
     for (first_position, count) in runs {

@@ -48,7 +48,7 @@ fn positions_tokens_and_versions_are_not_reused_after_data_loss() {
             (4, 3, 0, 4)
         );
         assert_eq!(put(&mut world), FROM);
-        // What was held stays so, and all others come in order.
+        // The existing lease stays valid, and the other messages are delivered in order.
         world.settle_one(held, To::Ack);
         world.detach(&before).expect("it is attached");
         assert!(world.attach(2, 9).consumer >= FROM);
@@ -58,7 +58,7 @@ fn positions_tokens_and_versions_are_not_reused_after_data_loss() {
     }
 }
 
-/// Somebody who has read more than there is left waits where it is, and is told that the rest is missing.
+/// A reader beyond the surviving messages waits at its position, and is later told which range is missing.
 #[test]
 fn reader_positioned_in_lost_data_resumes_at_the_next_message() {
     let mut world = World::with_queue(Order::None);
@@ -78,7 +78,7 @@ fn reader_positioned_in_lost_data_resumes_at_the_next_message() {
     assert_eq!(page.messages[0].position, FROM);
 }
 
-/// Where positions were left out, nothing was published: what a queue retains is counted in messages.
+/// Limits count messages, not positions, and skipped positions hold none.
 #[test]
 fn skipped_positions_do_not_count_towards_queue_limits() {
     let mut world = World::with_queue(Order::None);

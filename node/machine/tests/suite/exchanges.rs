@@ -105,7 +105,7 @@ fn remove_queue(name: &str) -> Op {
     })
 }
 
-/// Each succeeds after those before it. For the golden files too.
+/// Samples for the golden files and other tests. Each is valid after those before it.
 pub fn everything_new() -> Vec<Op> {
     let labels = vec![Label {
         name: "team".into(),

@@ -32,7 +32,7 @@ fn world(order: Order, max_attempts: u32, on_exhausted: OnExhausted) -> World {
     world
 }
 
-/// A consumer with a name for people.
+/// Attaches a consumer with a display name.
 fn named(world: &mut World, nth: u8, credit: u32) -> Attached {
     let Op::Attach(command) = attach("jobs", nth, credit) else {
         unreachable!("it attaches")
@@ -154,7 +154,7 @@ fn explain_command_names_the_active_consumer_of_a_totally_ordered_queue() {
     assert_eq!(explained(&world)[0], active);
 }
 
-/// A message with which consumers died waits for one that holds nothing.
+/// A message that is suspected of crashing consumers waits for one that holds no lease.
 #[test]
 fn explain_command_reports_a_suspected_poison_message_awaiting_an_idle_consumer() {
     let mut world = world(Order::None, 0, OnExhausted::Unspecified);
@@ -174,7 +174,7 @@ fn explain_command_reports_a_suspected_poison_message_awaiting_an_idle_consumer(
             .expect("it is there");
     }
     world.publish(&["b", "c", "d"]);
-    // It comes to hold something while the message is not ready.
+    // Attach a consumer while the subscription is paused, so that the message cannot be leased yet.
     let pause = |paused| Pause {
         queue: "jobs".into(),
         name: "default".into(),

@@ -89,7 +89,7 @@ fn sent(world: &mut World, bodies: &[&str]) -> Transacted {
     done
 }
 
-/// Ticks until the fan-out is through.
+/// Ticks until the fan-out is complete.
 fn finish(world: &mut World, done: &Transacted) {
     while read::is_fanning_out(&world.store, "default", done.fan_out).expect("it exists") {
         world.after(1).tick();

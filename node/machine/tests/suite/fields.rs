@@ -11,7 +11,7 @@ fn at(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
 }
 
-/// `Type tag = "1" what: Type`, for every field that prost writes, and the values of its enumerations.
+/// Extracts a line for every prost field in `source`, with its type and attribute, and for every enum value.
 fn fields(source: &str) -> BTreeSet<String> {
     let mut of = String::new();
     let mut attribute = None::<String>;
@@ -28,7 +28,7 @@ fn fields(source: &str) -> BTreeSet<String> {
         });
         if let Some(name) = declared {
             of = name.to_owned();
-            attribute = None; // what stands above a type is of no field
+            attribute = None; // a type's attribute belongs to no field
         } else if line.starts_with("#[prost(")
             || attribute.as_ref().is_some_and(|text| !text.ends_with(")]"))
         {
@@ -105,7 +105,7 @@ fn fields_of_each_format_version_match_the_recorded_list() {
     let kept = crate::common::golden(&format!("v{FORMAT_VERSION}.fields"), &written);
     for version in 1..FORMAT_VERSION {
         let earlier = crate::common::golden(&format!("v{version}.fields"), "");
-        // The list of operations grows, and each has a line of its own.
+        // Ignore the `oneof` list, which grows. Each operation also has a line of its own.
         let is_gone = |field: &&str| !found.contains(*field) && !field.contains("oneof = \"Verb\"");
         let gone: Vec<&str> = earlier.lines().filter(is_gone).collect();
         assert!(gone.is_empty(), "version {version} has these: {gone:#?}");

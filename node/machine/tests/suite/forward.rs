@@ -52,7 +52,7 @@ fn world(jobs: QueueSettings, dead: QueueSettings) -> World {
     world
 }
 
-/// What a queue holds.
+/// The messages in a queue.
 fn held(world: &World, queue: &str) -> Vec<Message> {
     let (found, _) =
         read::peek(&world.store, "default", queue, "", 0, 0, None).expect("it is there");
@@ -117,7 +117,7 @@ fn dead_letter_is_forwarded_immediately_with_its_cause_in_headers() {
     );
     park(&mut world, got[1], "no such customer");
     world.attach(1, 0);
-    // Both are parked still: a fourth and a fifth message drop them.
+    // Both are still parked, so the fourth and fifth messages drop them.
     world.publish(&["c", "d", "e"]);
     let update = UpdateQueue {
         name: "jobs".into(),
@@ -342,8 +342,7 @@ fn a_refused_transaction_forwards_nothing() {
     );
 }
 
-/// Big messages that expire together: none of their entries copies more than it may, the bodies stay until
-/// they were copied, though nobody needs them, and nothing is left of them afterwards.
+/// When large messages expire together, no entry copies more than its budget allows. The bodies are kept until they are copied, although no subscription needs them, and are deleted afterwards.
 #[test]
 fn forwarding_many_large_messages_is_spread_over_several_log_entries_in_order() {
     let mut world = world(
@@ -406,7 +405,7 @@ fn format_5_drops_and_counts_forwarded_messages_beyond_the_backlog_limit() {
         ..Default::default()
     };
     let mut world = world(queue, QueueSettings::default());
-    // An entry has hardly any room for copies, and drops as much as it publishes all the same.
+    // With this budget an entry forwards few copies, but still drops as many messages as it publishes.
     world.unchecked = true;
     world.rows_max = Some(300);
     world.version = Some(5);

@@ -157,7 +157,7 @@ fn entries_and_resulting_rows_match_the_golden_files() {
     }
 }
 
-/// The golden rows of release `1b0962f`, which has one in each of its tables.
+/// Uses the golden rows of release `1b0962f`, which cover each of its tables.
 #[test]
 fn state_written_by_the_legacy_lmdb_release_is_valid_after_upgrade() {
     let row = |line: &str| {

@@ -145,7 +145,7 @@ fn settle_with_four_outcomes() -> Op {
     })
 }
 
-/// A user with everything that there can be of one.
+/// A user with a password, a token and a grant for each kind of resource.
 pub fn user() -> Op {
     let token = ApiToken {
         name: "ci".into(),
@@ -177,7 +177,7 @@ pub fn user() -> Op {
     })
 }
 
-/// A namespace that stays, and one that was deleted and had something.
+/// Creates one namespace that stays, and one that is used and then deleted.
 pub fn namespaces() -> Vec<Op> {
     let quotas = Quotas {
         queues: 1,
@@ -214,7 +214,7 @@ pub fn namespaces() -> Vec<Op> {
     ]
 }
 
-/// A queue whose subscriptions order by key, and one with priorities.
+/// Creates a key-ordered queue with further subscriptions, and a queue with priorities.
 pub fn model_first() -> Vec<Op> {
     let keyed = Settings {
         order: Order::Key.into(),
@@ -291,7 +291,7 @@ pub fn model_first() -> Vec<Op> {
     ]
 }
 
-/// Messages with everything that a message may have.
+/// Publishes messages that cover the optional fields.
 pub fn model_published() -> Vec<Op> {
     let plain = Message {
         body: Bytes::from_static(b"x"),
@@ -345,7 +345,7 @@ pub fn model_published() -> Vec<Op> {
     ]
 }
 
-/// One key parked, one with a holder that may get more, a message parked alone.
+/// Leaves a parked key, a key whose consumer may get more of it, and an individually parked message.
 pub fn model_settled() -> Vec<Op> {
     let at = |position, token| Got {
         consumer: 4,
@@ -372,7 +372,7 @@ pub fn model_settled() -> Vec<Op> {
     ]
 }
 
-/// The other verbs.
+/// The commands that modify queues, subscriptions and stored messages.
 pub fn model_changed() -> Vec<Op> {
     let names = |name: &str| ("keyed".to_owned(), name.to_owned());
     let (queue, name) = names("some");
@@ -442,7 +442,7 @@ pub fn model_changed() -> Vec<Op> {
     ]
 }
 
-/// A transaction that takes out what it has parked, and would cancel a delayed message.
+/// A transaction that parks a message, takes it out again, and would cancel it if it were delayed.
 pub fn taken() -> Op {
     let queue = || "strict".to_owned();
     let subscription = "default".to_owned();
@@ -479,7 +479,7 @@ pub fn taken() -> Op {
     })
 }
 
-/// A transaction with everything else that there can be in one.
+/// A transaction with every kind of condition, a settle, a publish and KV writes.
 pub fn transacted() -> Op {
     let requires = |condition| Require {
         condition: Some(condition),
@@ -560,8 +560,7 @@ pub fn transacted() -> Op {
     })
 }
 
-/// A queue that retains the latest message of each key, for a time, and no more than so many and so much
-/// after it.
+/// A queue that retains the latest message of each key, with limits on age, count and size.
 pub fn model_retained() -> Vec<Op> {
     let subject = Message {
         subject: "a.b".into(),
@@ -601,7 +600,7 @@ pub fn model_retained() -> Vec<Op> {
     ]
 }
 
-/// What came later supersedes, and is beyond a bound that is new.
+/// Supersedes earlier messages, and changes retention limits.
 pub fn model_retained_later() -> Vec<Op> {
     let retain = Retain {
         count: 3,

@@ -19,7 +19,7 @@ use quorate_machine::reply::Refusal;
 use quorate_machine::store::{Read, Store, StoreError};
 use quorate_machine::{ApplyError, MemoryStore, apply, check, is_limited};
 
-/// A state with something of everything in it.
+/// A state with several kinds of queues, sessions and messages.
 fn lived_in() -> World {
     let mut world = World::with_queue(Order::None);
     world
@@ -120,7 +120,7 @@ fn keyed(queue: &str, keys: &[&str]) -> Publish {
     }
 }
 
-/// One of each verb, all of which find what they name.
+/// Commands that cover every operation. Each is accepted if they are applied in order.
 #[allow(clippy::too_many_lines)] // a table of cases
 fn valid() -> Vec<Op> {
     let got = Got {
@@ -279,7 +279,7 @@ fn newer() -> Vec<Op> {
     .concat()
 }
 
-/// What clients do not work with, but run the cluster.
+/// The commands that administer the cluster.
 fn administrative() -> Vec<Op> {
     vec![
         Op::GiveNodeIds(GiveNodeIds { above: 3, count: 1 }),
@@ -319,7 +319,7 @@ pub fn admin() -> User {
     }
 }
 
-/// A message and a key.
+/// A transaction that publishes a message and writes a key.
 fn transacted() -> Transact {
     let Publish {
         lengths, messages, ..
@@ -350,7 +350,7 @@ fn valid_sample_commands_cover_every_operation() {
     );
 }
 
-/// Rows but for replicated time and the digest.
+/// All rows except the replicated time and the digest.
 fn rows(store: &MemoryStore) -> Vec<(Vec<u8>, Bytes)> {
     let kept = store
         .rows()
@@ -417,8 +417,7 @@ fn a_refused_command_changes_no_row() {
     }
 }
 
-/// A state says the same whether it is asked or told; what would be carried out, or is a repeat, is not
-/// refused beforehand.
+/// A precheck returns the same refusal as applying the command. It never rejects a command that would succeed or is a duplicate.
 #[test]
 fn precheck_rejects_a_command_with_the_same_error_as_applying_it() {
     let mut foreseen = 0;
@@ -517,7 +516,7 @@ proptest! {
         survives(&Bytes::from(bytes))?;
     }
 
-    /// Any numbers in the fields of commands that name real things.
+    /// Puts arbitrary numbers in commands that refer to existing objects.
     #[test]
     fn commands_with_random_field_values_do_not_panic(
         seqs in any::<[u64; 2]>(),
@@ -547,7 +546,7 @@ proptest! {
     }
 }
 
-/// Every row can be read but those of one key, which is damaged.
+/// A store in which reading one key fails.
 struct Damaged {
     rows: MemoryStore,
     key: Vec<u8>,

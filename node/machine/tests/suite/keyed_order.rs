@@ -17,7 +17,7 @@ const BATCH: u64 = 500;
 const CONSUMERS: u8 = 32;
 const CREDIT: u32 = 64;
 
-/// Numbers that are the same every time (Marsaglia's xorshift64).
+/// A deterministic random number generator (Marsaglia's xorshift64).
 struct Numbers(u64);
 
 impl Numbers {
@@ -55,12 +55,12 @@ fn batch(from: u64) -> Op {
     })
 }
 
-/// What is known from the outside.
+/// What clients have observed.
 #[derive(Default)]
 struct Watched {
-    /// Who holds a position, under which token.
+    /// The current lease of each position.
     held: BTreeMap<u64, Got>,
-    /// For each key the positions that were acknowledged, in the order in which they first were.
+    /// Each key's acknowledged positions, in the order of acknowledgement.
     acknowledged: BTreeMap<u64, Vec<u64>>,
     most_keys_at_once: usize,
     failures: u64,
@@ -96,7 +96,7 @@ impl Watched {
         self.most_keys_at_once = self.most_keys_at_once.max(keys.len());
     }
 
-    /// Some of what a consumer holds.
+    /// A random subset of a consumer's leases.
     fn some_of(&self, consumer: u64, numbers: &mut Numbers) -> Vec<Got> {
         let all = self.held.values().filter(|got| got.consumer == consumer);
         all.filter(|_| numbers.below(3) > 0).copied().collect()
@@ -163,7 +163,7 @@ fn messages_with_the_same_key_are_acked_in_publish_order_despite_consumer_failur
     quorate_machine::check::check(&world.store).expect("the state is sound");
 }
 
-/// One consumer acknowledges, fails, gives back, or dies.
+/// Lets one consumer acknowledge, retry or release some of its leases, or detach.
 fn step(
     world: &mut World,
     numbers: &mut Numbers,
@@ -197,7 +197,7 @@ fn step(
         let outcome = match numbers.below(10) {
             0 => Outcome::Retry,
             1 => Outcome::Release,
-            2 => continue, // its lease will end by time
+            2 => continue, // let its lease expire
             _ => {
                 acknowledged.push(got.position);
                 Outcome::Ack

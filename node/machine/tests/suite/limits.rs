@@ -43,7 +43,7 @@ pub fn of_tenant(tenant: char) -> Message {
     }
 }
 
-/// The queue has one message for each letter, whose tenant that is.
+/// A queue with these limits, and one message for each letter of `tenants`, which names its tenant.
 fn limited(options: SubOptions, tenants: &str) -> World {
     let mut world = World::with_queue(Order::None);
     world

@@ -130,7 +130,7 @@ fn quota_is_enforced_exactly() {
     world.one(attach_in(1)).expect("one");
     world.one(attach_in(1)).expect("the same again");
     assert_eq!(world.one(attach_in(2)), reached("consumers", 1));
-    // Of messages and the KV together.
+    // The byte quota covers messages and the KV together.
     let long = "x".repeat(58);
     world
         .one(publish_in("shop", &[&long]))
@@ -145,7 +145,7 @@ fn quota_is_enforced_exactly() {
         (info.queues, info.subscriptions, info.consumers, info.bytes),
         (2, 3, 1, 100)
     );
-    // Nobody else is concerned, and a higher quota is all it takes.
+    // Other namespaces are unaffected, and raising the quota lifts the limit.
     world.one(create("", "third")).expect("in default");
     world
         .one(put(
@@ -247,7 +247,7 @@ fn positions_are_not_reused_after_a_namespace_tombstone_is_evicted() {
             .for_each(|outcome| drop(outcome.expect("carried out")));
     }
     world.unchecked = false;
-    // The first by name was forgotten: whoever is new begins above it.
+    // The tombstone with the lowest name was evicted, so every unknown name starts above its positions.
     for (name, first) in [("n00000", 3), ("new", 3), ("n00007", 3)] {
         let outcomes = world.entry(vec![
             put(name, 0, Some(Quotas::default())),

@@ -87,7 +87,7 @@ fn job_discarding_parked_messages_skips_those_published_after_it_started() {
     assert_eq!(world.stat().parked, 1, "the job is over");
 }
 
-/// What it redrove is parked again before it is over, and is one run with what lies behind its end.
+/// A redriven message is parked again while the job runs, and merges into one run with messages beyond the job's end.
 #[test]
 fn redrive_job_ends_even_if_messages_are_parked_again() {
     let mut world = parked(&["a", "b"]);

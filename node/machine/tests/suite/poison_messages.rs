@@ -13,7 +13,7 @@ use quorate_machine::reply::{Attached, Reply};
 const MESSAGES: u64 = 400;
 const POISON: u64 = 40;
 
-/// A queue with messages of ten keys, one of which nobody survives.
+/// A queue with messages of ten keys. The message at `POISON` crashes every consumer.
 fn world(order: Order, per_key_inflight: u32) -> World {
     let mut world = World::new();
     let settings = Settings {
@@ -45,7 +45,7 @@ fn world(order: Order, per_key_inflight: u32) -> World {
     world
 }
 
-/// What a worker has begun: of what it holds the first that it got.
+/// The messages that a worker is processing: its first `concurrency` leases.
 fn begun(world: &World, worker: &Attached, concurrency: usize) -> Vec<Got> {
     let held = read::held(&world.store, worker.consumer).expect("memory works");
     let each = held.leases.iter().flat_map(|lease| {
@@ -66,8 +66,7 @@ fn attached(world: &mut World, name: u8, credit: u32) -> Attached {
     }
 }
 
-/// Two workers go through the queue. Whoever begins the poisoned message dies, which is noticed by the end of
-/// its session, or of its leases. Returns how many did.
+/// Runs two workers until only parked messages remain. A worker that starts the poison message dies, which is detected by the end of its session or the expiry of its leases. Returns the number of deaths.
 fn work(world: &mut World, credit: u32, concurrency: usize, by_lease: bool) -> u32 {
     let mut deaths = 0;
     let mut steps = 0;
@@ -90,7 +89,7 @@ fn work(world: &mut World, credit: u32, concurrency: usize, by_lease: bool) -> u
             }
             deaths += 1;
             if by_lease {
-                // The other one is well.
+                // The other worker is healthy, so it extends its leases.
                 let other = workers[1 - at].consumer;
                 let held = crate::common::held_singly(&world.store, other, Outcome::Extend, 0);
                 let longer = held.into_iter().map(|range| SettleRange {

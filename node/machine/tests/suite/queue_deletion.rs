@@ -108,7 +108,7 @@ fn rows_of_a_deleted_queue_are_removed_in_bounded_steps() {
             world.rows()
         );
         ticks += 1;
-        // Where the sweep goes on: behind what it has removed, so that it never wades through that again.
+        // The sweep's cursor must advance, so that it never rescans what it has removed.
         let is_garbage = |(key, _): &(&[u8], &Bytes)| key[0] == Table::Garbage as u8;
         if let Some((_, at)) = world.store.rows().find(is_garbage) {
             assert!(at[..] > progress[..], "tick {ticks} went on from {at:?}");
@@ -116,8 +116,7 @@ fn rows_of_a_deleted_queue_are_removed_in_bounded_steps() {
         }
     }
     assert!(ticks > 2, "{ticks}");
-    // The last consumer's id is remembered in a row that was there before; nothing else is left but where the
-    // name goes on, and how many such names there are.
+    // The last consumer id is in a row that already existed. The only extra rows are for the name's tombstone and the count of tombstones.
     assert_eq!(world.store.len(), clean + 3);
 }
 

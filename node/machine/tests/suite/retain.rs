@@ -20,7 +20,7 @@ const NONE: Retain = Retain {
     count: 0,
     latest_per_key: false,
 };
-/// An entry of these tests leaves the rest when it has touched so many rows.
+/// The row budget of an entry in these tests.
 const ROWS: u64 = 4000;
 const MANY: u64 = 1500;
 
@@ -59,7 +59,7 @@ fn update(world: &mut World, retain: Retain) {
     world.one(Op::UpdateQueue(command)).expect("it is allowed");
 }
 
-/// So many batches of one message.
+/// Publishes `count` batches of one message each.
 fn publish_singly(world: &mut World, count: u64) {
     world.unchecked = true;
     for _ in 0..count {
@@ -119,7 +119,7 @@ fn rows_of(world: &World, table: Table) -> usize {
         .count()
 }
 
-/// Goes on until nothing is due, in several entries that each let something go. Returns how many those were.
+/// Ticks until nothing is due, and checks that each tick evicts something within its budget. Returns the number of ticks.
 fn let_go(world: &mut World) -> u64 {
     let mut ticks = 0;
     let mut last = first(world);
@@ -386,7 +386,7 @@ fn deleting_a_queue_cancels_its_retention_timer() {
     );
 }
 
-/// A subscription that has a long way to go, beside `default`, which has none.
+/// Creates the subscription `late`, with too small a budget for it to finish scanning the backlog.
 fn looking(world: &mut World, rows_max: u64) {
     world.rows_max = Some(rows_max);
     let queue = "jobs".into();
@@ -454,7 +454,7 @@ fn age_limit_can_evict_all_messages_while_a_new_subscription_is_catching_up() {
         world.publish(&vec!["m"; 500]);
     }
     looking(&mut world, 1);
-    // The deadline comes before the subscription goes on, and one tick has room for all of it.
+    // The retention deadline fires before the subscription resumes its scan, and one tick evicts everything.
     world.after(1_000).tick();
     let stat = late(&world);
     assert_eq!((stat.length, stat.unseen, first(&world)), (0, 0, 0));
@@ -483,7 +483,7 @@ fn new_subscription_skips_messages_compacted_away_while_it_is_catching_up() {
             world.tick();
         }
         let stat = late(&world);
-        // Ten were superseded after it had looked at them.
+        // Ten were superseded after the subscription had scanned them.
         let superseded = if until_done { 10 } else { 20 };
         assert_eq!(
             (stat.length, stat.counts.dropped),
@@ -516,7 +516,7 @@ fn retention_change_does_not_restore_purged_messages() {
     assert_eq!(page(&world, 1).missing, [(1, 3)]);
 }
 
-/// Whoever keeps a copy of the latest of each key must learn that its copy is of a queue that is gone.
+/// A client that caches the latest value of each key must learn that its cache belongs to a deleted queue.
 #[test]
 fn recreated_compacted_queue_reports_the_old_queues_positions_as_missing() {
     let retain = Retain {

@@ -54,7 +54,7 @@ fn acking_a_range_validates_the_lease_of_each_message_separately() {
     let got = world.got();
     world.settle_one(got[1], Outcome::Ack);
     let refused = world.settle(session.consumer, vec![range(got[0], 6, Outcome::Ack)]);
-    // 5 was leased meanwhile, but as token 5; 6 does not exist.
+    // Position 5 has since been leased with token 5, so it is acknowledged too. Position 6 does not exist.
     assert_eq!(
         reasons(&refused),
         [(2, Refusal::StaleLease), (6, Refusal::NeverLeased)]
@@ -314,7 +314,7 @@ fn acked_message_stays_stored_until_its_whole_publish_batch_is_acked() {
     );
     assert_eq!(peek(&world, Some(State::Done)), []);
     world.detach(&session).expect("it is attached");
-    // Left is only the counter of consumers' ids, which the queue's own creation had written.
+    // Only the consumer id counter remains, in a row that creating the queue had already written.
     assert_eq!(world.store.len(), empty);
 }
 

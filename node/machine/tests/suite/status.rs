@@ -202,7 +202,7 @@ fn cancelling_a_leased_message_revokes_its_lease_and_refuses_its_result() {
     assert!(world.one(cancel("jobs", "1")).is_err(), "it has finished");
 }
 
-/// With the status of the acknowledged message `1`.
+/// A state that retains the status of the acknowledged message `1`.
 fn finished() -> World {
     let mut world = keeping();
     world

@@ -12,8 +12,7 @@ use quorate_machine::limits::TOMBSTONES_MAX;
 use quorate_machine::read;
 use quorate_machine::reply::{Found, Outcome, Part, Refusal, Reply};
 
-/// Creates, publishes and leases three messages, and deletes; then the same name again, with a message that
-/// another holds.
+/// Leases three messages, then deletes and recreates their queue and leases one new message. Returns the old leases and the new one.
 fn made_again() -> (World, Vec<Got>, Got) {
     let mut world = World::with_queue(Order::None);
     world.publish(&["a", "b", "c"]);
@@ -70,7 +69,7 @@ fn recreated_queue_does_not_reuse_message_positions_or_lease_tokens() {
         assert_eq!(world.got()[0].token, 4 + times);
     }
     assert!(old.iter().all(|got| got.token < new.token));
-    // Another name is another matter, and so is one that gave nothing out.
+    // Other names are unaffected, and a deleted queue that issued no positions leaves no trace.
     world
         .create("other", Order::None)
         .expect("the name is free");
@@ -125,7 +124,7 @@ fn transaction_with_a_lease_from_before_the_queue_was_recreated_changes_nothing(
         };
         assert_eq!(transact(&mut world, late), Err(refusal));
     }
-    // Its tail was at 3 when the old worker looked.
+    // The queue's tail was at 3 when the old worker read it.
     let tail = RequireTail {
         queue: "jobs".into(),
         position: 3,
@@ -150,7 +149,7 @@ fn transaction_with_a_lease_from_before_the_queue_was_recreated_changes_nothing(
         Err(refusal)
     );
     assert_eq!(world.store, before);
-    // Whoever holds the new message settles it.
+    // The new message's consumer can still settle it.
     let settle = Transact {
         settle: vec![lease(new, "")],
         put: put(),
@@ -296,7 +295,7 @@ fn recreated_subscription_does_not_reuse_lease_tokens() {
     };
     assert!(transact(&mut world, settle).is_ok());
 
-    // What a subscription that is gone gave out counts when the queue is made again, too.
+    // A recreated queue also continues after the tokens of deleted subscriptions.
     drop(&mut world, "w");
     world.delete("jobs").expect("it is there");
     world.create("jobs", Order::None).expect("the name is free");
@@ -352,7 +351,7 @@ fn positions_are_not_reused_after_a_queue_tombstone_is_evicted() {
         let stat = read::stat(&world.store, "", name, "").expect("it is there");
         stat.last_position + 1
     };
-    // The oldest has the most.
+    // The oldest queue has the most messages.
     let all: Vec<u64> = (0..TOMBSTONES_MAX).collect();
     for some in all.chunks(1000) {
         let verbs = some
@@ -375,7 +374,7 @@ fn positions_are_not_reused_after_a_queue_tombstone_is_evicted() {
     assert_eq!(begins(&mut world, &named(0)), 8);
     assert_eq!(begins(&mut world, &named(1)), 2, "this one is known");
     assert_eq!(begins(&mut world, &named(TOMBSTONES_MAX)), 3);
-    // What goes on from the floor anyway needs no row.
+    // A queue that never passed the namespace's floor needs no tombstone.
     world.delete(&named(0)).expect("it is there");
     assert_eq!(tombstones(&world), TOMBSTONES_MAX - 2);
     quorate_machine::check::check(&world.store).expect("the state is sound");

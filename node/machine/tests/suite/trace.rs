@@ -28,7 +28,7 @@ fn queue(trace_bytes: u64) -> Op {
     })
 }
 
-/// All of a message's trace.
+/// Reads all pages of a message's trace.
 fn trace(world: &World, position: u64) -> Trace {
     let mut all = Trace::default();
     loop {
@@ -45,7 +45,7 @@ fn kinds(trace: &Trace) -> Vec<EventKind> {
     trace.events.iter().map(|event| event.kind).collect()
 }
 
-/// A consumer that is shown to people under a name.
+/// Attaches a consumer with a display name.
 fn consumer(name: &str) -> Op {
     let Op::Attach(attach) = attach("jobs", 1, 1000) else {
         panic!("it attaches")
@@ -112,7 +112,7 @@ fn trace_records_publisher_consumers_and_outcome() {
     );
     assert_eq!((failed.token, again.attempt), (got[1].token, 2));
     assert!(again.token > leased.token && again.time_ms > leased.time_ms);
-    // The others were never settled: their leases ended by time, twice.
+    // The others were never settled, so their leases expired twice.
     world.after(2 * LEASE_MS).tick();
     let first = kinds(&trace(&world, 1));
     assert_eq!(
@@ -198,7 +198,7 @@ fn message_traces_are_removed_after_disabling_tracing_or_deleting_the_queue() {
     }
 }
 
-/// An entry that writes much, and may do little, removes a part of what is too much by then.
+/// An entry that records many events on a small budget evicts only part of the excess.
 #[test]
 fn evicting_many_trace_events_is_spread_over_several_log_entries() {
     let mut world = World {

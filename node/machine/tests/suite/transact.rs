@@ -18,12 +18,12 @@ use quorate_machine::reply::{Found, Outcome, Part, Refusal, Reply, Transacted};
 use quorate_machine::store::{Read, Store, StoreError};
 use quorate_machine::tables::Table;
 
-/// Big enough that a storage would leave it in the log.
+/// Large enough that storage would leave it in the Raft log.
 const BIG: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef\
     0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef\
     0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 
-/// A queue with messages of which three are leased, one that is full, and a session.
+/// A queue with three leased messages, a full queue, and a producer session.
 fn world() -> (World, Vec<Got>) {
     let mut world = World::with_queue(Order::None);
     let queue = QueueSettings {
@@ -83,7 +83,7 @@ fn require(condition: Condition) -> Vec<Require> {
     }]
 }
 
-/// A step: the first message done, the next one published, a key written.
+/// A workflow step: it acknowledges two messages, publishes one and writes a key.
 fn step(got: &[Got]) -> Transact {
     Transact {
         producer: 1,
@@ -125,7 +125,7 @@ fn resent_transaction_is_applied_once() {
         );
     }
     assert_eq!(world.stat().length, 2);
-    // Under another number it is another one, and the leases are gone.
+    // With a new sequence number it is a new transaction, and its leases are already settled.
     let stale = world.one(Op::Transact(Transact {
         seq: 2,
         ..step(&got)
@@ -139,7 +139,7 @@ fn resent_transaction_is_applied_once() {
             found
         })
     );
-    // What the producer has the receipts of is forgotten.
+    // Receipts that the producer has acknowledged are deleted.
     let put = vec![put("order/1", "charged")];
     let later = Transact {
         producer: 1,
@@ -154,7 +154,7 @@ fn resent_transaction_is_applied_once() {
     assert_eq!(world.one(Op::Transact(step(&got))), forgotten);
 }
 
-/// What is wrong with each, and the step with that in it.
+/// Invalid variants of [`step`], each with a label for its defect.
 #[allow(clippy::too_many_lines)] // a table of cases
 fn refused(got: &[Got]) -> Vec<(&'static str, Transact)> {
     let good = || step(got);
@@ -331,7 +331,7 @@ fn a_refused_transaction_changes_no_row() {
         assert_eq!(world.store, before, "{what}");
         check::check(&world.store).expect(what);
     }
-    // And the step itself is still possible.
+    // The valid transaction still succeeds.
     done(world.one(Op::Transact(step(&got))));
 }
 

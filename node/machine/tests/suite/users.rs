@@ -57,7 +57,7 @@ fn command_is_rejected_if_its_user_was_modified_after_the_command_was_authorized
         })
     };
     let gone = Some(Refusal::AccessChanged);
-    // Anybody, until there is a user: also within an entry.
+    // Anonymous commands are allowed until the first user exists, even within one entry.
     let entry = vec![
         asked(0, 0, create("a")),
         asked(0, 0, put("ada", 0, Some(admin()))),
@@ -68,7 +68,7 @@ fn command_is_rejected_if_its_user_was_modified_after_the_command_was_authorized
         outcomes(&mut world, entry),
         [None, None, gone.clone(), None]
     );
-    // Each change of a user ends what was permitted before it, and concerns nobody else.
+    // Each change to a user invalidates that user's earlier authorizations, and no other user's.
     let entry = vec![
         asked(1, 1, put("ben", 0, Some(User::default()))),
         asked(2, 1, Op::Publish(publish("a", (0, 0), 0, &["x"]))),
@@ -86,7 +86,7 @@ fn command_is_rejected_if_its_user_was_modified_after_the_command_was_authorized
         [gone.clone(), gone.clone()],
         "who is gone has no revision, not even 0"
     );
-    // Whoever has the name next is somebody else.
+    // A user that is recreated under the same name gets a new id.
     let entry = vec![
         put("ben", 0, Some(User::default())).into(),
         asked(2, 1, create("d")),

@@ -11,7 +11,7 @@ use quorate_machine::command::{
 use quorate_machine::message::Header;
 use quorate_machine::reply::Refusal;
 
-/// Rows but for replicated time and the digest.
+/// All rows except the replicated time and the digest.
 fn rows(store: &MemoryStore) -> Vec<(Vec<u8>, Bytes)> {
     let kept = store
         .rows()
@@ -20,7 +20,7 @@ fn rows(store: &MemoryStore) -> Vec<(Vec<u8>, Bytes)> {
         .collect()
 }
 
-/// A command of each kind that says something that no state can make right, and the field that it is.
+/// Commands that are invalid in any state, each with the offending field.
 #[allow(clippy::too_many_lines)] // a table of cases
 fn invalid() -> Vec<(Op, &'static str)> {
     let long = || "x".repeat(20_000);
@@ -292,7 +292,7 @@ fn invalid() -> Vec<(Op, &'static str)> {
     ]
 }
 
-/// The leader and the machine look at the same, and what is said about it is short.
+/// The leader's validation and the machine return the same refusal, and its message is short.
 #[test]
 fn invalid_commands_are_rejected_by_both_validate_and_apply() {
     for (op, expected) in invalid() {

@@ -9,7 +9,7 @@ use quorate_machine::{
     Applied, ApplyError, FORMAT_VERSION, MemoryStore, Unreadable, Versions, apply_as, check, read,
 };
 
-/// A program of before the next version, and one that knows it.
+/// The versions of a binary from before an upgrade. `NEXT` is the binary after it.
 const OLD: Versions = Versions {
     reads_from: 1,
     reads_to: 1,
@@ -39,7 +39,7 @@ fn raise(to: u32) -> Op {
     Op::RaiseVersion(RaiseVersion { to })
 }
 
-/// Bytes of a batch of version 1 with these behind, which follow no schema.
+/// An encoded version 1 batch with arbitrary bytes appended.
 fn with(more: &[u8]) -> Bytes {
     [&of_version(1, vec![tick()]), more].concat().into()
 }
@@ -88,7 +88,7 @@ fn entry_with_an_unsupported_version_is_unreadable() {
             reads: NEXT
         }
     );
-    // Whatever is behind the version, it is the version that is said.
+    // The version is reported even if the bytes after it are garbage.
     let garbage = [&entry[..2], &[0xff, 0xff]].concat().into();
     assert_eq!(
         unreadable(OLD, &garbage),
@@ -102,7 +102,7 @@ fn entry_with_an_unsupported_version_is_unreadable() {
 
 #[test]
 fn unknown_operation_or_field_makes_an_entry_unreadable() {
-    // Field 3 of the batch is a command; verb 99 of it, and a field 15 of a tick.
+    // Field 3 of a batch is a command. These add a command with operation 99, and a tick with a field 15.
     assert_eq!(
         unreadable(OLD, &with(b"\x1a\x03\x9a\x06\x00")),
         Unreadable::UnknownOp { nth: 1 }

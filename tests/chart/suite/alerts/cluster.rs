@@ -17,27 +17,27 @@ use tokio::process::{Child, Command};
 
 use super::host_faults::Machine;
 
-/// Nodes start and elect a leader within this time, also on a busy host.
+/// The time for nodes to start and elect a leader, even on a busy host.
 const START_MAX: Duration = Duration::from_secs(30);
 
 /// Nodes that are scraped as one job.
 pub struct Cluster {
-    /// The program that the nodes run, and the commands.
+    /// The binary for the nodes and for CLI commands.
     pub program: PathBuf,
-    /// Of each command.
+    /// The environment variables of CLI commands.
     pub variables: Vec<(String, String)>,
-    /// They are called `n1` and so on.
+    /// The nodes, named `n1`, `n2` and so on.
     pub nodes: Vec<Node>,
 }
 
-/// One of them.
+/// One node of a [`Cluster`].
 pub struct Node {
-    /// Its clock and its disk.
+    /// Controls the node's clock and disk faults.
     pub machine: Machine,
-    /// Where it tells how it is.
+    /// The port that serves its metrics.
     pub http_port: u16,
     client_port: u16,
-    /// With its name.
+    /// The data directory.
     dir: PathBuf,
     log: PathBuf,
     arguments: Vec<String>,
@@ -45,7 +45,7 @@ pub struct Node {
 }
 
 impl Cluster {
-    /// So many nodes, which do not run yet. `dir` is shared with other clusters.
+    /// Configures `count` nodes without starting them. `dir` is shared with other clusters.
     pub fn prepare(dir: &Path, name: &str, program: &Path, count: usize, options: &[&str]) -> Self {
         let ports: Vec<[u16; 3]> = (0..count)
             .map(|_| [free_port(), free_port(), free_port()])
@@ -125,7 +125,7 @@ impl Cluster {
         until(line, START_MAX, done).await;
     }
 
-    /// Looks at the pages of all nodes: Prometheus 2.42 says nothing of a series that is there twice.
+    /// Checks each node's metrics for duplicate series, which Prometheus 2.42 does not report.
     pub async fn each_series_comes_once(&self) {
         for node in &self.nodes {
             // A node that has just restarted has few metrics.
@@ -146,7 +146,7 @@ impl Cluster {
         }
     }
 
-    /// Runs a command to its end. Its arguments have no spaces.
+    /// Runs a CLI command and asserts that it succeeds. Arguments cannot contain spaces.
     pub async fn quorate(&self, line: &str) {
         let output = self.command(line).output().await.expect("a process");
         assert!(
@@ -156,12 +156,12 @@ impl Cluster {
         );
     }
 
-    /// Starts a command, which ends when it is dropped.
+    /// Starts a CLI command, which is killed when its handle is dropped.
     pub fn spawn(&self, line: &str) -> Child {
         self.command(line).spawn().expect("a process")
     }
 
-    /// A command that nobody has started.
+    /// Builds a CLI command without starting it.
     pub fn command(&self, line: &str) -> Command {
         let mut command = Command::new(&self.program);
         command
@@ -177,7 +177,7 @@ impl Cluster {
 }
 
 impl Node {
-    /// Runs a program as this node, with more options.
+    /// Starts this node with the given binary and extra options.
     pub fn start(&self, program: &Path, options: &[&str]) {
         let log = File::options()
             .create(true)
@@ -197,18 +197,18 @@ impl Node {
         *self.running.lock().expect("nobody panicked") = Some(command.spawn().expect("a process"));
     }
 
-    /// Ends it at once.
+    /// Kills the node's process.
     pub async fn kill(&self) {
         let running = self.running.lock().expect("nobody panicked").take();
         running.expect("it runs").kill().await.expect("it ends");
     }
 
-    /// Takes its data away. It must not run.
+    /// Deletes the node's data. It must be stopped.
     pub fn forget(&self) {
         fs::remove_dir_all(&self.dir).expect("its directory is removed");
     }
 
-    /// A figure of its own.
+    /// Reads the value of one of the node's metrics.
     pub async fn figure(&self, name: &str) -> Option<f64> {
         let page = get(self.http_port, "/metrics").await.ok()?;
         let line = page
@@ -218,7 +218,7 @@ impl Node {
     }
 }
 
-/// The body of an answer over HTTP.
+/// Sends an HTTP GET to a local port, and returns the response body.
 pub async fn get(port: u16, path: &str) -> io::Result<String> {
     let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await?;
     stream
@@ -236,8 +236,7 @@ fn at(port: u16) -> String {
     format!("{}:{port}", Ipv4Addr::LOCALHOST)
 }
 
-/// A port that nobody listens on, below the range that the system draws outgoing ports from: a node that is
-/// down must find its port free when it comes back.
+/// An unused port below the ephemeral range, so that a stopped node still finds it free when it restarts.
 pub fn free_port() -> u16 {
     static LOOKED_AT: AtomicU16 = AtomicU16::new(0);
     let first = 10_000 + u16::try_from(std::process::id() % 200).expect("less than 200") * 100;

@@ -8,12 +8,12 @@ use std::time::Duration;
 use super::cluster::Cluster;
 use super::prometheus::Prometheus;
 
-/// As which it is scraped.
+/// The name of the Prometheus job.
 pub const JOB: &str = "room";
-/// Between two messages. A node looks at its room four times a second.
+/// The pause between publishes. A node checks its free disk space four times a second.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// The node, which does not run yet.
+/// Configures the node without starting it.
 pub fn prepare(dir: &Path, program: &Path) -> Cluster {
     for (name, bytes) in [("little", 20_000), ("much", 2_000_000)] {
         fs::write(dir.join(name), "x".repeat(bytes)).expect("a message");
@@ -21,7 +21,7 @@ pub fn prepare(dir: &Path, program: &Path) -> Cluster {
     Cluster::prepare(dir, JOB, program, 1, &["--map-bytes-max", "64MiB"])
 }
 
-/// All that happens to it.
+/// Triggers and resolves each alert.
 pub async fn run(prometheus: &Prometheus, cluster: &Cluster, dir: &Path) {
     let [little, much] =
         ["little", "much"].map(|name| format!("publish q --file {}", dir.join(name).display()));
@@ -39,7 +39,7 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster, dir: &Path) {
         () = prometheus.fires(JOB, &alert, ready(())) => {}
         () = keep_almost_full(cluster, &much) => {}
     }
-    // What fits is stored, until nothing does.
+    // Keep publishing until nothing more fits.
     let alert = ["QuorateNewBytesRefused"];
     meanwhile(cluster, &much, prometheus.fires(JOB, &alert, ready(()))).await;
     prometheus
@@ -50,7 +50,7 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster, dir: &Path) {
         )
         .await;
 
-    // Now nobody has to publish: the leader knows that no majority has room.
+    // This needs no publish: the leader knows that no majority has disk space.
     let alerts = ["QuorateNewBytesRefused", "QuorateDiskShort"];
     prometheus
         .fires(
@@ -62,7 +62,7 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster, dir: &Path) {
     prometheus.ends(JOB, &alerts, restart(cluster, &[])).await;
 }
 
-/// Repeats a command, whether or not it succeeds, until something else is done.
+/// Repeats a command, ignoring failures, until `done` completes.
 async fn meanwhile(cluster: &Cluster, line: &str, done: impl Future<Output = ()>) {
     let repeat = async {
         loop {
@@ -77,8 +77,7 @@ async fn meanwhile(cluster: &Cluster, line: &str, done: impl Future<Output = ()>
     }
 }
 
-/// Publishes whenever there is more room than twice the reserve. It is there again after a purge of the log,
-/// for which a node that gets full does not wait.
+/// Publishes whenever free space is at least twice the reserve. Purging the Raft log frees space again, and a node that is filling up purges without waiting.
 async fn keep_almost_full(cluster: &Cluster, publish: &str) {
     let node = &cluster.nodes[0];
     let reserve = node
@@ -93,8 +92,7 @@ async fn keep_almost_full(cluster: &Cluster, publish: &str) {
     }
 }
 
-/// A reserve that is larger than what this disk has left, and smaller than the disk: a node with it finds the
-/// disk full.
+/// A reserve between this disk's free space and its size, so that a node considers the disk full.
 fn too_much(dir: &Path) -> String {
     let disk = rustix::fs::statvfs(dir).expect("the disk");
     (disk.f_frsize * u64::midpoint(disk.f_bavail, disk.f_blocks)).to_string()

@@ -6,9 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// Loaded before libc. A file that the test writes to says by how many seconds the clock is ahead, and how
-/// many milliseconds a sync takes, or a write that is one. Nothing else is really synced: the time must not
-/// depend on who else uses this disk.
+/// A library that is loaded before libc. It reads the clock offset in seconds and the sync latency in milliseconds from a file that the test writes. The latency also applies to `O_DSYNC` writes. Sync calls do not reach the disk, so that timing does not depend on its other users.
 const SOURCE: &str = r#"
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -44,7 +42,7 @@ ssize_t pwrite64(int fd, const void *bytes, size_t len, off64_t at) {
 }
 "#;
 
-/// Compiles that to `machine.so` in this directory. Whoever could build this test has a C compiler.
+/// Compiles `SOURCE` to `machine.so` in this directory. Building this test already requires a C compiler.
 pub fn build(dir: &Path) {
     let source = dir.join("machine.c");
     fs::write(&source, SOURCE).expect("a file");
@@ -62,14 +60,14 @@ pub fn build(dir: &Path) {
     );
 }
 
-/// One of them.
+/// The simulated clock and disk of one node's host.
 pub struct Machine {
     variables: [(&'static str, PathBuf); 2],
     file: File,
 }
 
 impl Machine {
-    /// A good one. The library is in `dir`.
+    /// A host without faults. The library must be in `dir`.
     pub fn new(dir: &Path, name: &str) -> Self {
         let path = dir.join(format!("{name}.machine"));
         fs::write(&path, [0; 16]).expect("a file");
@@ -80,19 +78,19 @@ impl Machine {
         }
     }
 
-    /// The variables of a process that runs on it.
+    /// The environment variables that subject a process to this host's faults.
     pub fn variables(&self) -> [(&'static str, PathBuf); 2] {
         self.variables.clone()
     }
 
-    /// From now on the clock is ahead by so much.
+    /// Sets the clock's offset from real time.
     pub fn clock_is_ahead(&self, seconds: i64) {
         self.file
             .write_all_at(&seconds.to_ne_bytes(), 0)
             .expect("the clock is set");
     }
 
-    /// From now on a sync takes so long, also the one that is under way.
+    /// Sets the latency of syncs, including one in progress.
     pub fn sync_takes(&self, time: Duration) {
         let ms = i64::try_from(time.as_millis()).expect("a short time");
         self.file

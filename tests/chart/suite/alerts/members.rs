@@ -7,26 +7,26 @@ use std::time::Duration;
 use super::cluster::Cluster;
 use super::prometheus::Prometheus;
 
-/// As which they are scraped.
+/// The name of the Prometheus job.
 pub const JOB: &str = "members";
-/// As fast as entries come: each has one message or few.
+/// Produces log entries as fast as possible, with only one or a few messages in each.
 const LOAD: &str = "bench publish --producers 8 --window 1 --size 20 --seconds 600";
-/// A sync of a disk that hangs.
+/// The sync latency of a hung disk.
 const HANGS: Duration = Duration::from_secs(3600);
-/// A sync of a slow one.
+/// The sync latency of a slow disk.
 const SLOW: Duration = Duration::from_millis(600);
 
-/// The nodes, which do not run yet.
+/// Configures the nodes without starting them.
 pub fn prepare(dir: &Path, program: &Path) -> Cluster {
     Cluster::prepare(dir, JOB, program, 3, &[])
 }
 
-/// All that happens to them. `other` is a program of another version.
+/// Triggers and resolves each alert. `other` is a binary with a different version.
 pub async fn run(prometheus: &Prometheus, cluster: &Cluster, other: &Path) {
     cluster.nodes[2].start(other, &[]);
     cluster.start(&[0, 1]).await;
     killed(prometheus, cluster).await;
-    // That takes the longest, and nobody may be away meanwhile.
+    // This alert takes the longest to fire, and all nodes must stay up until it does.
     tokio::join!(
         prometheus.fires(JOB, &["QuorateVersionsDiffer"], ready(())),
         async {

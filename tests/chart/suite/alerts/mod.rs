@@ -23,7 +23,7 @@ use tempfile::TempDir;
 
 use prometheus::Prometheus;
 
-/// For all files of the test. Shows the logs if it fails.
+/// The test's temporary directory. Prints the logs if the test fails.
 struct Files(TempDir);
 
 impl Drop for Files {
@@ -34,7 +34,7 @@ impl Drop for Files {
     }
 }
 
-/// The program with another version written into it.
+/// Copies the binary, and patches a different version number into it.
 fn of_another_version(program: &Path, dir: &Path) -> PathBuf {
     let own = env!("CARGO_PKG_VERSION");
     let other = env!("CARGO_PKG_VERSION").replace(char::is_numeric, "9");

@@ -15,28 +15,27 @@ use tokio::time::{Instant, timeout};
 use super::cluster::{Cluster, free_port, get};
 use super::rules;
 
-/// Between two looks at the alerts.
+/// How often to poll the alerts.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
-/// The longest time of a rule is two hours, which are a minute here, and begins again when an answer to a
-/// scrape is late.
+/// The longest rule duration is two hours, or one minute here, and a late scrape response restarts it.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(150);
 
-/// A job, and an alert that fires there.
+/// The firing alerts, as pairs of job and alert name.
 type Firing = BTreeSet<(String, String)>;
 
-/// See the module.
+/// A running Prometheus, and the alerts that it has reported.
 pub struct Prometheus {
     _process: Child,
     log: PathBuf,
     firing: watch::Receiver<Firing>,
-    /// The alerts of the file.
+    /// Every alert in the rules file.
     all: BTreeSet<String>,
-    /// Those that fired and ended.
+    /// The alerts that have fired and resolved.
     done: Mutex<BTreeSet<String>>,
 }
 
 impl Prometheus {
-    /// Starts it. Each job has a name, its nodes, and settings of its own.
+    /// Starts Prometheus. Each job has a name, a cluster and extra scrape settings.
     pub fn start(dir: &Path, jobs: &[(&str, &Cluster, Value)]) -> Self {
         let (text, all) = rules::faster();
         fs::write(dir.join("rules.json"), text).expect("the rules");
@@ -50,7 +49,7 @@ impl Prometheus {
             job["static_configs"] = json!([{ "targets": targets.collect::<Vec<_>>() }]);
             job
         };
-        let settings = json!({ // which is YAML, too
+        let settings = json!({ // JSON is valid YAML
             "global": { "scrape_interval": "1s", "scrape_timeout": "1s", "evaluation_interval": "500ms" },
             "rule_files": ["rules.json"],
             "scrape_configs": jobs.iter().map(job).collect::<Vec<_>>(),
@@ -65,7 +64,7 @@ impl Prometheus {
             "--storage.tsdb.path={}",
             dir.join("prometheus").display()
         ));
-        // A page that it cannot read is worth no more than this level to it.
+        // Prometheus logs an unreadable metrics page only at this level.
         command.args([
             format!("--web.listen-address=127.0.0.1:{port}"),
             "--log.level=debug".to_owned(),
@@ -86,8 +85,7 @@ impl Prometheus {
         }
     }
 
-    /// Brings something about, and waits until these alerts fire, which did not before: in this order, or the
-    /// times that are shown are too long.
+    /// Asserts that these alerts are not firing, runs `cause`, and waits until they fire. List them in firing order, or the printed times will be too long.
     pub async fn fires(&self, job: &str, alerts: &[&str], cause: impl Future<Output = ()>) {
         for alert in alerts {
             assert!(
@@ -100,7 +98,7 @@ impl Prometheus {
         self.wait(job, alerts, true, begun).await;
     }
 
-    /// Mends it, and waits until the alerts end.
+    /// Runs `mending`, and waits until these alerts resolve.
     pub async fn ends(&self, job: &str, alerts: &[&str], mending: impl Future<Output = ()>) {
         let begun = Instant::now();
         mending.await;
@@ -137,7 +135,7 @@ impl Prometheus {
         }
     }
 
-    /// Every alert of the file was seen, and Prometheus had no trouble with the nodes or the rules.
+    /// Asserts that every alert fired and resolved, and that Prometheus logged no problem with the nodes or rules.
     pub fn finish(&self) {
         assert_eq!(
             self.all,
@@ -163,7 +161,7 @@ impl Prometheus {
     }
 }
 
-/// Asks again and again what fires.
+/// Polls for firing alerts, and publishes them on the channel.
 async fn look(port: u16, sees: watch::Sender<Firing>) {
     loop {
         tokio::time::sleep(LOOK_INTERVAL).await;

@@ -11,12 +11,12 @@ use serde_json::{Value, json};
 use super::cluster::Cluster;
 use super::prometheus::Prometheus;
 
-/// As which it is scraped.
+/// The name of the Prometheus job.
 pub const JOB: &str = "queues";
-/// Who shows it may do everything.
+/// The administrator's token.
 const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 
-/// The node, which does not run yet.
+/// Configures the node without starting it.
 pub async fn prepare(dir: &Path, program: &Path) -> Cluster {
     let file = |name: &str| dir.join(name).to_str().expect("a path in UTF-8").to_owned();
     for (name, token) in [
@@ -54,13 +54,13 @@ pub async fn prepare(dir: &Path, program: &Path) -> Cluster {
     cluster
 }
 
-/// How it is scraped. Without the token there would be no queues.
+/// The scrape settings. Without the token, the metrics would omit queues.
 pub fn settings(dir: &Path) -> Value {
     let tls = json!({ "ca_file": dir.join("tls/ca.crt") });
     json!({ "scheme": "https", "tls_config": tls, "authorization": { "credentials": TOKEN } })
 }
 
-/// Gives the node a certificate for so many days.
+/// Gives the node a certificate that is valid for `days` days.
 async fn certify(cluster: &Cluster, dir: &Path, days: u32) {
     cluster
         .quorate(&format!(
@@ -73,7 +73,7 @@ async fn certify(cluster: &Cluster, dir: &Path, days: u32) {
     }
 }
 
-/// All that happens to it.
+/// Triggers and resolves each alert.
 pub async fn run(prometheus: &Prometheus, cluster: &Cluster, dir: &Path) {
     cluster.start(&[0]).await;
     let alert = ["QuorateCertificateExpires"];
@@ -111,7 +111,7 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster, dir: &Path) {
         .await;
 }
 
-/// All at once: in turn, they miss the alert's shortened window on a busy machine.
+/// Makes 100 logins with a wrong token. They run concurrently, or they would miss the alert's shortened window on a busy host.
 async fn guess(cluster: &Cluster, dir: &Path) {
     let start = |_| {
         cluster
@@ -126,7 +126,7 @@ async fn guess(cluster: &Cluster, dir: &Path) {
     }
 }
 
-/// A file takes the place of the backup folder.
+/// Makes backups fail by replacing their folder with a file.
 async fn backups(prometheus: &Prometheus, dir: &Path) {
     let alerts = ["QuorateBackupsFail", "QuorateBackupOld"];
     let link = dir.join("backups");
@@ -140,7 +140,7 @@ async fn backups(prometheus: &Prometheus, dir: &Path) {
         .await;
 }
 
-/// Replaces a symbolic link in one step.
+/// Replaces a symbolic link atomically.
 fn point(link: &Path, target: &Path) {
     let new = link.with_extension("new");
     symlink(target, &new)
@@ -229,7 +229,7 @@ async fn near_limit(prometheus: &Prometheus, cluster: &Cluster) {
         .await;
 }
 
-/// The node was down for two hours, and the only consumer does not get on with its first message.
+/// Simulates a two-hour outage, after which the only consumer is stuck on its first message.
 async fn behind(prometheus: &Prometheus, cluster: &Cluster) {
     let alert = ["QuorateQueueBehind"];
     let node = &cluster.nodes[0];

@@ -6,11 +6,10 @@ use std::fs;
 use chart::{Object, root};
 use serde_json::Value;
 
-/// Each time of the rules is shorter by this factor: a minute is half a second.
+/// The factor by which rule durations are shortened: a minute becomes half a second.
 pub const FASTER: u32 = 120;
 
-/// The file as Prometheus reads it, and the names of its alerts. Everything but times is as it ships: also
-/// numbers of seconds that a metric is compared with.
+/// Returns the shortened rules file and the names of its alerts. Everything else is as shipped, including thresholds in seconds that metrics are compared with.
 pub fn faster() -> (String, BTreeSet<String>) {
     let text =
         fs::read_to_string(root().join("helm/quorate/rules/quorate.yaml")).expect("the rules");
@@ -33,7 +32,7 @@ pub fn faster() -> (String, BTreeSet<String>) {
     (rules.to_string(), names)
 }
 
-/// A time such as `10m`.
+/// Shortens a duration such as `10m`.
 fn shorter(time: &str) -> String {
     let (number, unit) = time.split_at(time.len() - 1);
     let seconds = match unit {
@@ -51,7 +50,7 @@ fn shorter(time: &str) -> String {
     format!("{}ms", ms / FASTER)
 }
 
-/// A query with its ranges and offsets.
+/// Shortens the ranges and offsets in a query.
 fn query(mut rest: &str) -> String {
     let mut text = String::new();
     let next = |rest: &str| {

@@ -6,10 +6,10 @@ use std::path::Path;
 use super::cluster::Cluster;
 use super::prometheus::Prometheus;
 
-/// As which they are scraped.
+/// The name of the Prometheus job.
 pub const JOB: &str = "shards";
 
-/// The nodes, which do not run yet.
+/// Configures the nodes without starting them.
 pub fn prepare(dir: &Path, program: &Path) -> Cluster {
     Cluster::prepare(dir, JOB, program, 5, &[])
 }

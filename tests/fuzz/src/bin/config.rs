@@ -15,7 +15,7 @@ mod http;
 #[path = "../../../../node/cli/src/server/kafka.rs"]
 #[allow(dead_code, reason = "the command uses the rest")]
 mod kafka;
-/// They belong to the command, which is a program and no library.
+/// These modules are included by path, because the CLI is a binary and cannot be imported.
 #[path = "../../../../node/cli/src/server/settings.rs"]
 #[allow(dead_code, reason = "the command uses the rest")]
 mod settings;
@@ -34,7 +34,7 @@ libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     std::fs::write(&*FILE, data).expect("a temporary file");
     if let Ok(settings) = settings::Settings::gather(BTreeMap::new(), Some(&*FILE)) {
         let _ = settings.config();
-        // What is printed is a file of the same settings.
+        // The printed settings must parse again, and be equally valid.
         std::fs::write(&*FILE, settings.print()).expect("a temporary file");
         let again =
             settings::Settings::gather(BTreeMap::new(), Some(&*FILE)).expect("it was printed");

@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 use quorate_machine::{ApplyError, MemoryStore, apply, check};
 
-/// What the golden entries make.
+/// The state that the golden entries produce.
 static STATE: LazyLock<MemoryStore> = LazyLock::new(|| {
     let mut store = MemoryStore::new();
     for line in include_str!("../../../../node/machine/tests/golden/v1.entries").lines() {

@@ -42,7 +42,7 @@ libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     {
         batches.iter().for_each(|(_, batch)| convert(batch));
     }
-    // Most mutations would break the length or the checksum, so the input also stands for what they cover.
+    // Most mutations would break the length or checksum, so also wrap the input in a valid header.
     let length = body.len() as u32 + 9;
     let checksum = crc_fast::crc32_iscsi(body);
     convert(

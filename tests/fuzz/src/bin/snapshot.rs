@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_machine::command::{Batch, Command, Op, Start, Tick};
 use quorate_machine::{MemoryStore, apply, read};
 
-/// Lengths of one byte, keys and values.
+/// Parses alternating keys and values, each prefixed by a one-byte length.
 fn rows(mut data: &[u8]) -> impl Iterator<Item = (Vec<u8>, Bytes)> {
     std::iter::from_fn(move || {
         let mut part = || {

@@ -25,7 +25,7 @@ use quorate_machine::{Applied, MemoryStore, apply_within, check};
 pub const LEASE_MS: u64 = 1000;
 pub const BACKOFF_MS: u64 = 100;
 
-/// A message in someone's hands.
+/// A message that is leased to a consumer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Got {
     pub consumer: u64,
@@ -38,15 +38,15 @@ pub struct Got {
 pub struct World {
     pub store: MemoryStore,
     pub clock_ms: u64,
-    /// What the last entry brought about.
+    /// The result of the last entry.
     pub last: Option<Applied>,
-    /// Skips the check after each entry: it scans, which large states cannot have thousands of times.
+    /// Skips the invariant check after each entry. It scans the whole state, which is too slow for thousands of entries on a large one.
     pub unchecked: bool,
-    /// What an entry may do before it leaves the rest, if not what it may in production.
+    /// Overrides the production row budget of an entry.
     pub rows_max: Option<u64>,
-    /// The format version of its entries, if not the newest.
+    /// Overrides the format version of entries, which defaults to the newest.
     pub version: Option<u32>,
-    /// The reference model, if it has to agree with every entry.
+    /// If set, every entry is compared with this reference model.
     pub naive: Option<quorate_model::naive::Naive>,
 }
 
@@ -61,7 +61,7 @@ pub fn golden(name: &str, written: &str) -> String {
     std::fs::read_to_string(&path).expect("the golden file is there")
 }
 
-/// What names a holder of a producer session.
+/// The id of a client that holds a producer session.
 pub fn holder(by: u8) -> Bytes {
     Bytes::from(vec![by; 16])
 }
@@ -103,16 +103,16 @@ pub fn range(first: Got, count: u32, outcome: Settled) -> SettleRange {
     }
 }
 
-/// How long it takes to apply an entry to these rows; the number is how many it may touch.
+/// Measures how long an entry takes to apply to a store, given its row budget.
 pub type Clock = fn(&MemoryStore, &Bytes, u64) -> Duration;
 
-/// For whoever counts rows only.
+/// A [`Clock`] for tests that only count rows.
 pub fn untimed(_: &MemoryStore, _: &Bytes, _: u64) -> Duration {
     Duration::ZERO
 }
 
 impl World {
-    /// Another that goes on from the same state.
+    /// Returns an independent copy of the state and the clock.
     pub fn again(&self) -> Self {
         let store = self.store.clone();
         let clock_ms = self.clock_ms;
@@ -162,8 +162,7 @@ impl World {
         replies
     }
 
-    /// [`World::one`] without the check, and how long the entry takes; none if it touches fewer than
-    /// `rows_min` rows.
+    /// Like [`World::one`], but skips the invariant check and also returns the entry's duration. That is `None` if it touches fewer than `rows_min` rows.
     pub fn measured(&mut self, op: Op, clock: Clock, rows_min: u64) -> (Outcome, Option<Duration>) {
         let rows_max = self.rows_max.unwrap_or(ENTRY_ROWS);
         let entry = Batch::new(self.clock_ms, vec![Command::from(op)]).encode();
@@ -235,7 +234,7 @@ impl World {
         }
     }
 
-    /// Opens or resumes a producer session for one of many holders.
+    /// Opens or resumes a producer session as the holder `by`.
     pub fn open_as(&mut self, name: &str, by: u8, resume: u64) -> Outcome {
         let namespace = String::new();
         let session = name.into();
@@ -293,7 +292,7 @@ impl World {
         }
     }
 
-    /// Settles one message that is leased, by whom it was given to.
+    /// Settles one leased message as its consumer, and asserts that this succeeds.
     pub fn settle_one(&mut self, got: Got, outcome: Settled) {
         assert_eq!(
             self.settle(got.consumer, vec![range(got, 1, outcome)]),
@@ -301,12 +300,12 @@ impl World {
         );
     }
 
-    /// What the last entry handed out, message by message.
+    /// The messages that the last entry leased.
     pub fn got(&self) -> Vec<Got> {
         self.moved(|effect| matches!(effect, Effect::Assigned { .. }))
     }
 
-    /// What the last entry took away.
+    /// The messages whose leases the last entry revoked.
     pub fn lost(&self) -> Vec<Got> {
         self.moved(|effect| matches!(effect, Effect::Revoked { .. }))
     }
@@ -352,7 +351,7 @@ pub fn positions(got: &[Got]) -> Vec<u64> {
     got.iter().map(|got| got.position).collect()
 }
 
-/// The reasons of a settle's refusals with their positions, message by message.
+/// The position and refusal of each message that a settle rejected.
 pub fn reasons(refused: &[NotSettled]) -> Vec<(u64, Refusal)> {
     let each = |part: &NotSettled| {
         let refusal = part.refusal.clone();
@@ -364,7 +363,7 @@ pub fn reasons(refused: &[NotSettled]) -> Vec<(u64, Refusal)> {
     refused.iter().flat_map(each).collect()
 }
 
-/// What a consumer holds as ranges of one message each, as many as a settle takes.
+/// A consumer's leases as ranges of one message each, up to the limit of one settle.
 pub fn held_singly(
     store: &MemoryStore,
     consumer: u64,

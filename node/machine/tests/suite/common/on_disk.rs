@@ -18,7 +18,7 @@ const FIRST: LogId = LogId {
     node: 1,
     index: 0,
 };
-/// Copies of the state, and how often each entry is applied to each of them.
+/// The number of copies of the state. Each entry is applied `TIMES` times to each of them.
 const COPIES: usize = 2;
 const TIMES: usize = 12;
 
@@ -30,7 +30,7 @@ struct OnDisk {
     _dir: tempfile::TempDir,
 }
 
-/// The processor time that a node takes to apply an entry to these rows: the least of some.
+/// The CPU time that a node takes to apply an entry to these rows, as the minimum of several runs.
 pub fn time(rows: &MemoryStore, entry: &Bytes, rows_max: u64) -> Duration {
     let once = |_| {
         let disk = OnDisk::new(rows);
@@ -41,7 +41,7 @@ pub fn time(rows: &MemoryStore, entry: &Bytes, rows_max: u64) -> Duration {
     (0..COPIES).map(once).min().expect("there are some")
 }
 
-/// Processor time of this thread.
+/// The CPU time that this thread has used.
 fn spent() -> Duration {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
@@ -61,7 +61,7 @@ fn append(log: &ShardLog, id: LogId, payload: &Bytes) {
 }
 
 impl OnDisk {
-    /// Writes the rows and has them flushed, so that an entry finds none of them in memory.
+    /// Writes and flushes the rows, so that an entry finds none of them in memory.
     fn new(rows: &MemoryStore) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         let data = DataDir::open(dir.path()).expect("it is empty");
@@ -101,8 +101,7 @@ impl OnDisk {
         }
     }
 
-    /// Applies it some times to the same state, of which the least counts, and commits the last of them,
-    /// which counts as well.
+    /// Applies the entry several times to the same state, and commits the last run. Returns the shortest apply time plus the commit time.
     fn measured(&self, entry: &Bytes, rows_max: u64) -> Duration {
         let id = LogId { index: 1, ..FIRST };
         append(&self.shard, id, entry);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use quorate_machine::command::Op;
 
-/// Fails if an operation is not among these.
+/// Fails unless every kind of operation is among these.
 #[track_caller]
 pub fn assert_every(there: impl IntoIterator<Item = Op>, what_to_do: &str) {
     let there: BTreeSet<&str> = there.into_iter().map(|op| op.name()).collect();

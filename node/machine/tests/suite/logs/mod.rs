@@ -159,7 +159,7 @@ impl World {
             .bounds
     }
 
-    /// Lets time pass, and does all that is due by then.
+    /// Advances the clock, and ticks until nothing is due.
     fn pass(&mut self, ms: u64) {
         self.after(ms).ok(Tick {});
         while self.is_due() {

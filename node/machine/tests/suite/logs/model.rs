@@ -38,7 +38,7 @@ struct Model {
     producers: BTreeMap<u64, Producer>,
     is_compacted: bool,
     was_compacted: bool,
-    /// What the subscription has to have from before it was created, and the offset after that.
+    /// The records that the subscription must have from before its creation, and the offset that follows them.
     subscribed: Option<(Vec<Record>, u64)>,
 }
 
@@ -46,7 +46,7 @@ struct Model {
 enum Step {
     /// Keys, and whether each has a value.
     Append(Option<u64>, Vec<(u8, bool)>),
-    /// Sends the producer's batch again that is this far from its last.
+    /// Resends the producer's batch that lies this many before its last.
     Repeat(u64, usize),
     SkipSequence(u64),
     /// A batch of the previous epoch, or one that disagrees about the transaction.
@@ -154,7 +154,7 @@ impl Model {
         }
     }
 
-    /// Batches that must not be stored.
+    /// Sends a duplicate or invalid batch, and checks that it is not stored.
     fn refuse(&mut self, world: &mut World, step: &Step) {
         let (Step::Repeat(by, _) | Step::SkipSequence(by) | Step::Stray(by, _)) = *step else {
             return;
@@ -223,7 +223,7 @@ impl Model {
             true => (Marker::Commit, Fate::Committed),
             false => (Marker::Abort, Fate::Aborted),
         };
-        // Coordinators repeat them.
+        // Send the marker twice, as coordinators may.
         let (id, owner) = id_and_owner(producer);
         (0..2).for_each(|_| {
             drop(world.ok(Mark {

@@ -279,7 +279,7 @@ fn late_markers_of_a_finished_transaction_are_ignored() {
     world.append(&[record("a", "2")], batch(0));
     world.ok(mark(0, 0, 1, Marker::Commit));
     assert_eq!((world.bounds().stable, world.bounds().end), (0, 1));
-    // A coordinator that has lost data does not know the open one.
+    // A coordinator that has lost data does not know about the open transaction.
     world.ok(mark(0, 0, 3, Marker::Commit));
     assert_eq!((world.bounds().stable, world.records(true)), (1, vec![]));
 }

@@ -18,7 +18,7 @@ use crate::common::attach;
 const DEAD: &str = "dead";
 const KEYS: u8 = 3;
 const LARGE_BYTES: usize = 600_000;
-/// Below the latest values of all keys, so that a copy needs its whole allowance.
+/// Less than the size of the latest values of all keys, so that a copy needs its whole allowance.
 const QUOTA_BYTES: u64 = 1_500_000;
 const RETRY_MS: u64 = 3 * LAG_MS;
 

@@ -37,7 +37,7 @@ impl Cluster {
         Self::of(World::new)
     }
 
-    /// One whose shards are each compared with the reference model.
+    /// A cluster whose shards are each compared with the reference model.
     fn modelled() -> Self {
         Self::of(|| World {
             naive: Some(Naive::default()),
@@ -98,7 +98,7 @@ impl Cluster {
         read::waiting(self.store(outbox.source), &outbox.key).expect("memory works")
     }
 
-    /// The command for all that an outbox has for a target.
+    /// The relay command for all of an outbox's parcels for `target`.
     fn relay(&self, outbox: &Outbound, target: u32) -> Relay {
         let some = self
             .waiting(outbox)
@@ -108,7 +108,7 @@ impl Cluster {
         read::relay(self.store(outbox.source), outbox, target, &numbers).expect("memory works")
     }
 
-    /// The same for the first outbox of a partition with this cargo.
+    /// Like [`Self::relay`], for the first outbox of `source` with this cargo and target.
     #[track_caller]
     fn relay_of(&self, source: u32, target: u32, cargo: Cargo) -> Relay {
         let is_it = |one: &Outbound| {
@@ -124,7 +124,7 @@ impl Cluster {
         )
     }
 
-    /// Returns the number below which the target has everything, and why it takes no more.
+    /// Applies a relay. Returns the number below which the target has every parcel, and the refusal that blocked the rest.
     fn deliver(&mut self, target: u32, relay: &Relay) -> (u64, Option<Refusal>) {
         match self.run(target, relay.clone()) {
             Ok(Reply::Relayed { next, blocked, .. }) => (next, blocked.map(|why| *why)),
@@ -170,7 +170,7 @@ impl Cluster {
             .sum()
     }
 
-    /// What the default subscription has in one partition.
+    /// The messages of the default subscription in one partition.
     #[track_caller]
     fn messages(&self, at: u32, queue: &str) -> Vec<Message> {
         let (found, _) =
@@ -373,7 +373,7 @@ pub fn everything_new() -> Vec<Op> {
             ..transact(&bound(1), EXCHANGES, &assigned(0, "e"))
         }
         .into(),
-        // The definition, without and with an epoch before it.
+        // The definition's parcel number, without and with a preceding `BeginEpoch`.
         TrimRelayed {
             numbers: vec![1, 1_001],
         }

@@ -17,7 +17,7 @@ fn with_two_partitions() -> Cluster {
 }
 
 impl Cluster {
-    /// Publishes in partition 3, and has partition 0 take it. Nothing is trimmed.
+    /// Publishes in partition 3, and relays the messages to partition 0 without trimming them.
     fn pass(&mut self, queue: &str, messages: &[Message]) -> Relay {
         self.ok(3, transact(&bound(3), queue, messages));
         let outbox = self
@@ -30,7 +30,7 @@ impl Cluster {
         relay
     }
 
-    /// Relays and trims what partition 0 has for one target.
+    /// Relays and trims partition 0's parcels for one target.
     fn forward_to(&mut self, target: u32) {
         let relay = self.relay_of(0, target, Cargo::Placed);
         assert_eq!(self.deliver(target, &relay).1, None);

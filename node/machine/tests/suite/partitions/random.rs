@@ -35,7 +35,7 @@ enum Step {
     /// Creates the queue with this many partitions, or raises it to them.
     Partition(&'static str, u32),
     Change(&'static str, Change),
-    /// Without a partition it is unbound.
+    /// With `at` unset, the namespace is not bound to a partition.
     Publish {
         at: Option<u32>,
         queue: &'static str,
@@ -45,7 +45,7 @@ enum Step {
     Resend(u32),
     Transact(Option<u32>, Vec<(&'static str, Vec<Message>)>),
     Joins(u32, Vec<Join>),
-    /// Cancels the waiter of a step if that is set, and otherwise deletes its name.
+    /// Cancels the step's waiter if the flag is set, and otherwise deletes its name.
     Remove(u32, Join, bool),
     /// Steps, with the deletion of the first one's name.
     Reuse(u32, Vec<Join>),
@@ -57,7 +57,7 @@ enum Step {
         count: u32,
         fails: bool,
     },
-    /// Relays the first parcels that some target lacks, now or only later.
+    /// Relays the first parcels that some target lacks. The relay arrives now, or only in a later step.
     Send {
         lane: Index,
         parcels: usize,
@@ -148,18 +148,18 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What the steps change of a queue.
+/// The queue settings that the steps change.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Settings {
     partitions: u32,
     max_length: u64,
-    /// What fails goes to [`DEAD`].
+    /// Whether failed messages are forwarded to [`DEAD`].
     forwards: bool,
     /// A second subscription, which matches nothing, and whether it is paused.
     spare: Option<bool>,
 }
 
-/// A relay on its way.
+/// A relay in flight.
 #[derive(Clone)]
 struct Flight {
     outbox: Outbound,
@@ -172,7 +172,7 @@ struct Run {
     /// The messages that have arrived: their source, their number there and their target.
     arrived: BTreeSet<(u32, u64, u32)>,
     flights: Vec<Flight>,
-    /// What the sources have heard: by source, outbox and target, the number below which all has arrived.
+    /// The acknowledgements that sources have received: by source, outbox and target, the number below which every parcel has arrived.
     heard: BTreeMap<(u32, Bytes, u32), u64>,
     /// By partition: the last batch of its producer.
     sessions: Vec<Publish>,
@@ -314,7 +314,7 @@ impl Run {
         }
     }
 
-    /// Gives each message a body of its own.
+    /// Gives each message a unique body.
     fn number(&mut self, messages: &mut [Message]) {
         for message in messages {
             self.published += 1;
@@ -448,7 +448,7 @@ impl Run {
             .into_iter()
             .map(|got| range(got, 1, outcome))
             .collect();
-        // In one entry, so that it gets no more.
+        // Settle and detach in one entry, so that the consumer gets no further messages.
         let detach = Detach {
             consumer,
             generation: session.generation,
@@ -471,7 +471,7 @@ impl Run {
         parcel.targets.contains(&target) && next.is_none_or(|next| *next < parcel.numbers.end)
     }
 
-    /// The relays that could be sent now, with at most so many parcels each.
+    /// The relays that could be sent now, with at most `most` parcels each.
     fn due(&self, most: usize) -> Vec<Flight> {
         let mut all = Vec::new();
         for outbox in (0..PARTITIONS).flat_map(|at| self.cluster.outboxes(at)) {
@@ -582,7 +582,7 @@ impl Run {
         })
     }
 
-    /// Once every queue exists and has room, everything arrives, and all partitions agree.
+    /// Once every queue exists and has no length limit, everything must arrive, and all partitions must agree.
     fn finish(&mut self) {
         for name in NAMES {
             self.step(Step::Partition(name, 0));

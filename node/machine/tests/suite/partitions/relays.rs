@@ -42,7 +42,7 @@ impl Cluster {
         (opened.producer, opened.epoch)
     }
 
-    /// The subscriptions of `jobs`, without what differs between partitions.
+    /// The subscriptions of `jobs`, without the fields that differ between partitions.
     fn subs(&self, at: u32) -> Vec<SubInfo> {
         let all = read::subs(self.store(at), &bound(at), "jobs").expect("it exists");
         all.into_iter()
@@ -558,7 +558,7 @@ fn partition_is_not_deleted_while_it_has_messages_in_transit() {
     );
     cluster.define(raise("jobs", 2));
     assert_eq!(cluster.bodies(0, "jobs"), "a");
-    // What waits for a deleted queue is discarded with it.
+    // Messages in transit to a deleted queue are discarded with it.
     cluster.ok(1, publish(&bound(1), "jobs", &assigned(0, "b")));
     cluster.define(delete("jobs"));
     assert!(cluster.has_rows(1, &[Table::Relayed]));

@@ -19,7 +19,7 @@ use crate::outbox::{delete, set_limit};
 const HEALTHY: [u32; 2] = [1, 3];
 
 impl Cluster {
-    /// Partition 2 shares the shard, so it goes back too.
+    /// Restores partition 0 from a backup. Partition 2 shares its shard, so it is rolled back too.
     fn restore_first(&mut self, backup: MemoryStore, numbers_from: u64) {
         self.world(0).store = backup;
         self.ok(0, BeginEpoch { numbers_from });
@@ -275,10 +275,10 @@ fn steps() -> impl Strategy<Value = Vec<(Step, bool)>> {
     collection::vec((step, any::<bool>()), 0..5)
 }
 
-/// The reference: what the healthy partitions must have, whatever partition 0 has forgotten.
+/// The state that the healthy partitions must keep, whatever partition 0 has lost.
 #[derive(Default)]
 struct Expected {
-    /// The least backlog of each subscription, and whether it is paused.
+    /// The minimum backlog of each subscription, and whether it is paused.
     subs: BTreeMap<&'static str, (u64, bool)>,
     limit: u64,
 }

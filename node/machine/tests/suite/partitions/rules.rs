@@ -572,8 +572,7 @@ fn put(key: &str) -> Vec<Put> {
 }
 
 impl Cluster {
-    /// The key count that refuses a KV write beside a lease of this queue; none if it is allowed. All of the
-    /// queue's partitions have to agree on whether it is.
+    /// Tries a KV write in a transaction that requires a lease of this queue. Returns the KV's partition count if that is rejected as cross-partition. All of the queue's partitions must agree on whether it is.
     #[track_caller]
     fn other_key_count(&mut self, queue: &str) -> Option<u32> {
         let count = read::partitions(self.store(0), "", queue).expect("it exists");

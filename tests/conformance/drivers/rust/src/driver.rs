@@ -1,4 +1,4 @@
-//! Runs the commands.
+//! Runs the protocol's commands against the Rust client.
 
 use std::collections::BTreeMap;
 

@@ -16,7 +16,7 @@ use crate::wire::{self, Lease, list, millis, text};
 /// The handlers that wait for `finish`, by lease.
 pub(crate) type Jobs = Arc<Mutex<BTreeMap<Lease, oneshot::Sender<Value>>>>;
 
-/// A worker cancels a handler by dropping it.
+/// Reports a handler's cancellation, which a worker performs by dropping it.
 struct Waiting(Jobs, Lease);
 
 impl Drop for Waiting {
@@ -27,7 +27,7 @@ impl Drop for Waiting {
     }
 }
 
-/// Runs [`remote`] in a task of its own, which goes on when the handler is dropped.
+/// Runs [`remote`] in a separate task, which keeps running when the handler is dropped.
 pub(crate) async fn stubborn(jobs: Jobs, job: Job<Value>) -> Result<Handled, String> {
     let watched = job.clone();
     let task = tokio::spawn(async move {

@@ -67,7 +67,7 @@ pub(crate) fn partition(command: &Value) -> Option<u32> {
     command["partition"].as_u64().map(|it| it as u32)
 }
 
-/// A token, and the partition in which it counts.
+/// A lease's partition, and its token, which is unique only within that partition.
 pub(crate) type Lease = (Option<u32>, u64);
 
 pub(crate) fn lease(command: &Value) -> Lease {

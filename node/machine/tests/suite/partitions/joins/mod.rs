@@ -154,7 +154,7 @@ pub fn everything_new() -> Vec<Op> {
     ]
 }
 
-/// Any step of two fan-ins and three events, with short timeouts.
+/// Generates a step of one of two fan-ins or three events, with a short timeout.
 pub fn any_step(queues: &'static [&'static str]) -> impl Strategy<Value = Join> + Clone {
     let of = prop_oneof![9 => Just(2), 1 => Just(3)];
     let place = (
