@@ -106,8 +106,8 @@ impl Release {
     /// # Errors
     /// Helm's error output, if it fails.
     pub fn notes(&self) -> Result<String, String> {
-        let said = self.run(&["install"], &["--dry-run=client"])?;
-        Ok(said
+        let printed = self.run(&["install"], &["--dry-run=client"])?;
+        Ok(printed
             .split_once("\nNOTES:\n")
             .map(|(_, notes)| notes.to_owned())
             .unwrap_or_default())

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 /// The environment variable that names the binary under test. The default is the one built with the tests.
 const PROGRAM: &str = "QUORATE_PROGRAM";
 /// How often to poll a condition.
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The program under test.
 pub fn program() -> PathBuf {
@@ -40,7 +40,7 @@ pub async fn until<T>(what: &str, patience: Duration, look: impl AsyncFn() -> Op
             Instant::now() < deadline,
             "waited {patience:?} in vain for this: {what}"
         );
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -48,9 +48,9 @@ pub async fn until<T>(what: &str, patience: Duration, look: impl AsyncFn() -> Op
 pub fn last_words(logs: &Path) {
     const LINES: usize = 25;
     for entry in fs::read_dir(logs).into_iter().flatten().flatten() {
-        let said = fs::read(entry.path()).unwrap_or_default();
-        let said = String::from_utf8_lossy(&said).into_owned();
-        let lines: Vec<&str> = said.lines().collect();
+        let printed = fs::read(entry.path()).unwrap_or_default();
+        let printed = String::from_utf8_lossy(&printed).into_owned();
+        let lines: Vec<&str> = printed.lines().collect();
         let last = lines[lines.len().saturating_sub(LINES)..].join("\n");
         eprintln!("--- {}\n{last}", entry.file_name().display());
     }

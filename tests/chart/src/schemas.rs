@@ -12,7 +12,7 @@ use crate::Object;
 use crate::tools::{Tools, root};
 
 /// Schema keywords that impose no constraint.
-const SILENT: [&str; 6] = [
+const IGNORED_KEYWORDS: [&str; 6] = [
     "$comment",
     "$defs",
     "$id",
@@ -106,7 +106,7 @@ impl Check<'_> {
                     }
                 }
                 "type" | "enum" | "const" | "properties" | "additionalProperties" => {}
-                word if SILENT.contains(&word) || word.starts_with("x-kubernetes-") => {}
+                word if IGNORED_KEYWORDS.contains(&word) || word.starts_with("x-kubernetes-") => {}
                 other => panic!("{at}: the schema says {other}, which the test does not know"),
             }
         }

@@ -189,12 +189,15 @@ fn network_policy_allows_required_traffic() {
 
 #[test]
 fn external_clients_get_an_address_that_routes_to_the_pod() {
-    let told = |objects: &[Object]| {
+    let advertised = |objects: &[Object]| {
         let variables = Pod::of(only(objects, "StatefulSet"), 2).variables("10.0.0.2");
         variables["QUORATE_ADVERTISE_CLIENT_ADDR"].clone()
     };
     let objects = example("cert-manager").objects();
-    assert_eq!(told(&objects), "rel-quorate-2.queues.example.com:7400");
+    assert_eq!(
+        advertised(&objects),
+        "rel-quorate-2.queues.example.com:7400"
+    );
     let service = find(&objects, "Service", "rel-quorate-2");
     let name = service.text("/metadata/annotations/external-dns.alpha.kubernetes.io~1hostname");
     assert_eq!(name, "rel-quorate-2.queues.example.com");
@@ -207,7 +210,7 @@ fn external_clients_get_an_address_that_routes_to_the_pod() {
         .set(&["external.type=NodePort"])
         .objects();
     let port = find(&objects, "Service", "rel-quorate-2").number("/spec/ports/0/nodePort");
-    assert_eq!(told(&objects), format!("10.0.0.2:{port}"));
+    assert_eq!(advertised(&objects), format!("10.0.0.2:{port}"));
 }
 
 #[test]

@@ -13,8 +13,8 @@ fn image_is_reproducible_and_runs() {
         .arg(program())
         .output()
         .expect("bash");
-    let said = [output.stdout, output.stderr].concat();
-    let said = String::from_utf8_lossy(&said);
-    assert!(output.status.success(), "{said}");
-    assert!(!said.contains("SKIPPED: "), "{said}");
+    let printed = [output.stdout, output.stderr].concat();
+    let printed = String::from_utf8_lossy(&printed);
+    assert!(output.status.success(), "{printed}");
+    assert!(!printed.contains("SKIPPED: "), "{printed}");
 }

@@ -139,7 +139,7 @@ fn kafka_settings_that_cannot_work_are_rejected() {
         ("config.kafka-addr=:9092", "'kafka-addr' not allowed"),
         ("config.kafka-partitions=1025", "maximum"),
     ] {
-        let said = example("kafka").set(&[value]).text().expect_err(value);
-        assert!(said.contains(words), "{value}: {said}");
+        let printed = example("kafka").set(&[value]).text().expect_err(value);
+        assert!(printed.contains(words), "{value}: {printed}");
     }
 }

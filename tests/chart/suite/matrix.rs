@@ -51,10 +51,11 @@ fn helm_lint_passes() {
         let mut lint = Command::new(helm);
         lint.args(["lint", "--strict", "--quiet"])
             .arg(root().join("helm/quorate"));
-        let said = lint.arg("--values").arg(&example).output().expect("helm");
-        let text = String::from_utf8_lossy(&said.stdout) + String::from_utf8_lossy(&said.stderr);
+        let printed = lint.arg("--values").arg(&example).output().expect("helm");
+        let text =
+            String::from_utf8_lossy(&printed.stdout) + String::from_utf8_lossy(&printed.stderr);
         assert!(
-            said.status.success() && !text.contains("WARNING"),
+            printed.status.success() && !text.contains("WARNING"),
             "{}: {text}",
             example.display()
         );
@@ -144,26 +145,29 @@ fn schema_validation_detects_invalid_objects() {
         schemas.errors(&objects[0]).join("; ")
     };
     let service = "apiVersion: v1\nkind: Service\nmetadata: {name: x, labels: {a: n, b: 1e3}}\n";
-    let said = errors(&format!("{service}spec: {{ports: [{{nodeport: 1}}]}}"));
+    let printed = errors(&format!("{service}spec: {{ports: [{{nodeport: 1}}]}}"));
     assert!(
-        said.contains("/metadata/labels/a: false is not of type"),
-        "{said}"
+        printed.contains("/metadata/labels/a: false is not of type"),
+        "{printed}"
     );
     assert!(
-        said.contains("/metadata/labels/b: 1000.0 is not of type"),
-        "{said}"
+        printed.contains("/metadata/labels/b: 1000.0 is not of type"),
+        "{printed}"
     );
     assert!(
-        said.contains("/spec/ports/0/nodeport: there is no such field"),
-        "{said}"
+        printed.contains("/spec/ports/0/nodeport: there is no such field"),
+        "{printed}"
     );
-    assert!(said.contains("/spec/ports/0: port is missing"), "{said}");
+    assert!(
+        printed.contains("/spec/ports/0: port is missing"),
+        "{printed}"
+    );
     let monitor = "apiVersion: monitoring.coreos.com/v1\nkind: PodMonitor\nmetadata: {name: x}\n";
-    let said = errors(&format!(
+    let printed = errors(&format!(
         "{monitor}spec: {{podMetricsEndpoints: [{{scheme: ftp, prt: a}}]}}"
     ));
     assert!(
-        said.contains("\"ftp\" is none of") && said.contains("prt: there is no such field"),
-        "{said}"
+        printed.contains("\"ftp\" is none of") && printed.contains("prt: there is no such field"),
+        "{printed}"
     );
 }

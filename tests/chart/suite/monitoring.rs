@@ -47,11 +47,14 @@ fn prometheus_rules_and_grafana_dashboards_are_installed_unmodified() {
     assert_eq!(dashboard.text("/metadata/labels/grafana_dashboard"), "1");
 
     fs::write(dir.path().join("rules/example.yaml"), "alerts: []\n").expect("a file");
-    let said = monitored()
+    let printed = monitored()
         .of(dir.path())
         .text()
         .expect_err("a file without rules");
-    assert!(said.contains("rules/example.yaml has no groups"), "{said}");
+    assert!(
+        printed.contains("rules/example.yaml has no groups"),
+        "{printed}"
+    );
 }
 
 #[test]

@@ -289,7 +289,7 @@ fn image_digest_takes_precedence_over_the_tag() {
 }
 
 /// The names of the server's settings, parsed from its source code.
-fn known() -> Vec<String> {
+fn server_setting_names() -> Vec<String> {
     let source = root().join("node/cli/src/server/settings.rs");
     let source = fs::read_to_string(source).expect("the settings of the program");
     let (_, list) = source
@@ -337,7 +337,7 @@ fn every_server_setting_is_in_the_values_schema_or_set_by_the_chart() {
         "first-token-file",
         "insecure",
     ];
-    let known = known();
+    let known = server_setting_names();
     assert!(known.len() > 20, "the list is found: {known:?}");
     let missing: Vec<&String> = known
         .iter()

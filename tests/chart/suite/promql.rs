@@ -16,7 +16,7 @@ const PAGES: &str = "docs/operations/runbooks";
 const TABLE: &str = "node/src/service/metrics/table.rs";
 
 /// The series of three healthy nodes: a metric with its labels, its value on the leader n1, and its value on the others.
-const WELL: [(&str, &str, &str); 32] = [
+const HEALTHY_SERIES: [(&str, &str, &str); 32] = [
     ("quorate_build_info commit=1", "1", "1"),
     ("quorate_cluster_info cluster_id=c1", "1", "1"),
     ("quorate_ready check=in_touch", "1", "1"),
@@ -512,7 +512,7 @@ fn metrics() -> BTreeMap<String, Vec<String>> {
 }
 
 /// The names of metrics in a text.
-fn named(text: &str) -> BTreeSet<&str> {
+fn metric_names_in(text: &str) -> BTreeSet<&str> {
     let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     words.filter(|word| word.starts_with("quorate_")).collect()
 }
@@ -526,7 +526,7 @@ fn every_referenced_metric_is_documented() {
     let mut unknown = Vec::new();
     for path in pages.chain([root().join(RULES)]) {
         let text = fs::read_to_string(&path).expect("a file");
-        let names = named(&text)
+        let names = metric_names_in(&text)
             .into_iter()
             .filter(|name| !metrics.contains_key(*name));
         unknown.extend(names.map(|name| format!("{}: {name}", path.display())));
@@ -637,8 +637,8 @@ fn promtool(tests: &Value) {
         .arg(&file)
         .output();
     let ran = ran.expect("this test needs promtool, from the Debian package prometheus");
-    let said = String::from_utf8_lossy(&ran.stdout) + String::from_utf8_lossy(&ran.stderr);
-    assert!(ran.status.success(), "{said}");
+    let printed = String::from_utf8_lossy(&ran.stdout) + String::from_utf8_lossy(&ran.stderr);
+    assert!(ran.status.success(), "{printed}");
 }
 
 /// Converts `n1 metric a=b` to Prometheus's series notation.
@@ -657,7 +657,7 @@ fn series(job: &str, short: &str) -> String {
 /// The series of a case with their values.
 fn input(job: &str, (changes, _): &Case) -> Vec<Value> {
     let mut all = BTreeMap::new();
-    for (metric, leader, other) in WELL {
+    for (metric, leader, other) in HEALTHY_SERIES {
         for (node, value) in [("n1", leader), ("n2", other), ("n3", other)]
             .into_iter()
             .filter(|(_, v)| !v.is_empty())

@@ -3,7 +3,7 @@
 use chart::Release;
 
 /// A value as `--set` takes it, and words that the message must have.
-const WRONG: [(&str, &[&str]); 59] = [
+const INVALID_VALUES: [(&str, &[&str]); 59] = [
     ("replicas=5", &["replicas", "not allowed"]),
     ("replicaCount=2", &["replicaCount is 2", "1, 3, 5, 7, 9"]),
     ("replicaCount=6", &["replicaCount is 6", "votersMax=3"]),
@@ -180,11 +180,11 @@ const WRONG: [(&str, &[&str]); 59] = [
 #[test]
 fn invalid_values_are_rejected_with_a_helpful_message() {
     let mut silent = Vec::new();
-    for (value, words) in WRONG {
+    for (value, words) in INVALID_VALUES {
         match Release::new("rel").set(&[value]).text() {
             Ok(_) => silent.push(format!("{value} is accepted")),
-            Err(said) if !words.iter().all(|word| said.contains(word)) => {
-                silent.push(format!("{value}: {words:?} are not all in: {said}"));
+            Err(printed) if !words.iter().all(|word| printed.contains(word)) => {
+                silent.push(format!("{value}: {words:?} are not all in: {printed}"));
             }
             Err(_) => {}
         }

@@ -172,17 +172,17 @@ fn scale_up_is_rejected_if_a_pod_beyond_the_voter_limit_could_become_a_voter() {
         let spec = only(&objects, "StatefulSet").at("/spec");
         try_upgrade(&Release::new("rel").set(&[to]), "rel-quorate", spec).map(drop)
     };
-    let said = upgrade("replicaCount=3", "votersMax=3,replicaCount=6")
+    let printed = upgrade("replicaCount=3", "votersMax=3,replicaCount=6")
         .expect_err("the leader has no limit");
     assert!(
-        said.contains("first upgrade with votersMax=3 and replicaCount=3"),
-        "{said}"
+        printed.contains("first upgrade with votersMax=3 and replicaCount=3"),
+        "{printed}"
     );
-    let said =
+    let printed =
         upgrade("votersMax=5", "votersMax=5,replicaCount=8").expect_err("five pods for two places");
     assert!(
-        said.contains("first upgrade with votersMax=5 and replicaCount=5"),
-        "{said}"
+        printed.contains("first upgrade with votersMax=5 and replicaCount=5"),
+        "{printed}"
     );
     for (from, to) in [
         ("replicaCount=7", "votersMax=5,replicaCount=7"),

@@ -17,12 +17,12 @@ use quorate_model::naive::Naive;
 use crate::{Entry, encoded};
 
 /// The most remedies to apply to one subscription. Histories have few messages.
-const CURES_MAX: usize = 2000;
+const REMEDIES_MAX: usize = 2000;
 /// The most ticks to wait for an obstacle to clear.
 const TICKS_MAX: usize = 2000;
 
 /// Empties every subscription of a state by following the advice of `explain`.
-pub struct Cured {
+pub struct Drainer {
     store: MemoryStore,
     clock_ms: u64,
     next_deadline_ms: Option<u64>,
@@ -48,23 +48,23 @@ pub const OBSTACLES: [&str; 12] = [
 ];
 
 /// Returns the state that results from applying `entries`.
-pub fn after(entries: &[Entry]) -> Result<MemoryStore, String> {
+pub fn state_after(entries: &[Entry]) -> Result<MemoryStore, String> {
     let mut naive = Naive::default();
     let mut store = MemoryStore::new();
     let mut clock_ms = 1_000_000u64;
     for entry in entries {
         clock_ms = clock_ms.saturating_add_signed(entry.advance_ms);
         naive.begin(quorate_machine::FORMAT_VERSION, clock_ms);
-        let mut verbs = Vec::new();
+        let mut ops = Vec::new();
         for op in &entry.ops {
             let op = op.resolve(&naive);
             let _ = naive.carry_out(&op);
-            verbs.push(op);
+            ops.push(op);
         }
         naive.end();
         apply_within(
             &mut store,
-            &encoded(quorate_machine::FORMAT_VERSION, clock_ms, &verbs),
+            &encoded(quorate_machine::FORMAT_VERSION, clock_ms, &ops),
             ENTRY_ROWS,
         )
         .map_err(|error| error.to_string())?;
@@ -73,9 +73,9 @@ pub fn after(entries: &[Entry]) -> Result<MemoryStore, String> {
 }
 
 /// Namespace, queue and subscription name.
-type Of<'a> = (&'a str, &'a str, &'a str);
+type SubPath<'a> = (&'a str, &'a str, &'a str);
 
-impl Cured {
+impl Drainer {
     pub fn new(store: MemoryStore) -> Result<Self, String> {
         let clock_ms = read::now_ms(&store).map_err(|error| error.to_string())?;
         let mut cured = Self {
@@ -109,7 +109,10 @@ impl Cured {
         Ok(applied)
     }
 
-    fn look(&self, (namespace, queue, sub): Of<'_>) -> Result<(Vec<Obstacle>, Stat), String> {
+    fn explain(
+        &self,
+        (namespace, queue, sub): SubPath<'_>,
+    ) -> Result<(Vec<Obstacle>, Stat), String> {
         let (mut obstacles, stat) =
             read::explain(&self.store, namespace, queue, sub).map_err(|e| e.to_string())?;
         // An open fan-in blocks no stored message.
@@ -118,7 +121,7 @@ impl Cured {
     }
 
     /// Empties every subscription.
-    pub fn empty_all(&mut self) -> Result<(), String> {
+    pub fn drain_all(&mut self) -> Result<(), String> {
         for namespace in ["default", "shop"] {
             let Ok((queues, _)) = read::queues(&self.store, namespace, "", 0) else {
                 continue;
@@ -127,16 +130,16 @@ impl Cured {
                 let subs = read::subs(&self.store, namespace, &queue.name)
                     .map_err(|error| error.to_string())?;
                 subs.iter()
-                    .try_for_each(|sub| self.empty((namespace, &queue.name, &sub.name)))?;
+                    .try_for_each(|sub| self.drain((namespace, &queue.name, &sub.name)))?;
             }
         }
         Ok(())
     }
 
     /// Remedies the first obstacle that `explain` reports, until the subscription is empty.
-    fn empty(&mut self, of: Of<'_>) -> Result<(), String> {
-        for _ in 0..CURES_MAX {
-            let (obstacles, stat) = self.look(of)?;
+    fn drain(&mut self, of: SubPath<'_>) -> Result<(), String> {
+        for _ in 0..REMEDIES_MAX {
+            let (obstacles, stat) = self.explain(of)?;
             if stat.length + stat.unseen == 0 {
                 return Ok(());
             }
@@ -148,7 +151,7 @@ impl Cured {
                 .unwrap_or_default()
                 .to_owned();
             *self.met.entry(name).or_default() += 1;
-            self.cure(of, first.as_ref())?;
+            self.remedy(of, first.as_ref())?;
             let same = |now: &(Vec<Obstacle>, Stat)| {
                 now.0.first() == first.as_ref()
                     && Stat {
@@ -160,7 +163,7 @@ impl Cured {
                     }
             };
             let mut ticks = 0;
-            while same(&self.look(of)?) {
+            while same(&self.explain(of)?) {
                 ticks += 1;
                 if ticks > TICKS_MAX {
                     return Err(format!(
@@ -173,11 +176,11 @@ impl Cured {
         }
         Err(format!(
             "{of:?} does not come to its end: {:?}",
-            self.look(of)?
+            self.explain(of)?
         ))
     }
 
-    fn cure(&mut self, of: Of<'_>, obstacle: Option<&Obstacle>) -> Result<(), String> {
+    fn remedy(&mut self, of: SubPath<'_>, obstacle: Option<&Obstacle>) -> Result<(), String> {
         let namespace = of.0.to_owned();
         let queue = of.1.to_owned();
         let name = of.2.to_owned();
@@ -203,7 +206,7 @@ impl Cured {
                 };
                 self.entry(Op::Attach(attach)).map(drop)
             }
-            Some(Obstacle::Away { .. }) => self.each(of, |consumer| {
+            Some(Obstacle::Away { .. }) => self.for_each_consumer(of, |consumer| {
                 let id = consumer.consumer;
                 let generation = consumer.generation;
                 consumer.is_away.then_some(Op::Detach(Detach {
@@ -221,7 +224,7 @@ impl Cured {
                 | Obstacle::Leased { .. },
             ) => {
                 self.settle(of)?;
-                self.each(of, |consumer| {
+                self.for_each_consumer(of, |consumer| {
                     let id = consumer.consumer;
                     let generation = consumer.generation;
                     let more = Credit {
@@ -263,7 +266,7 @@ impl Cured {
     }
 
     /// Acknowledges the leases of every consumer of the subscription.
-    fn settle(&mut self, of: Of<'_>) -> Result<(), String> {
+    fn settle(&mut self, of: SubPath<'_>) -> Result<(), String> {
         let consumers =
             read::consumers_of(&self.store, of.0, of.1, of.2).map_err(|error| error.to_string())?;
         for consumer in consumers {
@@ -289,9 +292,9 @@ impl Cured {
         Ok(())
     }
 
-    fn each(
+    fn for_each_consumer(
         &mut self,
-        of: Of<'_>,
+        of: SubPath<'_>,
         act: impl Fn(&read::ConsumerInfo) -> Option<Op>,
     ) -> Result<(), String> {
         let consumers =

@@ -5,11 +5,11 @@ use quorate_model::naive::{Naive, Sub};
 
 use crate::Tally;
 use crate::ops::QUEUES;
-use crate::settings::Spoilt;
+use crate::settings::Defect;
 use crate::tally::add;
 
 /// A subscription's default forward rules. They target only initial queues that were created before the subscription. The queue in the other namespace forwards nothing.
-pub fn usual(queue: usize, sub: usize) -> Forward {
+pub fn default_rules(queue: usize, sub: usize) -> Forward {
     match (queue, sub) {
         (1 | 2, 0) => rules(&QUEUES[..queue], queue + 1),
         (0..=2, 1..) => rules(
@@ -39,7 +39,7 @@ pub fn updated(
     naive: &Naive,
     queue: usize,
     share: usize,
-    spoilt: Spoilt,
+    defect: Defect,
     known: Option<&Sub>,
 ) -> Forward {
     let there = |other: &&str| *other != QUEUES[queue] && naive.queues.contains_key(*other);
@@ -49,7 +49,7 @@ pub fn updated(
         _ if queue > 4 || others.is_empty() => Forward::default(),
         _ => rules(&others, share),
     };
-    spoilt.forward(good, QUEUES[queue])
+    defect.forward(good, QUEUES[queue])
 }
 
 /// Counts what an entry forwarded.

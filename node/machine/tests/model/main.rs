@@ -185,8 +185,8 @@ fn upgrade() -> impl Strategy<Value = Upgrade> {
 }
 
 /// Two thirds of the valid commands have their batches compressed. The model always gets them plain.
-fn encoded(version: u32, clock_ms: u64, verbs: &[Op]) -> Bytes {
-    let commands = (clock_ms..).zip(verbs).map(|(nth, op)| {
+fn encoded(version: u32, clock_ms: u64, ops: &[Op]) -> Bytes {
+    let commands = (clock_ms..).zip(ops).map(|(nth, op)| {
         let mut command = Measured::of(op.clone()).expect("it is short");
         let setting = [Compression::None, Compression::Lz4, Compression::Zstd][(nth % 3) as usize];
         if version >= OUTBOXES && op.validate().is_ok() {
@@ -204,7 +204,7 @@ fn encoded(version: u32, clock_ms: u64, verbs: &[Op]) -> Bytes {
 }
 
 /// Whether a step belongs to the work that follows an entry's commands.
-fn is_of_end(step: &Step) -> bool {
+fn is_after_commands(step: &Step) -> bool {
     matches!(step.kind, Kind::Retried | Kind::Forwarded | Kind::Assigned)
 }
 
@@ -218,7 +218,7 @@ struct Machine {
     /// The row budget of an entry. Work beyond it is deferred.
     rows_max: u64,
     /// Whether entries may defer work: the budget is small, or an entry has exhausted it.
-    is_cut: bool,
+    defers_work: bool,
     /// Set once the machine does something that the model cannot follow. This ends the history.
     is_beyond_model: bool,
     upgrade: Upgrade,
@@ -226,7 +226,7 @@ struct Machine {
 
 impl Machine {
     /// Checks an entry's first command before it is applied: `validate` must fail exactly as the model does, and `precheck` may reject only a command that the model rejects too.
-    fn prechecks(&self, op: &Op, expected: &Outcome, tally: &mut Tally) -> Result<(), String> {
+    fn check_precheck(&self, op: &Op, expected: &Outcome, tally: &mut Tally) -> Result<(), String> {
         let foreseen = op
             .precheck(&self.store)
             .map_err(|error| format!("the store failed: {error}"))?;
@@ -249,12 +249,12 @@ impl Machine {
     }
 
     fn with(rows_max: u64, upgrade: Upgrade) -> Self {
-        let is_cut = rows_max < ENTRY_ROWS;
+        let defers_work = rows_max < ENTRY_ROWS;
         Self {
             store: MemoryStore::new(),
             replica: MemoryStore::new(),
             rows_max,
-            is_cut,
+            defers_work,
             is_beyond_model: false,
             upgrade,
         }
@@ -269,8 +269,8 @@ impl Machine {
     }
 
     /// Whether the model needs the machine's steps for this command. With a full budget the machine finishes all work, so only ticks and publishes, which may share a chunk, need them.
-    fn is_asked(&self, op: &Op) -> bool {
-        matches!(op, Op::Tick(_) | Op::Publish(_) | Op::Transact(_)) || self.is_cut
+    fn needs_steps(&self, op: &Op) -> bool {
+        matches!(op, Op::Tick(_) | Op::Publish(_) | Op::Transact(_)) || self.defers_work
     }
 
     /// Applies an entry to a copy. Returns the steps of its last command, those that the command rolled back,
@@ -278,37 +278,37 @@ impl Machine {
     fn steps(
         &self,
         clock_ms: u64,
-        verbs: &[Op],
+        ops: &[Op],
     ) -> Result<(Vec<Step>, Vec<Step>, MemoryStore), String> {
-        let apply = |verbs: &[Op]| {
+        let apply = |ops: &[Op]| {
             let mut store = self.store.clone();
             let applied = apply_within(
                 &mut store,
-                &encoded(self.version(), clock_ms, verbs),
+                &encoded(self.version(), clock_ms, ops),
                 self.rows_max,
             );
             applied
                 .map(|applied| (applied, store))
                 .map_err(|error| format!("the machine failed: {error}"))
         };
-        let last = verbs.len() - 1;
-        let before = apply(&verbs[..last])?
+        let last = ops.len() - 1;
+        let before = apply(&ops[..last])?
             .0
             .steps
             .iter()
-            .take_while(|step| !is_of_end(step))
+            .take_while(|step| !is_after_commands(step))
             .count();
-        let (applied, store) = apply(verbs)?;
+        let (applied, store) = apply(ops)?;
         let steps = applied
             .steps
             .iter()
-            .take_while(|step| !is_of_end(step))
+            .take_while(|step| !is_after_commands(step))
             .skip(before);
         Ok((steps.copied().collect(), applied.undone_by(last), store))
     }
 
     /// The steps that an entry performs before its commands.
-    fn begun(&self, clock_ms: u64) -> Result<Vec<Step>, String> {
+    fn steps_before_commands(&self, clock_ms: u64) -> Result<Vec<Step>, String> {
         let applied = apply_within(
             &mut self.store.clone(),
             &encoded(self.version(), clock_ms, &[]),
@@ -319,26 +319,26 @@ impl Machine {
             .steps;
         Ok(steps
             .into_iter()
-            .take_while(|step| !is_of_end(step))
+            .take_while(|step| !is_after_commands(step))
             .collect())
     }
 
     /// The steps that follow an entry's commands, such as forwarding and assigning leases. `None` if the budget covers everything, so that the model needs no hint.
-    fn ended(&self, clock_ms: u64, verbs: &[Op]) -> Result<Option<Vec<Step>>, String> {
+    fn steps_after_commands(&self, clock_ms: u64, ops: &[Op]) -> Result<Option<Vec<Step>>, String> {
         let mut store = self.store.clone();
         let applied = apply_within(
             &mut store,
-            &encoded(self.version(), clock_ms, verbs),
+            &encoded(self.version(), clock_ms, ops),
             self.rows_max,
         );
         let applied = applied.map_err(|error| format!("the machine failed: {error}"))?;
         // A storm of dead letters can use up even the whole budget.
-        let is_cut = self.is_cut || applied.rows >= ENTRY_ROWS;
-        Ok(is_cut.then(|| {
+        let defers_work = self.defers_work || applied.rows >= ENTRY_ROWS;
+        Ok(defers_work.then(|| {
             applied
                 .steps
                 .into_iter()
-                .skip_while(|step| !is_of_end(step))
+                .skip_while(|step| !is_after_commands(step))
                 .collect()
         }))
     }
@@ -363,8 +363,8 @@ impl Machine {
             return check::check(&self.store);
         }
         compare::answers(&applied, expected, naive)?;
-        self.is_cut |= applied.rows >= ENTRY_ROWS;
-        if self.is_cut {
+        self.defers_work |= applied.rows >= ENTRY_ROWS;
+        if self.defers_work {
             compare::note_sweeps(&self.store, naive)?;
         }
         compare::deadline(&applied, naive).map_err(|problem| {
@@ -398,7 +398,7 @@ impl Machine {
 }
 
 /// With `QUORATE_LOUD` set, prints a failure as soon as it occurs, before shrinking.
-fn failed(problem: String) -> TestCaseError {
+fn report_failure(problem: String) -> TestCaseError {
     if std::env::var_os("QUORATE_LOUD").is_some() {
         eprintln!("{problem}");
     }
@@ -412,7 +412,7 @@ fn run(
     tally: &mut Tally,
 ) -> Result<(), TestCaseError> {
     let mut naive = Naive::default();
-    let mut names = rules::Names::default();
+    let mut names = rules::HighWaterMarks::default();
     // Without a machine, give some histories a small budget, so that fan-outs still span several entries.
     naive.entry_rows = entries.len().is_multiple_of(4).then_some(ROWS_PER_COPY);
     let mut clock_ms = 1_000_000u64;
@@ -421,15 +421,19 @@ fn run(
         let version = machine.as_ref().map_or(FORMAT_VERSION, Machine::version);
         if let Some(machine) = &machine {
             naive.entry_rows = Some(machine.rows_max);
-            naive.told = Some(machine.begun(clock_ms).map_err(failed)?);
+            naive.told = Some(
+                machine
+                    .steps_before_commands(clock_ms)
+                    .map_err(report_failure)?,
+            );
         }
         naive.begin(version, clock_ms);
         naive.told = None;
         if let Some(machine) = &mut machine {
             // Trimming has a smaller budget than its entry, so queues can remain marked as over their limit.
-            machine.is_cut |= !naive.over_limit().is_empty();
+            machine.defers_work |= !naive.over_limit().is_empty();
         }
-        let mut verbs: Vec<Op> = Vec::new();
+        let mut ops: Vec<Op> = Vec::new();
         let mut expected: Vec<Outcome> = Vec::new();
         let mut told: Vec<Step> = Vec::new();
         for op in &entry.ops {
@@ -443,15 +447,16 @@ fn run(
             let op = Some(op.resolve(&naive))
                 .filter(is_known)
                 .unwrap_or(Op::Tick(Tick {}));
-            verbs.push(op.clone());
+            ops.push(op.clone());
             tally::add(tally, op.name(), 1);
             let mut after = None;
-            if let Some(machine) = machine.as_ref().filter(|machine| machine.is_asked(&op)) {
-                let (steps, undone, store) = machine.steps(clock_ms, &verbs).map_err(failed)?;
+            if let Some(machine) = machine.as_ref().filter(|machine| machine.needs_steps(&op)) {
+                let (steps, undone, store) =
+                    machine.steps(clock_ms, &ops).map_err(report_failure)?;
                 naive.undone = undone;
                 told.extend(steps.iter().copied());
                 naive.told = Some(steps);
-                after = Some(store).filter(|_| machine.is_cut);
+                after = Some(store).filter(|_| machine.defers_work);
             }
             let before = tally::Before::of(&naive);
             expected.push(naive.carry_out(&op));
@@ -459,31 +464,35 @@ fn run(
             before.count(&naive, &op, answer, tally);
             subs::count(&naive, &op, answer, tally);
             topology::count(&naive, answer, tally);
-            if let Some(case) = namespaces::case(&op, answer) {
+            if let Some(case) = namespaces::coverage_case(&op, answer) {
                 *tally.entry(case).or_default() += 1;
             }
             if let Some(store) = after {
-                compare::note_sweeps(&store, &mut naive).map_err(failed)?;
+                compare::note_sweeps(&store, &mut naive).map_err(report_failure)?;
             }
             if let Some(step) = naive.told.take().and_then(|told| told.first().copied()) {
-                return Err(failed(format!("{step:?} is of no command in {verbs:?}")));
+                return Err(report_failure(format!(
+                    "{step:?} is of no command in {ops:?}"
+                )));
             }
         }
         if let Some(machine) = &machine {
-            naive.told = machine.ended(clock_ms, &verbs).map_err(failed)?;
+            naive.told = machine
+                .steps_after_commands(clock_ms, &ops)
+                .map_err(report_failure)?;
         }
         naive.end();
         naive.told = None;
         tally::count(&naive, tally);
         let mut same = rules::check(&naive).and_then(|()| names.check(&naive));
         if let Some(machine) = &mut machine {
-            same = same.and_then(|()| machine.prechecks(&verbs[0], &expected[0], tally));
-            let bytes = encoded(version, clock_ms, &verbs);
+            same = same.and_then(|()| machine.check_precheck(&ops[0], &expected[0], tally));
+            let bytes = encoded(version, clock_ms, &ops);
             same = same.and_then(|()| machine.entry(&bytes, &expected, &mut naive, entry.rebuild));
         }
         if let Err(problem) = same {
-            return Err(failed(format!(
-                "{problem} after {verbs:?}, which did {told:?}"
+            return Err(report_failure(format!(
+                "{problem} after {ops:?}, which did {told:?}"
             )));
         }
         if machine
@@ -525,7 +534,7 @@ proptest! {
     /// `explain` reports every obstacle to delivery, and the matching remedy removes it.
     #[test]
     fn following_the_explain_commands_advice_always_empties_the_queue(entries in entries()) {
-        explained::after(&entries).and_then(explained::Cured::new).and_then(|mut one| one.empty_all()).map_err(failed)?;
+        explained::state_after(&entries).and_then(explained::Drainer::new).and_then(|mut one| one.drain_all()).map_err(report_failure)?;
     }
 }
 
@@ -541,14 +550,14 @@ fn generated_cases_exercise_the_explain_commands_advice_for_every_cause_of_a_sta
             .new_tree(&mut runner)
             .expect("nothing is filtered")
             .current();
-        let mut cured = explained::after(&case)
-            .and_then(explained::Cured::new)
+        let mut drainer = explained::state_after(&case)
+            .and_then(explained::Drainer::new)
             .expect("it is a state");
-        cured
-            .empty_all()
+        drainer
+            .drain_all()
             .expect("whoever does what is said gets to the end");
         for name in explained::OBSTACLES {
-            *met.entry(name).or_default() += cured.met.get(name).copied().unwrap_or(0);
+            *met.entry(name).or_default() += drainer.met.get(name).copied().unwrap_or(0);
         }
     }
     assert!(met.values().all(|times| *times >= 5), "{met:?}");
@@ -586,7 +595,14 @@ fn generated_command_sequences_cover_every_listed_edge_case() {
         .iter()
         .chain(&topology::CASES)
         .map(|case| (*case, tally.get(case).copied().unwrap_or(0)))
-        .filter(|(case, times)| *times < if subs::GOES_ON.contains(case) { 3 } else { 20 })
+        .filter(|(case, times)| {
+            *times
+                < if subs::RECREATION_CASES.contains(case) {
+                    3
+                } else {
+                    20
+                }
+        })
         .collect();
     assert!(rare.is_empty(), "{rare:?} of {tally:#?}");
     // `suite/partitions/` and `suite/logs/` draw these for their own models.

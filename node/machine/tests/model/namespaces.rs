@@ -9,7 +9,7 @@ use quorate_model::namespaces::parts;
 const NAMES: [&str; 3] = ["shop", "bank", "default"];
 
 #[derive(Clone, Copy, Debug)]
-pub struct Putting {
+pub struct NamespaceChange {
     name: &'static str,
     /// The base of the quotas, or `None` to delete the namespace.
     most: Option<u64>,
@@ -17,7 +17,7 @@ pub struct Putting {
     stale: bool,
 }
 
-impl Putting {
+impl NamespaceChange {
     pub fn new(name: &'static str) -> Self {
         Self {
             name,
@@ -48,18 +48,18 @@ impl Putting {
     }
 }
 
-pub fn putting() -> impl Strategy<Value = Putting> {
+pub fn namespace_change() -> impl Strategy<Value = NamespaceChange> {
     let most = prop_oneof![2 => Just(None), 5 => (0u64..4).prop_map(Some)];
     (
         prop::sample::select(&NAMES[..]),
         most,
         prop::bool::weighted(0.1),
     )
-        .prop_map(|(name, most, stale)| Putting { name, most, stale })
+        .prop_map(|(name, most, stale)| NamespaceChange { name, most, stale })
 }
 
 /// Moves a command into the namespace that its queue's name is qualified with, if any.
-pub fn placed(mut op: Op) -> Op {
+pub fn into_namespace(mut op: Op) -> Op {
     let (namespace, queues): (&mut String, Vec<&mut String>) = match &mut op {
         Op::CreateQueue(one) => (&mut one.namespace, vec![&mut one.name]),
         Op::DeclareQueue(one) => (&mut one.create.namespace, vec![&mut one.create.name]),
@@ -122,7 +122,7 @@ pub fn placed(mut op: Op) -> Op {
 }
 
 /// The coverage case for a namespace change, a quota rejection or a write to another namespace.
-pub fn case(op: &Op, answer: &Outcome) -> Option<&'static str> {
+pub fn coverage_case(op: &Op, answer: &Outcome) -> Option<&'static str> {
     match (op, answer) {
         (_, Err(Refusal::QuotaReached { .. })) => Some("quota reached"),
         (_, Err(Refusal::UnknownNamespace(_))) => Some("unknown namespace"),

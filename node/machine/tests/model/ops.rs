@@ -11,16 +11,16 @@ use quorate_machine::command::{
 use quorate_model::naive::{Naive, Queue, Sub};
 
 use crate::namespaces;
-use crate::parked::{Chosen, When};
-use crate::publish::{self, Publishing};
-use crate::retain::{self, Drawn};
-use crate::settings::{self, Filtered, Spoilt};
+use crate::parked::{Selection, When};
+use crate::publish::{self, PublishInput};
+use crate::retain::{self, RetainChoice};
+use crate::settings::{self, Defect, Filtered};
 use crate::settle::{self, Pick};
 use crate::subs::{self, Begin, Revision};
-use crate::transact::{self, Transacting};
-use crate::users::{self, Putting};
+use crate::transact::{self, TransactInput};
+use crate::users::{self, UserChange};
 
-/// The last one is in another namespace: see [`crate::namespaces::placed`].
+/// The last one is in another namespace: see [`crate::namespaces::into_namespace`].
 pub const QUEUES: [&str; 6] = [
     "free",
     "strict",
@@ -38,15 +38,15 @@ pub type Place = (usize, usize);
 pub enum Input {
     Create {
         queue: usize,
-        spoilt: Spoilt,
-        retain: Drawn,
+        defect: Defect,
+        retain: RetainChoice,
     },
     UpdateQueue {
         queue: usize,
         ttl_ms: u64,
         priorities: bool,
         revision: Revision,
-        retain: Drawn,
+        retain: RetainChoice,
     },
     Delete {
         queue: usize,
@@ -59,14 +59,14 @@ pub enum Input {
         shape: Option<usize>,
         filtered: Filtered,
         begin: Begin,
-        spoilt: Spoilt,
+        defect: Defect,
     },
     UpdateSub {
         place: Place,
         shape: usize,
         filtered: Filtered,
         revision: Revision,
-        spoilt: Spoilt,
+        defect: Defect,
     },
     DeleteSub {
         place: Place,
@@ -89,8 +89,8 @@ pub enum Input {
         producer: u8,
         stale: bool,
     },
-    Publish(Publishing),
-    Transact(Transacting),
+    Publish(PublishInput),
+    Transact(TransactInput),
     Attach {
         session: u8,
         place: Place,
@@ -120,15 +120,15 @@ pub enum Input {
         place: Place,
         share: u8,
         action: i32,
-        chosen: Chosen,
+        selection: Selection,
     },
     Tick,
-    PutUser(Putting),
+    PutUser(UserChange),
     RecordAudit {
         act: i32,
         long: bool,
     },
-    PutNamespace(namespaces::Putting),
+    PutNamespace(namespaces::NamespaceChange),
     GiveNodeIds {
         above: u64,
         count: u64,
@@ -162,21 +162,21 @@ pub fn place() -> impl Strategy<Value = Place> {
 
 pub fn op() -> impl Strategy<Value = Input> {
     prop_oneof![
-        8 => of_queues(),
-        10 => of_subs(),
-        4 => of_producers(),
-        40 => publish::publishing().prop_map(Input::Publish),
-        42 => transact::transacting().prop_map(Input::Transact),
-        12 => of_consumers(),
+        8 => queue_op(),
+        10 => sub_op(),
+        4 => producer_op(),
+        40 => publish::publish_input().prop_map(Input::Publish),
+        42 => transact::transact_input().prop_map(Input::Transact),
+        12 => consumer_op(),
         50 => (0usize..256, prop::collection::vec(settle::pick(), 1..5))
             .prop_map(|(consumer, picks)| Input::Settle { consumer, picks }),
-        14 => of_messages(),
+        14 => message_op(),
         9 => Just(Input::Tick),
         2 => prop_oneof![2 => 0u64..20, 1 => (1u64 << 32) - 3..1 << 32]
             .prop_map(|above| Input::GiveNodeIds { above, count: above % 3 }),
-        4 => users::putting().prop_map(Input::PutUser),
+        4 => users::user_change().prop_map(Input::PutUser),
         1 => (0i32..25, prop::bool::weighted(0.1)).prop_map(|(act, long)| Input::RecordAudit { act, long }),
-        6 => namespaces::putting().prop_map(Input::PutNamespace),
+        6 => namespaces::namespace_change().prop_map(Input::PutNamespace),
         1 => (0u32..=FORMAT_VERSION).prop_map(|to| Input::RaiseVersion { to }),
         // Sometimes below the numbers already in use.
         1 => (0u64..60).prop_map(|numbers_from| Input::BeginEpoch { numbers_from }),
@@ -196,14 +196,14 @@ pub fn failing() -> impl Strategy<Value = Vec<Input>> {
     })
 }
 
-fn of_queues() -> impl Strategy<Value = Input> {
+fn queue_op() -> impl Strategy<Value = Input> {
     let ttl_ms = prop_oneof![4 => Just(0u64), 3 => 100u64..2000, 1 => Just(u64::MAX)];
     prop_oneof![
-        6 => (queue(), settings::spoilt()).prop_map(|(queue, spoilt)| Input::Create { queue, spoilt, retain: None }),
-        2 => (queue(), settings::spoilt(), retain::created())
-            .prop_map(|(queue, spoilt, retain)| Input::Create { queue, spoilt, retain }),
+        6 => (queue(), settings::defect()).prop_map(|(queue, defect)| Input::Create { queue, defect, retain: None }),
+        2 => (queue(), settings::defect(), retain::created())
+            .prop_map(|(queue, defect, retain)| Input::Create { queue, defect, retain }),
         4 => (3usize..5, retain::created())
-            .prop_map(|(queue, retain)| Input::Create { queue, spoilt: Spoilt::No, retain }),
+            .prop_map(|(queue, retain)| Input::Create { queue, defect: Defect::No, retain }),
         8 => (queue(), ttl_ms, prop::bool::weighted(0.3), subs::revision(), retain::updated()).prop_map(
             |(queue, ttl_ms, priorities, revision, retain)| {
                 Input::UpdateQueue { queue, ttl_ms, priorities, revision, retain }
@@ -215,14 +215,14 @@ fn of_queues() -> impl Strategy<Value = Input> {
     ]
 }
 
-fn of_subs() -> impl Strategy<Value = Input> {
+fn sub_op() -> impl Strategy<Value = Input> {
     let shape = || prop_oneof![3 => Just(None), 2 => (0usize..64).prop_map(Some)];
     prop_oneof![
-        8 => (place(), shape(), settings::filtered(), subs::begin(), settings::spoilt()).prop_map(
-            |(place, shape, filtered, begin, spoilt)| Input::CreateSub { place, shape, filtered, begin, spoilt }
+        8 => (place(), shape(), settings::filtered(), subs::begin(), settings::defect()).prop_map(
+            |(place, shape, filtered, begin, defect)| Input::CreateSub { place, shape, filtered, begin, defect }
         ),
-        6 => (place(), 0usize..64, settings::filtered(), subs::revision(), settings::spoilt()).prop_map(
-            |(place, shape, filtered, revision, spoilt)| Input::UpdateSub { place, shape, filtered, revision, spoilt }
+        6 => (place(), 0usize..64, settings::filtered(), subs::revision(), settings::defect()).prop_map(
+            |(place, shape, filtered, revision, defect)| Input::UpdateSub { place, shape, filtered, revision, defect }
         ),
         2 => place().prop_map(|place| Input::DeleteSub { place }),
         4 => (3usize..5).prop_map(|queue| Input::DeleteSub { place: (queue, 0) }),
@@ -231,7 +231,7 @@ fn of_subs() -> impl Strategy<Value = Input> {
     ]
 }
 
-fn of_producers() -> impl Strategy<Value = Input> {
+fn producer_op() -> impl Strategy<Value = Input> {
     let ttl_ms = prop_oneof![Just(0u64), 1000u64..3000];
     let resume =
         prop_oneof![3 => Just(Resume::No), 3 => Just(Resume::Yes), 1 => Just(Resume::Another)];
@@ -242,7 +242,7 @@ fn of_producers() -> impl Strategy<Value = Input> {
     ]
 }
 
-fn of_consumers() -> impl Strategy<Value = Input> {
+fn consumer_op() -> impl Strategy<Value = Input> {
     prop_oneof![
         8 => (0u8..12, place(), 0u32..14)
             .prop_map(|(session, place, credit)| Input::Attach { session, place, credit }),
@@ -253,21 +253,21 @@ fn of_consumers() -> impl Strategy<Value = Input> {
     ]
 }
 
-fn of_messages() -> impl Strategy<Value = Input> {
+fn message_op() -> impl Strategy<Value = Input> {
     let action = prop_oneof![6 => Just(1), 3 => Just(2), 1 => prop_oneof![Just(0), Just(7)]];
     prop_oneof![
         2 => (queue(), any::<u8>(), crate::parked::when())
             .prop_map(|(queue, share, when)| Input::Reschedule { queue, share, when }),
-        3 => (place(), any::<u8>(), action, crate::parked::chosen())
-            .prop_map(|(place, share, action, chosen)| Input::Unpark { place, share, action, chosen }),
+        3 => (place(), any::<u8>(), action, crate::parked::selection())
+            .prop_map(|(place, share, action, selection)| Input::Unpark { place, share, action, selection }),
     ]
 }
 
 /// Creates the initial queues, subscriptions and sessions. Any others come from random commands.
-pub fn setup(retain: [Drawn; 3]) -> Vec<Input> {
+pub fn setup(retain: [RetainChoice; 3]) -> Vec<Input> {
     let create = |queue: usize| Input::Create {
         queue,
-        spoilt: Spoilt::No,
+        defect: Defect::No,
         retain: retain[queue],
     };
     let add = |place| Input::CreateSub {
@@ -275,7 +275,7 @@ pub fn setup(retain: [Drawn; 3]) -> Vec<Input> {
         shape: None,
         filtered: Filtered::No,
         begin: Begin::Earliest,
-        spoilt: Spoilt::No,
+        defect: Defect::No,
     };
     let open = Input::Open {
         producer: 0,
@@ -302,10 +302,12 @@ pub fn setup(retain: [Drawn; 3]) -> Vec<Input> {
         attach(6, (2, 0), 8),
         attach(7, (2, 0), 2),
     ]);
-    ops.push(Input::PutNamespace(namespaces::Putting::new("shop")));
+    ops.push(Input::PutNamespace(namespaces::NamespaceChange::new(
+        "shop",
+    )));
     ops.push(Input::Create {
         queue: 5,
-        spoilt: Spoilt::No,
+        defect: Defect::No,
         retain: None,
     });
     ops.extend([attach(11, (5, 0), 3), attach(0, (5, 0), 2)]);
@@ -318,7 +320,7 @@ pub fn setup(retain: [Drawn; 3]) -> Vec<Input> {
 }
 
 /// Picks the element that lies `share / 256` of the way through the slice.
-pub fn share_of<T>(of: &[T], share: usize) -> Option<&T> {
+pub fn pick_by_share<T>(of: &[T], share: usize) -> Option<&T> {
     of.get(share % 256 * of.len() / 256)
 }
 
@@ -358,7 +360,7 @@ fn attach(session: u8, place: Place, credit: u32) -> Op {
 
 impl Input {
     pub fn resolve(&self, naive: &Naive) -> Op {
-        namespaces::placed(self.resolve_in_default(naive))
+        namespaces::into_namespace(self.resolve_in_default(naive))
     }
 
     fn resolve_in_default(&self, naive: &Naive) -> Op {
@@ -366,9 +368,9 @@ impl Input {
         match self {
             Input::Create {
                 queue,
-                spoilt,
+                defect,
                 retain,
-            } => subs::create_queue(naive, *queue, *spoilt, *retain),
+            } => subs::create_queue(naive, *queue, *defect, *retain),
             Input::UpdateQueue {
                 queue,
                 ttl_ms,
@@ -389,15 +391,15 @@ impl Input {
                 shape,
                 filtered,
                 begin,
-                spoilt,
-            } => subs::create_sub(naive, *place, *shape, *filtered, *begin, *spoilt),
+                defect,
+            } => subs::create_sub(naive, *place, *shape, *filtered, *begin, *defect),
             Input::UpdateSub {
                 place,
                 shape,
                 filtered,
                 revision,
-                spoilt,
-            } => subs::update_sub(naive, *place, *shape, *filtered, *revision, *spoilt),
+                defect,
+            } => subs::update_sub(naive, *place, *shape, *filtered, *revision, *defect),
             Input::DeleteSub { place } => subs::delete_sub(*place),
             Input::Pause { place, paused } => subs::pause(*place, *paused),
             Input::Seek { place, begin } => subs::seek(naive, *place, *begin),
@@ -422,9 +424,9 @@ impl Input {
                 place,
                 share,
                 action,
-                chosen,
-            } => crate::parked::unpark(naive, *place, *share, *action, *chosen),
-            Input::PutUser(putting) => putting.resolve(naive),
+                selection,
+            } => crate::parked::unpark(naive, *place, *share, *action, *selection),
+            Input::PutUser(change) => change.resolve(naive),
             Input::RecordAudit { act, long } => {
                 let subject = "n".repeat(if *long { 129 } else { 2 });
                 Op::RecordAudit(RecordAudit {
@@ -433,7 +435,7 @@ impl Input {
                     done: true,
                 })
             }
-            Input::PutNamespace(putting) => putting.resolve(naive),
+            Input::PutNamespace(change) => change.resolve(naive),
             Input::Fixed(op) => (**op).clone(),
             Self::Changed(both) => both.1.apply(both.0.resolve(naive), naive),
             Input::Twisted(both) => both.1.apply(both.0.resolve_in_default(naive)),
@@ -457,7 +459,7 @@ impl Input {
                 .iter()
                 .map(|(id, row)| (*id, row.generation))
                 .collect();
-            share_of(&all, share).copied().unwrap_or((999, 1))
+            pick_by_share(&all, share).copied().unwrap_or((999, 1))
         };
         match self {
             Input::Attach {

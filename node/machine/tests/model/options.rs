@@ -10,7 +10,7 @@ use quorate_machine::message::{Header, Message, attributes};
 use quorate_model::naive::Naive;
 use quorate_terms::failure;
 
-use crate::ops::{Input, Place, place, share_of};
+use crate::ops::{Input, Place, pick_by_share, place};
 use crate::{publish, settle, transact};
 
 /// Changes the command of another input.
@@ -26,7 +26,7 @@ pub enum Change {
     Cancelled(u8),
 }
 
-fn changed(
+fn with_change(
     input: impl Strategy<Value = Input> + 'static,
     change: impl Strategy<Value = Change> + 'static,
 ) -> BoxedStrategy<Input> {
@@ -65,7 +65,7 @@ pub fn set_options(place: impl Strategy<Value = Place> + 'static) -> BoxedStrate
             })
         },
     );
-    changed(
+    with_change(
         place.prop_map(|place| Input::Pause {
             place,
             paused: false,
@@ -79,10 +79,10 @@ pub fn op() -> impl Strategy<Value = Input> {
         .prop_map(|(consumer, picks)| Input::Settle { consumer, picks });
     prop_oneof![
         2 => set_options(place()),
-        6 => changed(publish::publishing().prop_map(Input::Publish), any::<u8>().prop_map(Change::Identified)),
-        6 => changed(transact::transacting().prop_map(Input::Transact), Just(Change::Reported)),
-        2 => changed(settling, Just(Change::Reported)),
-        3 => changed(Just(Input::Tick), any::<u8>().prop_map(Change::Cancelled)),
+        6 => with_change(publish::publish_input().prop_map(Input::Publish), any::<u8>().prop_map(Change::Identified)),
+        6 => with_change(transact::transact_input().prop_map(Input::Transact), Just(Change::Reported)),
+        2 => with_change(settling, Just(Change::Reported)),
+        3 => with_change(Just(Input::Tick), any::<u8>().prop_map(Change::Cancelled)),
     ]
 }
 
@@ -101,7 +101,7 @@ impl Change {
                 options: options.clone(),
             }),
             (Self::Identified(first), Op::Publish(publish)) => {
-                Op::Publish(identified(publish, *first))
+                Op::Publish(with_ids(publish, *first))
             }
             (Self::Reported, Op::Settle(mut settle)) => {
                 with_stacks(&mut settle.reasons);
@@ -126,7 +126,7 @@ impl Change {
     }
 }
 
-fn identified(publish: Publish, first: u8) -> Publish {
+fn with_ids(publish: Publish, first: u8) -> Publish {
     let mut rest = publish.messages.clone();
     let mut all = Vec::new();
     let mut found = 0;
@@ -164,7 +164,7 @@ fn cancel(naive: &Naive, share: u8) -> Option<Op> {
             .flat_map(|sub| sub.open())
             .map(move |row| (name, row.position, &row.id))
     });
-    let (queue, position, id) = *share_of(&Vec::from_iter(open), share.into())?;
+    let (queue, position, id) = *pick_by_share(&Vec::from_iter(open), share.into())?;
     let queue = queue.clone();
     let position = if id.is_empty() { position } else { 0 };
     let cancel = Cancel {

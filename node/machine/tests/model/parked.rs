@@ -4,13 +4,13 @@ use proptest::prelude::*;
 use quorate_machine::command::{Op, Reschedule, Selector, Unpark};
 use quorate_model::naive::{At, Naive, Queue, Row};
 
-use crate::ops::{Place, QUEUES, find, namespace, share_of, sub_name};
+use crate::ops::{Place, QUEUES, find, namespace, pick_by_share, sub_name};
 use crate::publish::KEYS;
 use crate::settings::Filtered;
 
 /// Selects parked messages.
 #[derive(Clone, Copy, Debug)]
-pub enum Chosen {
+pub enum Selection {
     All,
     /// All with the key of the picked message.
     Key,
@@ -34,18 +34,18 @@ pub enum When {
     Ago(u64),
 }
 
-pub fn chosen() -> impl Strategy<Value = Chosen> {
+pub fn selection() -> impl Strategy<Value = Selection> {
     prop_oneof![
-        4 => Just(Chosen::All),
-        4 => Just(Chosen::Key),
-        4 => Just(Chosen::One),
-        1 => Just(Chosen::Before),
-        1 => Just(Chosen::After),
-        1 => Just(Chosen::KeyAfter),
-        2 => (0usize..6).prop_map(Chosen::Filter),
-        1 => Just(Chosen::NoKey),
-        1 => Just(Chosen::Backwards),
-        1 => Just(Chosen::BadFilter),
+        4 => Just(Selection::All),
+        4 => Just(Selection::Key),
+        4 => Just(Selection::One),
+        1 => Just(Selection::Before),
+        1 => Just(Selection::After),
+        1 => Just(Selection::KeyAfter),
+        2 => (0usize..6).prop_map(Selection::Filter),
+        1 => Just(Selection::NoKey),
+        1 => Just(Selection::Backwards),
+        1 => Just(Selection::BadFilter),
     ]
 }
 
@@ -60,7 +60,7 @@ pub fn when() -> impl Strategy<Value = When> {
 }
 
 /// A redrive or discard. It usually targets a subscription that has parked messages, searching from `place`.
-pub fn unpark(naive: &Naive, place: Place, share: u8, action: i32, chosen: Chosen) -> Op {
+pub fn unpark(naive: &Naive, place: Place, share: u8, action: i32, selection: Selection) -> Op {
     let parked_at = |place: Place| match find(naive, place) {
         Some((_, sub)) => sub.open().filter(|row| sub.is_parked(row)).collect(),
         None => Vec::<&Row>::new(),
@@ -79,49 +79,49 @@ pub fn unpark(naive: &Naive, place: Place, share: u8, action: i32, chosen: Chose
     if !share.is_multiple_of(4) && parked.iter().any(is_single) {
         parked.retain(is_single);
     }
-    let one = share_of(&parked, share.into());
+    let one = pick_by_share(&parked, share.into());
     let position = one.map_or(1, |row| row.position);
     let key = one.map_or_else(|| KEYS[1].into(), |row| row.key.clone());
     let all = Selector::default();
-    let selector = match chosen {
-        Chosen::All => all,
-        Chosen::Key => Selector {
+    let selector = match selection {
+        Selection::All => all,
+        Selection::Key => Selector {
             key: Some(key),
             ..all
         },
-        Chosen::One => Selector {
+        Selection::One => Selector {
             from_position: position,
             to_position: position,
             ..all
         },
-        Chosen::Before => Selector {
+        Selection::Before => Selector {
             to_position: position,
             ..all
         },
-        Chosen::After => Selector {
+        Selection::After => Selector {
             from_position: position,
             ..all
         },
-        Chosen::KeyAfter => Selector {
+        Selection::KeyAfter => Selector {
             from_position: position,
             key: Some(key),
             ..all
         },
-        Chosen::Filter(at) => Selector {
+        Selection::Filter(at) => Selector {
             filter: Filtered::Some(at).filter(),
             ..all
         },
-        Chosen::NoKey => Selector {
+        Selection::NoKey => Selector {
             key: Some(KEYS[0].into()),
             ..all
         },
-        Chosen::Backwards => Selector {
+        Selection::Backwards => Selector {
             from_position: position + 1,
             to_position: position,
             ..all
         },
-        Chosen::BadFilter => Selector {
-            filter: crate::settings::Spoilt::Filter(0).filter(None),
+        Selection::BadFilter => Selector {
+            filter: crate::settings::Defect::Filter(0).filter(None),
             ..all
         },
     };
@@ -147,9 +147,9 @@ pub fn reschedule(naive: &Naive, queue: usize, share: u8, when: When) -> Op {
     let row = naive.queues.get(name);
     let delayed = row.map(delayed_in).unwrap_or_default();
     let any: Vec<u64> = (0..row.map_or(3, |row| row.next_position() + 2)).collect();
-    let position = share_of(&delayed, share.into()).filter(|_| !share.is_multiple_of(8));
+    let position = pick_by_share(&delayed, share.into()).filter(|_| !share.is_multiple_of(8));
     let position = position
-        .or_else(|| share_of(&any, share.into()))
+        .or_else(|| pick_by_share(&any, share.into()))
         .copied()
         .unwrap_or(1);
     let deliver_at_ms = match when {

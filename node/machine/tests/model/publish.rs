@@ -13,13 +13,13 @@ pub const KEYS: [&str; 5] = ["", "red", "green", "blue", "grey"];
 pub const SUBJECTS: [&str; 5] = ["", "orders", "orders.eu", "orders.eu.new", "bills.eu"];
 
 #[derive(Clone, Debug)]
-pub struct Publishing {
+pub struct PublishInput {
     queue: usize,
     producer: u8,
     twist: Twist,
     back: u64,
     acks: u64,
-    messages: Vec<Written>,
+    messages: Vec<MessageSpec>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -38,7 +38,7 @@ enum Twist {
 
 /// The random properties of one message.
 #[derive(Clone, Copy, Debug)]
-struct Written {
+struct MessageSpec {
     id: Id,
     key: usize,
     subject: usize,
@@ -64,7 +64,7 @@ enum Time {
     At(i64),
 }
 
-fn written() -> impl Strategy<Value = Written> {
+fn message_spec() -> impl Strategy<Value = MessageSpec> {
     let key = prop_oneof![2 => Just(0usize), 4 => 1usize..3, 1 => 3usize..5];
     let time = prop_oneof![
         9 => Just(Time::AtOnce),
@@ -76,7 +76,7 @@ fn written() -> impl Strategy<Value = Written> {
     let id =
         prop_oneof![2 => Just(Id::None), 2 => Just(Id::Own), 2 => (0u8..4).prop_map(Id::Common)];
     (id, key, 0usize..5, 0usize..4, time, ttl_ms, priority).prop_map(
-        |(id, key, subject, headers, time, ttl_ms, priority)| Written {
+        |(id, key, subject, headers, time, ttl_ms, priority)| MessageSpec {
             id,
             key,
             subject,
@@ -88,7 +88,7 @@ fn written() -> impl Strategy<Value = Written> {
     )
 }
 
-pub fn publishing() -> impl Strategy<Value = Publishing> {
+pub fn publish_input() -> impl Strategy<Value = PublishInput> {
     let twist = prop_oneof![
         20 => Just(Twist::Next),
         5 => Just(Twist::NoSession),
@@ -102,7 +102,7 @@ pub fn publishing() -> impl Strategy<Value = Publishing> {
     ];
     let acks = prop_oneof![4 => Just(0u64), 1 => 1u64..5];
     // Batches of plain messages take the machine's fast path.
-    let plain = Written {
+    let plain = MessageSpec {
         id: Id::None,
         key: 0,
         subject: 0,
@@ -112,11 +112,11 @@ pub fn publishing() -> impl Strategy<Value = Publishing> {
         priority: 0,
     };
     let messages = prop_oneof![
-        3 => prop::collection::vec(written(), 1..7),
+        3 => prop::collection::vec(message_spec(), 1..7),
         1 => prop::collection::vec(Just(plain), 1..7),
     ];
     (queue(), 0u8..3, twist, 0u64..8, acks, messages).prop_map(
-        |(queue, producer, twist, back, acks, messages)| Publishing {
+        |(queue, producer, twist, back, acks, messages)| PublishInput {
             queue,
             producer,
             twist,
@@ -127,7 +127,7 @@ pub fn publishing() -> impl Strategy<Value = Publishing> {
     )
 }
 
-impl Written {
+impl MessageSpec {
     fn message(&self, own: String, body: Bytes, now_ms: u64, with_priority: bool) -> Message {
         let header = |name: &str, value: &'static str| Header {
             name: name.into(),
@@ -163,7 +163,7 @@ impl Written {
     }
 }
 
-impl Publishing {
+impl PublishInput {
     pub fn resolve(&self, naive: &Naive) -> Op {
         let (mut producer, mut epoch, last_seq, acked_seq) = known_producer(naive, self.producer);
         let mut first_seq = last_seq + 1;
@@ -191,7 +191,7 @@ impl Publishing {
             .map(|(at, one)| {
                 (
                     at,
-                    Written {
+                    MessageSpec {
                         key: one.key.max(least_key),
                         ..*one
                     },

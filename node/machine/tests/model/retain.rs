@@ -10,7 +10,7 @@ use crate::Tally;
 use crate::tally::add;
 
 /// Generated retention settings. `None` keeps those of an existing queue, and gives a new one the defaults.
-pub type Drawn = Option<Retain>;
+pub type RetainChoice = Option<Retain>;
 
 /// Limits that are low enough to evict messages.
 fn bounds() -> impl Strategy<Value = Retain> {
@@ -26,7 +26,7 @@ fn bounds() -> impl Strategy<Value = Retain> {
 }
 
 /// Retention settings for a new queue.
-pub fn created() -> impl Strategy<Value = Drawn> {
+pub fn created() -> impl Strategy<Value = RetainChoice> {
     let latest = |retain: Retain| Retain {
         latest_per_key: true,
         ..retain
@@ -46,7 +46,7 @@ pub fn created() -> impl Strategy<Value = Drawn> {
 }
 
 /// Retention settings for an update. Some are invalid, or try to change `latest_per_key`.
-pub fn updated() -> impl Strategy<Value = Drawn> {
+pub fn updated() -> impl Strategy<Value = RetainChoice> {
     let one = (bounds(), any::<bool>(), prop::bool::weighted(0.25));
     let one = one.prop_map(|(retain, until_done, latest_per_key)| Retain {
         until_done,
@@ -63,14 +63,14 @@ pub fn updated() -> impl Strategy<Value = Drawn> {
 }
 
 /// The retention settings to put in a create command.
-pub fn of_created(queue: Option<&Queue>, drawn: Drawn) -> Retain {
+pub fn for_create(queue: Option<&Queue>, drawn: RetainChoice) -> Retain {
     drawn
         .or_else(|| queue.map(|queue| queue.settings.retain))
         .unwrap_or_default()
 }
 
 /// The retention settings to put in an update command.
-pub fn of_updated(queue: Option<&Queue>, drawn: Drawn) -> Retain {
+pub fn for_update(queue: Option<&Queue>, drawn: RetainChoice) -> Retain {
     let Some(queue) = queue else {
         return drawn.unwrap_or_default();
     };
@@ -89,9 +89,9 @@ pub fn of_updated(queue: Option<&Queue>, drawn: Drawn) -> Retain {
 }
 
 /// A queue as it was before a command.
-pub struct Was(Queue);
+pub struct QueueBefore(Queue);
 
-impl Was {
+impl QueueBefore {
     pub fn of(queue: &Queue) -> Self {
         Self(queue.clone())
     }
@@ -169,7 +169,7 @@ impl Was {
     }
 
     /// Counts a seek back to a retained message that was already done.
-    pub fn sought(&self, queue: &Queue, name: &str, answer: &Outcome, tally: &mut Tally) {
+    pub fn count_seek(&self, queue: &Queue, name: &str, answer: &Outcome, tally: &mut Tally) {
         let name = if name.is_empty() { "default" } else { name };
         let at = |queue: &Queue, position: u64| {
             let sub: Option<&Sub> = queue.subs.get(name);
@@ -189,7 +189,7 @@ fn dropped(queue: &Queue) -> u64 {
 }
 
 /// Counts the retention cases in a queue's state after an entry.
-pub fn standing(queue: &Queue, tally: &mut Tally) {
+pub fn count_state(queue: &Queue, tally: &mut Tally) {
     let is_done = |position: u64| {
         queue
             .subs

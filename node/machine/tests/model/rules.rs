@@ -7,12 +7,12 @@ use quorate_model::naive::{At, Consumer, Naive, Queue, Row, Sub};
 
 /// The highest position and token issued under each name, kept even after its deletion.
 #[derive(Default)]
-pub struct Names {
+pub struct HighWaterMarks {
     positions: BTreeMap<String, u64>,
     tokens: BTreeMap<(String, String), u64>,
 }
 
-impl Names {
+impl HighWaterMarks {
     /// Checks that a name's positions and tokens never decrease, even if it is deleted and recreated.
     pub fn check(&mut self, naive: &Naive) -> Result<(), String> {
         for (name, queue) in &naive.queues {
@@ -41,10 +41,10 @@ pub fn check(naive: &Naive) -> Result<(), String> {
     for (name, queue) in &naive.queues {
         for (sub_name, sub) in &queue.subs {
             let broken = |what: String| format!("{name}/{sub_name}: {what}");
-            leases(naive, queue, sub).map_err(broken)?;
-            order(sub).map_err(broken)?;
-            parked(sub).map_err(broken)?;
-            nothing_waits_in_vain(naive, queue, sub).map_err(broken)?;
+            check_leases(naive, queue, sub).map_err(broken)?;
+            check_order(sub).map_err(broken)?;
+            check_parked_keys(sub).map_err(broken)?;
+            check_deliverable_is_leased(naive, queue, sub).map_err(broken)?;
         }
     }
     Ok(())
@@ -69,7 +69,7 @@ fn consumers<'a>(
     rows.map(|(id, row)| (*id, row))
 }
 
-fn leases(naive: &Naive, queue: &Queue, sub: &Sub) -> Result<(), String> {
+fn check_leases(naive: &Naive, queue: &Queue, sub: &Sub) -> Result<(), String> {
     if sub.rows.len() != queue.messages.len() {
         return Err("it has not looked at everything".into());
     }
@@ -103,7 +103,7 @@ fn leases(naive: &Naive, queue: &Queue, sub: &Sub) -> Result<(), String> {
 }
 
 /// Whether `later` may not overtake `earlier`.
-fn follows(sub: &Sub, earlier: &Row, later: &Row) -> bool {
+fn must_follow(sub: &Sub, earlier: &Row, later: &Row) -> bool {
     let is_same = match sub.order() {
         Order::Total => true,
         Order::Key => !later.key.is_empty() && earlier.key == later.key,
@@ -112,7 +112,7 @@ fn follows(sub: &Sub, earlier: &Row, later: &Row) -> bool {
     is_same && earlier.position < later.position
 }
 
-fn order(sub: &Sub) -> Result<(), String> {
+fn check_order(sub: &Sub) -> Result<(), String> {
     let leased: Vec<&Row> = sub
         .open()
         .filter(|row| consumer_of(row).is_some())
@@ -129,7 +129,7 @@ fn order(sub: &Sub) -> Result<(), String> {
                 row.position
             ));
         }
-        for other in sub.open().filter(|other| follows(sub, other, row)) {
+        for other in sub.open().filter(|other| must_follow(sub, other, row)) {
             if matches!(other.at, At::Retrying { .. } | At::Parked { blocks: true }) {
                 return Err(format!(
                     "{} is leased and {} before it waits",
@@ -156,7 +156,7 @@ fn order(sub: &Sub) -> Result<(), String> {
     Ok(())
 }
 
-fn parked(sub: &Sub) -> Result<(), String> {
+fn check_parked_keys(sub: &Sub) -> Result<(), String> {
     for key in &sub.parked_keys {
         let of_key = || sub.open().filter(|row| row.key == *key);
         if key.is_empty() || sub.order() != Order::Key {
@@ -176,7 +176,7 @@ fn is_suspect(row: &Row) -> bool {
 }
 
 /// Checks that no message stays ready while a consumer could take it.
-fn nothing_waits_in_vain(naive: &Naive, queue: &Queue, sub: &Sub) -> Result<(), String> {
+fn check_deliverable_is_leased(naive: &Naive, queue: &Queue, sub: &Sub) -> Result<(), String> {
     // Standby consumers get nothing, nor do those that are still losing their leases after a seek.
     let is_passive = |id: &u64| naive.consumers[id].role == quorate_machine::command::Role::Passive;
     let oldest = consumers(naive, queue, sub)
@@ -220,7 +220,7 @@ fn nothing_waits_in_vain(naive: &Naive, queue: &Queue, sub: &Sub) -> Result<(), 
         };
         let is_held_up = sub
             .open()
-            .any(|other| waits(other) && follows(sub, other, row));
+            .any(|other| waits(other) && must_follow(sub, other, row));
         let holder = sub
             .open()
             .filter(|other| !row.key.is_empty() && other.key == row.key);

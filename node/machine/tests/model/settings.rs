@@ -8,7 +8,7 @@ use quorate_machine::message::Header;
 
 /// The defect, if any, to inject into settings, a filter or a name.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Spoilt {
+pub enum Defect {
     No,
     Settings(usize),
     Filter(usize),
@@ -28,14 +28,14 @@ pub enum Filtered {
     Some(usize),
 }
 
-pub fn spoilt() -> impl Strategy<Value = Spoilt> {
+pub fn defect() -> impl Strategy<Value = Defect> {
     prop_oneof![
-        14 => Just(Spoilt::No),
-        2 => (0usize..14).prop_map(Spoilt::Settings),
-        1 => (0usize..7).prop_map(Spoilt::Filter),
-        1 => (0usize..3).prop_map(Spoilt::Forward),
-        1 => prop_oneof![Just(Spoilt::Name), Just(Spoilt::Namespace)],
-        1 => Just(Spoilt::Defaults),
+        14 => Just(Defect::No),
+        2 => (0usize..14).prop_map(Defect::Settings),
+        1 => (0usize..7).prop_map(Defect::Filter),
+        1 => (0usize..3).prop_map(Defect::Forward),
+        1 => prop_oneof![Just(Defect::Name), Just(Defect::Namespace)],
+        1 => Just(Defect::Defaults),
     ]
 }
 
@@ -43,7 +43,7 @@ pub fn filtered() -> impl Strategy<Value = Filtered> {
     prop_oneof![8 => Just(Filtered::No), 1 => Just(Filtered::Empty), 3 => (0usize..6).prop_map(Filtered::Some)]
 }
 
-fn of(
+fn build(
     order: Order,
     per_key_inflight: u32,
     max_attempts: u32,
@@ -71,56 +71,56 @@ fn shapes() -> Vec<Settings> {
     vec![
         Settings {
             jitter_percent: None,
-            ..of(Order::Unspecified, 0, 0, Unspecified)
+            ..build(Order::Unspecified, 0, 0, Unspecified)
         },
-        of(Order::None, 1, 2, Discard),
-        of(Order::None, 0, 3, Park),
+        build(Order::None, 1, 2, Discard),
+        build(Order::None, 0, 3, Park),
         Settings {
             jitter_percent: Some(100),
             lease_ms: 200,
-            ..of(Order::None, 0, 0, Unspecified)
+            ..build(Order::None, 0, 0, Unspecified)
         },
         Settings {
             jitter_percent: Some(0),
-            ..of(Order::Total, 0, 0, Unspecified)
+            ..build(Order::Total, 0, 0, Unspecified)
         },
-        of(Order::Total, 0, 2, Block),
-        of(Order::Total, 0, 2, Unspecified),
-        of(Order::Total, 1, 1, Discard),
-        of(Order::Key, 3, 2, ParkKey),
-        of(Order::Key, 1, 2, Block),
-        of(Order::Key, 0, 0, Unspecified),
-        of(Order::Key, 3, 3, Block),
-        of(Order::Key, 1, 1, ParkKey),
+        build(Order::Total, 0, 2, Block),
+        build(Order::Total, 0, 2, Unspecified),
+        build(Order::Total, 1, 1, Discard),
+        build(Order::Key, 3, 2, ParkKey),
+        build(Order::Key, 1, 2, Block),
+        build(Order::Key, 0, 0, Unspecified),
+        build(Order::Key, 3, 3, Block),
+        build(Order::Key, 1, 1, ParkKey),
         Settings {
             jitter_percent: Some(7),
-            ..of(Order::Key, 3, 2, Park)
+            ..build(Order::Key, 3, 2, Park)
         },
-        of(Order::Key, 3, 2, Discard),
+        build(Order::Key, 3, 2, Discard),
         Settings {
             lease_ms: 150,
             auto_ack: true,
-            ..of(Order::Key, 3, 0, Unspecified)
+            ..build(Order::Key, 3, 0, Unspecified)
         },
         Settings {
             max_lag: 4,
-            ..of(Order::None, 0, 3, Park)
+            ..build(Order::None, 0, 3, Park)
         },
         Settings {
             max_lag: 6,
             on_lag: OnFull::DropOldest.into(),
-            ..of(Order::Key, 3, 2, ParkKey)
+            ..build(Order::Key, 3, 2, ParkKey)
         },
         Settings {
             max_lag: 5,
             on_lag: OnFull::DropOldest.into(),
-            ..of(Order::Total, 0, 2, Block)
+            ..build(Order::Total, 0, 2, Block)
         },
         Settings {
             max_deaths: 0,
             max_lag: 3,
             on_lag: OnFull::Reject.into(),
-            ..of(Order::Key, 1, 2, Block)
+            ..build(Order::Key, 1, 2, Block)
         },
     ]
 }
@@ -139,7 +139,7 @@ pub fn shape_of(order: Order, at: usize) -> Settings {
 }
 
 /// A subscription's default settings.
-pub fn usual(queue: usize, sub: usize) -> Settings {
+pub fn default_settings(queue: usize, sub: usize) -> Settings {
     let shape = match queue % 3 {
         0 => [0, 1, 2, 3],
         1 => [4, 5, 6, 2],
@@ -164,7 +164,7 @@ impl Filtered {
             name: "kind".into(),
             value: value.into(),
         };
-        let of = |subject: &str, headers: Vec<Header>| {
+        let build = |subject: &str, headers: Vec<Header>| {
             Some(Filter {
                 subject: subject.into(),
                 headers,
@@ -172,89 +172,89 @@ impl Filtered {
         };
         match self {
             Filtered::No => None,
-            Filtered::Empty => of("", vec![]),
-            Filtered::Some(0) => of("orders.>", vec![]),
-            Filtered::Some(1) => of("*.eu", vec![]),
-            Filtered::Some(2) => of("", vec![header("a")]),
-            Filtered::Some(3) => of("orders.*.new", vec![]),
-            Filtered::Some(4) => of(">", vec![header("b"), header("a")]),
-            Filtered::Some(_) => of("bills.eu", vec![]),
+            Filtered::Empty => build("", vec![]),
+            Filtered::Some(0) => build("orders.>", vec![]),
+            Filtered::Some(1) => build("*.eu", vec![]),
+            Filtered::Some(2) => build("", vec![header("a")]),
+            Filtered::Some(3) => build("orders.*.new", vec![]),
+            Filtered::Some(4) => build(">", vec![header("b"), header("a")]),
+            Filtered::Some(_) => build("bills.eu", vec![]),
         }
     }
 }
 
-impl Spoilt {
+impl Defect {
     pub fn settings(self, good: Settings) -> Settings {
         let max_attempts = 2;
         let on_exhausted = |one: OnExhausted| one.into();
         match self {
-            Spoilt::Settings(0) => Settings { order: 9, ..good },
-            Spoilt::Settings(12) => Settings {
+            Defect::Settings(0) => Settings { order: 9, ..good },
+            Defect::Settings(12) => Settings {
                 on_lag: OnFull::Reject.into(),
                 max_lag: 0,
                 ..good
             },
-            Spoilt::Settings(13) => Settings {
+            Defect::Settings(13) => Settings {
                 on_lag: 3,
                 max_lag: 1,
                 ..good
             },
-            Spoilt::Settings(1) => Settings {
+            Defect::Settings(1) => Settings {
                 lease_ms: 99,
                 ..good
             },
-            Spoilt::Settings(2) => Settings {
+            Defect::Settings(2) => Settings {
                 backoff_first_ms: u64::MAX,
                 ..good
             },
-            Spoilt::Settings(3) => Settings {
+            Defect::Settings(3) => Settings {
                 backoff_first_ms: 151,
                 ..good
             },
-            Spoilt::Settings(4) => Settings {
+            Defect::Settings(4) => Settings {
                 jitter_percent: Some(101),
                 ..good
             },
-            Spoilt::Settings(5) => Settings {
+            Defect::Settings(5) => Settings {
                 on_exhausted: on_exhausted(OnExhausted::Park),
                 max_attempts: 0,
                 ..good
             },
-            Spoilt::Settings(6) => Settings {
+            Defect::Settings(6) => Settings {
                 on_exhausted: 77,
                 max_attempts,
                 ..good
             },
-            Spoilt::Settings(7) => Settings {
+            Defect::Settings(7) => Settings {
                 order: Order::Total.into(),
                 per_key_inflight: 0,
                 max_attempts,
                 on_exhausted: on_exhausted(OnExhausted::ParkKey),
                 ..good
             },
-            Spoilt::Settings(8) => Settings {
+            Defect::Settings(8) => Settings {
                 order: Order::None.into(),
                 per_key_inflight: 0,
                 max_attempts,
                 on_exhausted: on_exhausted(OnExhausted::Block),
                 ..good
             },
-            Spoilt::Settings(9) => Settings {
+            Defect::Settings(9) => Settings {
                 per_key_inflight: 257,
                 ..good
             },
-            Spoilt::Settings(10) => Settings {
+            Defect::Settings(10) => Settings {
                 order: Order::Total.into(),
                 per_key_inflight: 2,
                 max_attempts: 0,
                 on_exhausted: 0,
                 ..good
             },
-            Spoilt::Settings(_) => Settings {
+            Defect::Settings(_) => Settings {
                 lease_ms: 301,
                 ..good
             },
-            Spoilt::Defaults
+            Defect::Defaults
                 if good.max_attempts > 0 && good.on_exhausted() == OnExhausted::Park =>
             {
                 Settings {
@@ -278,19 +278,19 @@ impl Spoilt {
             value: Default::default(),
         };
         match self {
-            Spoilt::Filter(0) => subject("orders..new"),
-            Spoilt::Filter(1) => subject(">.new"),
-            Spoilt::Filter(2) => subject("orders*"),
-            Spoilt::Filter(3) => subject(&"o".repeat(257)),
-            Spoilt::Filter(4) => Some(Filter {
+            Defect::Filter(0) => subject("orders..new"),
+            Defect::Filter(1) => subject(">.new"),
+            Defect::Filter(2) => subject("orders*"),
+            Defect::Filter(3) => subject(&"o".repeat(257)),
+            Defect::Filter(4) => Some(Filter {
                 subject: String::new(),
                 headers: vec![header("kind"); 17],
             }),
-            Spoilt::Filter(5) => Some(Filter {
+            Defect::Filter(5) => Some(Filter {
                 subject: String::new(),
                 headers: vec![header("")],
             }),
-            Spoilt::Filter(_) => subject("orders."),
+            Defect::Filter(_) => subject("orders."),
             _ => good,
         }
     }
@@ -298,15 +298,15 @@ impl Spoilt {
     /// `queue` is the queue that the subscription belongs to.
     pub fn forward(self, good: Forward, queue: &str) -> Forward {
         match self {
-            Spoilt::Forward(0) => Forward {
+            Defect::Forward(0) => Forward {
                 dropped: queue.into(),
                 ..good
             },
-            Spoilt::Forward(1) => Forward {
+            Defect::Forward(1) => Forward {
                 expired: "a b".into(),
                 ..good
             },
-            Spoilt::Forward(_) => Forward {
+            Defect::Forward(_) => Forward {
                 parked: "nowhere".into(),
                 ..good
             },
@@ -316,15 +316,15 @@ impl Spoilt {
 
     pub fn routes(self, good: Vec<String>) -> Vec<String> {
         match self {
-            Spoilt::Filter(0) => vec!["orders..eu".into()],
-            Spoilt::Filter(1) => vec![String::new()],
-            Spoilt::Filter(2) => (0..17).map(|at| format!("orders.{at}")).collect(),
+            Defect::Filter(0) => vec!["orders..eu".into()],
+            Defect::Filter(1) => vec![String::new()],
+            Defect::Filter(2) => (0..17).map(|at| format!("orders.{at}")).collect(),
             _ => good,
         }
     }
 
     pub fn name(self, good: &str) -> String {
-        if self == Spoilt::Name {
+        if self == Defect::Name {
             "-".into()
         } else {
             good.into()
@@ -332,7 +332,7 @@ impl Spoilt {
     }
 
     pub fn namespace(self) -> String {
-        if self == Spoilt::Namespace {
+        if self == Defect::Namespace {
             "elsewhere".into()
         } else {
             "default".into()

@@ -4,14 +4,14 @@ use proptest::prelude::*;
 use quorate_machine::command::{Op, Settle, SettleRange};
 use quorate_model::naive::{At, Naive, Row, Sub};
 
-use crate::ops::share_of;
+use crate::ops::pick_by_share;
 
 /// The failure reasons sent with every settle. One is empty, and the last is sometimes made too long.
 const REASONS: [&str; 4] = ["no luck", "out of order", "", "x"];
 
 /// Selects the messages that are settled along with the first.
 #[derive(Clone, Copy, Debug)]
-enum Along {
+enum Extent {
     /// Consecutive positions and tokens, as one range.
     Range,
     /// Consecutive positions and tokens, as one range each.
@@ -30,7 +30,7 @@ pub struct Pick {
     reason: u32,
     position_off: u64,
     token_off: u64,
-    along: Along,
+    extent: Extent,
 }
 
 pub fn pick() -> impl Strategy<Value = Pick> {
@@ -44,8 +44,8 @@ pub fn pick() -> impl Strategy<Value = Pick> {
     ];
     let delay_ms = prop_oneof![9 => Just(0u64), 3 => 100u64..600, 1 => 1u64..100, 1 => Just(1)];
     let reason = prop_oneof![5 => Just(0u32), 7 => 1u32..4, 1 => 4u32..6];
-    let along =
-        prop_oneof![2 => Just(Along::Range), 1 => Just(Along::Singly), 3 => Just(Along::Held)];
+    let extent =
+        prop_oneof![2 => Just(Extent::Range), 1 => Just(Extent::Singly), 3 => Just(Extent::Held)];
     let off = || prop_oneof![30 => Just(0u64), 1 => 1u64..9];
     let count = prop_oneof![1 => Just(0u64), 20 => 1u64..7, 20 => Just(1)];
     (
@@ -55,10 +55,10 @@ pub fn pick() -> impl Strategy<Value = Pick> {
         delay_ms,
         reason,
         (off(), off()),
-        along,
+        extent,
     )
         .prop_map(
-            |(start, count, outcome, delay_ms, reason, (position_off, token_off), along)| Pick {
+            |(start, count, outcome, delay_ms, reason, (position_off, token_off), extent)| Pick {
                 start,
                 count,
                 outcome,
@@ -71,7 +71,7 @@ pub fn pick() -> impl Strategy<Value = Pick> {
                 reason,
                 position_off,
                 token_off,
-                along,
+                extent,
             },
         )
 }
@@ -86,7 +86,7 @@ pub fn sub_of(naive: &Naive, consumer: u64) -> Option<&Sub> {
 pub fn resolve(naive: &Naive, share: usize, anyone: u64, picks: &[Pick]) -> Op {
     let holds = |id: &u64| sub_of(naive, *id).is_some_and(|sub| !sub.held(*id).is_empty());
     let holders: Vec<u64> = naive.consumers.keys().copied().filter(holds).collect();
-    let holder = share_of(&holders, share * 7).filter(|_| !share.is_multiple_of(8));
+    let holder = pick_by_share(&holders, share * 7).filter(|_| !share.is_multiple_of(8));
     let consumer = holder.copied().unwrap_or(anyone);
     let ranges = picks
         .iter()
@@ -114,7 +114,7 @@ impl Pick {
             reason: 1,
             position_off: 0,
             token_off: 0,
-            along: Along::Held,
+            extent: Extent::Held,
         }
     }
 
@@ -142,12 +142,12 @@ impl Pick {
             .collect();
         let start = usize::from(self.start) * held.len() / 256;
         let (position, token) = held.get(start).copied().unwrap_or((1, 1));
-        match self.along {
-            Along::Range => vec![range(position, token, self.count)],
-            Along::Singly => (0..self.count)
+        match self.extent {
+            Extent::Range => vec![range(position, token, self.count)],
+            Extent::Singly => (0..self.count)
                 .map(|at| range(position + at, token + at, 1))
                 .collect(),
-            Along::Held => {
+            Extent::Held => {
                 let some = held.into_iter().skip(start).take(self.count as usize);
                 some.map(|(position, token)| range(position, token, 1))
                     .collect()

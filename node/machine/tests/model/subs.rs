@@ -10,9 +10,9 @@ use quorate_model::naive::{Naive, Queue, Sub};
 
 use crate::Tally;
 use crate::forward;
-use crate::ops::{Place, QUEUES, SUBS, find, namespace, share_of, sub_name};
-use crate::retain::{Drawn, of_created, of_updated};
-use crate::settings::{Filtered, Spoilt, queue_settings, shape, shape_of, usual};
+use crate::ops::{Place, QUEUES, SUBS, find, namespace, pick_by_share, sub_name};
+use crate::retain::{RetainChoice, for_create, for_update};
+use crate::settings::{Defect, Filtered, default_settings, queue_settings, shape, shape_of};
 use crate::tally::add;
 
 /// Where a new subscription starts, or a seek moves to.
@@ -70,12 +70,12 @@ impl Begin {
                 let positions: Vec<u64> = (from..queue.next_position() + 3).collect();
                 of(
                     StartKind::Position,
-                    *share_of(&positions, share.into()).expect("there is one"),
+                    *pick_by_share(&positions, share.into()).expect("there is one"),
                 )
             }
             Begin::Time(share, off) => {
-                let time =
-                    share_of(&queue.messages, share.into()).map_or(0, |row| row.published_at_ms);
+                let time = pick_by_share(&queue.messages, share.into())
+                    .map_or(0, |row| row.published_at_ms);
                 of(StartKind::Time, time.saturating_add_signed(off))
             }
             Begin::Unknown => Start { kind: 9, at: 0 },
@@ -100,17 +100,17 @@ impl Revision {
     }
 }
 
-pub fn create_queue(naive: &Naive, queue: usize, spoilt: Spoilt, drawn: Drawn) -> Op {
-    let retain = of_created(naive.queues.get(QUEUES[queue]), drawn);
+pub fn create_queue(naive: &Naive, queue: usize, defect: Defect, drawn: RetainChoice) -> Op {
+    let retain = for_create(naive.queues.get(QUEUES[queue]), drawn);
     let mut own = QueueSettings {
         retain,
         ..queue_settings(queue)
     };
-    let mut settings = usual(queue, 0);
-    match spoilt {
-        Spoilt::Settings(11) => own.ttl_ms = u64::MAX,
-        Spoilt::Defaults => (own.priorities, settings) = (true, shape(5)),
-        _ => settings = spoilt.settings(settings),
+    let mut settings = default_settings(queue, 0);
+    match defect {
+        Defect::Settings(11) => own.ttl_ms = u64::MAX,
+        Defect::Defaults => (own.priorities, settings) = (true, shape(5)),
+        _ => settings = defect.settings(settings),
     }
     let filter = if queue == 3 {
         Filtered::Some(0)
@@ -118,13 +118,13 @@ pub fn create_queue(naive: &Naive, queue: usize, spoilt: Spoilt, drawn: Drawn) -
         Filtered::No
     };
     Op::CreateQueue(CreateQueue {
-        namespace: spoilt.namespace(),
-        name: spoilt.name(QUEUES[queue]),
+        namespace: defect.namespace(),
+        name: defect.name(QUEUES[queue]),
         settings,
         queue: own,
-        filter: spoilt.filter(filter.filter()),
-        routes: spoilt.routes(routes(queue)),
-        forward: spoilt.forward(forward::usual(queue, 0), QUEUES[queue]),
+        filter: defect.filter(filter.filter()),
+        routes: defect.routes(routes(queue)),
+        forward: defect.forward(forward::default_rules(queue, 0), QUEUES[queue]),
     })
 }
 
@@ -144,7 +144,7 @@ pub fn update_queue(
     queue: usize,
     ttl_ms: u64,
     priorities: bool,
-    drawn: Drawn,
+    drawn: RetainChoice,
     revision: Revision,
 ) -> Op {
     let known = naive.queues.get(QUEUES[queue]);
@@ -166,7 +166,7 @@ pub fn update_queue(
         (false, _) if ttl_ms % 11 == 5 => OnFull::Reject,
         (false, _) => OnFull::Unspecified,
     };
-    let retain = of_updated(known, drawn);
+    let retain = for_update(known, drawn);
     let on_full = on_full.into();
     let trace_bytes = match ttl_ms % 13 {
         7 => 1 + ttl_ms % 3 * (1 << 29),
@@ -206,29 +206,29 @@ pub fn create_sub(
     shape_at: Option<usize>,
     filtered: Filtered,
     begin: Begin,
-    spoilt: Spoilt,
+    defect: Defect,
 ) -> Op {
     let queue = naive.queues.get(QUEUES[place.0]);
     let known = find(naive, place).map(|(_, sub)| sub);
-    let settings = shape_at.map_or_else(|| usual(place.0, place.1), shape);
+    let settings = shape_at.map_or_else(|| default_settings(place.0, place.1), shape);
     // If the subscription exists, usually repeat its settings.
     let (settings, filter, forward) = match known {
         Some(sub) if shape_at.is_none() => (sub.settings, sub.filter.clone(), sub.forward.clone()),
         _ => (
             settings,
             filtered.filter(),
-            forward::usual(place.0, place.1),
+            forward::default_rules(place.0, place.1),
         ),
     };
     Op::CreateSub(CreateSub {
         is_share_group: false,
-        namespace: spoilt.namespace(),
+        namespace: defect.namespace(),
         queue: QUEUES[place.0].into(),
-        name: spoilt.name(SUBS[place.1]),
-        settings: spoilt.settings(settings),
-        filter: spoilt.filter(filter),
+        name: defect.name(SUBS[place.1]),
+        settings: defect.settings(settings),
+        filter: defect.filter(filter),
         start: begin.start(queue),
-        forward: spoilt.forward(forward, QUEUES[place.0]),
+        forward: defect.forward(forward, QUEUES[place.0]),
     })
 }
 
@@ -238,37 +238,37 @@ pub fn update_sub(
     shape_at: usize,
     filtered: Filtered,
     revision: Revision,
-    spoilt: Spoilt,
+    defect: Defect,
 ) -> Op {
     let known = find(naive, place).map(|(_, sub)| sub);
     let order = known.map_or(Order::None, Sub::order);
     let per_key_inflight = known.map_or(0, |sub| sub.settings.per_key_inflight);
-    let settings = match (spoilt, known) {
-        (Spoilt::Defaults, Some(sub)) => sub.settings,
-        (Spoilt::Settings(11), _) => shape(shape_at),
-        (Spoilt::Settings(10), _) => Settings {
+    let settings = match (defect, known) {
+        (Defect::Defaults, Some(sub)) => sub.settings,
+        (Defect::Settings(11), _) => shape(shape_at),
+        (Defect::Settings(10), _) => Settings {
             per_key_inflight: 5,
             ..shape_of(order, shape_at)
         },
-        (spoilt, _) => spoilt.settings(Settings {
+        (defect, _) => defect.settings(Settings {
             per_key_inflight,
             ..shape_of(order, shape_at)
         }),
     };
-    let filter = match (spoilt, known) {
-        (Spoilt::Defaults, Some(sub)) => sub.filter.clone(),
-        (spoilt, _) => spoilt.filter(filtered.filter()),
+    let filter = match (defect, known) {
+        (Defect::Defaults, Some(sub)) => sub.filter.clone(),
+        (defect, _) => defect.filter(filtered.filter()),
     };
     Op::UpdateSub(UpdateSub {
-        namespace: spoilt.namespace(),
+        namespace: defect.namespace(),
         queue: QUEUES[place.0].into(),
         name: sub_name(place.1, shape_at.is_multiple_of(2)),
         settings,
         filter,
         revision: revision.of(known.map(|sub| sub.revision)),
-        forward: match spoilt {
-            Spoilt::Defaults => known.map(|sub| sub.forward.clone()).unwrap_or_default(),
-            _ => forward::updated(naive, place.0, shape_at, spoilt, known),
+        forward: match defect {
+            Defect::Defaults => known.map(|sub| sub.forward.clone()).unwrap_or_default(),
+            _ => forward::updated(naive, place.0, shape_at, defect, known),
         },
     })
 }
@@ -307,7 +307,7 @@ pub fn seek(naive: &Naive, place: Place, begin: Begin) -> Op {
 }
 
 /// These cases are rarer than the others: one history has to use a name, delete it and create it again.
-pub const GOES_ON: [&str; 2] = [
+pub const RECREATION_CASES: [&str; 2] = [
     "a queue goes on under its name",
     "a subscription goes on with the tokens",
 ];
@@ -318,7 +318,7 @@ pub fn count(naive: &Naive, op: &Op, answer: &Outcome, tally: &mut Tally) {
         (Op::CreateQueue(command), Ok(Reply::QueueCreated { created: true, .. })) => {
             let goes_on = |queue: &Queue| queue.before > 0 && queue.last_token > 0;
             let case = naive.queues.get(&command.name).is_some_and(goes_on);
-            add(tally, GOES_ON[0], case.into());
+            add(tally, RECREATION_CASES[0], case.into());
         }
         (Op::CreateSub(command), Ok(Reply::SubCreated { created: true, .. })) => {
             let sub = naive
@@ -326,7 +326,7 @@ pub fn count(naive: &Naive, op: &Op, answer: &Outcome, tally: &mut Tally) {
                 .get(&command.queue)
                 .and_then(|queue| queue.subs.get(&command.name));
             let case = sub.is_some_and(|sub| sub.last_token > 0);
-            add(tally, GOES_ON[1], case.into());
+            add(tally, RECREATION_CASES[1], case.into());
         }
         _ => {}
     }

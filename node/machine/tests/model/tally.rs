@@ -9,7 +9,7 @@ use quorate_model::naive::{At, Naive, Queue, Row, Sub};
 
 use crate::Tally;
 use crate::forward;
-use crate::retain::{self, Was};
+use crate::retain::{self, QueueBefore};
 use crate::settle::sub_of;
 use crate::transact;
 
@@ -17,7 +17,7 @@ pub fn add(tally: &mut Tally, case: &'static str, times: u64) {
     *tally.entry(case).or_default() += times;
 }
 
-fn of_refusal(refusal: &Refusal) -> &'static str {
+fn refusal_case(refusal: &Refusal) -> &'static str {
     match refusal {
         Refusal::LimitReached {
             what: "ids of nodes",
@@ -67,7 +67,7 @@ fn of_refusal(refusal: &Refusal) -> &'static str {
     }
 }
 
-fn of_reply(reply: &Reply) -> &'static str {
+fn reply_case(reply: &Reply) -> &'static str {
     match reply {
         Reply::QueueCreated { created: false, .. } => "queue created again",
         Reply::SubCreated { created: false, .. } => "subscription created again",
@@ -88,7 +88,7 @@ fn of_reply(reply: &Reply) -> &'static str {
         Reply::Settled(settled) => match settled.refused.first().map(|part| &part.refusal) {
             None => "settled whole",
             Some(Refusal::Invalid { .. }) => "invalid range",
-            Some(refusal) => of_refusal(refusal),
+            Some(refusal) => refusal_case(refusal),
         },
         Reply::NodeIdsGiven(_) => "node id",
         Reply::Sought { .. } => "sought",
@@ -97,7 +97,7 @@ fn of_reply(reply: &Reply) -> &'static str {
 }
 
 /// The position of the last message, if it reuses the id of an earlier one.
-fn id_again(queue: &Queue) -> Option<u64> {
+fn reused_id_position(queue: &Queue) -> Option<u64> {
     let (last, earlier) = queue.messages.split_last()?;
     let id = &last.content.id;
     let has_it = !id.is_empty() && earlier.iter().any(|message| message.content.id == *id);
@@ -116,7 +116,7 @@ fn subs(naive: &Naive) -> Subs {
 pub struct Before {
     subs: Subs,
     revisions: BTreeMap<u64, u64>,
-    queues: BTreeMap<u64, Was>,
+    queues: BTreeMap<u64, QueueBefore>,
     effects: usize,
     now_ms: u64,
 }
@@ -131,7 +131,7 @@ impl Before {
         let queues = naive
             .queues
             .values()
-            .map(|queue| (queue.id, Was::of(queue)))
+            .map(|queue| (queue.id, QueueBefore::of(queue)))
             .collect();
         Self {
             subs: subs(naive),
@@ -145,8 +145,8 @@ impl Before {
     /// Counts the cases that a command caused.
     pub fn count(&self, naive: &Naive, op: &Op, answer: &Outcome, tally: &mut Tally) {
         match answer {
-            Ok(reply) => add(tally, of_reply(reply), 1),
-            Err(refusal) => add(tally, of_refusal(refusal), 1),
+            Ok(reply) => add(tally, reply_case(reply), 1),
+            Err(refusal) => add(tally, refusal_case(refusal), 1),
         }
         if let Ok(Reply::Settled(settled)) = answer {
             for left in &settled.left {
@@ -174,7 +174,7 @@ impl Before {
                 queue.batches.windows(2).any(is_hole).into(),
             );
             if let Op::Publish(command) = op {
-                let again = id_again(queue).filter(|_| {
+                let again = reused_id_position(queue).filter(|_| {
                     naive
                         .queues
                         .get(&command.queue)
@@ -187,10 +187,10 @@ impl Before {
                 );
             }
         }
-        self.retained(naive, op, answer, tally);
+        self.count_retention(naive, op, answer, tally);
         for (id, sub) in subs(naive) {
             match self.subs.get(&id) {
-                Some(before) => self.sub(before, &sub, op, tally),
+                Some(before) => self.count_sub(before, &sub, op, tally),
                 None => add(
                     tally,
                     "expired before a new subscription looked",
@@ -198,10 +198,10 @@ impl Before {
                 ),
             }
         }
-        let revoked = self.effects(naive, op, tally);
+        let revoked = self.count_effects(naive, op, tally);
         let case = match (op, answer) {
             (Op::Purge(_), Ok(_)) => "purged",
-            (Op::Transact(command), answer) => transact::case(command, answer),
+            (Op::Transact(command), answer) => transact::coverage_case(command, answer),
             (Op::Reschedule(command), Ok(_)) if !command.id.is_empty() => "rescheduled by id",
             (Op::Reschedule(command), Ok(_)) if command.deliver_at_ms == 0 => "cancelled",
             (Op::Reschedule(command), Ok(_)) if command.deliver_at_ms <= self.now_ms => {
@@ -215,12 +215,12 @@ impl Before {
                     "some of a selector"
                 }
             }
-            (Op::UpdateQueue(_) | Op::UpdateSub(_), Ok(_)) if !self.changes(naive) => {
+            (Op::UpdateQueue(_) | Op::UpdateSub(_), Ok(_)) if !self.has_changes(naive) => {
                 "updated with nothing new"
             }
-            (Op::Seek(command), Ok(_)) => begun(&command.to),
+            (Op::Seek(command), Ok(_)) => start_case(&command.to),
             (Op::CreateSub(command), Ok(Reply::SubCreated { created: true, .. })) => {
-                begun(&command.start)
+                start_case(&command.start)
             }
             _ => "another command",
         };
@@ -233,7 +233,7 @@ impl Before {
     }
 
     /// Counts the cases in a command's effects. Returns whether a lease was revoked.
-    fn effects(&self, naive: &Naive, op: &Op, tally: &mut Tally) -> bool {
+    fn count_effects(&self, naive: &Naive, op: &Op, tally: &mut Tally) -> bool {
         let mut revoked = false;
         for effect in &naive.effects[self.effects..] {
             let is_expiry = matches!((op, effect), (Op::Tick(_), Effect::KvChanged { .. }));
@@ -256,7 +256,7 @@ impl Before {
         revoked
     }
 
-    fn retained(&self, naive: &Naive, op: &Op, answer: &Outcome, tally: &mut Tally) {
+    fn count_retention(&self, naive: &Naive, op: &Op, answer: &Outcome, tally: &mut Tally) {
         for (name, queue) in &naive.queues {
             let Some(was) = self.queues.get(&queue.id) else {
                 continue;
@@ -265,7 +265,7 @@ impl Before {
             if let Op::Seek(command) = op
                 && command.queue == *name
             {
-                was.sought(queue, &command.name, answer, tally);
+                was.count_seek(queue, &command.name, answer, tally);
             }
             let Op::UpdateQueue(command) = op else {
                 continue;
@@ -289,7 +289,7 @@ impl Before {
     }
 
     /// Whether any queue or subscription has a new revision.
-    fn changes(&self, naive: &Naive) -> bool {
+    fn has_changes(&self, naive: &Naive) -> bool {
         let queues = naive
             .queues
             .values()
@@ -299,7 +299,7 @@ impl Before {
         self.revisions != queues || before.ne(subs(naive).values().map(|sub| sub.revision))
     }
 
-    fn sub(&self, before: &Sub, sub: &Sub, op: &Op, tally: &mut Tally) {
+    fn count_sub(&self, before: &Sub, sub: &Sub, op: &Op, tally: &mut Tally) {
         if matches!(op, Op::UpdateSub(_)) && before.revision < sub.revision {
             add(tally, "subscription updated", 1);
         }
@@ -354,7 +354,7 @@ impl Before {
         add(tally, "key parked", new_keys as u64);
         for row in &sub.rows {
             match before.find(row.position) {
-                Some(old) if old.at != row.at => changed(old, row, sub, tally),
+                Some(old) if old.at != row.at => count_transition(old, row, sub, tally),
                 Some(_) => {}
                 None => match row.at {
                     At::Delayed => add(tally, "delayed", 1),
@@ -367,7 +367,7 @@ impl Before {
     }
 }
 
-fn begun(start: &Start) -> &'static str {
+fn start_case(start: &Start) -> &'static str {
     match start.kind() {
         StartKind::Unspecified | StartKind::Earliest => "begun at the earliest",
         StartKind::Latest => "begun at the latest",
@@ -377,9 +377,9 @@ fn begun(start: &Start) -> &'static str {
 }
 
 /// Counts the cases for a message whose state changed.
-fn changed(old: &Row, row: &Row, sub: &Sub, tally: &mut Tally) {
+fn count_transition(old: &Row, row: &Row, sub: &Sub, tally: &mut Tally) {
     let noted = row.failures.len() > old.failures.len();
-    let said = row.failures.last().map(|failure| failure.reason.as_str());
+    let reason = row.failures.last().map(|failure| failure.reason.as_str());
     if row.deaths > old.deaths {
         let is_last = row.deaths >= sub.settings.max_deaths;
         add(
@@ -424,7 +424,7 @@ fn changed(old: &Row, row: &Row, sub: &Sub, tally: &mut Tally) {
     add(
         tally,
         "lease expired and exhausted",
-        (noted && said == Some("lease expired")).into(),
+        (noted && reason == Some("lease expired")).into(),
     );
     let is_full = old.failures.len() == 8 && row.failures != old.failures;
     add(tally, "reasons forgotten", is_full.into());
@@ -453,13 +453,13 @@ pub fn count(naive: &Naive, tally: &mut Tally) {
     naive
         .queues
         .values()
-        .for_each(|queue| retain::standing(queue, tally));
+        .for_each(|queue| retain::count_state(queue, tally));
     for sub in naive.queues.values().flat_map(|queue| queue.subs.values()) {
-        standing(naive, sub, tally);
+        count_state(naive, sub, tally);
     }
 }
 
-fn standing(naive: &Naive, sub: &Sub, tally: &mut Tally) {
+fn count_state(naive: &Naive, sub: &Sub, tally: &mut Tally) {
     let is_leased = |row: &Row| matches!(row.at, At::Leased { .. });
     let mut seen = |case, times| add(tally, case, times);
     let ready = || sub.open().filter(|row| row.at == At::Ready);

@@ -17,7 +17,7 @@ use quorate_terms::routing::{
 };
 
 use crate::ops::{Input, QUEUES, namespace, place, queue};
-use crate::settings::Spoilt;
+use crate::settings::Defect;
 use crate::{Tally, publish, tally, transact};
 
 const NAMES: &[&str] = &["a", "b", "c: é/d", "amq.topic", "amq.headers", "amq.fanout"];
@@ -210,7 +210,7 @@ pub fn routing() -> impl Strategy<Value = Input> {
     prop_oneof![1 => declare, 3 => bind()].prop_map(|op| Input::Fixed(op.into()))
 }
 
-fn ending() -> impl Strategy<Value = Input> {
+fn removal_or_renewal() -> impl Strategy<Value = Input> {
     let renew = |name| {
         Op::RenewQueue(RenewQueue {
             namespace: namespace(),
@@ -251,12 +251,12 @@ pub fn op() -> impl Strategy<Value = Input> {
     )
         .prop_map(|(all, tolerance)| Twist::Via(all, tolerance));
     let sending = prop_oneof![
-        publish::publishing().prop_map(Input::Publish),
-        transact::transacting().prop_map(Input::Transact)
+        publish::publish_input().prop_map(Input::Publish),
+        transact::transact_input().prop_map(Input::Transact)
     ];
     let create = prop_oneof![queue(), 3..5usize].prop_map(|queue| Input::Create {
         queue,
-        spoilt: Spoilt::No,
+        defect: Defect::No,
         retain: None,
     });
     let attach =
@@ -275,7 +275,7 @@ pub fn op() -> impl Strategy<Value = Input> {
     )
         .prop_map(|(role, priority, discards, once)| Twist::Role(role, priority, discards, once));
     let twisted = prop_oneof![4 => (sending, via), 1 => (create, prop_oneof![options(), options().prop_map(|twist| Twist::Replace(twist.into()))]), 2 => (attach, role)];
-    prop_oneof![7 => twisted.prop_map(|both| Input::Twisted(both.into())), 2 => routing(), 1 => ending()]
+    prop_oneof![7 => twisted.prop_map(|both| Input::Twisted(both.into())), 2 => routing(), 1 => removal_or_renewal()]
 }
 
 impl Twist {

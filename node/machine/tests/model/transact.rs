@@ -9,22 +9,22 @@ use quorate_machine::command::{
 use quorate_machine::reply::{Found, Outcome, Part, Refusal, Reply, Transacted};
 use quorate_model::naive::{self, At, Naive};
 
-use crate::ops::{Place, QUEUES, find, namespace, place, queue, share_of, sub_name};
-use crate::publish::{self, Publishing, known_producer};
+use crate::ops::{Place, QUEUES, find, namespace, pick_by_share, place, queue, sub_name};
+use crate::publish::{self, PublishInput, known_producer};
 use crate::settle::{self, Pick};
 
 const KEYS: [&str; 4] = ["order/1", "order/2", "stock", ""];
 
 #[derive(Clone, Debug)]
-pub struct Transacting {
+pub struct TransactInput {
     producer: u8,
     twist: Twist,
     acks: u64,
-    require: Vec<Wanted>,
+    require: Vec<Requirement>,
     settle: Vec<(u8, Pick)>,
     /// Each batch, and whether it is routed by subject.
-    publish: Vec<(bool, Publishing)>,
-    put: Vec<Putting>,
+    publish: Vec<(bool, PublishInput)>,
+    put: Vec<KvWrite>,
     /// Picks a delayed message in 256ths, with an offset to its position and the `if_delayed` flag.
     cancel: Vec<(u8, u64, bool)>,
     /// Picks a parked message in 256ths, with an offset to its position.
@@ -46,7 +46,7 @@ enum Twist {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Wanted {
+enum Requirement {
     Version { key: usize, off: u64 },
     Tail { queue: usize, off: u64 },
     LengthBelow { place: Place, more: u64 },
@@ -55,26 +55,26 @@ enum Wanted {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Putting {
+struct KvWrite {
     key: usize,
     length: usize,
     delete: bool,
     ttl_ms: u64,
 }
 
-fn wanted() -> impl Strategy<Value = Wanted> {
+fn requirement() -> impl Strategy<Value = Requirement> {
     let off = || prop_oneof![9 => Just(0u64), 1 => 1u64..4];
     prop_oneof![
-        6 => (0usize..4, off()).prop_map(|(key, off)| Wanted::Version { key, off }),
-        3 => (queue(), off()).prop_map(|(queue, off)| Wanted::Tail { queue, off }),
-        3 => (place(), 0u64..12).prop_map(|(place, more)| Wanted::LengthBelow { place, more }),
+        6 => (0usize..4, off()).prop_map(|(key, off)| Requirement::Version { key, off }),
+        3 => (queue(), off()).prop_map(|(queue, off)| Requirement::Tail { queue, off }),
+        3 => (place(), 0u64..12).prop_map(|(place, more)| Requirement::LengthBelow { place, more }),
         3 => (any::<u8>(), 0u32..4, off())
-            .prop_map(|(share, count, off)| Wanted::Held { share, count, off }),
-        1 => Just(Wanted::Nothing),
+            .prop_map(|(share, count, off)| Requirement::Held { share, count, off }),
+        1 => Just(Requirement::Nothing),
     ]
 }
 
-fn putting() -> impl Strategy<Value = Putting> {
+fn kv_write() -> impl Strategy<Value = KvWrite> {
     let length = prop_oneof![20 => 0usize..9, 1 => Just(65_537usize)];
     let ttl_ms = prop_oneof![3 => Just(0u64), 1 => 1u64..900];
     let key = prop_oneof![30 => 0usize..3, 1 => Just(3usize)];
@@ -85,7 +85,7 @@ fn putting() -> impl Strategy<Value = Putting> {
         } else {
             (length, ttl_ms)
         };
-        Putting {
+        KvWrite {
             key,
             length,
             delete,
@@ -94,7 +94,7 @@ fn putting() -> impl Strategy<Value = Putting> {
     })
 }
 
-pub fn transacting() -> impl Strategy<Value = Transacting> {
+pub fn transact_input() -> impl Strategy<Value = TransactInput> {
     let twist = prop_oneof![
         20 => Just(Twist::Next),
         2 => Just(Twist::Later),
@@ -105,10 +105,12 @@ pub fn transacting() -> impl Strategy<Value = Transacting> {
         1 => Just(Twist::TooFar),
         1 => Just(Twist::NoNumber),
     ];
-    let require = prop_oneof![2 => Just(Vec::new()), 3 => prop::collection::vec(wanted(), 1..3)];
+    let require =
+        prop_oneof![2 => Just(Vec::new()), 3 => prop::collection::vec(requirement(), 1..3)];
     let settle = prop::collection::vec((any::<u8>(), settle::pick()), 0..3);
-    let publish = prop::collection::vec((prop::bool::weighted(0.3), publish::publishing()), 0..3);
-    let put = prop::collection::vec(putting(), 0..4);
+    let publish =
+        prop::collection::vec((prop::bool::weighted(0.3), publish::publish_input()), 0..3);
+    let put = prop::collection::vec(kv_write(), 0..4);
     let off = prop_oneof![5 => Just(0u64), 1 => 1u64..4];
     let cancel = prop::collection::vec((any::<u8>(), off.clone(), prop::bool::weighted(0.3)), 1..3);
     let cancel = prop_oneof![5 => Just(Vec::new()), 1 => cancel];
@@ -129,7 +131,7 @@ pub fn transacting() -> impl Strategy<Value = Transacting> {
     )
         .prop_map(
             |(producer, twist, acks, require, settle, publish, put, cancel, take_parked, joins)| {
-                Transacting {
+                TransactInput {
                     producer,
                     twist,
                     acks,
@@ -146,7 +148,7 @@ pub fn transacting() -> impl Strategy<Value = Transacting> {
 }
 
 /// Picks a current lease: its queue, subscription, position and token.
-fn some_lease(naive: &Naive, share: u8) -> Option<(String, String, u64, u64)> {
+fn pick_lease(naive: &Naive, share: u8) -> Option<(String, String, u64, u64)> {
     let mut held = Vec::new();
     for (queue_name, queue) in &naive.queues {
         for (sub_name, sub) in &queue.subs {
@@ -157,11 +159,11 @@ fn some_lease(naive: &Naive, share: u8) -> Option<(String, String, u64, u64)> {
             }
         }
     }
-    share_of(&held, share.into()).cloned()
+    pick_by_share(&held, share.into()).cloned()
 }
 
 /// Cancels a delayed message, by its id if it has one. A nonzero `off` targets a later position instead.
-fn some_delayed(naive: &Naive, share: u8, off: u64, if_delayed: bool) -> Cancel {
+fn pick_delayed(naive: &Naive, share: u8, off: u64, if_delayed: bool) -> Cancel {
     let mut found = Vec::new();
     for (name, queue) in &naive.queues {
         let delayed = |position: u64| {
@@ -174,7 +176,7 @@ fn some_delayed(naive: &Naive, share: u8, off: u64, if_delayed: bool) -> Cancel 
                 .map(|(at, row)| (name, at, row)),
         );
     }
-    let Some((queue, position, row)) = share_of(&found, share.into()) else {
+    let Some((queue, position, row)) = pick_by_share(&found, share.into()) else {
         return Cancel {
             queue: QUEUES[0].into(),
             position: 1 + off,
@@ -200,7 +202,7 @@ fn some_delayed(naive: &Naive, share: u8, off: u64, if_delayed: bool) -> Cancel 
 }
 
 /// Takes a parked message. A nonzero `off` targets a later position instead.
-fn some_parked(naive: &Naive, share: u8, off: u64) -> TakeParked {
+fn pick_parked(naive: &Naive, share: u8, off: u64) -> TakeParked {
     let mut found = Vec::new();
     for (queue_name, queue) in &naive.queues {
         for (sub_name, sub) in &queue.subs {
@@ -209,8 +211,9 @@ fn some_parked(naive: &Naive, share: u8, off: u64) -> TakeParked {
         }
     }
     let none = || (QUEUES[0].into(), String::new(), 1);
-    let (queue, subscription, position) =
-        share_of(&found, share.into()).cloned().unwrap_or_else(none);
+    let (queue, subscription, position) = pick_by_share(&found, share.into())
+        .cloned()
+        .unwrap_or_else(none);
     TakeParked {
         queue,
         subscription,
@@ -218,17 +221,17 @@ fn some_parked(naive: &Naive, share: u8, off: u64) -> TakeParked {
     }
 }
 
-impl Wanted {
+impl Requirement {
     fn resolve(self, naive: &Naive) -> Require {
         let condition = match self {
-            Wanted::Version { key, off } => {
+            Requirement::Version { key, off } => {
                 let version = naive.kv.get(KEYS[key]).map_or(0, |kept| kept.version) + off;
                 Condition::Version(RequireVersion {
                     key: KEYS[key].into(),
                     version,
                 })
             }
-            Wanted::Tail { queue, off } => {
+            Requirement::Tail { queue, off } => {
                 let last = naive
                     .queues
                     .get(QUEUES[queue])
@@ -238,7 +241,7 @@ impl Wanted {
                     position: last + off,
                 })
             }
-            Wanted::LengthBelow { place, more } => {
+            Requirement::LengthBelow { place, more } => {
                 let length = |sub: &quorate_model::naive::Sub| {
                     sub.open().filter(|row| row.at != At::Done).count()
                 };
@@ -251,8 +254,8 @@ impl Wanted {
                     length,
                 })
             }
-            Wanted::Held { share, count, off } => {
-                let (queue, subscription, first_position, token) = some_lease(naive, share)
+            Requirement::Held { share, count, off } => {
+                let (queue, subscription, first_position, token) = pick_lease(naive, share)
                     .unwrap_or_else(|| (QUEUES[0].into(), String::new(), 1, 1));
                 let first_token = token + off;
                 Condition::Held(LeaseRange {
@@ -263,7 +266,7 @@ impl Wanted {
                     first_token,
                 })
             }
-            Wanted::Nothing => return Require { condition: None },
+            Requirement::Nothing => return Require { condition: None },
         };
         Require {
             condition: Some(condition),
@@ -271,7 +274,7 @@ impl Wanted {
     }
 }
 
-impl Transacting {
+impl TransactInput {
     pub fn resolve(&self, naive: &Naive) -> Op {
         let (mut producer, mut epoch, ..) = known_producer(naive, self.producer);
         let row = naive.producers.get(&producer);
@@ -339,27 +342,27 @@ impl Transacting {
             require: self
                 .require
                 .iter()
-                .map(|wanted| wanted.resolve(naive))
+                .map(|requirement| requirement.resolve(naive))
                 .collect(),
             settle,
             publish: publish.collect(),
-            put: self.put.iter().map(Putting::put).collect(),
+            put: self.put.iter().map(KvWrite::put).collect(),
             reasons,
             cancel: self
                 .cancel
                 .iter()
-                .map(|&(share, off, if_delayed)| some_delayed(naive, share, off, if_delayed))
+                .map(|&(share, off, if_delayed)| pick_delayed(naive, share, off, if_delayed))
                 .collect(),
             take_parked: self
                 .take_parked
                 .iter()
-                .map(|&(share, off)| some_parked(naive, share, off))
+                .map(|&(share, off)| pick_parked(naive, share, off))
                 .collect(),
         })
     }
 }
 
-impl Putting {
+impl KvWrite {
     fn put(&self) -> Put {
         let value = Bytes::from(vec![self.length as u8; self.length]);
         Put {
@@ -402,7 +405,7 @@ fn names_of(naive: &Naive, queue: u64, sub: u32) -> (String, String) {
 }
 
 /// The coverage case for a transaction's outcome.
-pub fn case(command: &Transact, answer: &Outcome) -> &'static str {
+pub fn coverage_case(command: &Transact, answer: &Outcome) -> &'static str {
     let is_step =
         !command.settle.is_empty() && !command.publish.is_empty() && !command.put.is_empty();
     match answer {

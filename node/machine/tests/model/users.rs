@@ -8,25 +8,25 @@ use quorate_model::naive::Naive;
 const NAMES: [&str; 3] = ["ada", "ben", "auth0|7 c"];
 
 #[derive(Clone, Copy, Debug)]
-pub struct Putting {
+pub struct UserChange {
     name: usize,
     /// The kind of user, or `None` to delete it.
     shape: Option<usize>,
     /// Whether to send the wrong revision.
     stale: bool,
     /// The defect to inject, if any.
-    spoilt: Option<usize>,
+    defect: Option<usize>,
 }
 
-pub fn putting() -> impl Strategy<Value = Putting> {
+pub fn user_change() -> impl Strategy<Value = UserChange> {
     let shape = prop_oneof![1 => Just(None), 5 => (0usize..5).prop_map(Some)];
-    let spoilt = prop_oneof![4 => Just(None), 1 => (0usize..17).prop_map(Some)];
-    (0usize..3, shape, prop::bool::weighted(0.1), spoilt).prop_map(
-        |(name, shape, stale, spoilt)| Putting {
+    let defect = prop_oneof![4 => Just(None), 1 => (0usize..17).prop_map(Some)];
+    (0usize..3, shape, prop::bool::weighted(0.1), defect).prop_map(
+        |(name, shape, stale, defect)| UserChange {
             name,
             shape,
             stale,
-            spoilt,
+            defect,
         },
     )
 }
@@ -49,7 +49,7 @@ fn token(name: &str, expires_ms: u64) -> ApiToken {
     }
 }
 
-fn shaped(shape: usize) -> User {
+fn user_of_shape(shape: usize) -> User {
     let admin = || grant("*", 0, "*", &[Permission::Admin]);
     let password = "$".to_owned();
     let tokens = vec![token("a", 0)];
@@ -92,7 +92,7 @@ fn shaped(shape: usize) -> User {
 }
 
 /// Makes the user invalid in the way that `how` selects.
-fn spoil(user: &mut User, how: usize) {
+fn inject_defect(user: &mut User, how: usize) {
     let peek = &[Permission::Peek];
     match how {
         0 => user.password = "x".repeat(257),
@@ -132,24 +132,24 @@ fn spoil(user: &mut User, how: usize) {
     }
 }
 
-impl Putting {
+impl UserChange {
     pub fn resolve(self, naive: &Naive) -> Op {
         let Self {
             name,
             shape,
             stale,
-            spoilt,
+            defect,
         } = self;
-        let name = if spoilt == Some(0) && stale {
+        let name = if defect == Some(0) && stale {
             "a b "
         } else {
             NAMES[name]
         }
         .to_owned();
         let known = naive.users.get(&name).map_or(0, |known| known.revision);
-        let mut user = shape.map(shaped);
-        if let (Some(user), Some(how)) = (&mut user, spoilt) {
-            spoil(user, how);
+        let mut user = shape.map(user_of_shape);
+        if let (Some(user), Some(how)) = (&mut user, defect) {
+            inject_defect(user, how);
         }
         Op::PutUser(PutUser {
             name,

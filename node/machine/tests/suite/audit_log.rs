@@ -9,7 +9,7 @@ use quorate_machine::{apply, read};
 use quorate_model::compare;
 use quorate_model::naive::Naive;
 
-fn by(user: &str, op: Op) -> Command {
+fn as_user(user: &str, op: Op) -> Command {
     Command {
         by: Some(Actor {
             user: user.into(),
@@ -26,7 +26,7 @@ fn create(name: &str) -> Op {
     })
 }
 
-fn note(subject: String) -> Op {
+fn audit_record(subject: String) -> Op {
     Op::RecordAudit(RecordAudit {
         act: Act::RemoveMember.into(),
         subject,
@@ -43,11 +43,11 @@ fn audit_log_records_only_administrative_actions() {
         ..DeleteQueue::default()
     });
     let commands = vec![
-        by("ada", create("jobs")),
-        by("ben", missing),
+        as_user("ada", create("jobs")),
+        as_user("ben", missing),
         create("unsaid").into(),
-        by("ada", Op::Publish(publish("jobs", (0, 0), 0, &["a"]))),
-        by("ada", note("n4".into())),
+        as_user("ada", Op::Publish(publish("jobs", (0, 0), 0, &["a"]))),
+        as_user("ada", audit_record("n4".into())),
     ];
     let batch = Batch::new(world.clock_ms, commands);
     let applied = apply(&mut world.store, &batch.encode()).expect("memory works");
@@ -57,7 +57,7 @@ fn audit_log_records_only_administrative_actions() {
     let all = read::acts(&world.store, 0, "", 0, 0)
         .expect("memory works")
         .acts;
-    let told: Vec<_> = all
+    let recorded: Vec<_> = all
         .iter()
         .map(|(at, one)| {
             (
@@ -74,7 +74,7 @@ fn audit_log_records_only_administrative_actions() {
         (2, "ben", Act::DeleteQueue, "none", false),
         (3, "ada", Act::RemoveMember, "n4", true),
     ];
-    assert_eq!(told, expected);
+    assert_eq!(recorded, expected);
     let of_ben = read::acts(&world.store, 0, "ben", 0, 0).expect("memory works");
     assert_eq!((of_ben.acts.len(), of_ben.next), (1, 0));
 }
@@ -85,7 +85,7 @@ fn audit_log_keeps_recent_actions_and_is_searchable_by_time() {
     let begun = world.clock_ms;
     for hundred in 0..=ACTS_MAX / 100 {
         let commands = (0..100)
-            .map(|at| by("ada", note(format!("{}", hundred * 100 + at))))
+            .map(|at| as_user("ada", audit_record(format!("{}", hundred * 100 + at))))
             .collect();
         apply(
             &mut world.store,

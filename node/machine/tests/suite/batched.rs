@@ -17,9 +17,9 @@ use quorate_machine::{
 use quorate_model::naive::Naive;
 use quorate_model::{compare, view};
 
-use crate::common::{Got, attach, holder, range};
+use crate::common::{Delivery, attach, holder, range};
 
-pub fn packed(version: u32, ops: &[Op]) -> Bytes {
+pub fn pack_entry(version: u32, ops: &[Op]) -> Bytes {
     let commands = ops
         .iter()
         .cloned()
@@ -28,7 +28,7 @@ pub fn packed(version: u32, ops: &[Op]) -> Bytes {
 }
 
 /// A batch with one message for each key. An empty string means no key.
-pub fn to(queue: &str, keys: impl IntoIterator<Item = String>) -> PublishTo {
+pub fn publish_to(queue: &str, keys: impl IntoIterator<Item = String>) -> PublishTo {
     let message = |key: String| Message {
         body: format!("of {key:300}").into(),
         key: key.into(),
@@ -77,7 +77,7 @@ pub fn create(name: &str, order: Order) -> Op {
     .into()
 }
 
-pub fn open(session: &str) -> Op {
+pub fn open_producer(session: &str) -> Op {
     OpenProducer {
         session: session.into(),
         ttl_ms: 60_000,
@@ -97,14 +97,14 @@ pub fn require(key: &str, version: u64) -> Require {
 }
 
 /// Acknowledges a message of `jobs`, and publishes one to `next`.
-pub fn step(seq: u64, got: Got) -> Transact {
+pub fn ack_and_publish(seq: u64, got: Delivery) -> Transact {
     let lease = SettleLease {
         queue: "jobs".into(),
         range: range(got, 1, Outcome::Ack),
         ..SettleLease::default()
     };
     let settle = vec![lease];
-    let publish = vec![to("next", [String::new()])];
+    let publish = vec![publish_to("next", [String::new()])];
     Transact {
         producer: 1,
         epoch: 1,
@@ -116,13 +116,13 @@ pub fn step(seq: u64, got: Got) -> Transact {
 }
 
 /// An entry for the golden files, with grouped messages and a shared chunk.
-pub fn everything_new(version: u32) -> Bytes {
-    let part = |key: &str| to("joined", [key.to_owned()]);
+pub fn sample_ops(version: u32) -> Bytes {
+    let part = |key: &str| publish_to("joined", [key.to_owned()]);
     let transact = Transact {
         publish: vec![part("b")],
         ..Transact::default()
     };
-    packed(
+    pack_entry(
         version,
         &[
             create("joined", Order::Key),
@@ -133,8 +133,8 @@ pub fn everything_new(version: u32) -> Bytes {
     )
 }
 
-fn leased(position: u64) -> Got {
-    Got {
+fn leased_at(position: u64) -> Delivery {
+    Delivery {
         consumer: 1,
         position,
         token: position,
@@ -155,11 +155,14 @@ impl Both {
             store: MemoryStore::new(),
             naive: Naive::default(),
         };
-        let jobs = publish(to("jobs", (0..20).map(|at| format!("k{}", at % 12))));
+        let jobs = publish(publish_to(
+            "jobs",
+            (0..20).map(|at| format!("k{}", at % 12)),
+        ));
         both.entry(&[
             create("jobs", order),
             create("next", order),
-            open("s"),
+            open_producer("s"),
             jobs.into(),
             attach("jobs", 1, 12),
         ]);
@@ -174,7 +177,7 @@ impl Both {
     }
 
     fn entry(&mut self, ops: &[Op]) -> Applied {
-        self.apply(&packed(FORMAT_VERSION, ops))
+        self.apply(&pack_entry(FORMAT_VERSION, ops))
     }
 
     fn apply(&mut self, entry: &Bytes) -> Applied {
@@ -204,9 +207,9 @@ fn command() -> impl Strategy<Value = Op> {
     let lease = (1u64..14, 1u32..3, prop::bool::weighted(0.05), outcome).prop_map(
         |(at, count, is_stale, outcome)| {
             range(
-                Got {
+                Delivery {
                     token: at + u64::from(is_stale),
-                    ..leased(at)
+                    ..leased_at(at)
                 },
                 count,
                 outcome,
@@ -218,7 +221,7 @@ fn command() -> impl Strategy<Value = Op> {
         prop::sample::select(&["next", "next", "next", "next", "jobs", "gone"][..]),
         keys,
     )
-        .prop_map(|(queue, keys)| to(queue, keys.into_iter().map(String::from)));
+        .prop_map(|(queue, keys)| publish_to(queue, keys.into_iter().map(String::from)));
     let tail = |position| Require {
         condition: Some(Condition::Tail(RequireTail {
             queue: "next".into(),
@@ -249,7 +252,7 @@ fn command() -> impl Strategy<Value = Op> {
             settle,
             publish,
             put: put.into_iter().collect(),
-            ..step(seq, leased(1))
+            ..ack_and_publish(seq, leased_at(1))
         }
         .into()
     });
@@ -277,7 +280,7 @@ proptest! {
         let mut singly = batched.store.clone();
         for ops in entries {
             for (op, reply) in ops.iter().zip(batched.entry(&ops).replies) {
-                let alone = apply(&mut singly, &packed(2, std::slice::from_ref(op))).expect("memory works");
+                let alone = apply(&mut singly, &pack_entry(2, std::slice::from_ref(op))).expect("memory works");
                 prop_assert_eq!(view::reply(&reply), view::reply(&alone.replies[0]));
             }
             for queue in ["jobs", "next"] {
@@ -295,8 +298,10 @@ fn is_duplicate(outcome: &reply::Outcome) -> bool {
 #[test]
 fn bodies_of_batched_transactions_are_stored_without_copying_the_log_entry() {
     let mut both = Both::new(Order::None);
-    let steps: Vec<Op> = (1..=12).map(|at| step(at, leased(at)).into()).collect();
-    let entry = packed(FORMAT_VERSION, &steps);
+    let steps: Vec<Op> = (1..=12)
+        .map(|at| ack_and_publish(at, leased_at(at)).into())
+        .collect();
+    let entry = pack_entry(FORMAT_VERSION, &steps);
     assert!(both.apply(&entry).replies.iter().all(Result::is_ok));
     let [_jobs, next] = both.rows(Table::Body)[..] else {
         panic!("one chunk per queue")
@@ -313,9 +318,9 @@ fn rejected_transaction_publishes_nothing_and_does_not_affect_the_rest_of_the_ba
     let mut both = Both::new(Order::None);
     let replies = both
         .entry(&[
-            step(1, leased(1)).into(),
-            step(2, leased(1)).into(),
-            step(3, leased(2)).into(),
+            ack_and_publish(1, leased_at(1)).into(),
+            ack_and_publish(2, leased_at(1)).into(),
+            ack_and_publish(3, leased_at(2)).into(),
         ])
         .replies;
     assert_eq!(
@@ -341,20 +346,23 @@ fn retried_transactions_are_deduplicated_across_log_format_versions() {
             .collect();
         Op::from(Transact {
             put,
-            publish: vec![to("next", [String::new()]); 16],
-            ..step(seq, leased(3))
+            publish: vec![publish_to("next", [String::new()]); 16],
+            ..ack_and_publish(seq, leased_at(3))
         })
     };
     for (first, retry) in [(2, 3), (3, 2), (3, 3)] {
         let mut both = Both::new(Order::None);
         let [a, b, c] = [
-            step(40, leased(1)).into(),
-            step(7, leased(2)).into(),
+            ack_and_publish(40, leased_at(1)).into(),
+            ack_and_publish(7, leased_at(2)).into(),
             large(8),
         ];
-        both.apply(&packed(first, &[a.clone(), b.clone(), c.clone()]));
+        both.apply(&pack_entry(first, &[a.clone(), b.clone(), c.clone()]));
         let replies = both
-            .apply(&packed(retry, &[b, step(9, leased(4)).into(), c, a]))
+            .apply(&pack_entry(
+                retry,
+                &[b, ack_and_publish(9, leased_at(4)).into(), c, a],
+            ))
             .replies;
         assert_eq!(
             replies.iter().map(is_duplicate).collect::<Vec<_>>(),
@@ -368,7 +376,7 @@ fn retried_transactions_are_deduplicated_across_log_format_versions() {
 
         both.entry(&[Transact {
             acked_seq: 99,
-            ..step(100, leased(5))
+            ..ack_and_publish(100, leased_at(5))
         }
         .into()]);
         assert_eq!(
@@ -381,7 +389,7 @@ fn retried_transactions_are_deduplicated_across_log_format_versions() {
 
 #[test]
 fn byte_quota_counts_earlier_publishes_in_the_same_log_entry() {
-    let one = || Op::from(publish(to("next", [String::new()])));
+    let one = || Op::from(publish(publish_to("next", [String::new()])));
     let mut both = Both::new(Order::None);
     let used = read::namespace(&both.store, "").expect("it exists");
     let quotas = Some(Quotas {
@@ -397,7 +405,7 @@ fn byte_quota_counts_earlier_publishes_in_the_same_log_entry() {
     // The model has no quota on bytes.
     let applied = apply(
         &mut both.store,
-        &packed(FORMAT_VERSION, &[one(), one(), one()]),
+        &pack_entry(FORMAT_VERSION, &[one(), one(), one()]),
     )
     .expect("memory works");
     assert_eq!(
@@ -412,11 +420,14 @@ fn byte_quota_counts_earlier_publishes_in_the_same_log_entry() {
 
 #[test]
 fn log_entry_whose_payloads_do_not_match_its_commands_fails_to_decode() {
-    let entry = packed(
+    let entry = pack_entry(
         FORMAT_VERSION,
-        &[step(1, leased(1)).into(), step(2, leased(2)).into()],
+        &[
+            ack_and_publish(1, leased_at(1)).into(),
+            ack_and_publish(2, leased_at(2)).into(),
+        ],
     );
-    let command = Batch::new(0, vec![Op::from(step(3, leased(3))).into()]);
+    let command = Batch::new(0, vec![Op::from(ack_and_publish(3, leased_at(3))).into()]);
     let more = Batch {
         format_version: 0,
         ..command

@@ -9,8 +9,10 @@ use quorate_machine::store::{Read, Store, StoreError};
 use quorate_machine::tables::Table;
 use quorate_machine::{FORMAT_VERSION, MemoryStore, apply, check};
 
-use crate::batched::{create, open, packed, publish, require, step, to};
-use crate::common::{Got, World, attach, range};
+use crate::batched::{
+    ack_and_publish, create, open_producer, pack_entry, publish, publish_to, require,
+};
+use crate::common::{Delivery, World, attach, range};
 
 const KEYS: u64 = 10_000;
 const CONSUMERS: u8 = 8;
@@ -65,7 +67,7 @@ struct Load {
     /// The key of the message with this number.
     key: fn(u64) -> String,
     published: u64,
-    leased: Vec<Got>,
+    leased: Vec<Delivery>,
     rows: u64,
 }
 
@@ -83,8 +85,8 @@ impl Load {
         load.entry(&[
             create("jobs", order),
             create("next", Order::None),
-            open("worker"),
-            open("producer"),
+            open_producer("worker"),
+            open_producer("producer"),
         ]);
         (0..2 * CONSUMERS).for_each(|_| load.publish());
         (0..CONSUMERS).for_each(|name| drop(load.entry(&[attach("jobs", name, BATCH as u32)])));
@@ -93,7 +95,7 @@ impl Load {
 
     fn entry(&mut self, ops: &[Op]) -> Vec<Reply> {
         let mut store = Counting(&mut self.world.store, Cell::new(0));
-        let applied = apply(&mut store, &packed(self.version, ops)).expect("memory works");
+        let applied = apply(&mut store, &pack_entry(self.version, ops)).expect("memory works");
         let replies = applied
             .replies
             .iter()
@@ -101,14 +103,17 @@ impl Load {
             .collect();
         self.rows += store.1.get();
         self.world.last = Some(applied);
-        self.leased.extend(self.world.got());
+        self.leased.extend(self.world.deliveries());
         replies
     }
 
     fn publish(&mut self) {
         let acked_seq = self.published;
         self.published += BATCH;
-        let batch = publish(to("jobs", (acked_seq..self.published).map(self.key)));
+        let batch = publish(publish_to(
+            "jobs",
+            (acked_seq..self.published).map(self.key),
+        ));
         self.entry(&[Publish {
             producer: 2,
             epoch: 1,
@@ -120,7 +125,7 @@ impl Load {
     }
 
     /// Returns the average number of rows accessed per message, including its first publish.
-    fn run(mut self, mut settle: impl FnMut(&mut Self, Vec<Got>)) -> f64 {
+    fn run(mut self, mut settle: impl FnMut(&mut Self, Vec<Delivery>)) -> f64 {
         self.rows = 0;
         for _ in 0..ROUNDS {
             self.publish();
@@ -133,7 +138,7 @@ impl Load {
 }
 
 /// Each step acknowledges, publishes, and writes one of 10,000 keys whose version it requires.
-fn per_transaction(version: u32) -> f64 {
+fn rows_per_transaction(version: u32) -> f64 {
     let mut seq = 0;
     let mut versions = vec![0; KEYS as usize];
     Load::new(version, Order::None, |_| String::new()).run(|load, leased| {
@@ -150,7 +155,7 @@ fn per_transaction(version: u32) -> f64 {
                 acked_seq,
                 require,
                 put,
-                ..step(seq, got)
+                ..ack_and_publish(seq, got)
             }
             .into()
         });
@@ -164,11 +169,11 @@ fn per_transaction(version: u32) -> f64 {
     })
 }
 
-fn per_keyed_message(version: u32, key: fn(u64) -> String) -> f64 {
+fn rows_per_keyed_message(version: u32, key: fn(u64) -> String) -> f64 {
     Load::new(version, Order::Key, key).run(acknowledge)
 }
 
-fn acknowledge(load: &mut Load, leased: Vec<Got>) {
+fn acknowledge(load: &mut Load, leased: Vec<Delivery>) {
     let settles = leased
         .chunk_by(|a, b| a.consumer == b.consumer)
         .map(|held| {
@@ -190,8 +195,8 @@ fn acknowledge(load: &mut Load, leased: Vec<Got>) {
 
 #[test]
 fn transaction_accesses_at_most_6_storage_rows_on_average() {
-    let before = per_transaction(1);
-    let now = per_transaction(FORMAT_VERSION);
+    let before = rows_per_transaction(1);
+    let now = rows_per_transaction(FORMAT_VERSION);
     println!("rows per transaction: {now:.3}, in version 1 {before:.1}");
     assert!(now <= 6.0 && before > 20.0, "{now}, {before}");
 }
@@ -199,8 +204,8 @@ fn transaction_accesses_at_most_6_storage_rows_on_average() {
 #[test]
 fn message_whose_key_has_no_backlog_accesses_at_most_5_storage_rows_on_average() {
     let in_turn = |number| format!("key-{}", number % KEYS);
-    let before = per_keyed_message(1, in_turn);
-    let now = per_keyed_message(FORMAT_VERSION, in_turn);
+    let before = rows_per_keyed_message(1, in_turn);
+    let now = rows_per_keyed_message(FORMAT_VERSION, in_turn);
     println!("rows per message, keys in turn: {now:.3}, in version 1 {before:.1}");
     assert!(now <= 5.0 && before > 10.0, "{now}, {before}");
 }
@@ -238,8 +243,8 @@ fn message_with_a_random_key_accesses_at_most_5_storage_rows_on_average() {
             twox_hash::XxHash3_64::oneshot(&number.to_le_bytes()) % KEYS
         )
     };
-    let before = per_keyed_message(1, random);
-    let now = per_keyed_message(FORMAT_VERSION, random);
+    let before = rows_per_keyed_message(1, random);
+    let now = rows_per_keyed_message(FORMAT_VERSION, random);
     println!("rows per message, random keys: {now:.3}, in version 1 {before:.1}");
     assert!(now <= 5.0 && before > 10.0, "{now}, {before}");
 }

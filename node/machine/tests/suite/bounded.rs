@@ -58,7 +58,7 @@ fn create(world: &mut World, settings: Settings, queue: QueueSettings) {
         ..CreateQueue::default()
     };
     world
-        .one(Op::CreateQueue(command))
+        .run(Op::CreateQueue(command))
         .expect("the name is free");
 }
 
@@ -76,13 +76,13 @@ fn subscribe(world: &mut World, name: &str, settings: Settings) {
         start,
         ..CreateSub::default()
     };
-    world.one(Op::CreateSub(command)).expect("the name is free");
+    world.run(Op::CreateSub(command)).expect("the name is free");
 }
 
 /// Ticks until nothing is due, and checks that each entry stays within the row limit. Returns the number of entries.
 fn catch_up(world: &mut World) -> u64 {
     for entries in 1.. {
-        world.one(Op::Tick(Tick {})).expect("a tick is carried out");
+        world.run(Op::Tick(Tick {})).expect("a tick is carried out");
         let last = world.last.as_ref().expect("an entry was applied");
         assert!(
             last.rows <= ROWS_MAX,
@@ -115,11 +115,11 @@ fn many_delayed_keyed_messages_due_together_become_ready_over_several_log_entrie
             ..message(number)
         };
         world
-            .one(publish((batch * BATCH..(batch + 1) * BATCH).map(delayed)))
+            .run(publish((batch * BATCH..(batch + 1) * BATCH).map(delayed)))
             .expect("there is room");
     }
     assert_eq!(world.stat().delayed, 25 * BATCH);
-    world.after(60_000);
+    world.advance(60_000);
     let entries = catch_up(&mut world);
     assert!(
         entries > 25 * BATCH * 4 / TICK_ROWS,
@@ -150,18 +150,18 @@ fn messages_due_at_once_become_ready_in_order() {
             ..message(number % 7)
         };
         world
-            .one(publish((0..3000).map(delayed)))
+            .run(publish((0..3000).map(delayed)))
             .expect("there is room");
-        world.one(attach("jobs", 1, 5)).expect("there is room");
-        world.after(1000);
+        world.run(attach("jobs", 1, 5)).expect("there is room");
+        world.advance(1000);
         let mut got = Vec::new();
         for _ in 0..100_000 {
-            world.one(Op::Tick(Tick {})).expect("a tick is carried out");
-            let mut new = std::collections::VecDeque::from(world.got());
+            world.run(Op::Tick(Tick {})).expect("a tick is carried out");
+            let mut new = std::collections::VecDeque::from(world.deliveries());
             while let Some(one) = new.pop_front() {
                 got.push(one.position);
                 world.settle_one(one, quorate_machine::command::Outcome::Ack);
-                new.extend(world.got());
+                new.extend(world.deliveries());
             }
             if world.stat().length == 0 {
                 break;
@@ -214,11 +214,11 @@ fn message_expiry_in_many_subscriptions_is_spread_over_several_log_entries() {
     }
     for _ in 0..3 {
         world
-            .one(publish((0..BATCH).map(message)))
+            .run(publish((0..BATCH).map(message)))
             .expect("there is room");
         catch_up(&mut world); // let the subscriptions scan the batch
     }
-    world.after(5000);
+    world.advance(5000);
     let entries = catch_up(&mut world);
     assert!(entries > 20, "{entries}");
     for sub in ["default", "sub-0", "sub-1", "sub-7"] {
@@ -249,12 +249,12 @@ fn mass_lease_expiry_is_spread_over_several_entries() {
         create(&mut world, settings, QueueSettings::default());
         for consumer in 1..=CONSUMERS {
             world
-                .one(attach("jobs", consumer, CREDIT_MAX))
+                .run(attach("jobs", consumer, CREDIT_MAX))
                 .expect("there is room");
         }
         for _ in 0..4 {
             world
-                .one(publish((0..BATCH).map(message)))
+                .run(publish((0..BATCH).map(message)))
                 .expect("there is room");
             catch_up(&mut world);
         }
@@ -267,9 +267,9 @@ fn mass_lease_expiry_is_spread_over_several_entries() {
                 credit: 0,
                 away: 0,
             };
-            world.one(Op::Credit(credit)).expect("it is attached");
+            world.run(Op::Credit(credit)).expect("it is attached");
         }
-        world.after(1000);
+        world.advance(1000);
         let entries = catch_up(&mut world);
         assert!(entries > 10, "{entries}");
         let stat = world.stat();
@@ -295,16 +295,16 @@ fn timers_fire_in_deadline_order_across_log_entries() {
         ..message(number)
     };
     world
-        .one(publish((0..2000).map(delayed)))
+        .run(publish((0..2000).map(delayed)))
         .expect("there is room");
-    world.after(1000);
+    world.advance(1000);
     let mut steps = Vec::new();
     while world
         .last
         .as_ref()
         .is_some_and(|last| last.next_deadline_ms.is_some())
     {
-        assert_eq!(world.one(Op::Tick(Tick {})), Ok(Reply::Done));
+        assert_eq!(world.run(Op::Tick(Tick {})), Ok(Reply::Done));
         let last = world.last.as_ref().expect("an entry was applied");
         assert_eq!(last.steps[0].kind, Kind::Tick);
         steps.extend(
@@ -334,17 +334,17 @@ fn detached_consumer_gets_no_more_messages_for_its_keys() {
         },
         QueueSettings::default(),
     );
-    world.one(attach("jobs", 1, 2)).expect("there is room");
+    world.run(attach("jobs", 1, 2)).expect("there is room");
     let of_key = |key: &'static str| Message {
         key: Bytes::from_static(key.as_bytes()),
         ..Message::default()
     };
     world
-        .one(publish(["a", "b"].into_iter().map(of_key)))
+        .run(publish(["a", "b"].into_iter().map(of_key)))
         .expect("there is room");
     catch_up(&mut world);
     world
-        .one(publish(["b"].into_iter().map(of_key)))
+        .run(publish(["b"].into_iter().map(of_key)))
         .expect("there is room");
     catch_up(&mut world);
     assert_eq!(
@@ -357,13 +357,13 @@ fn detached_consumer_gets_no_more_messages_for_its_keys() {
         generation: 1,
         died: false,
     };
-    world.one(Op::Detach(detach)).expect("it is attached");
+    world.run(Op::Detach(detach)).expect("it is attached");
     assert_eq!(
         world.stat().leased,
         1,
         "one is released, and the other has to wait"
     );
-    world.one(attach("jobs", 2, 9)).expect("there is room");
+    world.run(attach("jobs", 2, 9)).expect("there is room");
     catch_up(&mut world);
     assert_eq!((world.stat().leased, world.stat().ready), (3, 0));
 }
@@ -374,7 +374,7 @@ fn each_publish_in_a_transaction_reports_dropped_messages() {
     let mut world = World::new();
     create(&mut world, keyed(), QueueSettings::default());
     world
-        .one(publish((0..20).map(message)))
+        .run(publish((0..20).map(message)))
         .expect("there is room");
     let queue = QueueSettings {
         max_length: 2,
@@ -387,7 +387,7 @@ fn each_publish_in_a_transaction_reports_dropped_messages() {
         ..UpdateQueue::default()
     };
     world
-        .one(Op::UpdateQueue(lowered))
+        .run(Op::UpdateQueue(lowered))
         .expect("a limit may be below what is there");
     let producer = world.open("p");
     let (lengths, messages) = Publish::pack(&[prost::Message::encode_to_vec(&message(0))]);
@@ -410,7 +410,7 @@ fn each_publish_in_a_transaction_reports_dropped_messages() {
     };
     world.rows_max = Some(36);
     world
-        .one(Op::Transact(command))
+        .run(Op::Transact(command))
         .expect("the oldest make room");
     let steps = &world.last.as_ref().expect("an entry was applied").steps;
     let dropped = steps.iter().filter(|step| step.kind == Kind::Dropped);

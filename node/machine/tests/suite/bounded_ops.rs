@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::common::{Clock, World, attach, held_singly, untimed};
+use crate::common::{Clock, World, attach, single_lease_ranges, untimed};
 use bytes::Bytes;
 use quorate_machine::command::{
     Action, CreateQueue, CreateSub, Credit, DeleteSub, Detach, Op, Order, Outcome, Pause, Publish,
@@ -49,7 +49,7 @@ fn message(number: u64) -> Message {
     }
 }
 
-fn packed(messages: impl Iterator<Item = Message>) -> (Vec<u32>, Bytes, u32) {
+fn pack_messages(messages: impl Iterator<Item = Message>) -> (Vec<u32>, Bytes, u32) {
     let messages: Vec<Message> = messages.collect();
     let attributes = messages
         .iter()
@@ -60,7 +60,7 @@ fn packed(messages: impl Iterator<Item = Message>) -> (Vec<u32>, Bytes, u32) {
 }
 
 fn publish(numbers: std::ops::Range<u64>) -> Op {
-    let (lengths, messages, attributes) = packed(numbers.map(message));
+    let (lengths, messages, attributes) = pack_messages(numbers.map(message));
     Op::Publish(Publish {
         queue: "jobs".into(),
         lengths,
@@ -72,7 +72,7 @@ fn publish(numbers: std::ops::Range<u64>) -> Op {
 
 fn catch_up(world: &mut World) {
     loop {
-        world.one(Op::Tick(Tick {})).expect("a tick is carried out");
+        world.run(Op::Tick(Tick {})).expect("a tick is carried out");
         if !world.is_due() {
             return;
         }
@@ -98,7 +98,7 @@ fn world(leased: u32, trace_bytes: u64) -> World {
         ..CreateQueue::default()
     };
     world
-        .one(Op::CreateQueue(create))
+        .run(Op::CreateQueue(create))
         .expect("the name is free");
     for number in 1..SUBS {
         let start = Start {
@@ -114,21 +114,21 @@ fn world(leased: u32, trace_bytes: u64) -> World {
             start,
             ..CreateSub::default()
         };
-        world.one(Op::CreateSub(command)).expect("the name is free");
+        world.run(Op::CreateSub(command)).expect("the name is free");
     }
     if leased > 0 {
-        world.one(attach("jobs", 1, leased)).expect("there is room");
+        world.run(attach("jobs", 1, leased)).expect("there is room");
     }
     let batch = PUBLISH_MESSAGES_MAX as u64;
     for number in 0..BATCHES {
         world
-            .one(publish(number * batch..(number + 1) * batch))
+            .run(publish(number * batch..(number + 1) * batch))
             .expect("there is room");
         catch_up(&mut world);
     }
     for number in 0..SINGLES {
         world
-            .one(publish(
+            .run(publish(
                 BATCHES * batch + number..BATCHES * batch + number + 1,
             ))
             .expect("there is room");
@@ -139,7 +139,7 @@ fn world(leased: u32, trace_bytes: u64) -> World {
 
 /// Ranges that settle the consumer's leases, one for each message.
 fn ranges(world: &World, outcome: Outcome) -> Vec<SettleRange> {
-    held_singly(
+    single_lease_ranges(
         &world.store,
         1,
         outcome,
@@ -147,7 +147,7 @@ fn ranges(world: &World, outcome: Outcome) -> Vec<SettleRange> {
     )
 }
 
-fn everything_at_once(world: &World) -> Op {
+fn largest_transaction(world: &World) -> Op {
     let settle = ranges(world, Outcome::Ack)
         .into_iter()
         .map(|range| SettleLease {
@@ -156,7 +156,7 @@ fn everything_at_once(world: &World) -> Op {
             range,
         });
     let (lengths, messages, attributes) =
-        packed((100_000..100_000 + TRANSACTION_MESSAGES_MAX as u64).map(message));
+        pack_messages((100_000..100_000 + TRANSACTION_MESSAGES_MAX as u64).map(message));
     let put = |number: usize| Put {
         key: format!("key {number}"),
         value: Bytes::from(vec![1; 1024]),
@@ -226,7 +226,7 @@ fn cases(world: &World) -> Vec<(&'static str, Op)> {
         ("release", settle(Outcome::Release)),
         ("park", settle(Outcome::Park)),
         ("extend", settle(Outcome::Extend)),
-        ("transact", everything_at_once(world)),
+        ("transact", largest_transaction(world)),
         ("attach", attach("jobs", 2, CREDIT_MAX)),
         (
             "credit",
@@ -322,7 +322,7 @@ fn apply_all(trace_bytes: u64, clock: Clock, mut each: impl FnMut(&str, u64, Opt
     for _ in 0..2 {
         let consumer = 1;
         let ranges = ranges(&parked, Outcome::Park);
-        let _ = parked.one(Op::Settle(Settle {
+        let _ = parked.run(Op::Settle(Settle {
             consumer,
             ranges,
             ..Settle::default()
@@ -334,11 +334,11 @@ fn apply_all(trace_bytes: u64, clock: Clock, mut each: impl FnMut(&str, u64, Opt
         } else {
             &held
         }
-        .again();
-        let (_, time) = world.measured(op, clock, 0);
+        .fork();
+        let (_, time) = world.run_timed(op, clock, 0);
         each(name, world.rows(), time);
         if name == "retry" || name == "release" {
-            world.after(2_000_000); // everything is due: backoffs, leases and expiries
+            world.advance(2_000_000); // everything is due: backoffs, leases and expiries
         }
         for tick in 0.. {
             if !world.is_due() {
@@ -346,7 +346,7 @@ fn apply_all(trace_bytes: u64, clock: Clock, mut each: impl FnMut(&str, u64, Opt
             }
             // Most ticks are alike, so time only every eighth, and any that touches unusually many rows.
             let rows_min = if tick % 8 == 0 { 0 } else { 10_500 };
-            let (_, time) = world.measured(Op::Tick(Tick {}), clock, rows_min);
+            let (_, time) = world.run_timed(Op::Tick(Tick {}), clock, rows_min);
             each("a tick after it", world.rows(), time);
         }
     }

@@ -32,10 +32,10 @@ fn apply_all(
     clock: Clock,
     mut each: impl FnMut(&str, bool, u64, u64, Option<Duration>),
 ) {
-    for (name, from, op, most) in worlds.cases() {
-        let mut world = from.again();
-        let (outcome, time) = world.measured(op, clock, 0);
-        each(name, false, world.rows(), most, time);
+    for (name, from, op, rows_max) in worlds.cases() {
+        let mut world = from.fork();
+        let (outcome, time) = world.run_timed(op, clock, 0);
+        each(name, false, world.rows(), rows_max, time);
         if let Err(refusal) = outcome {
             println!("    {refusal}");
         }
@@ -44,9 +44,9 @@ fn apply_all(
             if !world.is_due() {
                 break;
             }
-            let (outcome, time) = world.measured(Op::Tick(Tick {}), clock, rows_min);
+            let (outcome, time) = world.run_timed(Op::Tick(Tick {}), clock, rows_min);
             assert_eq!(outcome, Ok(Reply::Done), "{name}");
-            each(name, true, world.rows(), most, time);
+            each(name, true, world.rows(), rows_max, time);
         }
     }
 }
@@ -57,13 +57,13 @@ fn log_entries_stay_within_the_row_access_limit_at_maximum_fan_out() {
     apply_all(
         &Worlds::new(Traced(true)),
         untimed,
-        |name, is_tick, rows, most, _| {
+        |name, is_tick, rows, rows_max, _| {
             let what = format!(
                 "{name}{}: {rows} rows",
                 if is_tick { ", a tick" } else { "" }
             );
             println!("{what}");
-            if rows > most + TRACE_ROWS {
+            if rows > rows_max + TRACE_ROWS {
                 too_many.push(what);
             }
         },
@@ -103,11 +103,11 @@ fn how_long_entries_take_at_maximum_fan_out() {
 fn purge_is_rejected_while_too_many_messages_are_leased() {
     let mut world = new_world(keyed(1), QueueSettings::default());
     world
-        .one(publish(messages(0, 4096, u64::MAX)))
+        .run(publish(messages(0, 4096, u64::MAX)))
         .expect("there is room");
     catch_up(&mut world);
     world
-        .one(attach(1, "", PURGE_HELD_MAX as u32 + 1))
+        .run(attach(1, "", PURGE_HELD_MAX as u32 + 1))
         .expect("there is room");
     catch_up(&mut world); // leasing them takes several entries
     let purge = || {
@@ -116,7 +116,7 @@ fn purge_is_rejected_while_too_many_messages_are_leased() {
             ..Purge::default()
         })
     };
-    let refused = world.one(purge()).expect_err("too much is held");
+    let refused = world.run(purge()).expect_err("too much is held");
     assert!(
         matches!(
             refused,
@@ -132,15 +132,15 @@ fn purge_is_rejected_while_too_many_messages_are_leased() {
     };
     settle.ranges.truncate(1);
     world
-        .one(Op::Credit(quorate_machine::command::Credit {
+        .run(Op::Credit(quorate_machine::command::Credit {
             consumer: 1,
             generation: 1,
             credit: 0,
             away: 0,
         }))
         .expect("it is attached");
-    world.one(Op::Settle(settle)).expect("it holds it");
-    let (outcome, _) = world.measured(purge(), untimed, 0);
+    world.run(Op::Settle(settle)).expect("it holds it");
+    let (outcome, _) = world.run_timed(purge(), untimed, 0);
     assert_eq!(outcome, Ok(Reply::Done));
     println!("a purge with as many as go along: {} rows", world.rows());
     assert!(world.rows() < 30_000, "{} rows", world.rows());
@@ -155,11 +155,11 @@ fn purge_is_rejected_while_too_many_messages_are_leased() {
 }
 
 /// A queue with subscriptions that need many ticks to examine its messages.
-fn behind(names: [&str; 3]) -> World {
+fn with_unscanned_backlog(names: [&str; 3]) -> World {
     let mut world = new_world(Settings::default(), QueueSettings::default());
     for from in (0..20_000).step_by(1000) {
         world
-            .one(publish(messages(from, 1000, 20_000)))
+            .run(publish(messages(from, 1000, 20_000)))
             .expect("it is published");
     }
     for name in names {
@@ -174,7 +174,7 @@ fn behind(names: [&str; 3]) -> World {
             start,
             ..CreateSub::default()
         };
-        world.one(Op::CreateSub(create)).expect("the name is free");
+        world.run(Op::CreateSub(create)).expect("the name is free");
     }
     world
 }
@@ -182,9 +182,9 @@ fn behind(names: [&str; 3]) -> World {
 /// Otherwise their rows would accumulate over many deleted queues, and one tick would have to visit them all.
 #[test]
 fn deleting_a_queue_removes_subscriptions_that_are_still_scanning_its_backlog() {
-    let mut world = behind(["first", "second", "third"]);
+    let mut world = with_unscanned_backlog(["first", "second", "third"]);
     world
-        .one(Op::DeleteQueue(DeleteQueue {
+        .run(Op::DeleteQueue(DeleteQueue {
             name: queue(),
             ..DeleteQueue::default()
         }))
@@ -196,7 +196,7 @@ fn deleting_a_queue_removes_subscriptions_that_are_still_scanning_its_backlog() 
 #[test]
 fn subscriptions_scanning_a_backlog_do_not_starve_each_other() {
     let names = ["first", "second", "third"];
-    let mut world = behind(names);
+    let mut world = with_unscanned_backlog(names);
     let unseen = |world: &World| {
         names.map(|name| {
             read::stat(&world.store, "", "jobs", name)
@@ -207,7 +207,7 @@ fn subscriptions_scanning_a_backlog_do_not_starve_each_other() {
     for _round in 0..3 {
         let before = unseen(&world);
         for _ in names {
-            world.one(Op::Tick(Tick {})).expect("a tick is carried out");
+            world.run(Op::Tick(Tick {})).expect("a tick is carried out");
         }
         let after = unseen(&world);
         assert!(

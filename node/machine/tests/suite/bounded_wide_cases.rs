@@ -1,6 +1,6 @@
 //! The states and commands with maximum fan-out that `bounded_wide.rs` measures.
 
-use crate::common::{World, held_singly, holder};
+use crate::common::{World, holder, single_lease_ranges};
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::command::{
@@ -44,7 +44,7 @@ pub fn attach(number: u64, subscription: &str, credit: u32) -> Op {
     })
 }
 
-fn packed(messages: impl Iterator<Item = Message>) -> (Vec<u32>, Bytes, u32) {
+fn pack_messages(messages: impl Iterator<Item = Message>) -> (Vec<u32>, Bytes, u32) {
     let messages: Vec<Message> = messages.collect();
     let found = messages
         .iter()
@@ -55,7 +55,7 @@ fn packed(messages: impl Iterator<Item = Message>) -> (Vec<u32>, Bytes, u32) {
 }
 
 pub fn publish(messages: impl Iterator<Item = Message>) -> Op {
-    let (lengths, messages, attributes) = packed(messages);
+    let (lengths, messages, attributes) = pack_messages(messages);
     Op::Publish(Publish {
         queue: queue(),
         lengths,
@@ -79,7 +79,7 @@ pub fn messages(from: u64, count: u64, keys: u64) -> impl Iterator<Item = Messag
 /// Ticks until no work is due.
 pub fn catch_up(world: &mut World) {
     while world.is_due() {
-        world.one(Op::Tick(Tick {})).expect("a tick is carried out");
+        world.run(Op::Tick(Tick {})).expect("a tick is carried out");
     }
 }
 
@@ -108,7 +108,7 @@ pub fn new_world(settings: Settings, of_queue: QueueSettings) -> World {
         ..CreateQueue::default()
     };
     world
-        .one(Op::CreateQueue(create))
+        .run(Op::CreateQueue(create))
         .expect("the name is free");
     world
 }
@@ -128,7 +128,7 @@ fn add_subs(world: &mut World, settings: Settings) {
             start,
             ..CreateSub::default()
         };
-        world.one(Op::CreateSub(command)).expect("the name is free");
+        world.run(Op::CreateSub(command)).expect("the name is free");
     }
 }
 
@@ -137,14 +137,14 @@ fn with_consumers(traced: Traced) -> World {
     let mut world = new_world(keyed(1), traced.queue());
     for number in 0..10 {
         world
-            .one(publish(messages(number * 4096, 4096, u64::MAX)))
+            .run(publish(messages(number * 4096, 4096, u64::MAX)))
             .expect("there is room");
         catch_up(&mut world);
     }
-    world.one(attach(1, "", 20_000)).expect("there is room");
+    world.run(attach(1, "", 20_000)).expect("there is room");
     catch_up(&mut world);
     for number in 2..=u64::from(CONSUMERS_MAX) {
-        world.one(attach(number, "", 4)).expect("there is room");
+        world.run(attach(number, "", 4)).expect("there is room");
     }
     catch_up(&mut world);
     world
@@ -162,7 +162,7 @@ fn with_subs(traced: Traced) -> World {
     );
     add_subs(&mut world, settings);
     world
-        .one(publish(messages(0, 512, u64::MAX)))
+        .run(publish(messages(0, 512, u64::MAX)))
         .expect("there is room");
     catch_up(&mut world);
     for number in 0..SUBSCRIPTIONS_MAX as u64 {
@@ -172,16 +172,16 @@ fn with_subs(traced: Traced) -> World {
             format!("sub-{number}")
         };
         world
-            .one(attach(number * 20 + 1, &sub, 1024))
+            .run(attach(number * 20 + 1, &sub, 1024))
             .expect("there is room");
         catch_up(&mut world);
-        let consumer = world_consumer(&world, number);
+        let consumer = first_consumer_of(&world, number);
         if number < SUBSCRIPTIONS_MAX as u64 - 1 {
             settle_all(&mut world, consumer);
         }
         for other in 2..18 {
             world
-                .one(attach(number * 20 + other, &sub, 1))
+                .run(attach(number * 20 + other, &sub, 1))
                 .expect("there is room");
         }
     }
@@ -190,7 +190,7 @@ fn with_subs(traced: Traced) -> World {
 }
 
 /// The id of the first consumer of subscription `number`.
-fn world_consumer(world: &World, number: u64) -> u64 {
+fn first_consumer_of(world: &World, number: u64) -> u64 {
     let all = read::consumers(&world.store).expect("memory works");
     let session = Bytes::copy_from_slice(&u128::from(number * 20 + 1).to_be_bytes());
     all.iter()
@@ -201,7 +201,7 @@ fn world_consumer(world: &World, number: u64) -> u64 {
 
 /// A command that settles a consumer's leases, with one range for each message.
 pub fn settle(world: &World, consumer: u64, outcome: Outcome) -> Op {
-    let ranges = held_singly(&world.store, consumer, outcome, 0);
+    let ranges = single_lease_ranges(&world.store, consumer, outcome, 0);
     Op::Settle(Settle {
         consumer,
         ranges,
@@ -229,7 +229,7 @@ fn every_second(op: Op) -> Op {
 
 fn settle_all(world: &mut World, consumer: u64) {
     let op = settle(world, consumer, Outcome::Ack);
-    world.one(op).expect("it holds them");
+    world.run(op).expect("it holds them");
     catch_up(world);
 }
 
@@ -238,11 +238,11 @@ fn with_many_of_a_key(traced: Traced) -> World {
     let mut world = new_world(keyed(PER_KEY_INFLIGHT_MAX), traced.queue());
     for number in 0..2 {
         world
-            .one(publish(messages(number * 4096, 4096, 32)))
+            .run(publish(messages(number * 4096, 4096, 32)))
             .expect("there is room");
         catch_up(&mut world);
     }
-    world.one(attach(1, "", CREDIT_MAX)).expect("there is room");
+    world.run(attach(1, "", CREDIT_MAX)).expect("there is room");
     catch_up(&mut world);
     world
 }
@@ -263,7 +263,7 @@ fn with_latest(traced: Traced) -> World {
     );
     add_subs(&mut world, keyed(1));
     world
-        .one(publish(messages(0, PUBLISH_MESSAGES_MAX as u64, u64::MAX)))
+        .run(publish(messages(0, PUBLISH_MESSAGES_MAX as u64, u64::MAX)))
         .expect("there is room");
     catch_up(&mut world);
     world
@@ -295,13 +295,13 @@ fn with_routes(traced: Traced) -> World {
             ..CreateQueue::default()
         };
         world
-            .one(Op::CreateQueue(create))
+            .run(Op::CreateQueue(create))
             .expect("the name is free");
         let Op::Attach(waits) = attach(1000 + number, "", 8) else {
             unreachable!()
         };
         world
-            .one(Op::Attach(Attach {
+            .run(Op::Attach(Attach {
                 queue: name,
                 ..waits
             }))
@@ -310,12 +310,12 @@ fn with_routes(traced: Traced) -> World {
     world
 }
 
-fn routed(subject: &str, messages: u64) -> Op {
+fn routed_publish(subject: &str, messages: u64) -> Op {
     let message = |number| Message {
         subject: format!("{subject}.{number}"),
         ..Message::default()
     };
-    let (lengths, messages, attributes) = packed((0..messages).map(message));
+    let (lengths, messages, attributes) = pack_messages((0..messages).map(message));
     let publish = vec![PublishTo {
         queue: String::new(),
         lengths,
@@ -328,9 +328,9 @@ fn routed(subject: &str, messages: u64) -> Op {
     })
 }
 
-/// Like [`routed`], plus the maximum number of KV writes of the maximum size. They overwrite each other, because reading the old values counts too.
+/// Like [`routed_publish`], plus the maximum number of KV writes of the maximum size. They overwrite each other, because reading the old values counts too.
 fn routed_and_put(subject: &str, messages: u64) -> Op {
-    let Op::Transact(transact) = routed(subject, messages) else {
+    let Op::Transact(transact) = routed_publish(subject, messages) else {
         unreachable!()
     };
     let value = Bytes::from(vec![7; KV_VALUE_BYTES_MAX]);
@@ -352,20 +352,20 @@ fn with_receipts(traced: Traced) -> (World, Op) {
         name: "other".into(),
         ..CreateQueue::default()
     };
-    world.one(Op::CreateQueue(other)).expect("the name is free");
+    world.run(Op::CreateQueue(other)).expect("the name is free");
     let open = OpenProducer {
         session: "p".into(),
         holder: holder(1),
         ..OpenProducer::default()
     };
-    world.one(Op::OpenProducer(open)).expect("there is room");
+    world.run(Op::OpenProducer(open)).expect("there is room");
     let one = |seq: u64, acked_seq| {
         let queue = if seq.is_multiple_of(2) {
             queue()
         } else {
             "other".into()
         };
-        let (lengths, messages, attributes) = packed(std::iter::once(Message::default()));
+        let (lengths, messages, attributes) = pack_messages(std::iter::once(Message::default()));
         let session = Publish {
             producer: 1,
             epoch: 1,
@@ -382,12 +382,12 @@ fn with_receipts(traced: Traced) -> (World, Op) {
         })
     };
     for seq in 1..=20_000 {
-        world.one(one(seq, 0)).expect("there is room");
+        world.run(one(seq, 0)).expect("there is room");
     }
     (world, one(20_001, 20_000))
 }
 
-fn required(count: u32) -> Op {
+fn require_held(count: u32) -> Op {
     let held = LeaseRange {
         queue: queue(),
         first_position: 1,
@@ -432,8 +432,8 @@ impl Worlds {
     pub fn new(traced: Traced) -> Self {
         let (receipts, forgets) = with_receipts(traced);
         let subs = with_subs(traced);
-        let mut settled = subs.again();
-        let last = world_consumer(&settled, SUBSCRIPTIONS_MAX as u64 - 1);
+        let mut settled = subs.fork();
+        let last = first_consumer_of(&settled, SUBSCRIPTIONS_MAX as u64 - 1);
         settle_all(&mut settled, last);
         Self {
             consumers: with_consumers(traced),
@@ -476,7 +476,7 @@ impl Worlds {
                 died: false,
             })
         };
-        let last = world_consumer(&self.subs, SUBSCRIPTIONS_MAX as u64 - 1);
+        let last = first_consumer_of(&self.subs, SUBSCRIPTIONS_MAX as u64 - 1);
         vec![
             (
                 "seek with consumers",
@@ -540,14 +540,19 @@ impl Worlds {
             (
                 "route to as many as may be",
                 &self.routes,
-                routed("orders", 1),
+                routed_publish("orders", 1),
                 9_000,
             ),
-            ("route to more", &self.routes, routed("some", 1), 5_000),
+            (
+                "route to more",
+                &self.routes,
+                routed_publish("some", 1),
+                5_000,
+            ),
             (
                 "route to as many by many subjects",
                 &self.routes,
-                routed("orders", TRANSACTION_MESSAGES_MAX as u64),
+                routed_publish("orders", TRANSACTION_MESSAGES_MAX as u64),
                 18_500,
             ),
             (
@@ -556,7 +561,12 @@ impl Worlds {
                 routed_and_put("orders", 1),
                 20_000,
             ),
-            ("require what is held", &self.consumers, required(2), 3_000),
+            (
+                "require what is held",
+                &self.consumers,
+                require_held(2),
+                3_000,
+            ),
             (
                 "forget receipts",
                 &self.receipts,

@@ -79,7 +79,7 @@ fn publish_one(namespace: &str) -> Op {
 }
 
 /// Each new operation, valid in this order in any state without a catalogue.
-pub fn everything_new() -> Vec<Op> {
+pub fn sample_ops() -> Vec<Op> {
     let floor = Floor {
         position: 3,
         token: 4,
@@ -137,11 +137,11 @@ pub fn everything_new() -> Vec<Op> {
     ]
 }
 
-fn owner() -> Both {
+fn metadata_shard() -> Both {
     Both::with([PutLayout { layout: layout(2) }.into()])
 }
 
-fn steps(from: &Both, to: &Both, shard: u32) -> Vec<SyncCatalogue> {
+fn sync_steps(from: &Both, to: &Both, shard: u32) -> Vec<SyncCatalogue> {
     let [from, copy] =
         [from, to].map(|both| read::catalogue(&both.store).expect("a readable state"));
     from.sync(
@@ -154,7 +154,7 @@ fn steps(from: &Both, to: &Both, shard: u32) -> Vec<SyncCatalogue> {
 }
 
 fn sync(from: &Both, to: &mut Both, shard: u32) {
-    steps(from, to, shard)
+    sync_steps(from, to, shard)
         .into_iter()
         .for_each(|step| to.run(Op::from(step)));
     assert_eq!(
@@ -179,7 +179,7 @@ fn close(first: &mut Both, shard: &Both, name: &str) {
     }));
 }
 
-fn position(both: &mut Both, namespace: &str) -> u64 {
+fn new_queue_position(both: &mut Both, namespace: &str) -> u64 {
     both.run(create_queue(namespace));
     let Ok(Reply::Published { positions }) = both.try_run(publish_one(namespace)) else {
         panic!("refused")
@@ -200,7 +200,7 @@ fn unsharded_cluster_stores_no_shard_catalogue() {
 
 #[test]
 fn namespace_assigned_to_a_shard_exists_only_in_that_shard() {
-    let mut first = owner();
+    let mut first = metadata_shard();
     let mut one = Both::default();
     let mut two = Both::default();
     first.run(place("shop", 1));
@@ -219,22 +219,22 @@ fn namespace_assigned_to_a_shard_exists_only_in_that_shard() {
 
 #[test]
 fn message_positions_continue_when_a_namespace_is_recreated_in_another_shard() {
-    let mut first = owner();
+    let mut first = metadata_shard();
     let mut one = Both::default();
     let mut two = Both::default();
     first.run(put_namespace("shop", 0, Some(Quotas::default())));
-    assert_eq!(position(&mut first, "shop"), 1);
+    assert_eq!(new_queue_position(&mut first, "shop"), 1);
     first.run(put_namespace("shop", 1, None));
     for (id, shard) in [(1, &mut one), (2, &mut two)] {
         first.run(place("shop", id));
         sync(&first, shard, id);
-        assert_eq!(position(shard, "shop"), 1 + u64::from(id));
+        assert_eq!(new_queue_position(shard, "shop"), 1 + u64::from(id));
         first.run(put_namespace("shop", 1, None));
         sync(&first, shard, id);
         close(&mut first, shard, "shop");
     }
     first.run(put_namespace("shop", 0, Some(Quotas::default())));
-    assert_eq!(position(&mut first, "shop"), 4);
+    assert_eq!(new_queue_position(&mut first, "shop"), 4);
 }
 
 #[test]
@@ -246,7 +246,7 @@ fn new_namespace_skips_the_numbers_that_shard_0_has_lost() {
     let first = Both::with([PutLayout { layout }.into(), place("shop", 1)]);
     let mut one = Both::default();
     sync(&first, &mut one, 1);
-    assert_eq!(position(&mut one, "shop"), 1001);
+    assert_eq!(new_queue_position(&mut one, "shop"), 1001);
     one.run(create_queue("shop"));
     let session = vec![1; 16].into();
     let attach = Attach {
@@ -288,7 +288,7 @@ fn only_records_of_refused_topics_are_deleted_with_their_namespace() {
 
 #[test]
 fn namespace_deletion_is_cancelled_if_its_shard_concurrently_creates_a_queue() {
-    let mut first = owner();
+    let mut first = metadata_shard();
     let mut one = Both::default();
     first.run(place("shop", 1));
     sync(&first, &mut one, 1);
@@ -308,12 +308,12 @@ fn namespace_deletion_is_cancelled_if_its_shard_concurrently_creates_a_queue() {
 
 #[test]
 fn data_shard_accepts_only_new_metadata_updates_from_the_metadata_shard() {
-    let mut first = owner();
+    let mut first = metadata_shard();
     let mut one = Both::default();
     first.set_user("ada", true);
-    let old = steps(&first, &one, 1).remove(0);
+    let old = sync_steps(&first, &one, 1).remove(0);
     first.set_user("ben", true);
-    let new = steps(&first, &one, 1).remove(0);
+    let new = sync_steps(&first, &one, 1).remove(0);
     one.run(Op::from(new.clone()));
     for stale in [SyncCatalogue { step: 1, ..old }, new] {
         assert!(matches!(
@@ -329,10 +329,10 @@ fn data_shard_accepts_only_new_metadata_updates_from_the_metadata_shard() {
 
 #[test]
 fn large_cluster_metadata_is_copied_to_a_shard_in_bounded_steps() {
-    let mut first = owner();
+    let mut first = metadata_shard();
     let mut one = Both::default();
     (0..=SYNC_RECORDS_MAX).for_each(|n| first.set_user(&format!("user-{n}"), true));
-    let all = steps(&first, &one, 1);
+    let all = sync_steps(&first, &one, 1);
     assert_eq!(
         Vec::from_iter(all.iter().map(SyncCatalogue::records)),
         [SYNC_RECORDS_MAX, 1]
@@ -345,8 +345,8 @@ fn large_cluster_metadata_is_copied_to_a_shard_in_bounded_steps() {
 
 #[test]
 fn metadata_shard_adopts_newer_metadata_from_a_data_shard_after_data_loss() {
-    let mut lost = owner();
-    let mut survivor = owner();
+    let mut lost = metadata_shard();
+    let mut survivor = metadata_shard();
     let mut one = Both::default();
     lost.set_user("ada", true);
     lost.run(place("shop", 1));
@@ -378,7 +378,7 @@ fn active_shard_cannot_be_removed_from_the_cluster_layout() {
         },
     };
     assert!(matches!(
-        owner().try_run(Op::from(smaller)),
+        metadata_shard().try_run(Op::from(smaller)),
         Err(Refusal::Invalid {
             field: "shards",
             ..
@@ -391,7 +391,7 @@ proptest! {
 
     #[test]
     fn data_shards_match_the_metadata_shard_after_random_changes_are_synced(changes in prop::collection::vec((0..9u8, 0..3usize), 0..60)) {
-        let mut first = owner();
+        let mut first = metadata_shard();
         let mut shards = [Both::default(), Both::default()];
         for (kind, nth) in changes {
             let name = ["a", "b", "c"][nth];

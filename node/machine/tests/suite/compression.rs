@@ -55,7 +55,7 @@ fn transact(to: PublishTo) -> Op {
     .into()
 }
 
-fn with(name: &str, compression: Compression) -> Op {
+fn create_with_codec(name: &str, compression: Compression) -> Op {
     let queue = QueueSettings {
         compression: compression.into(),
         ..QueueSettings::default()
@@ -99,7 +99,7 @@ fn bodies(store: &MemoryStore) -> Vec<(Vec<u8>, Bytes)> {
         .collect()
 }
 
-fn peeked(store: &MemoryStore, queue: &str) -> Vec<Message> {
+fn peek_all(store: &MemoryStore, queue: &str) -> Vec<Message> {
     let (found, _) = read::peek(store, "", queue, "", 0, 100, None).expect("it exists");
     found
         .into_iter()
@@ -108,7 +108,7 @@ fn peeked(store: &MemoryStore, queue: &str) -> Vec<Message> {
 }
 
 /// Flips a bit in the checksum of the first block.
-fn damaged(bytes: &[u8]) -> Bytes {
+fn corrupt_checksum(bytes: &[u8]) -> Bytes {
     let at = bytes
         .windows(3)
         .position(|window| window == b"\0QZ")
@@ -122,10 +122,10 @@ fn damaged(bytes: &[u8]) -> Bytes {
 fn queue_stores_batches_with_its_configured_compression_codec() {
     use Compression::{Lz4, None, Unspecified, Zstd};
     let saved = [None, Unspecified, Lz4, Zstd].map(|setting| {
-        let mut store = set_up([with("q", setting)]);
+        let mut store = set_up([create_with_codec("q", setting)]);
         let batch = orders("q", 0..100);
         run(&mut store, [publish(batch.clone()).into()]);
-        assert_eq!(peeked(&store, "q"), Vec::from_iter((0..100).map(order)));
+        assert_eq!(peek_all(&store, "q"), Vec::from_iter((0..100).map(order)));
         let stat = read::stat(&store, "", "q", "").expect("it exists");
         assert_eq!(stat.bytes, batch.messages.len() as u64);
         assert_eq!(
@@ -164,7 +164,7 @@ fn applying_keyed_filtered_and_routed_batches_does_not_decompress_them() {
     ] {
         let mut store = set_up(queues.clone());
         // Decompression would notice the damage.
-        let entry = damaged(&entry(&store, [op]));
+        let entry = corrupt_checksum(&entry(&store, [op]));
         let applied = apply(&mut store, &entry).expect("nothing is decompressed");
         assert!(
             applied
@@ -188,7 +188,7 @@ fn applying_keyed_filtered_and_routed_batches_does_not_decompress_them() {
 
 #[test]
 fn damaged_compressed_batch_is_reported_instead_of_delivered() {
-    let mut store = set_up([with("q", Compression::Zstd)]);
+    let mut store = set_up([create_with_codec("q", Compression::Zstd)]);
     run(&mut store, [publish(orders("q", 0..9)).into()]);
     let leased = run(&mut store, [attach("q", 1, 9)])
         .effects
@@ -206,7 +206,11 @@ fn damaged_compressed_batch_is_reported_instead_of_delivered() {
     );
     let (key, body) = bodies(&store).remove(0);
     let without_magic = Bytes::from([&[10], &body[1..]].concat());
-    for body in [damaged(&body), without_magic, body.slice(..body.len() - 1)] {
+    for body in [
+        corrupt_checksum(&body),
+        without_magic,
+        body.slice(..body.len() - 1),
+    ] {
         store.put(&key, body).expect("memory works");
         let error = read::lease_messages(&store, &lease).expect_err("it is damaged");
         assert!(error.0.contains("damaged"), "{error}");
@@ -297,23 +301,29 @@ fn byte_limits_and_quotas_count_the_uncompressed_size() {
 
 #[test]
 fn routed_batch_is_compressed_only_if_all_target_queues_use_the_same_codec() {
-    let mut store = set_up([with("a", Compression::Lz4), bind("amq.topic", "a", "#")]);
+    let mut store = set_up([
+        create_with_codec("a", Compression::Lz4),
+        bind("amq.topic", "a", "#"),
+    ]);
     run(&mut store, [transact(orders(EXCHANGES, 0..9))]);
     run(
         &mut store,
-        [with("b", Compression::None), bind("amq.topic", "b", "#")],
+        [
+            create_with_codec("b", Compression::None),
+            bind("amq.topic", "b", "#"),
+        ],
     );
     run(&mut store, [transact(orders(EXCHANGES, 9..18))]);
     assert_eq!(
         Vec::from_iter(bodies(&store).iter().map(|(_, body)| is_compressed(body))),
         [true, false, false]
     );
-    assert_eq!(peeked(&store, "a"), Vec::from_iter((0..18).map(order)));
+    assert_eq!(peek_all(&store, "a"), Vec::from_iter((0..18).map(order)));
 }
 
 #[test]
 fn requests_that_omit_the_compression_setting_keep_the_queues_existing_codec() {
-    let mut store = set_up([with("q", Compression::Zstd)]);
+    let mut store = set_up([create_with_codec("q", Compression::Zstd)]);
     let update = UpdateQueue {
         name: "q".into(),
         ..UpdateQueue::default()
@@ -321,9 +331,9 @@ fn requests_that_omit_the_compression_setting_keep_the_queues_existing_codec() {
     let replies = run(
         &mut store,
         [
-            with("q", Compression::Unspecified),
+            create_with_codec("q", Compression::Unspecified),
             update.into(),
-            with("q", Compression::Lz4),
+            create_with_codec("q", Compression::Lz4),
         ],
     )
     .replies;
@@ -342,12 +352,12 @@ fn requests_that_omit_the_compression_setting_keep_the_queues_existing_codec() {
 
 #[test]
 fn format_version_5_entries_reject_compression() {
-    let mut store = set_up([with("q", Compression::Lz4)]);
+    let mut store = set_up([create_with_codec("q", Compression::Lz4)]);
     let entry = entry(
         &store,
         [
             publish(orders("q", 0..9)).into(),
-            with("other", Compression::None),
+            create_with_codec("other", Compression::None),
         ],
     );
     let replies = apply(&mut store, &[&[8, 5], &entry[2..]].concat().into())
@@ -366,8 +376,8 @@ fn format_version_5_entries_reject_compression() {
 #[test]
 fn golden_compressed_entry_still_yields_its_messages() {
     let mut store = set_up([
-        with("lz4", Compression::Lz4),
-        with("zstd", Compression::Zstd),
+        create_with_codec("lz4", Compression::Lz4),
+        create_with_codec("zstd", Compression::Zstd),
     ]);
     let written = entry(
         &store,
@@ -376,7 +386,7 @@ fn golden_compressed_entry_still_yields_its_messages() {
     let stored = unhex(golden("v6.compressed", &(hex(&written) + "\n")).trim());
     apply(&mut store, &stored).expect("memory works");
     for queue in ["lz4", "zstd"] {
-        assert_eq!(peeked(&store, queue), Vec::from_iter((0..5).map(order)));
+        assert_eq!(peek_all(&store, queue), Vec::from_iter((0..5).map(order)));
     }
     let chunks = store.rows().filter(|(key, _)| key[0] == Table::Chunk as u8);
     let rows: String = chunks

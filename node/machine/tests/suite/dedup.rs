@@ -27,7 +27,7 @@ fn published(runs: &[(u64, u32)], duplicates: u32) -> Outcome {
 }
 
 fn send(world: &mut World, session: ProducerSession, first_seq: u64, bodies: &[&str]) -> Outcome {
-    world.one(Op::Publish(publish("jobs", session, first_seq, bodies)))
+    world.run(Op::Publish(publish("jobs", session, first_seq, bodies)))
 }
 
 fn world() -> (World, ProducerSession) {
@@ -93,7 +93,7 @@ fn deduplication_records_are_kept_until_the_producer_acknowledges_them() {
         acked_seq: 1,
         ..publish("jobs", session, 3, &["c"])
     };
-    assert_eq!(world.one(Op::Publish(acks)), published(&[(3, 1)], 0));
+    assert_eq!(world.run(Op::Publish(acks)), published(&[(3, 1)], 0));
     let forgotten = Err(Refusal::ReceiptForgotten { given: 1, acked: 1 });
     assert_eq!(send(&mut world, session, 1, &["a", "b"]), forgotten);
     assert_eq!(
@@ -104,7 +104,7 @@ fn deduplication_records_are_kept_until_the_producer_acknowledges_them() {
         acked_seq: 4,
         ..publish("jobs", session, 4, &["d"])
     };
-    let refused = world.one(Op::Publish(ahead));
+    let refused = world.run(Op::Publish(ahead));
     assert!(
         matches!(
             refused,
@@ -174,7 +174,7 @@ fn only_the_latest_producer_can_resume_a_session() {
         world.open_as("other", 9, first.producer),
         Err(Refusal::UnknownProducer)
     );
-    world.after(5000).tick();
+    world.advance(5000).tick();
     assert_eq!(
         world.open_as("billing", 9, first.producer),
         Err(Refusal::UnknownProducer),
@@ -198,18 +198,18 @@ fn same_sequence_for_another_queue_is_not_treated_as_a_duplicate() {
         send(&mut world, session, 1, &["a"]),
         published(&[(1, 1)], 0)
     );
-    let astray = world.one(Op::Publish(publish("other", session, 1, &["a"])));
+    let astray = world.run(Op::Publish(publish("other", session, 1, &["a"])));
     assert!(
         matches!(astray, Err(Refusal::Invalid { field: "queue", .. })),
         "{astray:?}"
     );
-    let next = world.one(Op::Publish(publish("other", session, 2, &["b"])));
+    let next = world.run(Op::Publish(publish("other", session, 2, &["b"])));
     assert_eq!(
         next,
         published(&[(1, 1)], 0),
         "one session may publish to many queues"
     );
-    let nowhere = world.one(Op::Publish(publish("nowhere", session, 9, &["x"])));
+    let nowhere = world.run(Op::Publish(publish("nowhere", session, 9, &["x"])));
     assert_eq!(nowhere, Err(Refusal::UnknownQueue("nowhere".into())));
 }
 
@@ -217,12 +217,12 @@ fn same_sequence_for_another_queue_is_not_treated_as_a_duplicate() {
 fn only_idle_producer_sessions_expire() {
     let (mut world, session) = world();
     world.open("idle");
-    world.after(4000);
+    world.advance(4000);
     assert_eq!(
         send(&mut world, session, 1, &["a"]),
         published(&[(1, 1)], 0)
     );
-    world.after(1000).tick();
+    world.advance(1000).tick();
     assert_eq!(
         world.open("idle").epoch,
         1,
@@ -232,7 +232,7 @@ fn only_idle_producer_sessions_expire() {
         send(&mut world, session, 2, &["b"]),
         published(&[(2, 1)], 0)
     );
-    world.after(5000).tick();
+    world.advance(5000).tick();
     assert_eq!(
         send(&mut world, session, 3, &["c"]),
         Err(Refusal::UnknownProducer)
@@ -253,14 +253,14 @@ fn closing_a_session_deletes_its_state() {
     );
     let close = |epoch| Op::CloseProducer(CloseProducer { producer, epoch });
     assert_eq!(
-        world.one(close(9)),
+        world.run(close(9)),
         Err(Refusal::ProducerFenced {
             given: 9,
             current: 1
         })
     );
-    assert_eq!(world.one(close(epoch)), Ok(Reply::Done));
-    assert_eq!(world.one(close(epoch)), Err(Refusal::UnknownProducer));
+    assert_eq!(world.run(close(epoch)), Ok(Reply::Done));
+    assert_eq!(world.run(close(epoch)), Err(Refusal::UnknownProducer));
     world.tick();
     // The message's chunk and body, and the last id given out.
     assert_eq!(world.store.len(), queue_alone + 2);
@@ -291,5 +291,5 @@ fn publish_is_rejected_when_the_producer_has_too_many_deduplication_records() {
         acked_seq: 1,
         ..publish("jobs", session, seq, &["one more"])
     };
-    assert_eq!(world.one(Op::Publish(acks)), published(&[(seq, 1)], 0));
+    assert_eq!(world.run(Op::Publish(acks)), published(&[(seq, 1)], 0));
 }

@@ -11,7 +11,7 @@ fn lease_tokens_distinguish_a_consumers_existing_leases_from_those_granted_later
     let mut world = World::with_queue(Order::None);
     world.publish(&["a", "b", "c"]);
     let session = world.attach(1, 3);
-    let first = world.got();
+    let first = world.deliveries();
     world.settle_one(first[1], Outcome::Ack);
 
     let look = held(&world.store, session.consumer).expect("the store works");
@@ -33,7 +33,7 @@ fn lease_tokens_distinguish_a_consumers_existing_leases_from_those_granted_later
     );
 
     world.publish(&["d"]);
-    let later = world.got();
+    let later = world.deliveries();
     assert_eq!(later.len(), 1);
     assert!(
         later[0].token >= look.next_token && look.may_hold(later[0].token),
@@ -98,7 +98,7 @@ fn reading_leased_messages_skips_deleted_ones() {
     let leases = held(&world.store, session.consumer)
         .expect("the store works")
         .leases;
-    let got = world.got();
+    let got = world.deliveries();
     world.settle_one(got[0], Outcome::Ack);
     let left: Vec<u64> = leases
         .iter()

@@ -10,9 +10,9 @@ use quorate_machine::reply::Reply;
 
 const FROM: u64 = 1_000;
 
-fn lose(world: &mut World) {
+fn simulate_data_loss(world: &mut World) {
     world
-        .one(Op::BeginEpoch(BeginEpoch { numbers_from: FROM }))
+        .run(Op::BeginEpoch(BeginEpoch { numbers_from: FROM }))
         .expect("it is always possible");
 }
 
@@ -23,7 +23,7 @@ fn put(world: &mut World) -> u64 {
         value: "v".into(),
         ..Put::default()
     }];
-    match world.one(Op::Transact(Transact {
+    match world.run(Op::Transact(Transact {
         put,
         ..Transact::default()
     })) {
@@ -38,9 +38,9 @@ fn positions_tokens_and_versions_are_not_reused_after_data_loss() {
         let mut world = World::with_queue(order);
         world.publish(&["a", "b", "c"]);
         let before = world.attach(1, 1);
-        let held = world.got()[0];
+        let held = world.deliveries()[0];
         assert_eq!(put(&mut world), 1);
-        lose(&mut world);
+        simulate_data_loss(&mut world);
         assert_eq!(world.publish(&["d"])[0].first_position, FROM);
         let stat = world.stat();
         assert_eq!(
@@ -52,7 +52,7 @@ fn positions_tokens_and_versions_are_not_reused_after_data_loss() {
         world.settle_one(held, To::Ack);
         world.detach(&before).expect("it is attached");
         assert!(world.attach(2, 9).consumer >= FROM);
-        let got = world.got();
+        let got = world.deliveries();
         assert_eq!(positions(&got), [2, 3, FROM], "{order:?}");
         assert!(got.iter().all(|got| got.token >= FROM), "{got:?}");
     }
@@ -69,7 +69,7 @@ fn reader_positioned_in_lost_data_resumes_at_the_next_message() {
     };
     let read = |world: &World| read::messages(&world.store, "default", "jobs", &start, 9);
     assert!(read(&world).is_err(), "there never was such a position");
-    lose(&mut world);
+    simulate_data_loss(&mut world);
     let page = read(&world).expect("it may have been one of those that are lost");
     assert_eq!((page.messages.len(), page.from, page.next), (0, 5, 5));
     world.publish(&["b"]);
@@ -93,14 +93,14 @@ fn skipped_positions_do_not_count_towards_queue_limits() {
         ..QueueSettings::default()
     };
     world
-        .one(Op::UpdateQueue(UpdateQueue {
+        .run(Op::UpdateQueue(UpdateQueue {
             name: "jobs".into(),
             queue,
             ..UpdateQueue::default()
         }))
         .expect("it is there");
     world.publish(&["a"]);
-    lose(&mut world);
+    simulate_data_loss(&mut world);
     world.publish(&["b"]);
     world.attach(1, 9);
     let start = Start {
@@ -121,7 +121,7 @@ fn id_counters_never_decrease_after_data_loss_even_if_the_clock_is_behind() {
     let numbers_from = next(&world, wall_ms);
     assert_eq!(numbers_from, wall_ms * 1000);
     world
-        .one(Op::BeginEpoch(BeginEpoch { numbers_from }))
+        .run(Op::BeginEpoch(BeginEpoch { numbers_from }))
         .expect("it is possible");
     world.publish(&["a"]);
     assert_eq!(

@@ -47,7 +47,7 @@ fn binding(source: &str, target: &str, key: &str) -> Binding {
     }
 }
 
-fn add(binding: Binding) -> Op {
+fn add_binding(binding: Binding) -> Op {
     Op::Bind(Bind {
         binding,
         ..Bind::default()
@@ -55,10 +55,10 @@ fn add(binding: Binding) -> Op {
 }
 
 pub fn bind(source: &str, target: &str, key: &str) -> Op {
-    add(binding(source, target, key))
+    add_binding(binding(source, target, key))
 }
 
-pub fn via(exchange: &str, keys: impl IntoIterator<Item: ToString>) -> Op {
+pub fn publish_via(exchange: &str, keys: impl IntoIterator<Item: ToString>) -> Op {
     let headers = vec![Header {
         name: EXCHANGE_HEADER.into(),
         value: exchange.to_owned().into(),
@@ -106,7 +106,7 @@ fn remove_queue(name: &str) -> Op {
 }
 
 /// Samples for the golden files and other tests. Each is valid after those before it.
-pub fn everything_new() -> Vec<Op> {
+pub fn sample_ops() -> Vec<Op> {
     let labels = vec![Label {
         name: "team".into(),
         value: "shop".into(),
@@ -167,19 +167,19 @@ pub fn everything_new() -> Vec<Op> {
             },
         ),
         exchange("gone", Exchange::default()),
-        add(Binding {
+        add_binding(Binding {
             to_exchange: true,
             ..binding("amq.topic", "inner", "in.#")
         }),
-        add(Binding {
+        add_binding(Binding {
             headers,
             match_any: true,
             ..binding("inner", WIDE, "")
         }),
         bind("amq.fanout", WIDE, ""),
         bind("amq.topic", "ring", "*.eu"),
-        via("amq.topic", ["in.eu", "nowhere"]),
-        via("amq.topic", ["out.eu"]),
+        publish_via("amq.topic", ["in.eu", "nowhere"]),
+        publish_via("amq.topic", ["out.eu"]),
         attach(WIDE, Role::Exclusive),
         attach("ring", Role::Passive),
         Op::RenewQueue(RenewQueue {
@@ -193,7 +193,7 @@ pub fn everything_new() -> Vec<Op> {
 
 #[test]
 fn format_version_4_entries_reject_exchange_features() {
-    for op in everything_new() {
+    for op in sample_ops() {
         let entry = Batch {
             format_version: 4,
             time_ms: 1,
@@ -248,14 +248,14 @@ fn expired_message_does_not_loop_between_queues_that_dead_letter_to_each_other()
             forward,
             ..brief("back")
         }),
-        via("", ["jobs"]),
+        publish_via("", ["jobs"]),
     ]);
-    (0..10).for_each(|_| world.after(10).tick());
+    (0..10).for_each(|_| world.advance(10).tick());
     assert_eq!((world.stat().length, world.stat().last_position), (0, 2));
 }
 
 /// How many messages reach the end of a chain of queues that each let them expire.
-fn after_deaths(deaths: usize) -> usize {
+fn arrivals_after_expiries(deaths: usize) -> usize {
     let declare = |nth: usize| {
         let next = DeadLetter {
             exchange: String::new(),
@@ -279,7 +279,7 @@ fn after_deaths(deaths: usize) -> usize {
     for (nth, op) in (1..).zip(
         (0..=deaths)
             .map(declare)
-            .chain([via("", ["0"])])
+            .chain([publish_via("", ["0"])])
             .chain(ticks),
     ) {
         let batch = Batch {
@@ -298,13 +298,13 @@ fn after_deaths(deaths: usize) -> usize {
 #[test]
 fn message_is_dropped_once_its_dead_letter_history_exceeds_the_limit() {
     assert_eq!(
-        [DEATH_RECORDS_MAX, DEATH_RECORDS_MAX + 1].map(after_deaths),
+        [DEATH_RECORDS_MAX, DEATH_RECORDS_MAX + 1].map(arrivals_after_expiries),
         [1, 0]
     );
 }
 
-fn bounded(world: &mut World, op: Op) -> Result<Reply, Refusal> {
-    let reply = world.one(op);
+fn run_bounded(world: &mut World, op: Op) -> Result<Reply, Refusal> {
+    let reply = world.run(op);
     assert!(
         world.rows() < ROUTING_ROWS_MAX + BINDINGS_MAX,
         "{} rows for {reply:?}",
@@ -313,8 +313,8 @@ fn bounded(world: &mut World, op: Op) -> Result<Reply, Refusal> {
     reply
 }
 
-fn limit_of(world: &mut World, op: Op) -> u64 {
-    let Err(Refusal::LimitReached { limit, .. }) = bounded(world, op) else {
+fn limit_reached_by(world: &mut World, op: Op) -> u64 {
+    let Err(Refusal::LimitReached { limit, .. }) = run_bounded(world, op) else {
         panic!("no limit was reached")
     };
     limit
@@ -339,19 +339,22 @@ fn operations_on_an_exchange_with_many_bindings_touch_a_bounded_number_of_rows()
         Op::CreateQueue(queue("b")),
     ]);
     for number in 0..TARGET_BINDINGS_MAX {
-        bounded(world, bind("x", "a", &format!("*.{number}"))).expect("there is room");
+        run_bounded(world, bind("x", "a", &format!("*.{number}"))).expect("there is room");
     }
     assert_eq!(
-        limit_of(world, bind("x", "a", "plain")),
+        limit_reached_by(world, bind("x", "a", "plain")),
         TARGET_BINDINGS_MAX
     );
-    bounded(world, bind("x", "b", "plain")).expect("another target and another prefix");
-    assert_eq!(limit_of(world, via("x", 0..1024)), ROUTING_ROWS_MAX);
-    bounded(world, via("x", ["same.1"; 1024])).expect("a key is routed once");
-    bounded(&mut world.again(), remove_queue("a")).expect("it is unused");
+    run_bounded(world, bind("x", "b", "plain")).expect("another target and another prefix");
+    assert_eq!(
+        limit_reached_by(world, publish_via("x", 0..1024)),
+        ROUTING_ROWS_MAX
+    );
+    run_bounded(world, publish_via("x", ["same.1"; 1024])).expect("a key is routed once");
+    run_bounded(&mut world.fork(), remove_queue("a")).expect("it is unused");
     for is_gone in [false, false, true] {
         assert_eq!(
-            bounded(world, remove_exchange("x")),
+            run_bounded(world, remove_exchange("x")),
             Ok(Reply::ExchangeRemoved { is_gone })
         );
         check::check(&world.store).expect("the state is sound");
@@ -382,13 +385,13 @@ fn exchanges_and_bindings_count_against_the_byte_quota() {
     );
     assert_eq!(replies.iter().filter(|reply| reply.is_ok()).count(), 6);
     assert!(matches!(
-        world.one(exchange("y", Exchange::default())),
+        world.run(exchange("y", Exchange::default())),
         Err(Refusal::QuotaReached { .. })
     ));
     world
-        .one(bind("x", "a", "0"))
+        .run(bind("x", "a", "0"))
         .expect("an existing binding costs nothing");
-    world.one(remove_exchange("x")).expect("it exists");
+    world.run(remove_exchange("x")).expect("it exists");
     assert_eq!(
         read::namespace(&world.store, "default")
             .expect("it exists")
@@ -399,7 +402,7 @@ fn exchanges_and_bindings_count_against_the_byte_quota() {
 
 #[test]
 fn format_version_5_entries_reject_version_6_features() {
-    let new = crate::outbox::everything_new()
+    let new = crate::outbox::sample_ops()
         .into_iter()
         .filter(|op| op.check_before_outboxes().is_err());
     assert_eq!(new.clone().count(), 6);

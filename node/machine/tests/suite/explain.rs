@@ -8,7 +8,7 @@ use quorate_machine::reply::Attached;
 
 use crate::common::{BACKOFF_MS, LEASE_MS, World, attach};
 
-fn explained(world: &World) -> Vec<Obstacle> {
+fn obstacles(world: &World) -> Vec<Obstacle> {
     read::explain(&world.store, "default", "jobs", "")
         .expect("the queue is there")
         .0
@@ -33,12 +33,12 @@ fn world(order: Order, max_attempts: u32, on_exhausted: OnExhausted) -> World {
 }
 
 /// Attaches a consumer with a display name.
-fn named(world: &mut World, nth: u8, credit: u32) -> Attached {
+fn attach_named(world: &mut World, nth: u8, credit: u32) -> Attached {
     let Op::Attach(command) = attach("jobs", nth, credit) else {
         unreachable!("it attaches")
     };
     let name = format!("worker-{nth}");
-    match world.one(Op::Attach(quorate_machine::command::Attach {
+    match world.run(Op::Attach(quorate_machine::command::Attach {
         name,
         ..command
     })) {
@@ -51,15 +51,15 @@ fn named(world: &mut World, nth: u8, credit: u32) -> Attached {
 fn explain_command_reports_when_a_queue_was_paused_or_lost_its_last_consumer() {
     let mut world = world(Order::None, 0, OnExhausted::Unspecified);
     let created_ms = world.clock_ms;
-    world.after(5).publish(&["a"]);
+    world.advance(5).publish(&["a"]);
     assert_eq!(
-        explained(&world),
+        obstacles(&world),
         [Obstacle::NoConsumer {
             since_ms: created_ms
         }]
     );
     let one = world.attach(1, 1);
-    world.after(7).detach(&one).expect("it is there");
+    world.advance(7).detach(&one).expect("it is there");
     let left_ms = world.clock_ms;
     let pause = Pause {
         queue: "jobs".into(),
@@ -69,15 +69,15 @@ fn explain_command_reports_when_a_queue_was_paused_or_lost_its_last_consumer() {
     };
     for _ in 0..2 {
         world
-            .after(9)
-            .one(Op::Pause(pause.clone()))
+            .advance(9)
+            .run(Op::Pause(pause.clone()))
             .expect("it is there");
     }
     let paused = Obstacle::Paused {
         since_ms: left_ms + 9,
     };
     assert_eq!(
-        explained(&world),
+        obstacles(&world),
         [paused, Obstacle::NoConsumer { since_ms: left_ms }]
     );
 }
@@ -85,7 +85,7 @@ fn explain_command_reports_when_a_queue_was_paused_or_lost_its_last_consumer() {
 #[test]
 fn explain_command_reports_why_an_unordered_queue_is_not_delivering() {
     let mut world = world(Order::None, 1, OnExhausted::Park);
-    let one = named(&mut world, 1, 100);
+    let one = attach_named(&mut world, 1, 100);
     world.publish(&["x"; 81]);
     let until_ms = world.clock_ms + LEASE_MS;
     let leased = |messages| Obstacle::Leased {
@@ -94,15 +94,15 @@ fn explain_command_reports_why_an_unordered_queue_is_not_delivering() {
         position: 1,
         until_ms,
     };
-    assert_eq!(explained(&world), [leased(81)]);
-    let got = world.got();
+    assert_eq!(obstacles(&world), [leased(81)]);
+    let got = world.deliveries();
     got.iter()
         .for_each(|got| world.settle_one(*got, Outcome::Retry));
-    assert_eq!(explained(&world), [Obstacle::Parked { messages: 81 }]);
+    assert_eq!(obstacles(&world), [Obstacle::Parked { messages: 81 }]);
     world.credit(&one, 0).expect("it is there");
     world.publish(&["y"]);
     assert_eq!(
-        explained(&world),
+        obstacles(&world),
         [
             Obstacle::NoCredit { consumers: 1 },
             Obstacle::Parked { messages: 81 }
@@ -113,12 +113,12 @@ fn explain_command_reports_why_an_unordered_queue_is_not_delivering() {
 #[test]
 fn explain_command_names_the_active_consumer_of_a_totally_ordered_queue() {
     let mut world = world(Order::Total, 0, OnExhausted::Unspecified);
-    let one = named(&mut world, 1, 2);
-    let _two = named(&mut world, 2, 2);
+    let one = attach_named(&mut world, 1, 2);
+    let _two = attach_named(&mut world, 2, 2);
     world.publish(&["a", "b", "c"]);
     let consumer = || "worker-1".to_owned();
     assert_eq!(
-        explained(&world)[0],
+        obstacles(&world)[0],
         Obstacle::Active {
             consumer: consumer(),
             messages: 2
@@ -132,16 +132,16 @@ fn explain_command_names_the_active_consumer_of_a_totally_ordered_queue() {
         credit: 0,
         away: Away::Lost.into(),
     };
-    world.one(Op::Credit(away)).expect("it is there");
+    world.run(Op::Credit(away)).expect("it is there");
     assert_eq!(
-        explained(&world)[0],
+        obstacles(&world)[0],
         Obstacle::Away {
             consumer: consumer(),
             messages: 2
         }
     );
     world
-        .one(Op::Detach(Detach {
+        .run(Op::Detach(Detach {
             consumer: consumer_id,
             generation,
             died: true,
@@ -151,7 +151,7 @@ fn explain_command_names_the_active_consumer_of_a_totally_ordered_queue() {
         consumer: "worker-2".into(),
         messages: 2,
     };
-    assert_eq!(explained(&world)[0], active);
+    assert_eq!(obstacles(&world)[0], active);
 }
 
 /// A message that is suspected of crashing consumers waits for one that holds no lease.
@@ -166,7 +166,7 @@ fn explain_command_reports_a_suspected_poison_message_awaiting_an_idle_consumer(
             ..
         } = world.attach(nth, 1);
         world
-            .one(Op::Detach(Detach {
+            .run(Op::Detach(Detach {
                 consumer,
                 generation,
                 died: true,
@@ -181,26 +181,26 @@ fn explain_command_reports_a_suspected_poison_message_awaiting_an_idle_consumer(
         paused,
         ..Pause::default()
     };
-    world.one(Op::Pause(pause(true))).expect("it is there");
-    let one = named(&mut world, 3, 5);
+    world.run(Op::Pause(pause(true))).expect("it is there");
+    let one = attach_named(&mut world, 3, 5);
     assert!(one.leases.is_empty());
-    assert!(!explained(&world).contains(&Obstacle::NoCredit { consumers: 1 }));
+    assert!(!obstacles(&world).contains(&Obstacle::NoCredit { consumers: 1 }));
     assert!(
-        explained(&world).contains(&Obstacle::Alone {
+        obstacles(&world).contains(&Obstacle::Alone {
             position: 1,
             messages: 1
         }),
         "{:?}",
-        explained(&world)
+        obstacles(&world)
     );
-    world.one(Op::Pause(pause(false))).expect("it is there");
+    world.run(Op::Pause(pause(false))).expect("it is there");
     assert_eq!(
-        crate::common::positions(&world.got()),
+        crate::common::positions(&world.deliveries()),
         [1],
         "it goes out alone"
     );
     assert_eq!(
-        explained(&world)[0],
+        obstacles(&world)[0],
         Obstacle::NoCredit { consumers: 1 },
         "it takes nothing else meanwhile"
     );

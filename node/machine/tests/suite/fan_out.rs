@@ -48,7 +48,7 @@ pub fn send(exchange: &str, bodies: &[&str]) -> Op {
     })
 }
 
-fn bound(name: &str) -> [Op; 2] {
+fn create_and_bind(name: &str) -> [Op; 2] {
     [
         Op::CreateQueue(CreateQueue {
             name: name.into(),
@@ -67,7 +67,7 @@ fn world(queues: u64) -> World {
         world
             .entry(
                 (0..queues)
-                    .flat_map(|number| bound(&format!("q{number}")))
+                    .flat_map(|number| create_and_bind(&format!("q{number}")))
                     .collect()
             )
             .iter()
@@ -76,8 +76,8 @@ fn world(queues: u64) -> World {
     world
 }
 
-fn sent(world: &mut World, bodies: &[&str]) -> Transacted {
-    let reply = world.one(send("amq.fanout", bodies));
+fn send_to_all(world: &mut World, bodies: &[&str]) -> Transacted {
+    let reply = world.run(send("amq.fanout", bodies));
     let Ok(Reply::Transacted(done)) = reply else {
         panic!("{reply:?}")
     };
@@ -90,9 +90,9 @@ fn sent(world: &mut World, bodies: &[&str]) -> Transacted {
 }
 
 /// Ticks until the fan-out is complete.
-fn finish(world: &mut World, done: &Transacted) {
+fn finish_fan_out(world: &mut World, done: &Transacted) {
     while read::is_fanning_out(&world.store, "default", done.fan_out).expect("it exists") {
-        world.after(1).tick();
+        world.advance(1).tick();
         assert!(world.rows() < 2 * ENTRY_ROWS, "{} rows", world.rows());
     }
 }
@@ -107,7 +107,7 @@ fn length(world: &World, queue: &str) -> u64 {
 fn largest_message_body_at_maximum_fan_out_reaches_every_queue_and_is_stored_once() {
     let world = &mut world(FAN_OUT_MAX);
     let body = "x".repeat(BODY_BYTES_MAX);
-    let refused = world.entry(bound("one more").into()).pop();
+    let refused = world.entry(create_and_bind("one more").into()).pop();
     assert!(
         matches!(
             refused,
@@ -123,15 +123,15 @@ fn largest_message_body_at_maximum_fan_out_reaches_every_queue_and_is_stored_onc
         ..Quotas::default()
     });
     world
-        .one(Op::PutNamespace(PutNamespace {
+        .run(Op::PutNamespace(PutNamespace {
             name: "default".into(),
             revision: 1,
             quotas,
         }))
         .expect("a quota");
-    let done = sent(world, &[&body]);
+    let done = send_to_all(world, &[&body]);
     assert!(done.fan_out != 0 && done.rejected.is_empty());
-    finish(world, &done);
+    finish_fan_out(world, &done);
     assert!((0..FAN_OUT_MAX).all(|number| length(world, &format!("q{number}")) == 1));
     let (last, _) =
         read::peek(&world.store, "default", "q9999", "", 0, 0, None).expect("it exists");
@@ -145,7 +145,7 @@ fn largest_message_body_at_maximum_fan_out_reaches_every_queue_and_is_stored_onc
 
 #[test]
 fn small_fan_out_completes_within_a_single_log_entry() {
-    let done = sent(&mut world(TRANSACTION_REACH_MAX), &["a"]);
+    let done = send_to_all(&mut world(TRANSACTION_REACH_MAX), &["a"]);
     assert_eq!(
         (done.published.len() as u64, done.fan_out),
         (TRANSACTION_REACH_MAX, 0)
@@ -156,27 +156,27 @@ fn small_fan_out_completes_within_a_single_log_entry() {
 fn queue_rejects_publishes_while_messages_from_an_earlier_fan_out_are_pending() {
     let world = &mut world(TRANSACTION_REACH_MAX);
     world.entry(vec![target("z", 1), bind("amq.fanout", "z", "")]);
-    let done = sent(world, &["a", "b", "c"]);
-    finish(world, &done);
+    let done = send_to_all(world, &["a", "b", "c"]);
+    finish_fan_out(world, &done);
     let warnings = read::warnings(&world.store, "default", "z").expect("it exists");
     assert_eq!(
         warnings,
         [Warning::CopiesBlocked("queue z".into(), 2, Blocked::Full)]
     );
-    world.one(set_limit("z", 9)).expect("it exists");
-    assert_eq!(sent(world, &["d"]).rejected, [0]);
+    world.run(set_limit("z", 9)).expect("it exists");
+    assert_eq!(send_to_all(world, &["d"]).rejected, [0]);
     assert!(matches!(
-        world.one(Op::Publish(publish("z", (0, 0), 0, &["e"]))),
+        world.run(Op::Publish(publish("z", (0, 0), 0, &["e"]))),
         Err(Refusal::CopiesPending { .. })
     ));
-    world.after(OUTBOX_RETRY_MS_MAX).tick();
+    world.advance(OUTBOX_RETRY_MS_MAX).tick();
     assert_eq!((length(world, "q0"), length(world, "z")), (4, 3));
     check::check(&world.store).expect("the state is sound");
 }
 
 #[test]
 fn body_shared_by_several_queues_is_freed_when_the_last_of_them_is_deleted() {
-    let mut both = Both::with(["a", "b"].into_iter().flat_map(bound));
+    let mut both = Both::with(["a", "b"].into_iter().flat_map(create_and_bind));
     let body = "x".repeat(100_000);
     both.run(send("amq.fanout", &["1", &body, "2"]));
     assert!(

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use quorate_machine::FORMAT_VERSION;
 use quorate_machine::command::Op;
 
-fn at(path: &str) -> PathBuf {
+fn crate_path(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
 }
 
@@ -85,15 +85,15 @@ fn with_released_names(field: &str) -> String {
 
 #[test]
 fn fields_of_each_format_version_match_the_recorded_list() {
-    let folders =
-        ["src/command", "src/tables"].map(|path| std::fs::read_dir(at(path)).expect("a folder"));
+    let folders = ["src/command", "src/tables"]
+        .map(|path| std::fs::read_dir(crate_path(path)).expect("a folder"));
     let mut files: Vec<PathBuf> = folders
         .into_iter()
         .flatten()
         .map(|e| e.expect("a file").path())
         .collect();
     files.retain(|path| path.is_file());
-    files.extend(["src/catalogue.rs", "src/reply.rs", "src/message.rs"].map(at));
+    files.extend(["src/catalogue.rs", "src/reply.rs", "src/message.rs"].map(crate_path));
     let found: BTreeSet<String> = files
         .iter()
         .flat_map(|file| fields(&std::fs::read_to_string(file).expect("a source file")))

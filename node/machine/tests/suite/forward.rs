@@ -14,9 +14,9 @@ use quorate_machine::reply::Refusal;
 use quorate_machine::store::Read as _;
 use quorate_machine::tables::{EventKind, Table};
 
-use crate::common::{Got, LEASE_MS, World, publish, range};
+use crate::common::{Delivery, LEASE_MS, World, publish, range};
 
-fn to(queue: &str) -> Forward {
+fn forward_all_to(queue: &str) -> Forward {
     let queue = queue.to_owned();
     Forward {
         exhausted: queue.clone(),
@@ -40,7 +40,7 @@ fn create(world: &mut World, name: &str, forward: Forward, queue: QueueSettings)
         ..CreateQueue::default()
     };
     world
-        .one(Op::CreateQueue(create))
+        .run(Op::CreateQueue(create))
         .expect("the name is free, and so are the queues that it names");
 }
 
@@ -48,12 +48,12 @@ fn create(world: &mut World, name: &str, forward: Forward, queue: QueueSettings)
 fn world(jobs: QueueSettings, dead: QueueSettings) -> World {
     let mut world = World::new();
     create(&mut world, "dead", Forward::default(), dead);
-    create(&mut world, "jobs", to("dead"), jobs);
+    create(&mut world, "jobs", forward_all_to("dead"), jobs);
     world
 }
 
 /// The messages in a queue.
-fn held(world: &World, queue: &str) -> Vec<Message> {
+fn peek_all(world: &World, queue: &str) -> Vec<Message> {
     let (found, _) =
         read::peek(&world.store, "default", queue, "", 0, 0, None).expect("it is there");
     found
@@ -62,7 +62,7 @@ fn held(world: &World, queue: &str) -> Vec<Message> {
         .collect()
 }
 
-fn said(message: &Message, name: &str) -> String {
+fn forwarded_header(message: &Message, name: &str) -> String {
     let mut found = message
         .headers
         .iter()
@@ -83,14 +83,14 @@ fn counts(world: &World, queue: &str) -> (u64, u64) {
     (counts.forwarded, counts.not_forwarded)
 }
 
-fn park(world: &mut World, got: Got, reason: &str) {
+fn park(world: &mut World, got: Delivery, reason: &str) {
     let ranges = vec![SettleRange {
         reason: 1,
         ..range(got, 1, Outcome::Park)
     }];
     let reasons = vec![reason.to_owned()];
     world
-        .one(Op::Settle(Settle {
+        .run(Op::Settle(Settle {
             consumer: got.consumer,
             ranges,
             reasons,
@@ -108,10 +108,10 @@ fn dead_letter_is_forwarded_immediately_with_its_cause_in_headers() {
     let mut world = world(queue, QueueSettings::default());
     world.publish(&["a", "b"]);
     world.attach(1, 2);
-    let got = world.got();
+    let got = world.deliveries();
     world.settle_one(got[0], Outcome::Retry);
     assert_eq!(
-        held(&world, "dead").len(),
+        peek_all(&world, "dead").len(),
         1,
         "exhausted at the first failure"
     );
@@ -127,13 +127,15 @@ fn dead_letter_is_forwarded_immediately_with_its_cause_in_headers() {
         },
         ..Default::default()
     };
-    world.one(Op::UpdateQueue(update)).expect("lawful");
+    world.run(Op::UpdateQueue(update)).expect("lawful");
     world.publish(&["f"]);
-    world.after(60).tick();
-    let dead = held(&world, "dead");
-    let told: Vec<[String; 5]> = dead
+    world.advance(60).tick();
+    let dead = peek_all(&world, "dead");
+    let origins: Vec<[String; 5]> = dead
         .iter()
-        .map(|one| ["on", "position", "reason", "attempt", "from"].map(|name| said(one, name)))
+        .map(|one| {
+            ["on", "position", "reason", "attempt", "from"].map(|name| forwarded_header(one, name))
+        })
         .collect();
     let jobs = |on: &str, position: &str, reason: &str| {
         [on, position, reason, "1", "jobs"].map(str::to_owned)
@@ -145,13 +147,16 @@ fn dead_letter_is_forwarded_immediately_with_its_cause_in_headers() {
         jobs("dropped", "2", "no such customer"),
         jobs("expired", "6", ""),
     ];
-    assert_eq!(told, expected);
+    assert_eq!(origins, expected);
     assert_eq!(
         dead.iter().map(|one| &one.body[..]).collect::<Vec<_>>(),
         [b"a", b"b", b"a", b"b", b"f"]
     );
     assert_eq!(
-        (said(&dead[0], "subscription"), said(&dead[0], "through")),
+        (
+            forwarded_header(&dead[0], "subscription"),
+            forwarded_header(&dead[0], "through")
+        ),
         ("default".into(), "jobs".into())
     );
     assert_eq!(counts(&world, "jobs"), (5, 0));
@@ -173,7 +178,7 @@ fn forwarded_message_keeps_its_metadata_except_id_delay_and_ttl() {
     let (lengths, messages) = Publish::pack(&[message.encode_to_vec()]);
     let queue = "jobs".into();
     world
-        .one(Op::Publish(Publish {
+        .run(Op::Publish(Publish {
             queue,
             lengths,
             messages,
@@ -181,8 +186,8 @@ fn forwarded_message_keeps_its_metadata_except_id_delay_and_ttl() {
             ..Publish::default()
         }))
         .expect("there is room");
-    world.after(30).tick();
-    let dead = held(&world, "dead");
+    world.advance(30).tick();
+    let dead = peek_all(&world, "dead");
     assert_eq!(dead.len(), 1);
     let plain = Message {
         headers: Vec::new(),
@@ -197,7 +202,7 @@ fn forwarded_message_keeps_its_metadata_except_id_delay_and_ttl() {
             ..message
         }
     );
-    assert_eq!(said(&dead[0], "id"), "order 7");
+    assert_eq!(forwarded_header(&dead[0], "id"), "order 7");
     assert_eq!(
         (stat(&world, "dead").ready, stat(&world, "jobs").length),
         (1, 0)
@@ -220,14 +225,14 @@ fn format_5_drops_and_counts_a_forwarded_message_that_the_target_queue_rejects()
         ..world(traced, full)
     };
     world.publish(&["a", "b"]);
-    world.after(60).tick();
+    world.advance(60).tick();
     assert_eq!(
         (counts(&world, "jobs"), stat(&world, "jobs").counts.expired),
         ((1, 1), 2)
     );
     world.delete("dead").expect("it is there");
     world.publish(&["c"]);
-    world.after(60).tick();
+    world.advance(60).tick();
     assert_eq!(
         (counts(&world, "jobs"), stat(&world, "jobs").counts.expired),
         ((1, 2), 3)
@@ -255,13 +260,13 @@ fn forwarding_does_not_loop() {
         ..QueueSettings::default()
     };
     create(&mut world, "a", Forward::default(), expires);
-    create(&mut world, "b", to("a"), expires);
+    create(&mut world, "b", forward_all_to("a"), expires);
     let itself = CreateQueue {
         name: "c".into(),
-        forward: to("c"),
+        forward: forward_all_to("c"),
         ..CreateQueue::default()
     };
-    let refused = world.one(Op::CreateQueue(itself));
+    let refused = world.run(Op::CreateQueue(itself));
     assert!(
         matches!(
             refused,
@@ -274,24 +279,24 @@ fn forwarding_does_not_loop() {
     );
     let nowhere = CreateQueue {
         name: "c".into(),
-        forward: to("nowhere"),
+        forward: forward_all_to("nowhere"),
         ..CreateQueue::default()
     };
     assert_eq!(
-        world.one(Op::CreateQueue(nowhere)),
+        world.run(Op::CreateQueue(nowhere)),
         Err(Refusal::UnknownQueue("nowhere".into()))
     );
     let back = UpdateSub {
         queue: "a".into(),
-        forward: to("b"),
+        forward: forward_all_to("b"),
         ..Default::default()
     };
-    world.one(Op::UpdateSub(back)).expect("lawful");
+    world.run(Op::UpdateSub(back)).expect("lawful");
     world
-        .one(Op::Publish(publish("a", (0, 0), 0, &["x"])))
+        .run(Op::Publish(publish("a", (0, 0), 0, &["x"])))
         .expect("there is room");
     for _ in 0..5 {
-        world.after(60).tick();
+        world.advance(60).tick();
     }
     assert_eq!([counts(&world, "a"), counts(&world, "b")], [(1, 0), (0, 1)]);
 }
@@ -306,7 +311,7 @@ fn a_refused_transaction_forwards_nothing() {
     create(&mut world, "full", Forward::default(), full);
     world.publish(&["a"]);
     world.attach(1, 1);
-    let got = world.got()[0];
+    let got = world.deliveries()[0];
     let lease = SettleLease {
         queue: "jobs".into(),
         subscription: String::new(),
@@ -329,15 +334,15 @@ fn a_refused_transaction_forwards_nothing() {
         })
     };
     world
-        .one(transact(&["b", "c"]))
+        .run(transact(&["b", "c"]))
         .expect_err("it does not fit");
     assert_eq!(
-        (held(&world, "dead").len(), counts(&world, "jobs")),
+        (peek_all(&world, "dead").len(), counts(&world, "jobs")),
         (0, (0, 0))
     );
-    world.one(transact(&["b"])).expect("it fits");
+    world.run(transact(&["b"])).expect("it fits");
     assert_eq!(
-        (held(&world, "dead").len(), counts(&world, "jobs")),
+        (peek_all(&world, "dead").len(), counts(&world, "jobs")),
         (1, (1, 0))
     );
 }
@@ -356,7 +361,7 @@ fn forwarding_many_large_messages_is_spread_over_several_log_entries_in_order() 
     for _ in 0..20 {
         world.publish(&[&body, &body, &body, &body]);
     }
-    world.after(60).tick();
+    world.advance(60).tick();
     assert_eq!(
         (
             stat(&world, "jobs").counts.expired,
@@ -376,9 +381,9 @@ fn forwarding_many_large_messages_is_spread_over_several_log_entries_in_order() 
     }
     assert!(most < 2 * ENTRY_ROWS, "{most}");
     assert_eq!(counts(&world, "jobs"), (80, 0));
-    let positions: Vec<String> = held(&world, "dead")
+    let positions: Vec<String> = peek_all(&world, "dead")
         .iter()
-        .map(|one| said(one, "position"))
+        .map(|one| forwarded_header(one, "position"))
         .collect();
     assert_eq!(
         positions,

@@ -5,8 +5,9 @@ use std::fmt::Write;
 
 use crate::common::{golden, publish};
 use crate::golden_commands::{
-    basic_batches, model_changed, model_first, model_published, model_retained,
-    model_retained_later, model_settled, namespaces, taken, transacted, user,
+    basic_batches, change_retention, create_keyed_and_priority_queues, create_retaining_queue,
+    full_transaction, modify_queues, park_messages, publish_varied_messages, put_namespaces,
+    put_user, take_parked_transaction,
 };
 use bytes::Bytes;
 use prost::Message as _;
@@ -34,11 +35,11 @@ fn golden_entries_cover_every_operation() {
     let batches = entries(FORMAT_VERSION)
         .into_iter()
         .map(|entry| Batch::decode(entry).expect("an entry"));
-    let verbs = batches
+    let ops = batches
         .flat_map(|batch| batch.commands)
         .filter_map(|command| command.op);
     crate::common::op_names::assert_every(
-        verbs,
+        ops,
         "add one to the entries here, and write the golden files with QUORATE_GOLDEN=write",
     );
 }
@@ -53,26 +54,26 @@ fn entries(version: u32) -> Vec<Bytes> {
         }
         .encode()
     };
-    let mut batches = vec![(1_000, model_first())];
+    let mut batches = vec![(1_000, create_keyed_and_priority_queues())];
     batches.extend(basic_batches());
     batches.extend([
-        (1_007, model_published()),
-        (1_008, model_settled()),
-        (1_009, model_changed()),
-        (1_010, vec![transacted(), taken()]),
-        (1_011, model_retained()),
-        (1_012, [vec![user()], namespaces()].concat()),
+        (1_007, publish_varied_messages()),
+        (1_008, park_messages()),
+        (1_009, modify_queues()),
+        (1_010, vec![full_transaction(), take_parked_transaction()]),
+        (1_011, create_retaining_queue()),
+        (1_012, [vec![put_user()], put_namespaces()].concat()),
         (
             1_013,
             [
-                model_retained_later(),
+                change_retention(),
                 vec![Op::RaiseVersion(RaiseVersion { to: version })],
             ]
             .concat(),
         ),
     ]);
-    let encode = |(time_ms, verbs): (u64, Vec<Op>)| {
-        batch(time_ms, verbs.into_iter().map(Command::from).collect())
+    let encode = |(time_ms, ops): (u64, Vec<Op>)| {
+        batch(time_ms, ops.into_iter().map(Command::from).collect())
     };
     let mut entries: Vec<Bytes> = batches.into_iter().map(encode).collect();
     let caller = Some(Caller {
@@ -107,9 +108,9 @@ fn entries(version: u32) -> Vec<Bytes> {
     });
     let after = Op::Publish(publish("strict", (0, 0), 0, &["after the loss"]));
     entries.push(batch(1_015, vec![begun.into(), after.into()]));
-    entries.extend((version >= 2).then(|| batch(1_016, crate::owners::everything_new())));
-    entries.extend((version >= 3).then(|| crate::batched::everything_new(version)));
-    entries.extend((version >= 5).then(|| encode((1_020, crate::exchanges::everything_new()))));
+    entries.extend((version >= 2).then(|| batch(1_016, crate::owners::sample_ops())));
+    entries.extend((version >= 3).then(|| crate::batched::sample_ops(version)));
+    entries.extend((version >= 5).then(|| encode((1_020, crate::exchanges::sample_ops()))));
     entries.extend(
         entries_of_version_6()
             .filter(|_| version >= 6)
@@ -185,25 +186,25 @@ fn state_written_by_the_legacy_lmdb_release_is_valid_after_upgrade() {
 
 /// The commands about statuses each get an entry, because a lease is granted only at the end of one.
 fn entries_of_version_6() -> impl Iterator<Item = Vec<Op>> {
-    [crate::outbox::everything_new()]
+    [crate::outbox::sample_ops()]
         .into_iter()
         .chain(
-            crate::status::everything_new(1_000)
+            crate::status::sample_ops(1_000)
                 .into_iter()
                 .map(|op| vec![op]),
         )
-        .chain([crate::catalogue::everything_new()])
+        .chain([crate::catalogue::sample_ops()])
         .chain([
             vec![crate::partitions::add_partition(1)],
-            crate::partitions::everything_new(),
+            crate::partitions::sample_ops(),
         ])
-        .chain([crate::logs::everything_new()])
+        .chain([crate::logs::sample_ops()])
 }
 
 fn entries_of_version_7() -> impl Iterator<Item = Vec<Op>> {
     [
-        crate::partitions::joins::everything_new(),
-        crate::logs::new_in_version_7(),
+        crate::partitions::joins::sample_ops(),
+        crate::logs::version_7_sample_ops(),
     ]
     .into_iter()
 }

@@ -1,6 +1,6 @@
 //! The sample commands from which `golden.rs` builds its entries.
 
-use crate::common::{Got, attach, holder, publish, range};
+use crate::common::{Delivery, attach, holder, publish, range};
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::command::{
@@ -122,13 +122,13 @@ pub fn basic_batches() -> Vec<(u64, Vec<Op>)> {
 }
 
 fn settle_with_four_outcomes() -> Op {
-    let got = Got {
+    let got = Delivery {
         consumer: 1,
         position: 1,
         token: 1,
         attempt: 1,
     };
-    let at = |position| Got {
+    let at = |position| Delivery {
         position,
         token: position,
         ..got
@@ -146,7 +146,7 @@ fn settle_with_four_outcomes() -> Op {
 }
 
 /// A user with a password, a token and a grant for each kind of resource.
-pub fn user() -> Op {
+pub fn put_user() -> Op {
     let token = ApiToken {
         name: "ci".into(),
         hash: vec![7; 32].into(),
@@ -178,7 +178,7 @@ pub fn user() -> Op {
 }
 
 /// Creates one namespace that stays, and one that is used and then deleted.
-pub fn namespaces() -> Vec<Op> {
+pub fn put_namespaces() -> Vec<Op> {
     let quotas = Quotas {
         queues: 1,
         subscriptions: 2,
@@ -215,7 +215,7 @@ pub fn namespaces() -> Vec<Op> {
 }
 
 /// Creates a key-ordered queue with further subscriptions, and a queue with priorities.
-pub fn model_first() -> Vec<Op> {
+pub fn create_keyed_and_priority_queues() -> Vec<Op> {
     let keyed = Settings {
         order: Order::Key.into(),
         max_attempts: 1,
@@ -292,7 +292,7 @@ pub fn model_first() -> Vec<Op> {
 }
 
 /// Publishes messages that cover the optional fields.
-pub fn model_published() -> Vec<Op> {
+pub fn publish_varied_messages() -> Vec<Op> {
     let plain = Message {
         body: Bytes::from_static(b"x"),
         ..Message::default()
@@ -346,8 +346,8 @@ pub fn model_published() -> Vec<Op> {
 }
 
 /// Leaves a parked key, a key whose consumer may get more of it, and an individually parked message.
-pub fn model_settled() -> Vec<Op> {
-    let at = |position, token| Got {
+pub fn park_messages() -> Vec<Op> {
+    let at = |position, token| Delivery {
         consumer: 4,
         position,
         token,
@@ -373,7 +373,7 @@ pub fn model_settled() -> Vec<Op> {
 }
 
 /// The commands that modify queues, subscriptions and stored messages.
-pub fn model_changed() -> Vec<Op> {
+pub fn modify_queues() -> Vec<Op> {
     let names = |name: &str| ("keyed".to_owned(), name.to_owned());
     let (queue, name) = names("some");
     let to = Start {
@@ -443,11 +443,11 @@ pub fn model_changed() -> Vec<Op> {
 }
 
 /// A transaction that parks a message, takes it out again, and would cancel it if it were delayed.
-pub fn taken() -> Op {
+pub fn take_parked_transaction() -> Op {
     let queue = || "strict".to_owned();
     let subscription = "default".to_owned();
     let parked = range(
-        Got {
+        Delivery {
             consumer: 2,
             position: 2,
             token: 2,
@@ -480,7 +480,7 @@ pub fn taken() -> Op {
 }
 
 /// A transaction with every kind of condition, a settle, a publish and KV writes.
-pub fn transacted() -> Op {
+pub fn full_transaction() -> Op {
     let requires = |condition| Require {
         condition: Some(condition),
     };
@@ -499,7 +499,7 @@ pub fn transacted() -> Op {
         length: 9,
     };
     let acked = range(
-        Got {
+        Delivery {
             consumer: 2,
             position: 1,
             token: 1,
@@ -561,7 +561,7 @@ pub fn transacted() -> Op {
 }
 
 /// A queue that retains the latest message of each key, with limits on age, count and size.
-pub fn model_retained() -> Vec<Op> {
+pub fn create_retaining_queue() -> Vec<Op> {
     let subject = Message {
         subject: "a.b".into(),
         key: "r".into(),
@@ -601,7 +601,7 @@ pub fn model_retained() -> Vec<Op> {
 }
 
 /// Supersedes earlier messages, and changes retention limits.
-pub fn model_retained_later() -> Vec<Op> {
+pub fn change_retention() -> Vec<Op> {
     let retain = Retain {
         count: 3,
         latest_per_key: true,

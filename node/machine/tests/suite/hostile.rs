@@ -1,7 +1,7 @@
 //! Tests that arbitrary entries never cause a panic or break invariants, and that rejected commands change
 //! nothing (guarantee P11).
 
-use crate::common::{Got, World, attach, holder, publish, range};
+use crate::common::{Delivery, World, attach, holder, publish, range};
 use crate::hostile_refused::refused;
 use crate::partitions;
 use bytes::Bytes;
@@ -20,7 +20,7 @@ use quorate_machine::store::{Read, Store, StoreError};
 use quorate_machine::{ApplyError, MemoryStore, apply, check, is_limited};
 
 /// A state with several kinds of queues, sessions and messages.
-fn lived_in() -> World {
+fn populated_world() -> World {
     let mut world = World::with_queue(Order::None);
     world
         .create("strict", Order::Total)
@@ -28,7 +28,7 @@ fn lived_in() -> World {
     let opened = world.open("billing");
     let bodies = ["a", "b", "c", "d", "e", "f"];
     world
-        .one(Op::Publish(publish(
+        .run(Op::Publish(publish(
             "jobs",
             (opened.producer, 1),
             1,
@@ -36,7 +36,7 @@ fn lived_in() -> World {
         )))
         .expect("it is open");
     world
-        .one(Op::Publish(publish(
+        .run(Op::Publish(publish(
             "strict",
             (opened.producer, 1),
             7,
@@ -51,10 +51,10 @@ fn lived_in() -> World {
         until_done: false,
     };
     world
-        .one(Op::CreateQueue(log(retain)))
+        .run(Op::CreateQueue(log(retain)))
         .expect("the name is free");
     world
-        .one(Op::Publish(keyed("log", &["a", "b", "a", "c"])))
+        .run(Op::Publish(keyed("log", &["a", "b", "a", "c"])))
         .expect("all have keys");
     let later = Message {
         delay_ms: 90_000,
@@ -70,18 +70,18 @@ fn lived_in() -> World {
         ..Publish::default()
     };
     world.create("late", Order::None).expect("the name is free");
-    world.one(Op::Publish(later)).expect("the queue is there");
+    world.run(Op::Publish(later)).expect("the queue is there");
     world
-        .one(partitions::add_partition(1))
+        .run(partitions::add_partition(1))
         .expect("the name is free");
     world.attach(1, 4);
-    let got = world.got();
+    let got = world.deliveries();
     world.settle_one(got[1], Outcome::Retry);
     world
-        .one(attach("strict", 2, 4))
+        .run(attach("strict", 2, 4))
         .expect("the queue is there");
     world
-        .one(Op::DeleteQueue(DeleteQueue {
+        .run(Op::DeleteQueue(DeleteQueue {
             namespace: String::new(),
             name: "nothing".into(),
         }))
@@ -123,7 +123,7 @@ fn keyed(queue: &str, keys: &[&str]) -> Publish {
 /// Commands that cover every operation. Each is accepted if they are applied in order.
 #[allow(clippy::too_many_lines)] // a table of cases
 fn valid() -> Vec<Op> {
-    let got = Got {
+    let got = Delivery {
         consumer: 1,
         position: 1,
         token: 1,
@@ -181,7 +181,7 @@ fn valid() -> Vec<Op> {
             ranges: vec![
                 range(got, 1, Outcome::Ack),
                 range(
-                    Got {
+                    Delivery {
                         position: 3,
                         token: 3,
                         ..got
@@ -232,7 +232,7 @@ fn valid() -> Vec<Op> {
             selector: Selector::default(),
             ..Unpark::default()
         }),
-        Op::Transact(transacted()),
+        Op::Transact(sample_transaction()),
         Op::DeleteSub(DeleteSub {
             queue: "late".into(),
             name: "more".into(),
@@ -259,22 +259,22 @@ fn valid() -> Vec<Op> {
     ];
     [
         all,
-        newer(),
+        ops_of_later_versions(),
         administrative(),
-        crate::catalogue::everything_new(),
+        crate::catalogue::sample_ops(),
     ]
     .concat()
 }
 
-fn newer() -> Vec<Op> {
-    let statuses = crate::status::everything_new(1);
+fn ops_of_later_versions() -> Vec<Op> {
+    let statuses = crate::status::sample_ops(1);
     [
         statuses,
-        crate::exchanges::everything_new(),
-        partitions::everything_new(),
-        partitions::joins::everything_new(),
-        crate::logs::everything_new(),
-        crate::logs::new_in_version_7(),
+        crate::exchanges::sample_ops(),
+        partitions::sample_ops(),
+        partitions::joins::sample_ops(),
+        crate::logs::sample_ops(),
+        crate::logs::version_7_sample_ops(),
     ]
     .concat()
 }
@@ -320,7 +320,7 @@ pub fn admin() -> User {
 }
 
 /// A transaction that publishes a message and writes a key.
-fn transacted() -> Transact {
+fn sample_transaction() -> Transact {
     let Publish {
         lengths, messages, ..
     } = publish("jobs", (0, 0), 0, &["t"]);
@@ -359,8 +359,8 @@ fn rows(store: &MemoryStore) -> Vec<(Vec<u8>, Bytes)> {
         .collect()
 }
 
-fn survives(entry: &Bytes) -> Result<(), TestCaseError> {
-    let mut store = lived_in().store;
+fn check_entry(entry: &Bytes) -> Result<(), TestCaseError> {
+    let mut store = populated_world().store;
     let before = store.clone();
     let applied = match apply(&mut store, entry) {
         Ok(applied) => applied,
@@ -381,20 +381,20 @@ fn survives(entry: &Bytes) -> Result<(), TestCaseError> {
 
 #[test]
 fn every_valid_sample_command_is_accepted() {
-    let mut world = lived_in();
+    let mut world = populated_world();
     for op in valid() {
-        let reply = world.one(op.clone());
+        let reply = world.run(op.clone());
         assert!(reply.is_ok(), "{reply:?} to {op:?}");
     }
 }
 
 #[test]
 fn maximum_timestamp_does_not_panic() {
-    let mut world = lived_in();
+    let mut world = populated_world();
     world.clock_ms = u64::MAX;
     world.tick();
     for op in valid() {
-        let _ = world.one(op);
+        let _ = world.run(op);
     }
     world.clock_ms = 5;
     world.tick();
@@ -408,10 +408,10 @@ fn maximum_timestamp_does_not_panic() {
 #[test]
 fn a_refused_command_changes_no_row() {
     for op in refused() {
-        let mut world = lived_in();
+        let mut world = populated_world();
         let before = rows(&world.store);
-        world.after(3);
-        let reply = world.one(op.clone());
+        world.advance(3);
+        let reply = world.run(op.clone());
         assert!(reply.is_err(), "{op:?}");
         assert!(rows(&world.store) == before, "{op:?} changed something");
     }
@@ -435,10 +435,10 @@ fn precheck_rejects_a_command_with_the_same_error_as_applying_it() {
     ];
     assert_eq!(valid().iter().find_map(|op| op.validate().err()), None);
     for op in refused().into_iter().chain(valid()).chain(strange) {
-        let mut world = lived_in();
-        let told = op.precheck(&world.store).expect("memory works");
-        let reply = world.one(op.clone());
-        if let (Some(refusal), Ok(())) = (told, op.validate()) {
+        let mut world = populated_world();
+        let prechecked = op.precheck(&world.store).expect("memory works");
+        let reply = world.run(op.clone());
+        if let (Some(refusal), Ok(())) = (prechecked, op.validate()) {
             assert_eq!(reply, Err(refusal), "{op:?}");
             foreseen += 1;
         }
@@ -454,7 +454,7 @@ fn precheck_rejects_a_publish_to_a_full_queue_unless_it_is_a_duplicate() {
         ..QueueSettings::default()
     };
     world
-        .one(Op::CreateQueue(CreateQueue {
+        .run(Op::CreateQueue(CreateQueue {
             name: "jobs".into(),
             queue,
             ..CreateQueue::default()
@@ -465,7 +465,7 @@ fn precheck_rejects_a_publish_to_a_full_queue_unless_it_is_a_duplicate() {
     assert_eq!(is_limited(&world.store, "", "jobs").ok(), Some(Some(true)));
     let two = Op::Publish(publish("jobs", session, 1, &["a", "b"]));
     assert_eq!(two.precheck(&world.store).ok(), Some(None));
-    world.one(two.clone()).expect("room for two");
+    world.run(two.clone()).expect("room for two");
     let third = Op::Publish(publish("jobs", session, 3, &["c"]));
     let full = Refusal::QueueFull {
         what: "messages",
@@ -480,10 +480,10 @@ fn precheck_rejects_a_publish_to_a_full_queue_unless_it_is_a_duplicate() {
         "it has its receipt"
     );
     let fenced = Op::Publish(publish("jobs", (session.0, session.1 + 1), 3, &["c"]));
-    let told = fenced.precheck(&world.store).ok().flatten();
+    let prechecked = fenced.precheck(&world.store).ok().flatten();
     assert!(
-        matches!(told, Some(Refusal::ProducerFenced { .. })),
-        "{told:?}"
+        matches!(prechecked, Some(Refusal::ProducerFenced { .. })),
+        "{prechecked:?}"
     );
 }
 
@@ -492,16 +492,16 @@ proptest! {
 
     #[test]
     fn random_bytes_do_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
-        survives(&Bytes::from(bytes))?;
+        check_entry(&Bytes::from(bytes))?;
     }
 
     /// Valid entries with a few bytes changed, inserted or cut off: near misses reach deeper than noise.
     #[test]
     fn mutated_entries_do_not_panic(
-        verbs in prop::sample::subsequence(valid(), 1..6),
+        ops in prop::sample::subsequence(valid(), 1..6),
         mutations in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>(), 0u8..4), 1..5),
     ) {
-        let commands = verbs.into_iter().map(Command::from).collect();
+        let commands = ops.into_iter().map(Command::from).collect();
         let mut bytes = Batch::new(1_000_100, commands).encode().to_vec();
         for (at, byte, kind) in mutations {
             let at = at.index(bytes.len().max(1));
@@ -513,7 +513,7 @@ proptest! {
                 _ => {}
             }
         }
-        survives(&Bytes::from(bytes))?;
+        check_entry(&Bytes::from(bytes))?;
     }
 
     /// Puts arbitrary numbers in commands that refer to existing objects.
@@ -535,14 +535,14 @@ proptest! {
             range.count = u32::from(near[2] % 9);
         }
         let good = publish("jobs", (1, 1), 13, &["x"]);
-        let verbs = vec![
+        let ops = vec![
             Op::Publish(Publish { first_seq: seqs[0], acked_seq: seqs[1], ..good.clone() }),
             Op::Publish(Publish { first_seq: u64::from(near[3] % 20), acked_seq: u64::from(near[0] % 20), ..good.clone() }),
             Op::Publish(Publish { lengths, ..good }),
             Op::Settle(Settle { consumer: 1, ranges: ranges.clone(), ..Settle::default() }),
             Op::Settle(Settle { consumer: 2, ranges, ..Settle::default() }),
         ];
-        survives(&Batch::new(seqs[0], verbs.into_iter().map(Command::from).collect()).encode())?;
+        check_entry(&Batch::new(seqs[0], ops.into_iter().map(Command::from).collect()).encode())?;
     }
 }
 
@@ -590,7 +590,7 @@ impl Store for Damaged {
 
 #[test]
 fn corrupt_row_returns_an_error_without_panicking() {
-    let world = lived_in();
+    let world = populated_world();
     let mut met = 0;
     for (key, _) in world.store.rows() {
         for op in valid() {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::common::{Got, World, attach, range};
+use crate::common::{Delivery, World, attach, range};
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::command::{Detach, Op, Order, Outcome, Publish, Settings, Settle};
@@ -18,14 +18,14 @@ const CONSUMERS: u8 = 32;
 const CREDIT: u32 = 64;
 
 /// A deterministic random number generator (Marsaglia's xorshift64).
-struct Numbers(u64);
+struct Rng(u64);
 
-impl Numbers {
-    fn below(&mut self, most: u64) -> u64 {
+impl Rng {
+    fn below(&mut self, bound: u64) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
         self.0 ^= self.0 << 17;
-        self.0 % most
+        self.0 % bound
     }
 }
 
@@ -57,9 +57,9 @@ fn batch(from: u64) -> Op {
 
 /// What clients have observed.
 #[derive(Default)]
-struct Watched {
+struct Observer {
     /// The current lease of each position.
-    held: BTreeMap<u64, Got>,
+    held: BTreeMap<u64, Delivery>,
     /// Each key's acknowledged positions, in the order of acknowledgement.
     acknowledged: BTreeMap<u64, Vec<u64>>,
     most_keys_at_once: usize,
@@ -67,16 +67,16 @@ struct Watched {
     revoked: u64,
 }
 
-impl Watched {
-    fn look(&mut self, world: &World) {
-        for lost in world.lost() {
+impl Observer {
+    fn observe(&mut self, world: &World) {
+        for lost in world.revoked() {
             assert!(
                 self.held.remove(&lost.position).is_some(),
                 "{lost:?} was revoked and not held"
             );
             self.revoked += 1;
         }
-        for got in world.got() {
+        for got in world.deliveries() {
             let key = key_of(got.position);
             let done = self.acknowledged.get(&key).map_or(0, Vec::len) as u64;
             let first_open = key + 1 + done * KEYS;
@@ -97,9 +97,9 @@ impl Watched {
     }
 
     /// A random subset of a consumer's leases.
-    fn some_of(&self, consumer: u64, numbers: &mut Numbers) -> Vec<Got> {
+    fn random_leases_of(&self, consumer: u64, rng: &mut Rng) -> Vec<Delivery> {
         let all = self.held.values().filter(|got| got.consumer == consumer);
-        all.filter(|_| numbers.below(3) > 0).copied().collect()
+        all.filter(|_| rng.below(3) > 0).copied().collect()
     }
 }
 
@@ -117,45 +117,45 @@ fn messages_with_the_same_key_are_acked_in_publish_order_despite_consumer_failur
     world
         .create_with("jobs", settings)
         .expect("the name is free");
-    let mut numbers = Numbers(0x9e37_79b9_7f4a_7c15);
-    let mut watched = Watched::default();
+    let mut rng = Rng(0x9e37_79b9_7f4a_7c15);
+    let mut observer = Observer::default();
     let mut consumers: Vec<(u64, u64)> = Vec::new();
     let mut lives = 0u8;
     let total = KEYS * ROUNDS;
     let mut published = 0;
-    while (watched.acknowledged.values().map(Vec::len).sum::<usize>() as u64) < total {
+    while (observer.acknowledged.values().map(Vec::len).sum::<usize>() as u64) < total {
         if published < total {
-            world.one(batch(published)).expect("there is room");
+            world.run(batch(published)).expect("there is room");
             published += BATCH;
-            watched.look(&world);
+            observer.observe(&world);
         }
         while consumers.len() < usize::from(CONSUMERS) {
             lives = lives.wrapping_add(1);
-            let Ok(Reply::Attached(attached)) = world.one(attach("jobs", lives, CREDIT)) else {
+            let Ok(Reply::Attached(attached)) = world.run(attach("jobs", lives, CREDIT)) else {
                 panic!("it attaches")
             };
             consumers.push((attached.consumer, attached.generation));
-            watched.look(&world);
+            observer.observe(&world);
         }
-        let at = numbers.below(u64::from(CONSUMERS)) as usize;
-        step(&mut world, &mut numbers, &mut watched, &mut consumers, at);
-        let pause_ms = numbers.below(60);
-        world.after(pause_ms).tick();
-        watched.failures += world.lost().len() as u64;
-        watched.look(&world);
+        let at = rng.below(u64::from(CONSUMERS)) as usize;
+        step(&mut world, &mut rng, &mut observer, &mut consumers, at);
+        let pause_ms = rng.below(60);
+        world.advance(pause_ms).tick();
+        observer.failures += world.revoked().len() as u64;
+        observer.observe(&world);
     }
-    for (key, positions) in &watched.acknowledged {
+    for (key, positions) in &observer.acknowledged {
         let expected: Vec<u64> = (0..ROUNDS).map(|round| key + 1 + round * KEYS).collect();
         assert_eq!(*positions, expected, "key {key}");
     }
-    assert_eq!(watched.acknowledged.len() as u64, KEYS);
+    assert_eq!(observer.acknowledged.len() as u64, KEYS);
     assert!(
-        watched.most_keys_at_once >= 1000,
+        observer.most_keys_at_once >= 1000,
         "{} keys in flight at once",
-        watched.most_keys_at_once
+        observer.most_keys_at_once
     );
     assert!(
-        watched.failures > 1000 && watched.revoked > 1000,
+        observer.failures > 1000 && observer.revoked > 1000,
         "there was trouble"
     );
     let stat = read::stat(&world.store, "default", "jobs", "").expect("the queue is there");
@@ -166,22 +166,22 @@ fn messages_with_the_same_key_are_acked_in_publish_order_despite_consumer_failur
 /// Lets one consumer acknowledge, retry or release some of its leases, or detach.
 fn step(
     world: &mut World,
-    numbers: &mut Numbers,
-    watched: &mut Watched,
+    rng: &mut Rng,
+    observer: &mut Observer,
     consumers: &mut Vec<(u64, u64)>,
     at: usize,
 ) {
     let (consumer, generation) = consumers[at];
-    if numbers.below(40) == 0 {
+    if rng.below(40) == 0 {
         world
-            .one(Op::Detach(Detach {
+            .run(Op::Detach(Detach {
                 consumer,
                 generation,
                 died: false,
             }))
             .expect("it is attached");
         consumers.swap_remove(at);
-        watched.held.retain(|_, got| got.consumer != consumer);
+        observer.held.retain(|_, got| got.consumer != consumer);
         let ended = |effect: &Effect| *effect == Effect::Ended { consumer };
         assert!(
             world
@@ -189,12 +189,12 @@ fn step(
                 .as_ref()
                 .is_some_and(|last| last.effects.iter().any(ended))
         );
-        return watched.look(world);
+        return observer.observe(world);
     }
     let mut ranges = Vec::new();
     let mut acknowledged = Vec::new();
-    for got in watched.some_of(consumer, numbers) {
-        let outcome = match numbers.below(10) {
+    for got in observer.random_leases_of(consumer, rng) {
+        let outcome = match rng.below(10) {
             0 => Outcome::Retry,
             1 => Outcome::Release,
             2 => continue, // let its lease expire
@@ -203,8 +203,8 @@ fn step(
                 Outcome::Ack
             }
         };
-        watched.failures += u64::from(outcome == Outcome::Retry);
-        watched.held.remove(&got.position);
+        observer.failures += u64::from(outcome == Outcome::Retry);
+        observer.held.remove(&got.position);
         ranges.push(range(got, 1, outcome));
     }
     let settle = Settle {
@@ -212,16 +212,16 @@ fn step(
         ranges,
         ..Settle::default()
     };
-    let Ok(Reply::Settled(settled)) = world.one(Op::Settle(settle)) else {
+    let Ok(Reply::Settled(settled)) = world.run(Op::Settle(settle)) else {
         panic!("it is attached")
     };
     assert_eq!(settled.refused, [], "what is held can be settled");
     for position in acknowledged {
-        watched
+        observer
             .acknowledged
             .entry(key_of(position))
             .or_default()
             .push(position);
     }
-    watched.look(world);
+    observer.observe(world);
 }

@@ -47,10 +47,10 @@ pub fn of_tenant(tenant: char) -> Message {
 fn limited(options: SubOptions, tenants: &str) -> World {
     let mut world = World::with_queue(Order::None);
     world
-        .one(set_options("jobs", options))
+        .run(set_options("jobs", options))
         .expect("they are valid");
     world
-        .one(publish("jobs", tenants.chars().map(of_tenant)))
+        .run(publish("jobs", tenants.chars().map(of_tenant)))
         .expect("it has room");
     world
 }
@@ -79,9 +79,9 @@ fn rate_limit_allows_its_burst_and_then_one_delivery_per_interval() {
         "aaaaaa",
     );
     world.attach(1, 9);
-    assert_eq!(positions(&world.got()), [1, 2, 3]);
+    assert_eq!(positions(&world.deliveries()), [1, 2, 3]);
     world.attach(2, 9);
-    assert_eq!(world.got(), [], "the limit covers all consumers");
+    assert_eq!(world.deliveries(), [], "the limit covers all consumers");
     let until_ms = world.clock_ms + 100;
     let limit = Obstacle::RateLimit {
         header: String::new(),
@@ -95,8 +95,8 @@ fn rate_limit_allows_its_burst_and_then_one_delivery_per_interval() {
         obstacles(&world)
     );
     for (wait_ms, expected) in [(99, &[][..]), (1, &[4]), (50, &[]), (50, &[5])] {
-        world.after(wait_ms).tick();
-        assert_eq!(positions(&world.got()), expected);
+        world.advance(wait_ms).tick();
+        assert_eq!(positions(&world.deliveries()), expected);
     }
 }
 
@@ -110,7 +110,7 @@ fn tenant_at_its_concurrency_limit_keeps_its_order_and_does_not_delay_others() {
         "aaabac",
     );
     world.attach(1, 9);
-    let mut held = world.got();
+    let mut held = world.deliveries();
     assert_eq!(positions(&held), [1, 4, 6]);
     let limit = Obstacle::ConcurrencyLimit {
         header: "tenant".into(),
@@ -125,7 +125,7 @@ fn tenant_at_its_concurrency_limit_keeps_its_order_and_does_not_delay_others() {
     );
     for next in [2, 3, 5] {
         world.settle_one(held[0], Outcome::Ack);
-        held = world.got();
+        held = world.deliveries();
         assert_eq!(positions(&held), [next]);
     }
 }
@@ -143,9 +143,9 @@ fn delivery_cost_does_not_grow_with_the_backlog_of_another_throttled_tenant() {
             world.tick();
         }
         world
-            .one(publish("jobs", [of_tenant('b')]))
+            .run(publish("jobs", [of_tenant('b')]))
             .expect("it has room");
-        assert_eq!(positions(&world.got()), [backlog as u64 + 1]);
+        assert_eq!(positions(&world.deliveries()), [backlog as u64 + 1]);
         world.rows()
     };
     assert_eq!(rows_of_next(10), rows_of_next(1000));
@@ -161,15 +161,15 @@ fn removing_a_rate_limit_delivers_throttled_messages_in_order_and_deletes_its_st
         "abab",
     );
     world.attach(1, 9);
-    let mut held = world.got();
+    let mut held = world.deliveries();
     world
-        .one(set_options("jobs", SubOptions::default()))
+        .run(set_options("jobs", SubOptions::default()))
         .expect("they are valid");
-    assert_eq!(positions(&world.got()), [3, 4]);
-    held.extend(world.got());
+    assert_eq!(positions(&world.deliveries()), [3, 4]);
+    held.extend(world.deliveries());
     held.into_iter()
         .for_each(|one| world.settle_one(one, Outcome::Ack));
-    world.after(1000).tick();
+    world.advance(1000).tick();
     for table in [
         Table::SubOptions,
         Table::Bucket,
@@ -194,7 +194,7 @@ fn per_tenant_limit_is_rejected_on_a_totally_ordered_queue() {
         rate: 1,
         ..SubOptions::default()
     });
-    let refused = World::with_queue(Order::Total).one(set_options("jobs", options));
+    let refused = World::with_queue(Order::Total).run(set_options("jobs", options));
     assert!(
         matches!(
             refused,

@@ -65,16 +65,16 @@ fn first_position(outcome: &Result<Reply, Refusal>) -> u64 {
 fn namespaces_isolate_names_and_sessions() {
     let mut world = World::with_queue(Order::None);
     world
-        .one(put("shop", 0, Some(Quotas::default())))
+        .run(put("shop", 0, Some(Quotas::default())))
         .expect("created");
     world
-        .one(create("shop", "jobs"))
+        .run(create("shop", "jobs"))
         .expect("the name is free there");
     world.publish(&["a", "b"]);
-    assert_eq!(first_position(&world.one(publish_in("shop", &["c"]))), 1);
-    world.one(attach("jobs", 1, 9)).expect("attached");
+    assert_eq!(first_position(&world.run(publish_in("shop", &["c"]))), 1);
+    world.run(attach("jobs", 1, 9)).expect("attached");
     assert_eq!(
-        world.got().len(),
+        world.deliveries().len(),
         2,
         "what is published there is nobody's here"
     );
@@ -83,9 +83,9 @@ fn namespaces_isolate_names_and_sessions() {
         namespace: "shop".into(),
         ..publish("jobs", (session.producer, session.epoch), 1, &["d"])
     };
-    assert_eq!(world.one(Op::Publish(there)), Err(Refusal::UnknownProducer));
+    assert_eq!(world.run(Op::Publish(there)), Err(Refusal::UnknownProducer));
     assert_eq!(
-        world.one(create("bank", "jobs")),
+        world.run(create("bank", "jobs")),
         Err(Refusal::UnknownNamespace("bank".into()))
     );
 }
@@ -100,11 +100,11 @@ fn quota_is_enforced_exactly() {
         bytes: 100,
         ..Quotas::default()
     };
-    world.one(put("shop", 0, Some(quotas))).expect("created");
+    world.run(put("shop", 0, Some(quotas))).expect("created");
     let reached = |what, limit| Err(Refusal::QuotaReached { what, limit });
-    world.one(create("shop", "jobs")).expect("one");
-    world.one(create("shop", "more")).expect("two");
-    assert_eq!(world.one(create("shop", "third")), reached("queues", 2));
+    world.run(create("shop", "jobs")).expect("one");
+    world.run(create("shop", "more")).expect("two");
+    assert_eq!(world.run(create("shop", "third")), reached("queues", 2));
     let subscribe = |name: &str| {
         let namespace = "shop".into();
         let queue = "jobs".into();
@@ -116,8 +116,8 @@ fn quota_is_enforced_exactly() {
             ..CreateSub::default()
         })
     };
-    world.one(subscribe("a")).expect("three");
-    assert_eq!(world.one(subscribe("b")), reached("subscriptions", 3));
+    world.run(subscribe("a")).expect("three");
+    assert_eq!(world.run(subscribe("b")), reached("subscriptions", 3));
     let attach_in = |name| {
         let Op::Attach(attach) = attach("jobs", name, 0) else {
             panic!("it attaches")
@@ -127,28 +127,28 @@ fn quota_is_enforced_exactly() {
             ..attach
         })
     };
-    world.one(attach_in(1)).expect("one");
-    world.one(attach_in(1)).expect("the same again");
-    assert_eq!(world.one(attach_in(2)), reached("consumers", 1));
+    world.run(attach_in(1)).expect("one");
+    world.run(attach_in(1)).expect("the same again");
+    assert_eq!(world.run(attach_in(2)), reached("consumers", 1));
     // The byte quota covers messages and the KV together.
     let long = "x".repeat(58);
     world
-        .one(publish_in("shop", &[&long]))
+        .run(publish_in("shop", &[&long]))
         .expect("60 bytes with tag and length");
-    world.one(write("shop", 39)).expect("40 with the key");
-    assert_eq!(world.one(write("shop", 40)), reached("bytes", 100));
-    assert_eq!(world.one(publish_in("shop", &["x"])), reached("bytes", 100));
-    world.one(write("shop", 36)).expect("less than before");
-    world.one(publish_in("shop", &["x"])).expect("3 bytes");
+    world.run(write("shop", 39)).expect("40 with the key");
+    assert_eq!(world.run(write("shop", 40)), reached("bytes", 100));
+    assert_eq!(world.run(publish_in("shop", &["x"])), reached("bytes", 100));
+    world.run(write("shop", 36)).expect("less than before");
+    world.run(publish_in("shop", &["x"])).expect("3 bytes");
     let info = read::namespace(&world.store, "shop").expect("it is there");
     assert_eq!(
         (info.queues, info.subscriptions, info.consumers, info.bytes),
         (2, 3, 1, 100)
     );
     // Other namespaces are unaffected, and raising the quota lifts the limit.
-    world.one(create("", "third")).expect("in default");
+    world.run(create("", "third")).expect("in default");
     world
-        .one(put(
+        .run(put(
             "shop",
             1,
             Some(Quotas {
@@ -157,28 +157,28 @@ fn quota_is_enforced_exactly() {
             }),
         ))
         .expect("changed");
-    world.one(create("shop", "third")).expect("three");
+    world.run(create("shop", "third")).expect("three");
 }
 
 #[test]
 fn deleted_namespace_leaves_only_a_tombstone() {
     let mut world = World::new();
     world
-        .one(put("shop", 0, Some(Quotas::default())))
+        .run(put("shop", 0, Some(Quotas::default())))
         .expect("created");
-    world.one(create("shop", "jobs")).expect("created");
+    world.run(create("shop", "jobs")).expect("created");
     assert_eq!(
-        first_position(&world.one(publish_in("shop", &["a", "b", "c"]))),
+        first_position(&world.run(publish_in("shop", &["a", "b", "c"]))),
         1
     );
-    world.one(write("shop", 1)).expect("written");
+    world.run(write("shop", 1)).expect("written");
     let in_use = Err(Refusal::NamespaceInUse { queues: 1, keys: 1 });
-    assert_eq!(world.one(put("shop", 1, None)), in_use);
+    assert_eq!(world.run(put("shop", 1, None)), in_use);
     let namespace = "shop".to_owned();
     let session = "p".to_owned();
     let holder = crate::common::holder(1);
     world
-        .one(Op::OpenProducer(OpenProducer {
+        .run(Op::OpenProducer(OpenProducer {
             namespace,
             session,
             holder,
@@ -186,24 +186,24 @@ fn deleted_namespace_leaves_only_a_tombstone() {
             resume: 0,
         }))
         .expect("open");
-    world.one(delete("shop", "jobs")).expect("deleted");
+    world.run(delete("shop", "jobs")).expect("deleted");
     let gone = Put {
         key: "k".into(),
         delete: true,
         ..Put::default()
     };
     world
-        .one(Op::Transact(Transact {
+        .run(Op::Transact(Transact {
             namespace: "shop".into(),
             put: vec![gone],
             ..Transact::default()
         }))
         .expect("deleted");
-    world.one(put("shop", 1, None)).expect("it is empty");
+    world.run(put("shop", 1, None)).expect("it is empty");
     while world.is_due() {
         world.tick();
     }
-    world.after(9000).tick();
+    world.advance(9000).tick();
     while world.is_due() {
         world.tick();
     }
@@ -215,11 +215,11 @@ fn deleted_namespace_leaves_only_a_tombstone() {
         .collect();
     assert_eq!(left, [41], "what remembers the name");
     world
-        .one(put("shop", 0, Some(Quotas::default())))
+        .run(put("shop", 0, Some(Quotas::default())))
         .expect("another");
-    world.one(create("shop", "jobs")).expect("created");
-    assert_eq!(first_position(&world.one(publish_in("shop", &["d"]))), 4);
-    let Ok(Reply::Transacted(done)) = world.one(write("shop", 1)) else {
+    world.run(create("shop", "jobs")).expect("created");
+    assert_eq!(first_position(&world.run(publish_in("shop", &["d"]))), 4);
+    let Ok(Reply::Transacted(done)) = world.run(write("shop", 1)) else {
         panic!("it is written")
     };
     assert_eq!(done.versions, [3]);

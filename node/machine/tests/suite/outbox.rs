@@ -15,7 +15,7 @@ use quorate_machine::tables::{Blocked, Table};
 
 use crate::both::Both;
 use crate::common::{holder, publish};
-use crate::exchanges::{bind, via};
+use crate::exchanges::{bind, publish_via};
 use crate::fan_out::send;
 
 impl Both {
@@ -75,16 +75,16 @@ pub fn delete(name: &str) -> Op {
     })
 }
 
-fn to_dead() -> Forward {
+fn forward_to_dead() -> Forward {
     Forward {
         dropped: "dead".into(),
         ..Forward::default()
     }
 }
 
-fn with_rule() -> Op {
+fn jobs_with_forward_rule() -> Op {
     Op::CreateQueue(CreateQueue {
-        forward: to_dead(),
+        forward: forward_to_dead(),
         ..limited("jobs", 1, OnFull::DropOldest)
     })
 }
@@ -113,7 +113,7 @@ pub fn declare(name: &str, exchange: &str, labels: &[(&str, &str)]) -> Op {
 pub const AMQP: (&str, &str) = ("amqp.durable", "true");
 
 /// For the golden files: leaves a row in each table of version 6.
-pub fn everything_new() -> Vec<Op> {
+pub fn sample_ops() -> Vec<Op> {
     let ready_limit = Some(ReadyLimit {
         zero_length: true,
         zero_bytes: true,
@@ -164,8 +164,8 @@ pub fn everything_new() -> Vec<Op> {
     };
     let mut all = vec![
         declare("blocked", "missing", &[]),
-        via("", ["blocked"]),
-        via("", ["blocked"]),
+        publish_via("", ["blocked"]),
+        publish_via("", ["blocked"]),
     ];
     all.extend([
         declare_sized(false),
@@ -203,7 +203,7 @@ pub fn everything_new() -> Vec<Op> {
 #[test]
 fn dead_letters_for_a_full_queue_arrive_in_order_once_it_has_space() {
     for source in [
-        with_rule(),
+        jobs_with_forward_rule(),
         declare("jobs", "", &[]),
         declare("jobs", "", &[AMQP]),
     ] {
@@ -245,7 +245,7 @@ fn dead_letters_for_a_full_queue_arrive_in_order_once_it_has_space() {
 
 #[test]
 fn dead_letters_for_a_deleted_queue_arrive_once_it_is_recreated() {
-    let mut both = Both::with([target("dead", 9), with_rule(), delete("dead")]);
+    let mut both = Both::with([target("dead", 9), jobs_with_forward_rule(), delete("dead")]);
     both.publish("abc");
     both.wait();
     both.run(target("dead", 9));
@@ -370,12 +370,12 @@ fn forwarding_resumes_when_another_user_recreates_a_deleted_users_rule() {
     ["old", "new"]
         .into_iter()
         .for_each(|name| both.set_user(name, true));
-    both.run_as("old", with_rule());
+    both.run_as("old", jobs_with_forward_rule());
     both.set_user("old", false);
     both.publish("abc");
     both.wait();
     assert_eq!(both.counts(), [2, 0, 0]);
-    [Forward::default(), to_dead()]
+    [Forward::default(), forward_to_dead()]
         .into_iter()
         .for_each(|rule| both.run_as("new", update(rule)));
     both.wait();
@@ -532,7 +532,7 @@ fn retargeting_a_deleted_users_forwarding_rule_does_not_redirect_pending_dead_le
     ["new", "old"]
         .into_iter()
         .for_each(|name| both.set_user(name, true));
-    both.run_as("old", with_rule());
+    both.run_as("old", jobs_with_forward_rule());
     both.set_user("old", false);
     both.publish("ab");
     let forward = Forward {

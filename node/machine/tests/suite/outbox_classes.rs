@@ -54,7 +54,7 @@ pub fn with_header(name: &str, value: &str, body: char) -> Message {
 }
 
 /// Publishes each letter with a header that says whether it is `upper` or `lower` case.
-fn letters(both: &mut Both, header: &str, bodies: &str) {
+fn publish_letters(both: &mut Both, header: &str, bodies: &str) {
     for body in bodies.chars() {
         both.run(publish([with_header(
             header,
@@ -70,7 +70,7 @@ fn letters(both: &mut Both, header: &str, bodies: &str) {
 
 pub const KEY: &str = "quorate-routing-key";
 
-fn by_header(case: &str) -> Op {
+fn bind_by_header(case: &str) -> Op {
     let headers = vec![HeaderRule {
         name: "case".into(),
         value: Some(case.into()),
@@ -104,7 +104,7 @@ fn exchange(name: &str, kind: ExchangeKind, alternate: &str) -> Op {
 fn unroutable_dead_letters_keep_their_order_and_do_not_delay_routable_ones() {
     let route = |name: &str, case: &str| match name {
         "" => vec![target(case, 9)],
-        "amq.headers" => vec![target(case, 9), by_header(case)],
+        "amq.headers" => vec![target(case, 9), bind_by_header(case)],
         _ => vec![target(case, 9), bind("amq.direct", case, case)],
     };
     for (name, header) in [
@@ -118,7 +118,7 @@ fn unroutable_dead_letters_keep_their_order_and_do_not_delay_routable_ones() {
             jobs(name, &[]),
         ]);
         route(name, "lower").into_iter().for_each(|op| both.run(op));
-        letters(&mut both, header, "AaBbC");
+        publish_letters(&mut both, header, "AaBbC");
         both.wait();
         assert_eq!(
             (both.bodies("lower").as_str(), both.counts()),
@@ -132,7 +132,7 @@ fn unroutable_dead_letters_keep_their_order_and_do_not_delay_routable_ones() {
             [Warning::CopiesBlocked(to, 2, Blocked::Unroutable)]
         );
         route(name, "upper").into_iter().for_each(|op| both.run(op));
-        letters(&mut both, header, "cd"); // C is routable at once, but must wait for A and B
+        publish_letters(&mut both, header, "cd"); // C is routable at once, but must wait for A and B
         both.wait();
         assert_eq!(
             [both.bodies("upper"), both.bodies("lower")],
@@ -154,7 +154,7 @@ fn new_header_binding_receives_matching_pending_dead_letters_in_order() {
         target("pay", 9),
         jobs("amq.headers", &[]),
     ]);
-    both.run(by_header("lower"));
+    both.run(bind_by_header("lower"));
     let send = |both: &mut Both, case, kind, body| {
         let mut message = with_header("case", case, body);
         message
@@ -176,7 +176,7 @@ fn new_header_binding_receives_matching_pending_dead_letters_in_order() {
         both.warnings("jobs"),
         [Warning::CopiesBlocked(to.into(), 3, Blocked::Unroutable)]
     );
-    let Op::Bind(mut pay) = by_header("pay") else {
+    let Op::Bind(mut pay) = bind_by_header("pay") else {
         unreachable!()
     };
     pay.binding.headers[0].name = "kind".into();
@@ -197,11 +197,11 @@ fn unauthorized_binding_does_not_delay_an_authorized_binding_to_the_same_queue()
         .for_each(|name| both.set_user(name, true));
     both.run_as("app", bind("amq.topic", "dead", "upper"));
     both.run(both.put_user("app", Some(Vec::new())));
-    letters(&mut both, KEY, "AaBbC");
+    publish_letters(&mut both, KEY, "AaBbC");
     both.wait();
     assert_eq!(both.bodies("dead"), "ab");
     both.set_user("app", true);
-    letters(&mut both, KEY, "D");
+    publish_letters(&mut both, KEY, "D");
     both.wait();
     assert_eq!(
         [both.bodies("all"), both.bodies("dead")],
@@ -212,7 +212,7 @@ fn unauthorized_binding_does_not_delay_an_authorized_binding_to_the_same_queue()
 #[test]
 fn dead_letters_with_different_keys_keep_their_order_while_the_exchange_has_no_binding() {
     let mut both = Both::with([target("dead", 9), jobs("amq.fanout", &[])]);
-    letters(&mut both, KEY, "AaBbC");
+    publish_letters(&mut both, KEY, "AaBbC");
     both.wait();
     both.run(bind("amq.fanout", "dead", ""));
     both.wait();
@@ -226,11 +226,11 @@ fn at_most_once_dead_letters_older_than_their_exchange_are_kept_until_a_binding_
         target("upper", 9),
         jobs("late", &[AMQP]),
     ]);
-    letters(&mut both, KEY, "AaBC");
+    publish_letters(&mut both, KEY, "AaBC");
     both.run(exchange("late", ExchangeKind::Direct, ""));
     both.run(bind("late", "lower", "lower"));
     both.wait();
-    letters(&mut both, KEY, "x"); // C never waited, so it is dropped as in RabbitMQ
+    publish_letters(&mut both, KEY, "x"); // C never waited, so it is dropped as in RabbitMQ
     assert_eq!(both.counts(), [2, 1, 1]);
     both.run(bind("late", "upper", "upper"));
     both.wait();

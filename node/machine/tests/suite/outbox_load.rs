@@ -15,7 +15,7 @@ use crate::common::{World, publish};
 use crate::exchanges::bind;
 use crate::outbox_classes::{self, KEY, jobs, with_header};
 
-fn plain(name: &str) -> Op {
+fn create_queue(name: &str) -> Op {
     Op::CreateQueue(CreateQueue {
         name: name.into(),
         ..CreateQueue::default()
@@ -38,7 +38,7 @@ fn ring(max_length: u64) -> QueueSettings {
 }
 
 /// Its dead letters have the routing key `{name}-dead`.
-fn source(name: &str, queue: QueueSettings, exchange: &str) -> Op {
+fn create_source(name: &str, queue: QueueSettings, exchange: &str) -> Op {
     let dead_letter = Some(DeadLetter {
         exchange: exchange.into(),
         routing_key: Some(format!("{name}-dead")),
@@ -71,16 +71,16 @@ fn stat(world: &World, queue: &str) -> Stat {
     read::stat(&world.store, "default", queue, "").expect("it exists")
 }
 
-fn to(queue: &str, bodies: &[&str]) -> Op {
+fn publish_to(queue: &str, bodies: &[&str]) -> Op {
     Op::Publish(publish(queue, (0, 0), 0, bodies))
 }
 
 /// Ticks until nothing is due. Returns the most rows that an entry touched.
-fn settle(world: &mut World) -> u64 {
-    world.after(OUTBOX_RETRY_MS_MAX).tick();
+fn catch_up(world: &mut World) -> u64 {
+    world.advance(OUTBOX_RETRY_MS_MAX).tick();
     let mut most = world.rows();
     while world.is_due() {
-        world.after(1).tick();
+        world.advance(1).tick();
         most = most.max(world.rows());
     }
     check::check(&world.store).expect("the state is sound");
@@ -89,10 +89,13 @@ fn settle(world: &mut World) -> u64 {
 
 #[test]
 fn queue_with_too_many_pending_dead_letters_rejects_publishes_and_loses_no_message() {
-    let world = &mut world(vec![source("jobs", ring(1), ""), plain("other")]);
+    let world = &mut world(vec![
+        create_source("jobs", ring(1), ""),
+        create_queue("other"),
+    ]);
     let mut confirmed = 0;
     let refusal = loop {
-        match world.one(to("jobs", &["x"; 4000])) {
+        match world.run(publish_to("jobs", &["x"; 4000])) {
             Ok(_) => confirmed += 4000,
             Err(refusal) => break refusal,
         }
@@ -105,31 +108,38 @@ fn queue_with_too_many_pending_dead_letters_rejects_publishes_and_loses_no_messa
         matches!(refusal, Refusal::CopiesPending { messages, .. } if messages == confirmed - 1)
     );
     assert_eq!(
-        to("jobs", &["x"])
+        publish_to("jobs", &["x"])
             .precheck(&world.store)
             .expect("memory works"),
         Some(refusal)
     );
     world
-        .entry(vec![to("other", &["x"]), plain("jobs-dead")])
+        .entry(vec![publish_to("other", &["x"]), create_queue("jobs-dead")])
         .into_iter()
         .for_each(|reply| assert!(reply.is_ok()));
-    assert!(settle(world) < 2 * ENTRY_ROWS);
+    assert!(catch_up(world) < 2 * ENTRY_ROWS);
     assert_eq!(stat(world, "jobs-dead").length, confirmed - 1);
-    world.one(to("jobs", &["x"])).expect("the pressure is gone");
+    world
+        .run(publish_to("jobs", &["x"]))
+        .expect("the pressure is gone");
 }
 
 #[test]
 fn dead_letter_backlog_of_one_queue_does_not_delay_the_dead_letters_of_another() {
-    let sources = [source("jobs", ring(1), ""), source("small", ring(1), "")];
+    let sources = [
+        create_source("jobs", ring(1), ""),
+        create_source("small", ring(1), ""),
+    ];
     let world = &mut world(
-        [plain("jobs-dead"), plain("small-dead")]
+        [create_queue("jobs-dead"), create_queue("small-dead")]
             .into_iter()
             .chain(sources)
             .collect(),
     );
     (0..5).for_each(|_| drop(world.publish(&["x"; 4000])));
-    world.one(to("small", &["a", "b"])).expect("it is valid");
+    world
+        .run(publish_to("small", &["a", "b"]))
+        .expect("it is valid");
     assert_eq!(stat(world, "small-dead").length, 1);
     assert!(stat(world, "jobs").pending_copies > 10_000);
 }
@@ -143,10 +153,10 @@ fn unroutable_dead_letters_are_retried_less_often_when_they_have_many_routing_ke
         let world = &mut world(vec![jobs("", &[])]);
         let messages = (0..=keys).map(|key| with_header(KEY, &key.to_string(), 'x'));
         world
-            .one(outbox_classes::publish(messages))
+            .run(outbox_classes::publish(messages))
             .expect("it is valid");
-        (0..2).for_each(|_| assert!(settle(world) < 2 * ENTRY_ROWS));
-        assert_eq!(world.after(OUTBOX_RETRY_MS_MAX).is_due(), is_due);
+        (0..2).for_each(|_| assert!(catch_up(world) < 2 * ENTRY_ROWS));
+        assert_eq!(world.advance(OUTBOX_RETRY_MS_MAX).is_due(), is_due);
     }
 }
 
@@ -161,17 +171,19 @@ fn pending_dead_letters_count_against_the_byte_quota_but_can_still_be_forwarded(
         revision: 1,
         quotas,
     });
-    let world = &mut world(vec![quota, source("jobs", expiring(), "")]);
+    let world = &mut world(vec![quota, create_source("jobs", expiring(), "")]);
     let body = "x".repeat(60_000);
     world.publish(&[&body]);
-    settle(world);
+    catch_up(world);
     assert_eq!((world.stat().length, world.stat().pending_copies), (0, 1));
     assert!(matches!(
-        world.one(to("jobs", &[&body])),
+        world.run(publish_to("jobs", &[&body])),
         Err(Refusal::QuotaReached { .. })
     ));
-    world.one(plain("jobs-dead")).expect("the name is free");
-    settle(world);
+    world
+        .run(create_queue("jobs-dead"))
+        .expect("the name is free");
+    catch_up(world);
     assert_eq!(stat(world, "jobs-dead").length, 1);
     assert!(
         read::namespace(&world.store, "default")
@@ -184,11 +196,11 @@ fn pending_dead_letters_count_against_the_byte_quota_but_can_still_be_forwarded(
 #[test]
 fn binding_that_unblocks_pending_dead_letters_is_accepted_despite_a_full_byte_quota() {
     let world = &mut world(vec![
-        source("jobs", expiring(), "amq.fanout"),
-        plain("dead"),
+        create_source("jobs", expiring(), "amq.fanout"),
+        create_queue("dead"),
     ]);
     world.publish(&[&"x".repeat(1000)[..]; 4]);
-    settle(world);
+    catch_up(world);
     let bytes = read::namespace(&world.store, "default")
         .expect("it exists")
         .bytes;
@@ -197,16 +209,16 @@ fn binding_that_unblocks_pending_dead_letters_is_accepted_despite_a_full_byte_qu
         ..Quotas::default()
     });
     world
-        .one(Op::PutNamespace(PutNamespace {
+        .run(Op::PutNamespace(PutNamespace {
             name: "default".into(),
             revision: 1,
             quotas,
         }))
         .expect("a quota");
     world
-        .one(bind("amq.fanout", "dead", ""))
+        .run(bind("amq.fanout", "dead", ""))
         .expect("the binding is accepted");
-    settle(world);
+    catch_up(world);
     assert!(stat(world, "dead").length > 0);
 }
 
@@ -216,14 +228,14 @@ fn dead_letter_reaches_every_queue_of_a_large_fan_out_in_bounded_steps() {
         let names: Vec<String> = (0..queues).map(|number| format!("q{number}")).collect();
         let targets = names
             .iter()
-            .flat_map(|name| [plain(name), bind("amq.fanout", name, "")]);
+            .flat_map(|name| [create_queue(name), bind("amq.fanout", name, "")]);
         let world = &mut world(
             targets
-                .chain([source("jobs", expiring(), "amq.fanout")])
+                .chain([create_source("jobs", expiring(), "amq.fanout")])
                 .collect(),
         );
         world.publish(&[&"x".repeat(bytes)]);
-        assert!(settle(world) < COMMAND_ROWS_MAX + ENTRY_ROWS);
+        assert!(catch_up(world) < COMMAND_ROWS_MAX + ENTRY_ROWS);
         assert!(
             names.iter().all(|name| stat(world, name).length == 1),
             "{queues} queues"
@@ -245,10 +257,10 @@ fn dead_letters_left_pending_by_format_5_survive_the_upgrade() {
     });
     let world = &mut World::new();
     for op in [
-        plain("dead"),
+        create_queue("dead"),
         jobs,
-        to("jobs", &["x"; 4000]),
-        to("jobs", &["x"; 4000]),
+        publish_to("jobs", &["x"; 4000]),
+        publish_to("jobs", &["x"; 4000]),
     ] {
         let batch = Batch {
             format_version: 5,
@@ -260,8 +272,8 @@ fn dead_letters_left_pending_by_format_5_survive_the_upgrade() {
     let before = stat(world, "dead").length;
     assert!(before < 7000, "{before}");
     world.delete("dead").expect("it exists");
-    settle(world);
-    world.one(plain("dead")).expect("the name is free");
-    settle(world);
+    catch_up(world);
+    world.run(create_queue("dead")).expect("the name is free");
+    catch_up(world);
     assert_eq!(before + stat(world, "dead").length, 7999);
 }

@@ -64,7 +64,7 @@ impl Both {
     }
 
     /// Replaces the grants of the second user, or deletes it.
-    fn set(&mut self, grants: Option<Vec<Grant>>) {
+    fn set_grants(&mut self, grants: Option<Vec<Grant>>) {
         let user = grants.map(|grants| User {
             grants,
             ..User::default()
@@ -89,7 +89,7 @@ impl Both {
         .expect("it is valid");
     }
 
-    fn stored(&self, queue: &str) -> Vec<Message> {
+    fn peek_all(&self, queue: &str) -> Vec<Message> {
         let (found, _) =
             read::peek(&self.store, "default", queue, "", 0, 0, None).expect("it is there");
         found
@@ -193,7 +193,7 @@ fn schedule(version: u64, delete: bool) -> Command {
 }
 
 /// For the golden files, whose first user is an administrator.
-pub fn everything_new() -> Vec<Command> {
+pub fn sample_ops() -> Vec<Command> {
     let tap = Op::CreateQueue(CreateQueue {
         routes: vec!["pay.*".into()],
         ..ring("tap", "copies")
@@ -233,7 +233,7 @@ fn a_forward_rule_works_only_while_its_owner_may_read_and_publish() {
         let mut both = Both::new(version);
         let [peek, consume] = [Permission::Peek, Permission::Consume].map(|one| grant(one, "sec*"));
         let write = grant(Permission::Publish, "mine");
-        both.set(Some(Vec::new()));
+        both.set_grants(Some(Vec::new()));
         both.run(Op::CreateQueue(plain("mine"))).expect("a queue");
         both.as_ben(Op::CreateQueue(ring("secret", "mine")));
         both.run(publish("secret", &[])).expect("the first");
@@ -248,10 +248,10 @@ fn a_forward_rule_works_only_while_its_owner_may_read_and_publish() {
             all,
         ];
         let copies = steps.map(|grants| {
-            both.set(grants);
+            both.set_grants(grants);
             both.run(publish("secret", &[]))
                 .expect("it drops the one before");
-            both.stored("mine").len()
+            both.peek_all("mine").len()
         });
         assert_eq!(copies, expected, "version {version}");
         let stopped = (version == 2).then(|| Warning::RuleStopped("default".into(), "mine".into()));
@@ -263,7 +263,7 @@ fn a_forward_rule_works_only_while_its_owner_may_read_and_publish() {
 fn subject_route_works_only_while_its_owner_may_consume_the_subject() {
     for version in [1, 2] {
         let mut both = Both::new(version);
-        both.set(Some(vec![Grant {
+        both.set_grants(Some(vec![Grant {
             resource: Resource::Subject.into(),
             ..grant(Permission::Consume, "pay.>")
         }]));
@@ -272,7 +272,7 @@ fn subject_route_works_only_while_its_owner_may_consume_the_subject() {
             ..plain("mine")
         }));
         both.run(publish("", &[])).expect("it is routed");
-        both.set(Some(Vec::new()));
+        both.set_grants(Some(Vec::new()));
         let refusal = (version == 2).then(|| Refusal::Unroutable("pay.eu".into()));
         assert_eq!(both.run(publish("", &[])).err(), refusal);
         assert_eq!(both.warnings("mine").len(), usize::from(version == 2));
@@ -293,7 +293,7 @@ fn client_supplied_forwarding_headers_do_not_trigger_loop_detection_since_format
         ] {
             both.run(publish("work", headers)).expect("it is stored");
         }
-        let copies = both.stored("dead");
+        let copies = both.peek_all("dead");
         let is_kept = copies[0]
             .headers
             .iter()
@@ -363,7 +363,7 @@ fn changes_of_a_schedule_are_audited() {
 fn a_binding_works_only_while_its_owner_may_consume_from_the_exchange() {
     let mut both = Both::new(5);
     let allowed = vec![grant(Permission::Consume, "amq.*")];
-    both.set(Some(allowed.clone()));
+    both.set_grants(Some(allowed.clone()));
     both.run(Op::CreateQueue(plain("mine"))).expect("a queue");
     both.as_ben(crate::exchanges::bind("amq.topic", "mine", "#"));
     for (grants, stored) in [
@@ -372,9 +372,9 @@ fn a_binding_works_only_while_its_owner_may_consume_from_the_exchange() {
         (Some(allowed), 2),
         (None, 2),
     ] {
-        both.set(grants);
-        both.run(crate::exchanges::via("amq.topic", ["key"]))
+        both.set_grants(grants);
+        both.run(crate::exchanges::publish_via("amq.topic", ["key"]))
             .expect("it is valid");
-        assert_eq!(both.stored("mine").len(), stored);
+        assert_eq!(both.peek_all("mine").len(), stored);
     }
 }

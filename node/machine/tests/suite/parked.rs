@@ -12,7 +12,7 @@ fn unpark(world: &mut World, action: Action, per_second: u32) -> (u64, u64) {
         per_second,
         ..Unpark::default()
     };
-    match world.one(Op::Unpark(command)) {
+    match world.run(Op::Unpark(command)) {
         Ok(Reply::Unparked { messages, job }) => (messages, job),
         other => panic!("{other:?}"),
     }
@@ -30,10 +30,10 @@ fn parked_in(order: Order, bodies: &[&str]) -> World {
         world.publish(some);
     }
     world.attach(1, 10_000);
-    let mut got = world.got();
+    let mut got = world.deliveries();
     while let Some(one) = got.pop() {
         world.settle_one(one, Outcome::Park);
-        got.extend(world.got());
+        got.extend(world.deliveries());
     }
     world.unchecked = false;
     assert_eq!(world.stat().parked, bodies.len() as u64);
@@ -48,7 +48,7 @@ fn redrive_never_exceeds_its_rate() {
         (1, 1),
         "one at once, the others as a job"
     );
-    assert_eq!(positions(&world.got()), [1]);
+    assert_eq!(positions(&world.deliveries()), [1]);
     for (ms, redriven) in [
         (249, &[][..]),
         (1, &[2]),
@@ -56,16 +56,16 @@ fn redrive_never_exceeds_its_rate() {
         (251, &[3, 4]),
         (249, &[]),
     ] {
-        world.after(ms).tick();
+        world.advance(ms).tick();
         assert_eq!(
-            positions(&world.got()),
+            positions(&world.deliveries()),
             redriven,
             "what a late tick owes is made up for"
         );
     }
-    world.after(1).tick();
+    world.advance(1).tick();
     assert_eq!(
-        positions(&world.got()),
+        positions(&world.deliveries()),
         [1, 5],
         "the last one, and the first one's lease is over"
     );
@@ -77,13 +77,13 @@ fn job_discarding_parked_messages_skips_those_published_after_it_started() {
     let mut world = parked(&["a", "b"]);
     assert_eq!(unpark(&mut world, Action::Discard, 1), (1, 1));
     world.publish(&["later"]);
-    let later = world.got();
+    let later = world.deliveries();
     assert_eq!(positions(&later), [3]);
     world.settle_one(later[0], Outcome::Park);
-    world.after(60_000).tick();
+    world.advance(60_000).tick();
     let stat = world.stat();
     assert_eq!((stat.parked, stat.counts.discarded, stat.length), (1, 2, 1));
-    world.after(60_000).tick();
+    world.advance(60_000).tick();
     assert_eq!(world.stat().parked, 1, "the job is over");
 }
 
@@ -101,7 +101,7 @@ fn redrive_job_ends_even_if_messages_are_parked_again() {
         per_second: 1,
         ..Unpark::default()
     };
-    let redriven = world.one(Op::Unpark(command));
+    let redriven = world.run(Op::Unpark(command));
     assert_eq!(
         redriven,
         Ok(Reply::Unparked {
@@ -109,10 +109,10 @@ fn redrive_job_ends_even_if_messages_are_parked_again() {
             job: 1
         })
     );
-    let again = world.got();
+    let again = world.deliveries();
     assert_eq!(positions(&again), [1]);
     world.settle_one(again[0], Outcome::Park);
-    world.after(1000).tick();
+    world.advance(1000).tick();
     assert_eq!(world.stat().parked, 2);
     assert!(!world.is_due(), "the job is over");
 }

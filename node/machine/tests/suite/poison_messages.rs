@@ -1,6 +1,6 @@
 //! Tests that a message that crashes its consumers is parked, and that no other is (guarantee P9).
 
-use crate::common::{Got, LEASE_MS, World, attach, range};
+use crate::common::{Delivery, LEASE_MS, World, attach, range};
 use prost::Message as _;
 use quorate_machine::command::{
     Away, Credit, Detach, Op, Order, Outcome, Publish, Settings, SettleRange,
@@ -36,7 +36,7 @@ fn world(order: Order, per_key_inflight: u32) -> World {
     let (lengths, messages) = Publish::pack(&(1..=MESSAGES).map(keyed).collect::<Vec<_>>());
     let publish = crate::common::publish("jobs", (0, 0), 0, &[]);
     world
-        .one(Op::Publish(Publish {
+        .run(Op::Publish(Publish {
             lengths,
             messages,
             ..publish
@@ -46,10 +46,10 @@ fn world(order: Order, per_key_inflight: u32) -> World {
 }
 
 /// The messages that a worker is processing: its first `concurrency` leases.
-fn begun(world: &World, worker: &Attached, concurrency: usize) -> Vec<Got> {
+fn in_progress(world: &World, worker: &Attached, concurrency: usize) -> Vec<Delivery> {
     let held = read::held(&world.store, worker.consumer).expect("memory works");
     let each = held.leases.iter().flat_map(|lease| {
-        (0..u64::from(lease.count)).map(|at| Got {
+        (0..u64::from(lease.count)).map(|at| Delivery {
             consumer: worker.consumer,
             position: lease.first_position + at,
             token: lease.first_token + at,
@@ -59,8 +59,8 @@ fn begun(world: &World, worker: &Attached, concurrency: usize) -> Vec<Got> {
     each.take(concurrency).collect()
 }
 
-fn attached(world: &mut World, name: u8, credit: u32) -> Attached {
-    match world.one(attach("jobs", name, credit)) {
+fn attach_worker(world: &mut World, name: u8, credit: u32) -> Attached {
+    match world.run(attach("jobs", name, credit)) {
         Ok(Reply::Attached(attached)) => attached,
         other => panic!("{other:?}"),
     }
@@ -70,17 +70,23 @@ fn attached(world: &mut World, name: u8, credit: u32) -> Attached {
 fn work(world: &mut World, credit: u32, concurrency: usize, by_lease: bool) -> u32 {
     let mut deaths = 0;
     let mut steps = 0;
-    let mut workers = [attached(world, 1, credit), attached(world, 2, credit)];
+    let mut workers = [
+        attach_worker(world, 1, credit),
+        attach_worker(world, 2, credit),
+    ];
     while world.stat().length > world.stat().parked {
         steps += 1;
         assert!(steps < 5000, "it does not get on: {:?}", world.stat());
         for at in 0..workers.len() {
             let consumer = workers[at].consumer;
             let generation = workers[at].generation;
-            let begun = begun(world, &workers[at], concurrency);
-            assert!(begun.iter().all(|got| got.attempt == 1), "nothing failed");
-            if !begun.iter().any(|got| got.position == POISON) {
-                let done = begun
+            let in_progress = in_progress(world, &workers[at], concurrency);
+            assert!(
+                in_progress.iter().all(|got| got.attempt == 1),
+                "nothing failed"
+            );
+            if !in_progress.iter().any(|got| got.position == POISON) {
+                let done = in_progress
                     .iter()
                     .map(|got| range(*got, 1, Outcome::Ack))
                     .collect();
@@ -91,30 +97,31 @@ fn work(world: &mut World, credit: u32, concurrency: usize, by_lease: bool) -> u
             if by_lease {
                 // The other worker is healthy, so it extends its leases.
                 let other = workers[1 - at].consumer;
-                let held = crate::common::held_singly(&world.store, other, Outcome::Extend, 0);
+                let held =
+                    crate::common::single_lease_ranges(&world.store, other, Outcome::Extend, 0);
                 let longer = held.into_iter().map(|range| SettleRange {
                     delay_ms: 3 * LEASE_MS,
                     ..range
                 });
                 assert_eq!(world.settle(other, longer.collect()), vec![]);
                 world
-                    .one(Op::Credit(Credit {
+                    .run(Op::Credit(Credit {
                         consumer,
                         generation,
                         credit: 0,
                         away: Away::Lost.into(),
                     }))
                     .expect("known");
-                world.after(LEASE_MS).tick();
+                world.advance(LEASE_MS).tick();
             }
             world
-                .one(Op::Detach(Detach {
+                .run(Op::Detach(Detach {
                     consumer,
                     generation,
                     died: true,
                 }))
                 .expect("it is known");
-            workers[at] = attached(world, 10 + deaths as u8, credit);
+            workers[at] = attach_worker(world, 10 + deaths as u8, credit);
         }
     }
     deaths
@@ -172,25 +179,25 @@ fn only_the_message_that_crashes_consumers_is_parked() {
 fn explicitly_retried_message_is_not_parked_as_poison_when_its_consumer_then_crashes() {
     let mut world = world(Order::None, 0);
     for name in 1..=DEATHS_DEFAULT - 1 {
-        let worker = attached(&mut world, name as u8, 1);
+        let worker = attach_worker(&mut world, name as u8, 1);
         let consumer = worker.consumer;
         let generation = worker.generation;
         world
-            .one(Op::Detach(Detach {
+            .run(Op::Detach(Detach {
                 consumer,
                 generation,
                 died: true,
             }))
             .expect("it is known");
     }
-    let worker = attached(&mut world, 20, 5);
-    let got = world.got();
+    let worker = attach_worker(&mut world, 20, 5);
+    let got = world.deliveries();
     assert_eq!(crate::common::positions(&got), [1], "it goes out alone");
     world.settle_one(got[0], Outcome::Retry);
     let consumer = worker.consumer;
     let generation = worker.generation;
     world
-        .one(Op::Detach(Detach {
+        .run(Op::Detach(Detach {
             consumer,
             generation,
             died: true,

@@ -16,7 +16,7 @@ fn deleting_a_queue_ends_its_consumer_sessions_and_frees_its_name() {
     let mut world = World::with_queue(Order::None);
     world.publish(&["a", "b", "c"]);
     let session = world.attach(1, 2);
-    let got = world.got();
+    let got = world.deliveries();
     world.settle_one(got[0], Outcome::Retry);
     assert_eq!(world.delete("jobs"), Ok(Reply::Done));
     let applied = world.last.clone().unwrap();
@@ -36,7 +36,7 @@ fn deleting_a_queue_ends_its_consumer_sessions_and_frees_its_name() {
         ranges: vec![range(got[1], 1, Outcome::Ack)],
         ..Settle::default()
     };
-    assert_eq!(world.one(Op::Settle(late)), Err(Refusal::UnknownConsumer));
+    assert_eq!(world.run(Op::Settle(late)), Err(Refusal::UnknownConsumer));
     assert_eq!(
         world.delete("jobs"),
         Err(Refusal::UnknownQueue("jobs".into()))
@@ -57,10 +57,10 @@ fn deleting_a_queue_ends_its_consumer_sessions_and_frees_its_name() {
     );
     assert_eq!(world.publish(&["x"])[0].first_position, 4);
     assert!(
-        world.one(attach("jobs", 1, 5)).is_ok(),
+        world.run(attach("jobs", 1, 5)).is_ok(),
         "the session's name is free too"
     );
-    assert_eq!(positions(&world.got()), [4]);
+    assert_eq!(positions(&world.deliveries()), [4]);
 }
 
 /// Each sweep resumes where the last one stopped, so it does not rescan deleted rows.
@@ -78,7 +78,7 @@ fn rows_of_a_deleted_queue_are_removed_in_bounded_steps() {
         world.publish(&["a", "b", "c"]);
     }
     world.attach(1, 1000);
-    let got = world.got();
+    let got = world.deliveries();
     for at in (0..300).step_by(3) {
         world.settle_one(
             got[at],
@@ -90,7 +90,7 @@ fn rows_of_a_deleted_queue_are_removed_in_bounded_steps() {
         );
     }
     world.unchecked = false;
-    world.after(LEASE_MS * 10);
+    world.advance(LEASE_MS * 10);
     world.delete("jobs").expect("it is there");
     world.rows_max = Some(2048);
     let mut ticks = 0;
@@ -98,7 +98,7 @@ fn rows_of_a_deleted_queue_are_removed_in_bounded_steps() {
     while world.last.as_ref().unwrap().next_deadline_ms.is_some() {
         world.tick();
         assert_eq!(
-            world.lost(),
+            world.revoked(),
             [],
             "leases of a deleted queue do not expire, they are gone"
         );
@@ -146,13 +146,13 @@ fn many_expired_leases_are_processed_in_bounded_steps() {
         world.credit(session, 0).expect("it is attached");
     }
     world.rows_max = Some(1000);
-    world.after(LEASE_MS);
+    world.advance(LEASE_MS);
     let mut lost = Vec::new();
     let mut ticks = 0;
     while lost.len() < MESSAGES {
         world.tick();
         assert!(world.rows() < 1300, "{} rows", world.rows());
-        let some = positions(&world.lost());
+        let some = positions(&world.revoked());
         assert!(!some.is_empty(), "a tick gets on");
         lost.extend(some);
         ticks += 1;
@@ -196,7 +196,7 @@ fn expired_queue_keeps_its_leases_until_its_consumers_have_ended() {
             ..World::new()
         };
         world
-            .one(RaiseVersion { to: active }.into())
+            .run(RaiseVersion { to: active }.into())
             .expect("it is known");
         let create = CreateQueue {
             name: "jobs".into(),
@@ -207,7 +207,7 @@ fn expired_queue_keeps_its_leases_until_its_consumers_have_ended() {
             ..QueueOptions::default()
         };
         world
-            .one(
+            .run(
                 DeclareQueue {
                     create,
                     options,
@@ -221,7 +221,7 @@ fn expired_queue_keeps_its_leases_until_its_consumers_have_ended() {
             panic!("another operation")
         };
         world
-            .one(
+            .run(
                 Attach {
                     role: Role::Passive.into(),
                     ..consumer
@@ -232,7 +232,7 @@ fn expired_queue_keeps_its_leases_until_its_consumers_have_ended() {
         let has = |world: &World, table| world.store.rows().any(|(key, _)| key[0] == table);
 
         world.rows_max = Some(1);
-        world.after(100).tick();
+        world.advance(100).tick();
         assert!(has(&world, Table::Consumer as u8));
         assert_eq!(has(&world, Table::Held as u8), keeps);
         world.tick();

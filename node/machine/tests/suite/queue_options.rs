@@ -16,7 +16,7 @@ fn world(queue: QueueSettings, options: QueueOptions) -> World {
         ..CreateQueue::default()
     };
     world
-        .one(Op::DeclareQueue(DeclareQueue {
+        .run(Op::DeclareQueue(DeclareQueue {
             create,
             options,
             replace: false,
@@ -59,14 +59,14 @@ fn attach(world: &mut World, name: u8, credit: u32, priority: i32, discards: boo
         discards,
         ..Attach::default()
     };
-    let Ok(Reply::Attached(attached)) = world.one(Op::Attach(attach)) else {
+    let Ok(Reply::Attached(attached)) = world.run(Op::Attach(attach)) else {
         panic!("it was refused")
     };
     attached
 }
 
 fn offer(world: &mut World, bodies: &[&str]) -> Result<Reply, Refusal> {
-    world.one(Op::Publish(publish("jobs", (0, 0), 0, bodies)))
+    world.run(Op::Publish(publish("jobs", (0, 0), 0, bodies)))
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn consumer_that_attaches_once_loses_its_credit_only_if_that_entry_leases_messag
     for (before, expected) in [(&["a"][..], 1), (&[], 2)] {
         let world = &mut world(QueueSettings::default(), QueueOptions::default());
         before.iter().for_each(|body| _ = world.publish(&[body]));
-        world.one(Op::Attach(attach())).expect("it attaches");
+        world.run(Op::Attach(attach())).expect("it attaches");
         world.publish(&["b"]);
         world.publish(&["c"]);
         assert_eq!(world.stat().leased, expected);
@@ -93,7 +93,7 @@ fn length_limit_does_not_drop_leased_or_immediately_deliverable_messages() {
     let world = &mut limited(2, 0, OnFull::DropOldest);
     world.attach(1, 3);
     world.publish(&["x"; 7]);
-    assert_eq!(positions(&world.got()), [1, 2, 3]);
+    assert_eq!(positions(&world.deliveries()), [1, 2, 3]);
     world.tick();
     world.publish(&["x"]);
     let stat = world.stat();
@@ -107,7 +107,7 @@ fn queue_with_max_length_zero_drops_messages_that_cannot_be_delivered_immediatel
     world.attach(1, 1);
     world.publish(&["b"]);
     assert_eq!(
-        (positions(&world.got()), world.stat().counts.dropped),
+        (positions(&world.deliveries()), world.stat().counts.dropped),
         (vec![2], 1)
     );
 }
@@ -117,7 +117,7 @@ fn dead_lettered_and_leased_messages_do_not_count_towards_the_reject_publish_lim
     let world = &mut limited(1, 0, OnFull::Reject);
     world.attach(1, 2);
     world.publish(&["a", "b", "c"]);
-    let first = world.got()[0];
+    let first = world.deliveries()[0];
     assert!(matches!(
         offer(world, &["d"]),
         Err(Refusal::QueueFull { holds: 1, .. })
@@ -147,21 +147,24 @@ fn single_active_consumer_gets_all_deliveries_until_it_disconnects() {
     let first = world.attach(1, 3);
     let second = world.attach(2, 9);
     world.publish(&["x"; 4]);
-    let got = world.got();
+    let got = world.deliveries();
     assert!(got.len() == 3 && got.iter().all(|one| one.consumer == first.consumer));
     world.settle_one(got[0], Outcome::Release);
-    assert_eq!((positions(&world.got()), world.lost()), (vec![1], vec![]));
+    assert_eq!(
+        (positions(&world.deliveries()), world.revoked()),
+        (vec![1], vec![])
+    );
     world
-        .one(Op::Detach(Detach {
+        .run(Op::Detach(Detach {
             consumer: first.consumer,
             generation: 1,
             died: false,
         }))
         .expect("it is attached");
     assert!(
-        world.got().len() == 4
+        world.deliveries().len() == 4
             && world
-                .got()
+                .deliveries()
                 .iter()
                 .all(|one| one.consumer == second.consumer)
     );
@@ -174,7 +177,7 @@ fn low_priority_consumer_gets_messages_only_when_the_others_reach_their_prefetch
     attach(world, 2, 3, 0, false);
     world.publish(&["x"; 4]);
     let of_low: Vec<_> = world
-        .got()
+        .deliveries()
         .into_iter()
         .filter(|one| one.consumer == low.consumer)
         .collect();
@@ -187,7 +190,7 @@ fn consumer_discard_option_deletes_rejected_messages_instead_of_parking_them() {
         let world = &mut world(QueueSettings::default(), QueueOptions::default());
         attach(world, 1, 1, 0, discards);
         world.publish(&["x"]);
-        world.settle_one(world.got()[0], Outcome::Park);
+        world.settle_one(world.deliveries()[0], Outcome::Park);
         assert_eq!(world.stat().parked, left);
     }
 }

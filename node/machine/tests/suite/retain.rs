@@ -41,7 +41,7 @@ fn create(retain: Retain) -> World {
         ..CreateQueue::default()
     };
     world
-        .one(Op::CreateQueue(create))
+        .run(Op::CreateQueue(create))
         .expect("the name is free");
     world
 }
@@ -56,7 +56,7 @@ fn update(world: &mut World, retain: Retain) {
         queue,
         ..UpdateQueue::default()
     };
-    world.one(Op::UpdateQueue(command)).expect("it is allowed");
+    world.run(Op::UpdateQueue(command)).expect("it is allowed");
 }
 
 /// Publishes `count` batches of one message each.
@@ -78,7 +78,7 @@ fn publish_keys(world: &mut World, keys: &[String]) -> Outcome {
     let (lengths, packed) = Publish::pack(&encoded);
     let attributes = messages.iter().fold(0, |all, one| all | attributes(one));
     let queue = "jobs".into();
-    world.one(Op::Publish(Publish {
+    world.run(Op::Publish(Publish {
         queue,
         lengths,
         messages: packed,
@@ -96,7 +96,7 @@ fn page(world: &World, from: u64) -> read::Page {
 }
 
 /// The first position that is stored.
-fn first(world: &World) -> u64 {
+fn first_stored(world: &World) -> u64 {
     page(world, 1)
         .messages
         .first()
@@ -120,13 +120,13 @@ fn rows_of(world: &World, table: Table) -> usize {
 }
 
 /// Ticks until nothing is due, and checks that each tick evicts something within its budget. Returns the number of ticks.
-fn let_go(world: &mut World) -> u64 {
+fn evict_until_idle(world: &mut World) -> u64 {
     let mut ticks = 0;
-    let mut last = first(world);
+    let mut last = first_stored(world);
     while is_due(world) {
         world.tick();
         assert!(world.rows() < ROWS + ROWS / 2, "{} rows", world.rows());
-        let now = first(world);
+        let now = first_stored(world);
         assert!(
             now == 0 || now > last || !is_due(world),
             "a tick gets on from {last}"
@@ -147,7 +147,7 @@ fn new_retention_limit_evicts_in_bounded_steps() {
         publish_singly(&mut world, MANY);
         if until_done {
             world.attach(1, 10_000);
-            let all: Vec<_> = world.got();
+            let all: Vec<_> = world.deliveries();
             for got in all {
                 world.unchecked = true;
                 world.settle_one(got, quorate_machine::command::Outcome::Ack);
@@ -165,12 +165,12 @@ fn new_retention_limit_evicts_in_bounded_steps() {
         );
         assert!(world.rows() < ROWS + ROWS / 2, "{} rows", world.rows());
         assert!(
-            (2..MANY - 9).contains(&first(&world)),
+            (2..MANY - 9).contains(&first_stored(&world)),
             "as many as an entry may let go"
         );
         assert!(is_due(&world), "ticks carry on");
-        let_go(&mut world);
-        assert_eq!(first(&world), MANY - 9);
+        evict_until_idle(&mut world);
+        assert_eq!(first_stored(&world), MANY - 9);
         assert_eq!(page(&world, 3).missing, [(3, MANY - 9)]);
     }
 }
@@ -182,12 +182,12 @@ fn publish_evicts_many_batches_in_bounded_steps() {
         ..NONE
     });
     publish_singly(&mut world, MANY);
-    assert_eq!(first(&world), 1);
+    assert_eq!(first_stored(&world), 1);
     world.rows_max = Some(ROWS);
     world.publish(&vec!["m"; MANY as usize - 100]);
-    assert!((2..MANY - 99).contains(&first(&world)));
-    assert!(let_go(&mut world) >= 1);
-    assert_eq!(first(&world), MANY - 99);
+    assert!((2..MANY - 99).contains(&first_stored(&world)));
+    assert!(evict_until_idle(&mut world) >= 1);
+    assert_eq!(first_stored(&world), MANY - 99);
     assert_eq!(world.stat().counts.dropped, MANY - 100);
 }
 
@@ -199,11 +199,11 @@ fn age_limit_evicts_in_bounded_steps() {
     });
     publish_singly(&mut world, MANY);
     world.rows_max = Some(ROWS);
-    world.after(999).tick();
-    assert_eq!(first(&world), 1, "not a moment too early");
-    world.after(1);
-    assert!(let_go(&mut world) > 2);
-    assert_eq!((first(&world), is_due(&world)), (0, false));
+    world.advance(999).tick();
+    assert_eq!(first_stored(&world), 1, "not a moment too early");
+    world.advance(1);
+    assert!(evict_until_idle(&mut world) > 2);
+    assert_eq!((first_stored(&world), is_due(&world)), (0, false));
     assert_eq!(
         page(&world, 1).missing,
         [(1, MANY + 1)],
@@ -235,13 +235,13 @@ fn large_keyed_batch_ages_out_in_bounded_steps() {
         ..CreateQueue::default()
     };
     world
-        .one(Op::CreateQueue(create))
+        .run(Op::CreateQueue(create))
         .expect("the name is free");
     let keys: Vec<String> = (0..1000).map(|key| key.to_string()).collect();
     publish_keys(&mut world, &keys).expect("there is room");
     world.attach(1, 100);
     world.rows_max = Some(ROWS);
-    world.after(1_000);
+    world.advance(1_000);
     let mut ticks = 0;
     while is_due(&world) {
         world.tick();
@@ -251,7 +251,7 @@ fn large_keyed_batch_ages_out_in_bounded_steps() {
     assert!(ticks > 1, "{ticks}");
     let stat = world.stat();
     assert_eq!(
-        (stat.length, stat.counts.dropped, first(&world)),
+        (stat.length, stat.counts.dropped, first_stored(&world)),
         (0, 1000, 0)
     );
 }
@@ -264,9 +264,9 @@ fn newest_batch_is_kept_despite_size_and_count_limits() {
         ..NONE
     });
     world.publish(&["a", "b", "c"]);
-    assert_eq!(first(&world), 1);
+    assert_eq!(first_stored(&world), 1);
     world.publish(&["d", "e"]);
-    assert_eq!(first(&world), 4);
+    assert_eq!(first_stored(&world), 4);
     assert_eq!(world.stat().length, 2);
     update(
         &mut world,
@@ -278,7 +278,7 @@ fn newest_batch_is_kept_despite_size_and_count_limits() {
     );
     world.publish(&["f"]);
     assert_eq!(
-        (first(&world), world.stat().length),
+        (first_stored(&world), world.stat().length),
         (4, 3),
         "nothing leaves now that is not done"
     );
@@ -289,11 +289,11 @@ fn evicting_a_message_revokes_its_lease() {
     let mut world = create(Retain { count: 2, ..NONE });
     let session = world.attach(1, 2);
     world.publish(&["a", "b", "c"]);
-    assert_eq!(positions(&world.got()), [1, 2]);
+    assert_eq!(positions(&world.deliveries()), [1, 2]);
     world.publish(&["d", "e"]);
-    assert_eq!(positions(&world.lost()), [1, 2]);
+    assert_eq!(positions(&world.revoked()), [1, 2]);
     assert_eq!(
-        positions(&world.got()),
+        positions(&world.deliveries()),
         [4, 5],
         "what is left goes to whom that made free"
     );
@@ -387,7 +387,7 @@ fn deleting_a_queue_cancels_its_retention_timer() {
 }
 
 /// Creates the subscription `late`, with too small a budget for it to finish scanning the backlog.
-fn looking(world: &mut World, rows_max: u64) {
+fn add_scanning_sub(world: &mut World, rows_max: u64) {
     world.rows_max = Some(rows_max);
     let queue = "jobs".into();
     let name = "late".into();
@@ -396,18 +396,21 @@ fn looking(world: &mut World, rows_max: u64) {
         at: 0,
     };
     world
-        .one(Op::CreateSub(CreateSub {
+        .run(Op::CreateSub(CreateSub {
             queue,
             name,
             start,
             ..CreateSub::default()
         }))
         .expect("the name is free");
-    assert!(late(world).unseen > 0, "it has not seen everything yet");
+    assert!(
+        late_stat(world).unseen > 0,
+        "it has not seen everything yet"
+    );
     world.rows_max = None;
 }
 
-fn late(world: &World) -> read::Stat {
+fn late_stat(world: &World) -> read::Stat {
     read::stat(&world.store, "default", "jobs", "late").expect("it is there")
 }
 
@@ -420,7 +423,7 @@ fn retention_evicts_messages_that_a_new_subscription_has_not_scanned_yet() {
     for _ in 0..3 {
         world.publish(&vec!["m"; 3_000]);
     }
-    looking(&mut world, 1);
+    add_scanning_sub(&mut world, 1);
     update(
         &mut world,
         Retain {
@@ -428,18 +431,18 @@ fn retention_evicts_messages_that_a_new_subscription_has_not_scanned_yet() {
             ..NONE
         },
     );
-    assert_eq!(first(&world), 3_001);
+    assert_eq!(first_stored(&world), 3_001);
     world.publish(&["new"]);
     while is_due(&world) {
         world.tick();
     }
-    let stat = late(&world);
+    let stat = late_stat(&world);
     assert_eq!(
         (stat.length, stat.unseen, stat.first_position),
         (6_001, 0, 3_001)
     );
     update(&mut world, Retain { count: 1, ..NONE });
-    let stat = late(&world);
+    let stat = late_stat(&world);
     assert_eq!((stat.length, stat.first_position), (1, 9_001));
     assert_eq!(world.stat().counts.dropped, 9_000);
 }
@@ -453,11 +456,11 @@ fn age_limit_can_evict_all_messages_while_a_new_subscription_is_catching_up() {
     for _ in 0..3 {
         world.publish(&vec!["m"; 500]);
     }
-    looking(&mut world, 1);
+    add_scanning_sub(&mut world, 1);
     // The retention deadline fires before the subscription resumes its scan, and one tick evicts everything.
-    world.after(1_000).tick();
-    let stat = late(&world);
-    assert_eq!((stat.length, stat.unseen, first(&world)), (0, 0, 0));
+    world.advance(1_000).tick();
+    let stat = late_stat(&world);
+    assert_eq!((stat.length, stat.unseen, first_stored(&world)), (0, 0, 0));
     assert_eq!(
         stat.counts.dropped, 500,
         "the others were in none of its figures"
@@ -476,13 +479,13 @@ fn new_subscription_skips_messages_compacted_away_while_it_is_catching_up() {
         for from in (0..9_000).step_by(3_000) {
             publish_keys(&mut world, &keys(from, from + 3_000)).expect("all have keys");
         }
-        looking(&mut world, 7_000);
-        let seen = 9_000 - late(&world).unseen;
+        add_scanning_sub(&mut world, 7_000);
+        let seen = 9_000 - late_stat(&world).unseen;
         publish_keys(&mut world, &keys(seen - 10, seen + 10)).expect("all have keys");
         while is_due(&world) {
             world.tick();
         }
-        let stat = late(&world);
+        let stat = late_stat(&world);
         // Ten were superseded after the subscription had scanned them.
         let superseded = if until_done { 10 } else { 20 };
         assert_eq!(
@@ -497,7 +500,7 @@ fn retention_change_does_not_restore_purged_messages() {
     let mut world = create(NONE);
     world.publish(&["a", "b"]);
     world
-        .one(Op::Purge(Purge {
+        .run(Op::Purge(Purge {
             name: "jobs".into(),
             ..Purge::default()
         }))
@@ -535,7 +538,7 @@ fn recreated_compacted_queue_reports_the_old_queues_positions_as_missing() {
         queue,
         ..CreateQueue::default()
     };
-    world.one(Op::CreateQueue(again)).expect("the name is free");
+    world.run(Op::CreateQueue(again)).expect("the name is free");
     assert_eq!(page(&world, 1).missing, [(1, 3)]);
     for _ in 0..2 {
         publish_keys(&mut world, &["a".into()]).expect("it has a key");

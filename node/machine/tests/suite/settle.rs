@@ -1,12 +1,14 @@
 //! Tests leases, fencing tokens, acknowledgements and retries in unordered queues (guarantees P4 and P9).
 
-use crate::common::{BACKOFF_MS, Got, LEASE_MS, World, attach, positions, publish, range, reasons};
+use crate::common::{
+    BACKOFF_MS, Delivery, LEASE_MS, World, attach, positions, publish, range, reasons,
+};
 use quorate_machine::command::{Op, Order, Outcome, Settle, SettleRange};
 use quorate_machine::limits::SETTLE_RANGES_MAX;
 use quorate_machine::read::{self, State};
 use quorate_machine::reply::{Refusal, Reply};
 
-fn held_by(got: &[Got], consumer: u64) -> Vec<u64> {
+fn held_by(got: &[Delivery], consumer: u64) -> Vec<u64> {
     got.iter()
         .filter(|got| got.consumer == consumer)
         .map(|got| got.position)
@@ -18,12 +20,12 @@ fn stale_lease_token_is_rejected() {
     let mut world = World::with_queue(Order::None);
     world.publish(&["a"]);
     let slow = world.attach(1, 1);
-    let lost = world.got()[0];
+    let lost = world.deliveries()[0];
     world.credit(&slow, 0).expect("it is attached");
-    world.after(LEASE_MS).tick();
-    assert_eq!(world.lost(), [lost]);
+    world.advance(LEASE_MS).tick();
+    assert_eq!(world.revoked(), [lost]);
     let fast = world.attach(2, 1);
-    let current = world.got()[0];
+    let current = world.deliveries()[0];
     assert_eq!((current.position, current.attempt), (1, 2));
     assert!(current.token > lost.token);
     for outcome in [
@@ -34,7 +36,7 @@ fn stale_lease_token_is_rejected() {
     ] {
         let refused = world.settle(slow.consumer, vec![range(lost, 1, outcome)]);
         assert_eq!(reasons(&refused), [(1, Refusal::StaleLease)]);
-        let stolen = Got {
+        let stolen = Delivery {
             consumer: fast.consumer,
             ..lost
         };
@@ -51,7 +53,7 @@ fn acking_a_range_validates_the_lease_of_each_message_separately() {
     let mut world = World::with_queue(Order::None);
     world.publish(&["a", "b", "c", "d", "e"]);
     let session = world.attach(1, 4);
-    let got = world.got();
+    let got = world.deliveries();
     world.settle_one(got[1], Outcome::Ack);
     let refused = world.settle(session.consumer, vec![range(got[0], 6, Outcome::Ack)]);
     // Position 5 has since been leased with token 5, so it is acknowledged too. Position 6 does not exist.
@@ -109,25 +111,25 @@ fn retry_backoff_doubles_up_to_its_maximum_unless_a_delay_is_given() {
     for (attempt, wait_ms) in
         [(1, 1), (2, 2), (3, 4), (4, 4), (5, 4)].map(|(a, times)| (a, times * BACKOFF_MS))
     {
-        let got = world.got()[0];
+        let got = world.deliveries()[0];
         assert_eq!(got.attempt, attempt);
         world.settle_one(got, Outcome::Retry);
         assert_eq!(
             world.last.as_ref().unwrap().next_deadline_ms,
             Some(world.clock_ms + wait_ms)
         );
-        world.after(wait_ms - 1).tick();
-        assert_eq!(world.got(), []);
-        world.after(1).tick();
+        world.advance(wait_ms - 1).tick();
+        assert_eq!(world.deliveries(), []);
+        world.advance(1).tick();
     }
-    let got = world.got()[0];
+    let got = world.deliveries()[0];
     let delayed = SettleRange {
         delay_ms: 7,
         ..range(got, 1, Outcome::Retry)
     };
     assert_eq!(world.settle(got.consumer, vec![delayed]), []);
-    world.after(7).tick();
-    assert_eq!(world.got()[0].attempt, 7);
+    world.advance(7).tick();
+    assert_eq!(world.deliveries()[0].attempt, 7);
 }
 
 #[test]
@@ -135,7 +137,7 @@ fn message_retried_with_a_1_ms_delay_is_redelivered_before_later_messages() {
     let mut world = World::with_queue(Order::None);
     world.publish(&["a", "b"]);
     world.attach(1, 1);
-    let first = world.got()[0];
+    let first = world.deliveries()[0];
     world.settle(
         first.consumer,
         vec![SettleRange {
@@ -143,7 +145,7 @@ fn message_retried_with_a_1_ms_delay_is_redelivered_before_later_messages() {
             ..range(first, 1, Outcome::Retry)
         }],
     );
-    let again = world.got()[0];
+    let again = world.deliveries()[0];
     assert_eq!((again.position, again.attempt), (first.position, 2));
 }
 
@@ -152,11 +154,11 @@ fn lease_extension_changes_only_the_deadline() {
     let mut world = World::with_queue(Order::None);
     world.publish(&["a", "b", "c"]);
     let session = world.attach(1, 3);
-    let got = world.got();
-    world.after(LEASE_MS - 1);
+    let got = world.deliveries();
+    world.advance(LEASE_MS - 1);
     world.settle_one(got[1], Outcome::Extend);
-    world.after(1).tick();
-    assert_eq!(positions(&world.lost()), [1, 3]);
+    world.advance(1).tick();
+    assert_eq!(positions(&world.revoked()), [1, 3]);
     let long = SettleRange {
         delay_ms: 1,
         ..range(got[1], 1, Outcome::Extend)
@@ -169,8 +171,8 @@ fn lease_extension_changes_only_the_deadline() {
             ..
         }
     ));
-    world.after(LEASE_MS - 2).tick();
-    assert_eq!(world.lost(), []);
+    world.advance(LEASE_MS - 2).tick();
+    assert_eq!(world.revoked(), []);
     world.settle_one(got[1], Outcome::Ack);
 }
 
@@ -182,7 +184,7 @@ fn waiting_consumers_take_turns() {
     let mut turns = Vec::new();
     for _ in 0..4 {
         world.publish(&["a"]);
-        turns.push(world.got()[0].consumer);
+        turns.push(world.deliveries()[0].consumer);
     }
     assert_eq!(turns, [first, second, first, second]);
 }
@@ -194,7 +196,7 @@ fn consumer_with_large_credit_does_not_starve_others() {
     let modest = world.attach(2, 1).consumer;
     let third = world.attach(3, 100).consumer;
     world.publish(&["x"; 9]);
-    let got = world.got();
+    let got = world.deliveries();
     assert_eq!(held_by(&got, modest).len(), 1, "all that it can hold");
     assert_eq!(held_by(&got, greedy).len() + held_by(&got, third).len(), 8);
     assert!(held_by(&got, third).len() >= 3, "its share of the nine");
@@ -205,12 +207,12 @@ fn released_messages_are_redelivered_before_new_messages() {
     let mut world = World::with_queue(Order::None);
     world.publish(&["a", "b", "c", "d"]);
     let first = world.attach(1, 3);
-    let got = world.got();
+    let got = world.deliveries();
     world.credit(&first, 0).expect("it is attached");
     world.settle_one(got[2], Outcome::Release);
     world.settle_one(got[0], Outcome::Release);
     world.attach(2, 3);
-    assert_eq!(positions(&world.got()), [1, 3, 4]);
+    assert_eq!(positions(&world.deliveries()), [1, 3, 4]);
 }
 
 #[test]
@@ -218,7 +220,7 @@ fn a_resumed_session_gets_its_leases_again_with_the_same_tokens() {
     let mut world = World::with_queue(Order::None);
     world.publish(&["a", "b", "c"]);
     let old = world.attach(1, 2);
-    let got = world.got();
+    let got = world.deliveries();
     let new = world.attach(1, 3);
     assert!(new.resumed && new.consumer == old.consumer && new.generation > old.generation);
     assert_eq!(new.leases.len(), 1);
@@ -231,7 +233,7 @@ fn a_resumed_session_gets_its_leases_again_with_the_same_tokens() {
         (1, 2, got[0].token)
     );
     assert_eq!(
-        positions(&world.got()),
+        positions(&world.deliveries()),
         [3],
         "the new lease comes as an effect"
     );
@@ -248,7 +250,7 @@ fn a_resumed_session_gets_its_leases_again_with_the_same_tokens() {
     world
         .create("other", Order::None)
         .expect("the name is free");
-    let elsewhere = world.one(attach("other", 1, 1));
+    let elsewhere = world.run(attach("other", 1, 1));
     assert!(
         matches!(
             elsewhere,
@@ -267,7 +269,7 @@ fn messages_published_in_one_log_entry_are_delivered_under_one_lease() {
     world.attach(1, 100);
     let one = || Op::Publish(publish("jobs", (0, 0), 0, &["x"]));
     world.entry(vec![one(), one(), one()]);
-    assert_eq!(positions(&world.got()), [1, 2, 3]);
+    assert_eq!(positions(&world.deliveries()), [1, 2, 3]);
     assert_eq!(world.last.as_ref().unwrap().effects.len(), 1, "one lease");
 }
 
@@ -278,7 +280,7 @@ fn acked_message_stays_stored_until_its_whole_publish_batch_is_acked() {
     world.publish(&["a", "bb", "ccc"]);
     assert_eq!(world.store.len(), empty + 2, "a chunk and its body");
     let session = world.attach(1, 3);
-    let got = world.got();
+    let got = world.deliveries();
     let whole = world.stat().bytes;
     assert_eq!(
         world.settle(session.consumer, vec![range(got[0], 2, Outcome::Ack)]),
@@ -322,7 +324,7 @@ fn acked_message_stays_stored_until_its_whole_publish_batch_is_acked() {
 fn settle_request_size_is_limited() {
     let mut world = World::with_queue(Order::None);
     let session = world.attach(1, 1);
-    let got = Got {
+    let got = Delivery {
         consumer: session.consumer,
         position: 1,
         token: 1,
@@ -335,7 +337,7 @@ fn settle_request_size_is_limited() {
             ..Settle::default()
         })
     };
-    let many = world.one(settle(vec![
+    let many = world.run(settle(vec![
         range(got, 1, Outcome::Ack);
         SETTLE_RANGES_MAX + 1
     ]));
@@ -349,7 +351,7 @@ fn settle_request_size_is_limited() {
         ),
         "{many:?}"
     );
-    let wide = world.one(settle(vec![range(got, u32::MAX, Outcome::Ack); 2]));
+    let wide = world.run(settle(vec![range(got, u32::MAX, Outcome::Ack); 2]));
     assert!(
         matches!(
             wide,
@@ -361,10 +363,10 @@ fn settle_request_size_is_limited() {
         "{wide:?}"
     );
     assert_eq!(
-        world.one(settle(vec![])),
+        world.run(settle(vec![])),
         Ok(Reply::Settled(Default::default()))
     );
-    let nobody = world.one(Op::Settle(Settle {
+    let nobody = world.run(Op::Settle(Settle {
         consumer: 99,
         ranges: vec![],
         ..Settle::default()

@@ -13,7 +13,7 @@ use quorate_machine::tables::{EventKind, Table};
 use quorate_terms::failure;
 
 use crate::batched_rows::Counting;
-use crate::common::{BACKOFF_MS, Got, World, attach, range};
+use crate::common::{BACKOFF_MS, Delivery, World, attach, range};
 use crate::limits::{of_tenant, publish, set_options};
 
 const KEEP_MS: u64 = 60_000;
@@ -25,10 +25,10 @@ fn with_id(id: impl ToString) -> Message {
     }
 }
 
-fn keeping() -> World {
+fn with_status_tracking() -> World {
     let mut world = World::with_queue(Order::None);
     world
-        .one(set_options(
+        .run(set_options(
             "jobs",
             SubOptions {
                 keep_status_ms: KEEP_MS,
@@ -75,7 +75,7 @@ fn cancel(queue: &str, id: &str) -> Op {
 
 /// For the golden files: leaves a row in each table of limits and statuses. Positions and tokens start at
 /// `first`.
-pub fn everything_new(first: u64) -> Vec<Op> {
+pub fn sample_ops(first: u64) -> Vec<Op> {
     let options = SubOptions {
         keep_status_ms: KEEP_MS,
         rate: 5,
@@ -84,7 +84,7 @@ pub fn everything_new(first: u64) -> Vec<Op> {
         max_concurrency: 2,
         limit_per: "tenant".into(),
     };
-    let first = Got {
+    let first = Delivery {
         consumer: 0,
         position: first,
         token: first,
@@ -114,10 +114,10 @@ pub fn everything_new(first: u64) -> Vec<Op> {
 
 #[test]
 fn message_status_tracks_progress_and_result_and_then_expires() {
-    let mut world = keeping();
+    let mut world = with_status_tracking();
     assert_eq!(status(&world, "1042"), None);
     world
-        .one(publish("jobs", [with_id(1042)]))
+        .run(publish("jobs", [with_id(1042)]))
         .expect("it has room");
     assert_eq!(
         status(&world, "1042").map(|found| found.message.state),
@@ -126,19 +126,19 @@ fn message_status_tracks_progress_and_result_and_then_expires() {
     world.attach(1, 1);
     let failed = SettleRange {
         reason: 1,
-        ..range(world.got()[0], 1, Outcome::Retry)
+        ..range(world.deliveries()[0], 1, Outcome::Retry)
     };
     let reasons = vec![failure::join("Timeout: bank", "at charge")];
     world
-        .one(Op::Transact(Transact {
+        .run(Op::Transact(Transact {
             reasons,
             ..settle("jobs", failed, None)
         }))
         .expect("it is held");
-    world.after(BACKOFF_MS).tick();
-    let held = world.got()[0];
+    world.advance(BACKOFF_MS).tick();
+    let held = world.deliveries()[0];
     world
-        .one(Op::Transact(settle(
+        .run(Op::Transact(settle(
             "jobs",
             range(held, 1, Outcome::Extend),
             Some("half"),
@@ -150,13 +150,13 @@ fn message_status_tracks_progress_and_result_and_then_expires() {
         (State::Leased, &b"half"[..])
     );
     world
-        .one(Op::Transact(settle(
+        .run(Op::Transact(settle(
             "jobs",
             range(held, 1, Outcome::Ack),
             Some("paid"),
         )))
         .expect("it is held");
-    world.after(KEEP_MS - 1).tick();
+    world.advance(KEEP_MS - 1).tick();
     let Status {
         message, finished, ..
     } = status(&world, "1042").expect("it is kept");
@@ -169,23 +169,23 @@ fn message_status_tracks_progress_and_result_and_then_expires() {
         finished.map(|it| (it.outcome, it.result)),
         Some((EventKind::Acknowledged, "paid".into()))
     );
-    world.after(1).tick();
+    world.advance(1).tick();
     assert_eq!(status(&world, "1042"), None);
 }
 
 #[test]
 fn cancelling_a_leased_message_revokes_its_lease_and_refuses_its_result() {
-    let mut world = keeping();
+    let mut world = with_status_tracking();
     world
-        .one(publish("jobs", [with_id(1)]))
+        .run(publish("jobs", [with_id(1)]))
         .expect("it has room");
     world.attach(1, 1);
-    let held = world.got()[0];
-    world.one(cancel("jobs", "1")).expect("it is unfinished");
-    assert_eq!(world.lost(), [held]);
+    let held = world.deliveries()[0];
+    world.run(cancel("jobs", "1")).expect("it is unfinished");
+    assert_eq!(world.revoked(), [held]);
     assert!(
         world
-            .one(Op::Transact(settle(
+            .run(Op::Transact(settle(
                 "jobs",
                 range(held, 1, Outcome::Ack),
                 Some("paid")
@@ -199,17 +199,17 @@ fn cancelling_a_leased_message_revokes_its_lease_and_refuses_its_result() {
         (finished.outcome, finished.result.len()),
         (EventKind::Cancelled, 0)
     );
-    assert!(world.one(cancel("jobs", "1")).is_err(), "it has finished");
+    assert!(world.run(cancel("jobs", "1")).is_err(), "it has finished");
 }
 
 /// A state that retains the status of the acknowledged message `1`.
-fn finished() -> World {
-    let mut world = keeping();
+fn with_finished_message() -> World {
+    let mut world = with_status_tracking();
     world
-        .one(publish("jobs", [with_id(1)]))
+        .run(publish("jobs", [with_id(1)]))
         .expect("it has room");
     let session = world.attach(1, 1);
-    world.settle_one(world.got()[0], Outcome::Ack);
+    world.settle_one(world.deliveries()[0], Outcome::Ack);
     world.detach(&session).expect("it is attached");
     assert!(status(&world, "1").is_some());
     world
@@ -217,12 +217,12 @@ fn finished() -> World {
 
 #[test]
 fn status_of_a_reused_message_id_never_shows_the_earlier_outcome() {
-    let mut world = finished();
+    let mut world = with_finished_message();
     world
-        .one(publish("jobs", [with_id(1)]))
+        .run(publish("jobs", [with_id(1)]))
         .expect("it has room");
     world
-        .one(Op::Purge(Purge {
+        .run(Op::Purge(Purge {
             name: "jobs".into(),
             ..Purge::default()
         }))
@@ -238,15 +238,15 @@ fn message_statuses_are_deleted_when_tracking_is_disabled_or_the_subscription_is
         ..DeleteSub::default()
     });
     for op in [set_options("jobs", SubOptions::default()), delete] {
-        let mut world = finished();
+        let mut world = with_finished_message();
         world
-            .one(Op::CreateSub(CreateSub {
+            .run(Op::CreateSub(CreateSub {
                 queue: "jobs".into(),
                 name: "other".into(),
                 ..CreateSub::default()
             }))
             .expect("valid");
-        world.one(op).expect("it exists");
+        world.run(op).expect("it exists");
         world.tick();
         let table = Table::Status as u8;
         assert_eq!(
@@ -263,18 +263,18 @@ fn message_statuses_are_deleted_when_tracking_is_disabled_or_the_subscription_is
 fn rows_of_lookups(messages: u64) -> Vec<u64> {
     let mut world = World {
         unchecked: true,
-        ..keeping()
+        ..with_status_tracking()
     };
     for first in (0..messages).step_by(1000) {
         world
-            .one(publish(
+            .run(publish(
                 "jobs",
                 (first..messages.min(first + 1000)).map(with_id),
             ))
             .expect("it has room");
     }
     world.attach(1, 1);
-    world.settle_one(world.got()[0], Outcome::Ack);
+    world.settle_one(world.deliveries()[0], Outcome::Ack);
     Vec::from_iter([0, 1, messages - 1].map(|id| {
         let counting = Counting(&mut world.store, Cell::new(0));
         assert!(matches!(

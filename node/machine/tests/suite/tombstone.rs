@@ -1,7 +1,7 @@
 //! Tests that recreated queues and subscriptions never reuse positions or lease tokens, so that late requests
 //! cannot affect them (guarantees P2, P4 and P9).
 
-use crate::common::{Got, World, publish, range};
+use crate::common::{Delivery, World, publish, range};
 use bytes::Bytes;
 use quorate_machine::command::{
     Attach, Condition, CreateQueue, CreateSub, DeleteQueue, DeleteSub, LeaseRange, Op, Order,
@@ -13,21 +13,21 @@ use quorate_machine::read;
 use quorate_machine::reply::{Found, Outcome, Part, Refusal, Reply};
 
 /// Leases three messages, then deletes and recreates their queue and leases one new message. Returns the old leases and the new one.
-fn made_again() -> (World, Vec<Got>, Got) {
+fn recreated_queue() -> (World, Vec<Delivery>, Delivery) {
     let mut world = World::with_queue(Order::None);
     world.publish(&["a", "b", "c"]);
     world.attach(1, 3);
-    let old = world.got();
+    let old = world.deliveries();
     assert_eq!(old.len(), 3);
     world.delete("jobs").expect("it is there");
     world.create("jobs", Order::None).expect("the name is free");
     world.publish(&["new"]);
     world.attach(2, 3);
-    let new = world.got()[0];
+    let new = world.deliveries()[0];
     (world, old, new)
 }
 
-fn lease(got: Got, subscription: &str) -> SettleLease {
+fn lease(got: Delivery, subscription: &str) -> SettleLease {
     SettleLease {
         queue: "jobs".into(),
         subscription: subscription.into(),
@@ -36,7 +36,7 @@ fn lease(got: Got, subscription: &str) -> SettleLease {
 }
 
 fn transact(world: &mut World, transact: Transact) -> Outcome {
-    world.one(Op::Transact(transact))
+    world.run(Op::Transact(transact))
 }
 
 fn put() -> Vec<Put> {
@@ -56,7 +56,7 @@ fn start(at: u64) -> Start {
 
 #[test]
 fn recreated_queue_does_not_reuse_message_positions_or_lease_tokens() {
-    let (mut world, old, new) = made_again();
+    let (mut world, old, new) = recreated_queue();
     assert_eq!((new.position, new.token), (4, 4));
     for times in 1..4 {
         world.delete("jobs").expect("it is there");
@@ -66,7 +66,7 @@ fn recreated_queue_does_not_reuse_message_positions_or_lease_tokens() {
         assert_eq!(world.stat().last_position, 3 + times);
         assert_eq!(world.publish(&["x"])[0].first_position, 4 + times);
         world.attach(3 + times as u8, 1);
-        assert_eq!(world.got()[0].token, 4 + times);
+        assert_eq!(world.deliveries()[0].token, 4 + times);
     }
     assert!(old.iter().all(|got| got.token < new.token));
     // Other names are unaffected, and a deleted queue that issued no positions leaves no trace.
@@ -77,7 +77,7 @@ fn recreated_queue_does_not_reuse_message_positions_or_lease_tokens() {
     world
         .create("other", Order::None)
         .expect("the name is free");
-    let first = world.one(Op::Publish(publish("other", (0, 0), 0, &["x"])));
+    let first = world.run(Op::Publish(publish("other", (0, 0), 0, &["x"])));
     let Ok(Reply::Published { positions }) = first else {
         panic!("{first:?}")
     };
@@ -86,8 +86,8 @@ fn recreated_queue_does_not_reuse_message_positions_or_lease_tokens() {
 
 #[test]
 fn transaction_with_a_lease_from_before_the_queue_was_recreated_changes_nothing() {
-    let (mut world, old, new) = made_again();
-    world.one(Op::Tick(Tick {})).expect("time passes");
+    let (mut world, old, new) = recreated_queue();
+    world.run(Op::Tick(Tick {})).expect("time passes");
     let before = world.store.clone();
     for got in &old {
         let late = Transact {
@@ -161,14 +161,14 @@ fn transaction_with_a_lease_from_before_the_queue_was_recreated_changes_nothing(
 
 #[test]
 fn positions_of_a_deleted_queue_match_no_message() {
-    let (mut world, old, _) = made_again();
+    let (mut world, old, _) = recreated_queue();
     let reschedule = Reschedule {
         queue: "jobs".into(),
         position: old[0].position,
         ..Reschedule::default()
     };
     assert_eq!(
-        world.one(Op::Reschedule(reschedule)),
+        world.run(Op::Reschedule(reschedule)),
         Err(Refusal::UnknownMessage(1))
     );
     let seek = |at| {
@@ -183,8 +183,8 @@ fn positions_of_a_deleted_queue_match_no_message() {
         first: 4,
         next: 5,
     };
-    assert_eq!(world.one(seek(3)), Err(below));
-    assert_eq!(world.one(seek(4)), Ok(Reply::Sought { position: 4 }));
+    assert_eq!(world.run(seek(3)), Err(below));
+    assert_eq!(world.run(seek(4)), Ok(Reply::Sought { position: 4 }));
     let page = read::messages(&world.store, "", "jobs", &start(1), 10).expect("not beyond the end");
     assert_eq!(
         (page.missing, page.messages[0].position, page.end),
@@ -204,13 +204,13 @@ fn publish_retried_after_its_queue_was_recreated_is_rejected() {
             &["a", "b"],
         ))
     };
-    world.one(send()).expect("it is published");
+    world.run(send()).expect("it is published");
     world.delete("jobs").expect("it is there");
     world.create("jobs", Order::None).expect("the name is free");
     let Err(Refusal::Invalid {
         field: "queue",
         problem,
-    }) = world.one(send())
+    }) = world.run(send())
     else {
         panic!("the retry was answered")
     };
@@ -219,7 +219,7 @@ fn publish_retried_after_its_queue_was_recreated_is_rejected() {
         "{problem}"
     );
     let more = publish("jobs", (session.producer, session.epoch), 3, &["c"]);
-    let Ok(Reply::Published { positions }) = world.one(Op::Publish(more)) else {
+    let Ok(Reply::Published { positions }) = world.run(Op::Publish(more)) else {
         panic!("refused")
     };
     assert_eq!(
@@ -229,7 +229,7 @@ fn publish_retried_after_its_queue_was_recreated_is_rejected() {
 }
 
 /// Attaches to a subscription, and takes one message.
-fn take(world: &mut World, subscription: &str, name: u8) -> Got {
+fn attach_and_lease(world: &mut World, subscription: &str, name: u8) -> Delivery {
     let attach = Attach {
         queue: "jobs".into(),
         subscription: subscription.into(),
@@ -237,8 +237,8 @@ fn take(world: &mut World, subscription: &str, name: u8) -> Got {
         credit: 1,
         ..Attach::default()
     };
-    world.one(Op::Attach(attach)).expect("there is room");
-    world.got()[0]
+    world.run(Op::Attach(attach)).expect("there is room");
+    world.deliveries()[0]
 }
 
 #[test]
@@ -248,7 +248,7 @@ fn recreated_subscription_does_not_reuse_lease_tokens() {
         let queue = "jobs".into();
         let name = name.into();
         world
-            .one(Op::CreateSub(CreateSub {
+            .run(Op::CreateSub(CreateSub {
                 queue,
                 name,
                 ..CreateSub::default()
@@ -259,7 +259,7 @@ fn recreated_subscription_does_not_reuse_lease_tokens() {
         let queue = "jobs".into();
         let name = name.into();
         world
-            .one(Op::DeleteSub(DeleteSub {
+            .run(Op::DeleteSub(DeleteSub {
                 queue,
                 name,
                 ..DeleteSub::default()
@@ -268,11 +268,11 @@ fn recreated_subscription_does_not_reuse_lease_tokens() {
     };
     make(&mut world, "w");
     world.publish(&["order"]);
-    let old = take(&mut world, "w", 1);
+    let old = attach_and_lease(&mut world, "w", 1);
     assert_eq!((old.position, old.token), (1, 1));
     drop(&mut world, "w");
     make(&mut world, "w");
-    let new = take(&mut world, "w", 2);
+    let new = attach_and_lease(&mut world, "w", 2);
     assert_eq!(
         (new.position, new.token),
         (1, 2),
@@ -300,19 +300,19 @@ fn recreated_subscription_does_not_reuse_lease_tokens() {
     world.delete("jobs").expect("it is there");
     world.create("jobs", Order::None).expect("the name is free");
     world.publish(&["another"]);
-    assert_eq!(take(&mut world, "", 3).token, 3);
+    assert_eq!(attach_and_lease(&mut world, "", 3).token, 3);
 }
 
 #[test]
 fn seek_does_not_reuse_lease_tokens() {
-    let (mut world, _, new) = made_again();
+    let (mut world, _, new) = recreated_queue();
     let seek = Seek {
         queue: "jobs".into(),
         to: start(new.position),
         ..Seek::default()
     };
-    world.one(Op::Seek(seek)).expect("it is stored");
-    let again = world.got()[0];
+    world.run(Op::Seek(seek)).expect("it is stored");
+    let again = world.deliveries()[0];
     assert_eq!((again.position, again.token), (new.position, new.token + 1));
 }
 
@@ -346,7 +346,7 @@ fn positions_are_not_reused_after_a_queue_tombstone_is_evicted() {
             ..CreateQueue::default()
         };
         world
-            .one(Op::CreateQueue(create))
+            .run(Op::CreateQueue(create))
             .expect("the name is free");
         let stat = read::stat(&world.store, "", name, "").expect("it is there");
         stat.last_position + 1
@@ -354,10 +354,10 @@ fn positions_are_not_reused_after_a_queue_tombstone_is_evicted() {
     // The oldest queue has the most messages.
     let all: Vec<u64> = (0..TOMBSTONES_MAX).collect();
     for some in all.chunks(1000) {
-        let verbs = some
+        let ops = some
             .iter()
             .flat_map(|number| life(*number, if *number == 0 { 7 } else { 1 }));
-        assert!(world.entry(verbs.collect()).iter().all(Result::is_ok));
+        assert!(world.entry(ops.collect()).iter().all(Result::is_ok));
         world.tick();
     }
     let tombstones =

@@ -4,7 +4,7 @@ use crate::common::{BACKOFF_MS, LEASE_MS, World, positions, range};
 use quorate_machine::command::{Order, Outcome, SettleRange};
 use quorate_machine::reply::{PositionRun, Refusal};
 
-fn five() -> World {
+fn with_five_messages() -> World {
     let mut world = World::with_queue(Order::Total);
     let first = world.publish(&["a", "b", "c"]);
     let second = world.publish(&["d", "e"]);
@@ -29,17 +29,17 @@ fn five() -> World {
 
 #[test]
 fn only_the_first_attached_consumer_is_active() {
-    let mut world = five();
+    let mut world = with_five_messages();
     let first = world.attach(1, 2);
-    assert_eq!(positions(&world.got()), [1, 2]);
+    assert_eq!(positions(&world.deliveries()), [1, 2]);
     let second = world.attach(2, 10);
     assert_eq!(
-        world.got(),
+        world.deliveries(),
         [],
         "a standby gets nothing, though the active one has no credit left"
     );
     world.detach(&first).expect("it is attached");
-    let got = world.got();
+    let got = world.deliveries();
     assert_eq!(
         positions(&got),
         [1, 2, 3, 4, 5],
@@ -54,25 +54,29 @@ fn only_the_first_attached_consumer_is_active() {
 
 #[test]
 fn retried_message_blocks_later_messages_until_its_backoff_ends() {
-    let mut world = five();
+    let mut world = with_five_messages();
     world.attach(1, 10);
-    let got = world.got();
+    let got = world.deliveries();
     assert_eq!(positions(&got), [1, 2, 3, 4, 5]);
     world.settle_one(got[3], Outcome::Ack);
     world.settle_one(got[1], Outcome::Retry);
     assert_eq!(
-        positions(&world.lost()),
+        positions(&world.revoked()),
         [3, 5],
         "4 is done already and stays so; 1 lies before"
     );
-    assert_eq!(world.got(), []);
+    assert_eq!(world.deliveries(), []);
     assert_eq!(world.stat().retrying, 1);
     world.publish(&["f"]);
-    assert_eq!(world.got(), [], "a new message does not overtake either");
-    world.after(BACKOFF_MS - 1).tick();
-    assert_eq!(world.got(), []);
-    world.after(1).tick();
-    let again = world.got();
+    assert_eq!(
+        world.deliveries(),
+        [],
+        "a new message does not overtake either"
+    );
+    world.advance(BACKOFF_MS - 1).tick();
+    assert_eq!(world.deliveries(), []);
+    world.advance(1).tick();
+    let again = world.deliveries();
     assert_eq!(positions(&again), [2, 3, 5, 6]);
     assert_eq!(
         again.iter().map(|got| got.attempt).collect::<Vec<_>>(),
@@ -83,29 +87,29 @@ fn retried_message_blocks_later_messages_until_its_backoff_ends() {
 
 #[test]
 fn released_message_is_redelivered_first() {
-    let mut world = five();
+    let mut world = with_five_messages();
     world.attach(1, 3);
-    let got = world.got();
+    let got = world.deliveries();
     world.settle_one(got[0], Outcome::Release);
-    assert_eq!(positions(&world.lost()), [2, 3]);
-    assert_eq!(positions(&world.got()), [1, 2, 3]);
-    assert!(world.got().iter().all(|got| got.attempt == 1));
+    assert_eq!(positions(&world.revoked()), [2, 3]);
+    assert_eq!(positions(&world.deliveries()), [1, 2, 3]);
+    assert!(world.deliveries().iter().all(|got| got.attempt == 1));
 }
 
 #[test]
 fn lease_expiry_revokes_the_leases_of_later_messages() {
-    let mut world = five();
+    let mut world = with_five_messages();
     let session = world.attach(1, 2);
-    let early = world.got();
+    let early = world.deliveries();
     world
-        .after(LEASE_MS / 2)
+        .advance(LEASE_MS / 2)
         .credit(&session, 5)
         .expect("it is attached");
-    let late = world.got();
+    let late = world.deliveries();
     assert_eq!(positions(&late), [3, 4, 5]);
-    world.after(LEASE_MS / 2).tick();
-    assert_eq!(positions(&world.lost()), [1, 2, 3, 4, 5]);
-    let again = world.got();
+    world.advance(LEASE_MS / 2).tick();
+    assert_eq!(positions(&world.revoked()), [1, 2, 3, 4, 5]);
+    let again = world.deliveries();
     assert_eq!(positions(&again), [1, 2, 3, 4, 5]);
     let attempts: Vec<u32> = again.iter().map(|got| got.attempt).collect();
     assert_eq!(
@@ -122,15 +126,15 @@ fn lease_expiry_revokes_the_leases_of_later_messages() {
 
 #[test]
 fn extended_lease_stays_valid_when_the_lease_of_a_later_message_expires() {
-    let mut world = five();
+    let mut world = with_five_messages();
     let session = world.attach(1, 5);
-    let got = world.got();
+    let got = world.deliveries();
     world
-        .after(LEASE_MS - 1)
+        .advance(LEASE_MS - 1)
         .settle(session.consumer, vec![range(got[0], 2, Outcome::Extend)]);
-    world.after(1).tick();
-    assert_eq!(positions(&world.lost()), [3, 4, 5]);
-    assert_eq!(positions(&world.got()), [3, 4, 5]);
+    world.advance(1).tick();
+    assert_eq!(positions(&world.revoked()), [3, 4, 5]);
+    assert_eq!(positions(&world.deliveries()), [3, 4, 5]);
     assert_eq!(
         world.settle(session.consumer, vec![range(got[0], 2, Outcome::Ack)]),
         []
@@ -139,9 +143,9 @@ fn extended_lease_stays_valid_when_the_lease_of_a_later_message_expires() {
 
 #[test]
 fn acks_are_applied_before_retries_and_releases_in_the_same_request() {
-    let mut world = five();
+    let mut world = with_five_messages();
     let session = world.attach(1, 5);
-    let got = world.got();
+    let got = world.deliveries();
     let ranges: Vec<SettleRange> = vec![
         range(got[1], 1, Outcome::Retry),
         range(got[3], 1, Outcome::Release),
@@ -154,7 +158,7 @@ fn acks_are_applied_before_retries_and_releases_in_the_same_request() {
         "the retry had revoked it"
     );
     assert_eq!(
-        positions(&world.lost()),
+        positions(&world.revoked()),
         [4, 5],
         "3 was acknowledged before"
     );
@@ -162,9 +166,9 @@ fn acks_are_applied_before_retries_and_releases_in_the_same_request() {
 
 #[test]
 fn retrying_several_messages_at_once_counts_an_attempt_for_each() {
-    let mut world = five();
+    let mut world = with_five_messages();
     let session = world.attach(1, 5);
-    let got = world.got();
+    let got = world.deliveries();
     let singly = got[1..4]
         .iter()
         .map(|got| range(*got, 1, Outcome::Retry))
@@ -174,8 +178,8 @@ fn retrying_several_messages_at_once_counts_an_attempt_for_each() {
         [],
         "ranges that continue each other count as one"
     );
-    assert_eq!(positions(&world.lost()), [5]);
-    world.after(BACKOFF_MS).tick();
-    let attempts: Vec<u32> = world.got().iter().map(|got| got.attempt).collect();
+    assert_eq!(positions(&world.revoked()), [5]);
+    world.advance(BACKOFF_MS).tick();
+    let attempts: Vec<u32> = world.deliveries().iter().map(|got| got.attempt).collect();
     assert_eq!(attempts, [2, 2, 2, 1]);
 }

@@ -72,13 +72,13 @@ fn trace_records_publisher_consumers_and_outcome() {
         ..User::default()
     };
     world
-        .one(Op::PutUser(PutUser {
+        .run(Op::PutUser(PutUser {
             name: "ada".into(),
             revision: 0,
             user: Some(ada),
         }))
         .expect("lawful");
-    world.one(queue(TRACE_BYTES_MIN)).expect("lawful");
+    world.run(queue(TRACE_BYTES_MIN)).expect("lawful");
     let by_ada = |op: Op| Command {
         caller: Some(Caller {
             user: 1,
@@ -89,10 +89,10 @@ fn trace_records_publisher_consumers_and_outcome() {
     let publish = by_ada(Op::Publish(publish("jobs", (0, 0), 0, &["a", "b", "c"])));
     let batch = Batch::new(world.clock_ms, vec![publish, by_ada(consumer("worker-7"))]);
     world.last = Some(apply(&mut world.store, &batch.encode()).expect("memory works"));
-    let got = world.got();
+    let got = world.deliveries();
     assert_eq!(got.len(), 3);
     world.settle_one(got[1], Outcome::Retry);
-    world.after(2 * LEASE_MS).tick();
+    world.advance(2 * LEASE_MS).tick();
     let second = trace(&world, 2);
     assert_eq!(kinds(&second), [Published, Leased, Failed, Leased]);
     let [published, leased, failed, again] = &second.events[..] else {
@@ -113,7 +113,7 @@ fn trace_records_publisher_consumers_and_outcome() {
     assert_eq!((failed.token, again.attempt), (got[1].token, 2));
     assert!(again.token > leased.token && again.time_ms > leased.time_ms);
     // The others were never settled, so their leases expired twice.
-    world.after(2 * LEASE_MS).tick();
+    world.advance(2 * LEASE_MS).tick();
     let first = kinds(&trace(&world, 1));
     assert_eq!(
         first,
@@ -131,12 +131,12 @@ fn trace_records_publisher_consumers_and_outcome() {
 #[test]
 fn trace_evicts_oldest_events_at_its_byte_limit() {
     let mut world = World::new();
-    world.one(queue(TRACE_BYTES_MIN)).expect("lawful");
+    world.run(queue(TRACE_BYTES_MIN)).expect("lawful");
     let name = "a name for people that is as long as it may be, so that there is more to write of each of them";
-    world.one(consumer(name)).expect("lawful");
+    world.run(consumer(name)).expect("lawful");
     for _ in 0..600 {
         world
-            .one(Op::Publish(publish("jobs", (0, 0), 0, &["a"])))
+            .run(Op::Publish(publish("jobs", (0, 0), 0, &["a"])))
             .expect("lawful");
     }
     check::check(&world.store).expect("sound");
@@ -152,16 +152,16 @@ fn trace_evicts_oldest_events_at_its_byte_limit() {
 fn message_traces_are_removed_after_disabling_tracing_or_deleting_the_queue() {
     for deleted in [false, true] {
         let mut world = World::new();
-        world.one(queue(TRACE_BYTES_MIN)).expect("lawful");
+        world.run(queue(TRACE_BYTES_MIN)).expect("lawful");
         for _ in 0..300 {
             world
-                .one(Op::Publish(publish("jobs", (0, 0), 0, &["a"])))
+                .run(Op::Publish(publish("jobs", (0, 0), 0, &["a"])))
                 .expect("lawful");
         }
         let refused =
             |world: &World| read::trace(&world.store, "", "jobs", 1, 0).expect_err("refused");
         world
-            .one(match deleted {
+            .run(match deleted {
                 true => Op::DeleteQueue(DeleteQueue {
                     name: "jobs".into(),
                     ..DeleteQueue::default()
@@ -206,10 +206,10 @@ fn evicting_many_trace_events_is_spread_over_several_log_entries() {
         rows_max: Some(1),
         ..World::new()
     };
-    world.one(queue(TRACE_BYTES_MIN)).expect("lawful");
+    world.run(queue(TRACE_BYTES_MIN)).expect("lawful");
     for _ in 0..4000 {
         world
-            .one(Op::Publish(publish("jobs", (0, 0), 0, &["a"])))
+            .run(Op::Publish(publish("jobs", (0, 0), 0, &["a"])))
             .expect("lawful");
     }
     assert!(!world.is_due(), "one goes for each that comes");
@@ -241,7 +241,7 @@ fn evicting_many_trace_events_is_spread_over_several_log_entries() {
 #[test]
 fn nonexistent_message_has_no_trace() {
     let mut world = World::new();
-    world.one(queue(TRACE_BYTES_MIN)).expect("lawful");
+    world.run(queue(TRACE_BYTES_MIN)).expect("lawful");
     for position in [0, 1, u64::MAX] {
         match read::trace(&world.store, "", "jobs", position, 0) {
             Err(read::ReadError::Refused(Refusal::UnknownMessage(at))) => assert_eq!(at, position),

@@ -1,6 +1,6 @@
 //! Tests that valid transactions apply once, and that invalid or corrupt ones fail without effect.
 
-use crate::common::{Got, World, publish, range};
+use crate::common::{Delivery, World, publish, range};
 use bytes::Bytes;
 use proptest::prelude::*;
 use prost::Message as _;
@@ -24,7 +24,7 @@ const BIG: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abc
     0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 
 /// A queue with three leased messages, a full queue, and a producer session.
-fn world() -> (World, Vec<Got>) {
+fn world() -> (World, Vec<Delivery>) {
     let mut world = World::with_queue(Order::None);
     let queue = QueueSettings {
         max_length: 1,
@@ -35,18 +35,18 @@ fn world() -> (World, Vec<Got>) {
         queue,
         ..CreateQueue::default()
     };
-    world.one(Op::CreateQueue(full)).expect("the name is free");
+    world.run(Op::CreateQueue(full)).expect("the name is free");
     world
-        .one(Op::Publish(publish("full", (0, 0), 0, &["x"])))
+        .run(Op::Publish(publish("full", (0, 0), 0, &["x"])))
         .expect("there is room for one");
     world.open("steps");
     world.publish(&["a", BIG, "c"]);
     world.attach(1, 3);
-    let got = world.got();
+    let got = world.deliveries();
     (world, got)
 }
 
-fn ack(got: Got) -> SettleLease {
+fn ack(got: Delivery) -> SettleLease {
     SettleLease {
         queue: "jobs".into(),
         subscription: String::new(),
@@ -54,7 +54,7 @@ fn ack(got: Got) -> SettleLease {
     }
 }
 
-fn to(queue: &str, bodies: &[&str]) -> PublishTo {
+fn publish_to(queue: &str, bodies: &[&str]) -> PublishTo {
     let Publish {
         lengths,
         messages,
@@ -84,19 +84,19 @@ fn require(condition: Condition) -> Vec<Require> {
 }
 
 /// A workflow step: it acknowledges two messages, publishes one and writes a key.
-fn step(got: &[Got]) -> Transact {
+fn step(got: &[Delivery]) -> Transact {
     Transact {
         producer: 1,
         epoch: 1,
         seq: 1,
         settle: vec![ack(got[0]), ack(got[1])],
-        publish: vec![to("jobs", &[BIG])],
+        publish: vec![publish_to("jobs", &[BIG])],
         put: vec![put("order/1", "reserved")],
         ..Transact::default()
     }
 }
 
-fn done(outcome: Outcome) -> Transacted {
+fn expect_transacted(outcome: Outcome) -> Transacted {
     match outcome {
         Ok(Reply::Transacted(done)) => done,
         other => panic!("{other:?}"),
@@ -106,7 +106,7 @@ fn done(outcome: Outcome) -> Transacted {
 #[test]
 fn resent_transaction_is_applied_once() {
     let (mut world, got) = world();
-    let first = done(world.one(Op::Transact(step(&got))));
+    let first = expect_transacted(world.run(Op::Transact(step(&got))));
     assert_eq!(
         (
             first.published[0].positions[0].first_position,
@@ -115,7 +115,7 @@ fn resent_transaction_is_applied_once() {
         (4, &[1][..])
     );
     for _ in 0..2 {
-        let again = done(world.one(Op::Transact(step(&got))));
+        let again = expect_transacted(world.run(Op::Transact(step(&got))));
         assert_eq!(
             again,
             Transacted {
@@ -126,7 +126,7 @@ fn resent_transaction_is_applied_once() {
     }
     assert_eq!(world.stat().length, 2);
     // With a new sequence number it is a new transaction, and its leases are already settled.
-    let stale = world.one(Op::Transact(Transact {
+    let stale = world.run(Op::Transact(Transact {
         seq: 2,
         ..step(&got)
     }));
@@ -149,14 +149,17 @@ fn resent_transaction_is_applied_once() {
         put,
         ..Transact::default()
     };
-    assert_eq!(done(world.one(Op::Transact(later))).versions, [2]);
+    assert_eq!(
+        expect_transacted(world.run(Op::Transact(later))).versions,
+        [2]
+    );
     let forgotten = Err(Refusal::ReceiptForgotten { given: 1, acked: 2 });
-    assert_eq!(world.one(Op::Transact(step(&got))), forgotten);
+    assert_eq!(world.run(Op::Transact(step(&got))), forgotten);
 }
 
 /// Invalid variants of [`step`], each with a label for its defect.
 #[allow(clippy::too_many_lines)] // a table of cases
-fn refused(got: &[Got]) -> Vec<(&'static str, Transact)> {
+fn refused(got: &[Delivery]) -> Vec<(&'static str, Transact)> {
     let good = || step(got);
     let with = |condition| Transact {
         require: require(condition),
@@ -208,7 +211,7 @@ fn refused(got: &[Got]) -> Vec<(&'static str, Transact)> {
             Transact {
                 settle: vec![
                     ack(got[0]),
-                    ack(Got {
+                    ack(Delivery {
                         token: 99,
                         ..got[1]
                     }),
@@ -226,28 +229,28 @@ fn refused(got: &[Got]) -> Vec<(&'static str, Transact)> {
         (
             "full queue",
             Transact {
-                publish: vec![to("jobs", &["b"]), to("full", &["b"])],
+                publish: vec![publish_to("jobs", &["b"]), publish_to("full", &["b"])],
                 ..good()
             },
         ),
         (
             "unknown queue",
             Transact {
-                publish: vec![to("jobs", &["b"]), to("nowhere", &["b"])],
+                publish: vec![publish_to("jobs", &["b"]), publish_to("nowhere", &["b"])],
                 ..good()
             },
         ),
         (
             "no route",
             Transact {
-                publish: vec![to("jobs", &["b"]), to("", &["b"])],
+                publish: vec![publish_to("jobs", &["b"]), publish_to("", &["b"])],
                 ..good()
             },
         ),
         (
             "too many messages",
             Transact {
-                publish: vec![to("jobs", &bodies), to("jobs", &["b"])],
+                publish: vec![publish_to("jobs", &bodies), publish_to("jobs", &["b"])],
                 ..good()
             },
         ),
@@ -320,11 +323,11 @@ fn refused(got: &[Got]) -> Vec<(&'static str, Transact)> {
 fn a_refused_transaction_changes_no_row() {
     let (mut world, got) = world();
     world
-        .one(Op::Tick(quorate_machine::command::Tick {}))
+        .run(Op::Tick(quorate_machine::command::Tick {}))
         .expect("time passes");
     let before = world.store.clone();
     for (what, transact) in refused(&got) {
-        let outcome = world.one(Op::Transact(transact));
+        let outcome = world.run(Op::Transact(transact));
         assert!(outcome.is_err(), "{what}: {outcome:?}");
         let effects = &world.last.as_ref().expect("an entry was applied").effects;
         assert!(effects.is_empty(), "{what}: {effects:?}");
@@ -332,7 +335,7 @@ fn a_refused_transaction_changes_no_row() {
         check::check(&world.store).expect(what);
     }
     // The valid transaction still succeeds.
-    done(world.one(Op::Transact(step(&got))));
+    expect_transacted(world.run(Op::Transact(step(&got))));
 }
 
 #[test]
@@ -345,7 +348,7 @@ fn message_reaches_every_queue_with_a_matching_route() {
             routes,
             ..CreateQueue::default()
         };
-        world.one(Op::CreateQueue(queue)).expect("the name is free");
+        world.run(Op::CreateQueue(queue)).expect("the name is free");
     }
     let message = |subject: &str| {
         let subject = subject.to_owned();
@@ -363,7 +366,7 @@ fn message_reaches_every_queue_with_a_matching_route() {
         messages,
         attributes: 0,
     }];
-    let placed = done(world.one(Op::Transact(Transact {
+    let placed = expect_transacted(world.run(Op::Transact(Transact {
         publish,
         ..Transact::default()
     })))
@@ -387,7 +390,7 @@ fn kv_key_expires_after_its_ttl() {
         ttl_ms: 50,
         ..put("lock", "mine")
     }];
-    done(world.one(Op::Transact(Transact {
+    expect_transacted(world.run(Op::Transact(Transact {
         put,
         ..Transact::default()
     })));
@@ -396,12 +399,12 @@ fn kv_key_expires_after_its_ttl() {
     assert_eq!(there(&world), 1);
     world.clock_ms += 49;
     world
-        .one(Op::Tick(quorate_machine::command::Tick {}))
+        .run(Op::Tick(quorate_machine::command::Tick {}))
         .expect("time passes");
     assert_eq!(there(&world), 1);
     world.clock_ms += 1;
     world
-        .one(Op::Tick(quorate_machine::command::Tick {}))
+        .run(Op::Tick(quorate_machine::command::Tick {}))
         .expect("time passes");
     assert_eq!(there(&world), 0);
     check::check(&world.store).expect("sound");
@@ -465,7 +468,7 @@ fn acking_in_a_transaction_does_not_read_message_bodies() {
     for (queue, is_kept) in [("full", false), ("jobs", true)] {
         let all = Transact {
             settle: settle.clone(),
-            publish: vec![to(queue, &["x"])],
+            publish: vec![publish_to(queue, &["x"])],
             ..Transact::default()
         };
         let entry = Batch::new(world.clock_ms, vec![Op::Transact(all).into()]).encode();

@@ -30,14 +30,14 @@ fn put(name: &str, revision: u64, user: Option<User>) -> Op {
     })
 }
 
-fn asked(user: u64, revision: u64, op: Op) -> Command {
+fn as_caller(user: u64, revision: u64, op: Op) -> Command {
     Command {
         caller: Some(Caller { user, revision }),
         ..Command::from(op)
     }
 }
 
-fn outcomes(world: &mut World, commands: Vec<Command>) -> Vec<Option<Refusal>> {
+fn refusals(world: &mut World, commands: Vec<Command>) -> Vec<Option<Refusal>> {
     let applied = apply(
         &mut world.store,
         &Batch::new(world.clock_ms, commands).encode(),
@@ -59,27 +59,27 @@ fn command_is_rejected_if_its_user_was_modified_after_the_command_was_authorized
     let gone = Some(Refusal::AccessChanged);
     // Anonymous commands are allowed until the first user exists, even within one entry.
     let entry = vec![
-        asked(0, 0, create("a")),
-        asked(0, 0, put("ada", 0, Some(admin()))),
-        asked(0, 0, create("b")),
-        asked(1, 1, create("c")),
+        as_caller(0, 0, create("a")),
+        as_caller(0, 0, put("ada", 0, Some(admin()))),
+        as_caller(0, 0, create("b")),
+        as_caller(1, 1, create("c")),
     ];
     assert_eq!(
-        outcomes(&mut world, entry),
+        refusals(&mut world, entry),
         [None, None, gone.clone(), None]
     );
     // Each change to a user invalidates that user's earlier authorizations, and no other user's.
     let entry = vec![
-        asked(1, 1, put("ben", 0, Some(User::default()))),
-        asked(2, 1, Op::Publish(publish("a", (0, 0), 0, &["x"]))),
-        asked(1, 1, put("ben", 1, Some(User::default()))),
-        asked(2, 1, Op::Publish(publish("a", (0, 0), 0, &["x"]))),
-        asked(2, 2, Op::Publish(publish("a", (0, 0), 0, &["x"]))),
-        asked(1, 1, put("ben", 2, None)),
-        asked(2, 2, Op::Publish(publish("a", (0, 0), 0, &["x"]))),
-        asked(2, 0, Op::Publish(publish("a", (0, 0), 0, &["x"]))),
+        as_caller(1, 1, put("ben", 0, Some(User::default()))),
+        as_caller(2, 1, Op::Publish(publish("a", (0, 0), 0, &["x"]))),
+        as_caller(1, 1, put("ben", 1, Some(User::default()))),
+        as_caller(2, 1, Op::Publish(publish("a", (0, 0), 0, &["x"]))),
+        as_caller(2, 2, Op::Publish(publish("a", (0, 0), 0, &["x"]))),
+        as_caller(1, 1, put("ben", 2, None)),
+        as_caller(2, 2, Op::Publish(publish("a", (0, 0), 0, &["x"]))),
+        as_caller(2, 0, Op::Publish(publish("a", (0, 0), 0, &["x"]))),
     ];
-    let refused = outcomes(&mut world, entry);
+    let refused = refusals(&mut world, entry);
     assert_eq!(refused[..6], [None, None, None, gone.clone(), None, None]);
     assert_eq!(
         refused[6..],
@@ -89,10 +89,10 @@ fn command_is_rejected_if_its_user_was_modified_after_the_command_was_authorized
     // A user that is recreated under the same name gets a new id.
     let entry = vec![
         put("ben", 0, Some(User::default())).into(),
-        asked(2, 1, create("d")),
-        asked(3, 1, create("d")),
+        as_caller(2, 1, create("d")),
+        as_caller(3, 1, create("d")),
     ];
-    assert_eq!(outcomes(&mut world, entry), [None, gone, None]);
+    assert_eq!(refusals(&mut world, entry), [None, gone, None]);
 }
 
 #[test]
@@ -113,7 +113,7 @@ fn last_administrator_cannot_be_locked_out() {
     };
     for user in [User::default(), without.clone(), late.clone()] {
         assert_eq!(
-            world.one(put("ada", 0, Some(user))),
+            world.run(put("ada", 0, Some(user))),
             Err(Refusal::LastAdmin)
         );
     }
@@ -122,14 +122,14 @@ fn last_administrator_cannot_be_locked_out() {
         ..without.clone()
     };
     assert_eq!(
-        world.one(put("ada", 0, Some(always))),
+        world.run(put("ada", 0, Some(always))),
         Ok(Reply::Updated { revision: 1 })
     );
     for user in [None, Some(without), Some(late)] {
-        assert_eq!(world.one(put("ada", 1, user)), Err(Refusal::LastAdmin));
+        assert_eq!(world.run(put("ada", 1, user)), Err(Refusal::LastAdmin));
     }
-    world.one(put("ben", 0, Some(admin()))).expect("another");
-    world.one(put("ada", 1, None)).expect("ben is left");
+    world.run(put("ben", 0, Some(admin()))).expect("another");
+    world.run(put("ada", 1, None)).expect("ben is left");
     assert_eq!(
         read::users(&world.store, "", 0)
             .expect("memory works")
@@ -149,9 +149,9 @@ fn debug_output_omits_credential_hashes() {
         }],
         ..admin()
     };
-    let told = format!("{:?}", put("ada", 0, Some(user)));
+    let printed = format!("{:?}", put("ada", 0, Some(user)));
     assert!(
-        told.contains("ada") && !told.contains("secret") && !told.contains("77"),
-        "{told}"
+        printed.contains("ada") && !printed.contains("secret") && !printed.contains("77"),
+        "{printed}"
     );
 }

@@ -304,7 +304,7 @@ fn invalid_commands_are_rejected_by_both_validate_and_apply() {
         assert!(refusal.to_string().len() < 300, "{refusal}");
         let mut world = World::with_queue(Order::None);
         let before = rows(&world.store);
-        assert_eq!(world.one(op.clone()), Err(refusal), "{op:?}");
+        assert_eq!(world.run(op.clone()), Err(refusal), "{op:?}");
         assert!(rows(&world.store) == before, "{op:?} changed something");
     }
 }

@@ -21,8 +21,8 @@ const NEXT: Versions = Versions {
     writes: 2,
 };
 
-fn of_version(format_version: u32, verbs: Vec<Op>) -> Bytes {
-    let commands = verbs.into_iter().map(Command::from).collect();
+fn entry_of_version(format_version: u32, ops: Vec<Op>) -> Bytes {
+    let commands = ops.into_iter().map(Command::from).collect();
     Batch {
         format_version,
         time_ms: 2_000_000,
@@ -40,8 +40,8 @@ fn raise(to: u32) -> Op {
 }
 
 /// An encoded version 1 batch with arbitrary bytes appended.
-fn with(more: &[u8]) -> Bytes {
-    [&of_version(1, vec![tick()]), more].concat().into()
+fn batch_with_suffix(more: &[u8]) -> Bytes {
+    [&entry_of_version(1, vec![tick()]), more].concat().into()
 }
 
 fn unreadable(by: Versions, entry: &Bytes) -> Unreadable {
@@ -54,7 +54,7 @@ fn unreadable(by: Versions, entry: &Bytes) -> Unreadable {
     why
 }
 
-fn applied(store: &mut MemoryStore, by: Versions, entry: &Bytes) -> Applied {
+fn apply_checked(store: &mut MemoryStore, by: Versions, entry: &Bytes) -> Applied {
     let applied = apply_as(by, store, entry).expect("it can be read");
     check::check(store).expect("the state is sound");
     applied
@@ -62,7 +62,7 @@ fn applied(store: &mut MemoryStore, by: Versions, entry: &Bytes) -> Applied {
 
 #[test]
 fn entry_with_an_unsupported_version_is_unreadable() {
-    let entry = of_version(2, vec![tick()]);
+    let entry = entry_of_version(2, vec![tick()]);
     assert_eq!(
         unreadable(OLD, &entry),
         Unreadable::Version {
@@ -75,14 +75,14 @@ fn entry_with_an_unsupported_version_is_unreadable() {
         ..NEXT
     };
     assert_eq!(
-        unreadable(later, &of_version(1, vec![])),
+        unreadable(later, &entry_of_version(1, vec![])),
         Unreadable::Version {
             found: 1,
             reads: later
         }
     );
     assert_eq!(
-        unreadable(NEXT, &of_version(0, vec![])),
+        unreadable(NEXT, &entry_of_version(0, vec![])),
         Unreadable::Version {
             found: 0,
             reads: NEXT
@@ -97,28 +97,28 @@ fn entry_with_an_unsupported_version_is_unreadable() {
             reads: OLD
         }
     );
-    applied(&mut MemoryStore::new(), NEXT, &entry);
+    apply_checked(&mut MemoryStore::new(), NEXT, &entry);
 }
 
 #[test]
 fn unknown_operation_or_field_makes_an_entry_unreadable() {
     // Field 3 of a batch is a command. These add a command with operation 99, and a tick with a field 15.
     assert_eq!(
-        unreadable(OLD, &with(b"\x1a\x03\x9a\x06\x00")),
+        unreadable(OLD, &batch_with_suffix(b"\x1a\x03\x9a\x06\x00")),
         Unreadable::UnknownOp { nth: 1 }
     );
     let tick_with_more = b"\x1a\x04\x52\x02\x78\x07";
     assert_eq!(
-        unreadable(OLD, &with(tick_with_more)),
+        unreadable(OLD, &batch_with_suffix(tick_with_more)),
         Unreadable::UnknownFields { bytes: 2 }
     );
     assert_eq!(
-        unreadable(OLD, &with(b"\x78\x07")),
+        unreadable(OLD, &batch_with_suffix(b"\x78\x07")),
         Unreadable::UnknownFields { bytes: 2 },
         "of the batch"
     );
     assert!(matches!(
-        unreadable(OLD, &with(b"\x1a\x7f")),
+        unreadable(OLD, &batch_with_suffix(b"\x1a\x7f")),
         Unreadable::Undecodable(_)
     ));
     assert!(matches!(
@@ -131,7 +131,11 @@ fn unknown_operation_or_field_makes_an_entry_unreadable() {
 fn format_version_is_raised_once_and_never_lowered() {
     let mut store = MemoryStore::new();
     let mut raised = |to| {
-        let applied = applied(&mut store, NEXT, &of_version(1, vec![raise(to), tick()]));
+        let applied = apply_checked(
+            &mut store,
+            NEXT,
+            &entry_of_version(1, vec![raise(to), tick()]),
+        );
         assert_eq!(
             applied.replies[0],
             Ok(Reply::VersionActive(applied.version.expect("it was named")))
@@ -141,23 +145,27 @@ fn format_version_is_raised_once_and_never_lowered() {
     assert_eq!(raised(0), (Some(FIRST), Some(FIRST)));
     assert_eq!(raised(2), (Some(2), Some(2)));
     assert_eq!(raised(1), (Some(2), Some(2)));
-    let untouched = applied(&mut store, NEXT, &of_version(2, vec![tick()]));
+    let untouched = apply_checked(&mut store, NEXT, &entry_of_version(2, vec![tick()]));
     assert_eq!(untouched.version, None);
 }
 
 #[test]
 fn replica_stops_when_the_cluster_upgrades_to_a_format_it_cannot_read() {
     assert_eq!(
-        unreadable(OLD, &of_version(1, vec![raise(2)])),
+        unreadable(OLD, &entry_of_version(1, vec![raise(2)])),
         Unreadable::Raised { to: 2, reads: OLD }
     );
-    applied(&mut MemoryStore::new(), OLD, &of_version(1, vec![raise(1)]));
+    apply_checked(
+        &mut MemoryStore::new(),
+        OLD,
+        &entry_of_version(1, vec![raise(1)]),
+    );
 }
 
 #[test]
 fn entry_starts_with_its_format_version() {
-    assert_eq!(of_entry(&of_version(7, vec![tick()])), Some(7));
-    assert_eq!(of_entry(&of_version(300, vec![])), Some(300));
+    assert_eq!(of_entry(&entry_of_version(7, vec![tick()])), Some(7));
+    assert_eq!(of_entry(&entry_of_version(300, vec![])), Some(300));
     assert_eq!(
         (of_entry(b""), of_entry(b"\xff"), of_entry(b"\x10\x01")),
         (None, None, None)

@@ -53,7 +53,7 @@ impl Cluster {
         let members = ports
             .iter()
             .enumerate()
-            .map(|(index, [_, peer, _])| format!("n{}={}", index + 1, at(*peer)));
+            .map(|(index, [_, peer, _])| format!("n{}={}", index + 1, local_addr(*peer)));
         let members = members.collect::<Vec<_>>().join(",");
         let nodes = ports
             .iter()
@@ -72,11 +72,11 @@ impl Cluster {
                     ][..],
                     &[
                         "--client-addr",
-                        &at(*client),
+                        &local_addr(*client),
                         "--peer-addr",
-                        &at(*peer),
+                        &local_addr(*peer),
                         "--http-addr",
-                        &at(*http),
+                        &local_addr(*http),
                     ],
                     &["--bootstrap", &members],
                     options,
@@ -94,7 +94,7 @@ impl Cluster {
         let nodes: Vec<Node> = nodes.collect();
         let endpoints = nodes
             .iter()
-            .map(|node| format!("http://{}", at(node.client_port)));
+            .map(|node| format!("http://{}", local_addr(node.client_port)));
         let endpoints = endpoints.collect::<Vec<_>>().join(",");
         let variables = vec![("QUORATE_ENDPOINT".to_owned(), endpoints)];
         Self {
@@ -109,11 +109,11 @@ impl Cluster {
         indices
             .iter()
             .for_each(|index| self.nodes[*index].start(&self.program, &[]));
-        self.insist("health").await;
+        self.retry_until_success("health").await;
     }
 
     /// Repeats a command until it succeeds.
-    pub async fn insist(&self, line: &str) {
+    pub async fn retry_until_success(&self, line: &str) {
         let done = async || {
             self.command(line)
                 .status()
@@ -126,7 +126,7 @@ impl Cluster {
     }
 
     /// Checks each node's metrics for duplicate series, which Prometheus 2.42 does not report.
-    pub async fn each_series_comes_once(&self) {
+    pub async fn assert_no_duplicate_series(&self) {
         for node in &self.nodes {
             // A node that has just restarted has few metrics.
             let is_member = |page: &String| page.contains(r#"quorate_ready{check="member"} 1"#);
@@ -204,12 +204,12 @@ impl Node {
     }
 
     /// Deletes the node's data. It must be stopped.
-    pub fn forget(&self) {
+    pub fn delete_data(&self) {
         fs::remove_dir_all(&self.dir).expect("its directory is removed");
     }
 
     /// Reads the value of one of the node's metrics.
-    pub async fn figure(&self, name: &str) -> Option<f64> {
+    pub async fn metric(&self, name: &str) -> Option<f64> {
         let page = get(self.http_port, "/metrics").await.ok()?;
         let line = page
             .lines()
@@ -232,16 +232,16 @@ pub async fn get(port: u16, path: &str) -> io::Result<String> {
         .unwrap_or_default())
 }
 
-fn at(port: u16) -> String {
+fn local_addr(port: u16) -> String {
     format!("{}:{port}", Ipv4Addr::LOCALHOST)
 }
 
 /// An unused port below the ephemeral range, so that a stopped node still finds it free when it restarts.
 pub fn free_port() -> u16 {
-    static LOOKED_AT: AtomicU16 = AtomicU16::new(0);
+    static NEXT_OFFSET: AtomicU16 = AtomicU16::new(0);
     let first = 10_000 + u16::try_from(std::process::id() % 200).expect("less than 200") * 100;
     loop {
-        let port = first + LOOKED_AT.fetch_add(1, Ordering::Relaxed);
+        let port = first + NEXT_OFFSET.fetch_add(1, Ordering::Relaxed);
         if TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok() {
             return port;
         }

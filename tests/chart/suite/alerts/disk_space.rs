@@ -28,9 +28,9 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster, dir: &Path) {
     cluster.start(&[0]).await;
     cluster.quorate("queue create q --compression none").await;
     let alert = ["QuorateDiskFills"];
-    meanwhile(cluster, &little, prometheus.fires(JOB, &alert, ready(()))).await;
+    repeat_until(cluster, &little, prometheus.fires(JOB, &alert, ready(()))).await;
     prometheus
-        .ends(JOB, &alert, cluster.quorate("queue purge q"))
+        .resolves(JOB, &alert, cluster.quorate("queue purge q"))
         .await;
 
     let alert = ["QuorateDiskLow"];
@@ -41,9 +41,9 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster, dir: &Path) {
     }
     // Keep publishing until nothing more fits.
     let alert = ["QuorateNewBytesRefused"];
-    meanwhile(cluster, &much, prometheus.fires(JOB, &alert, ready(()))).await;
+    repeat_until(cluster, &much, prometheus.fires(JOB, &alert, ready(()))).await;
     prometheus
-        .ends(
+        .resolves(
             JOB,
             &["QuorateDiskLow", "QuorateNewBytesRefused"],
             cluster.quorate("queue purge q"),
@@ -56,14 +56,16 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster, dir: &Path) {
         .fires(
             JOB,
             &alerts,
-            restart(cluster, &["--disk-reserve", &too_much(dir)]),
+            restart(cluster, &["--disk-reserve", &oversized_reserve(dir)]),
         )
         .await;
-    prometheus.ends(JOB, &alerts, restart(cluster, &[])).await;
+    prometheus
+        .resolves(JOB, &alerts, restart(cluster, &[]))
+        .await;
 }
 
 /// Repeats a command, ignoring failures, until `done` completes.
-async fn meanwhile(cluster: &Cluster, line: &str, done: impl Future<Output = ()>) {
+async fn repeat_until(cluster: &Cluster, line: &str, done: impl Future<Output = ()>) {
     let repeat = async {
         loop {
             cluster.command(line).status().await.expect("a process");
@@ -81,11 +83,11 @@ async fn meanwhile(cluster: &Cluster, line: &str, done: impl Future<Output = ()>
 async fn keep_almost_full(cluster: &Cluster, publish: &str) {
     let node = &cluster.nodes[0];
     let reserve = node
-        .figure("quorate_reserve_bytes")
+        .metric("quorate_reserve_bytes")
         .await
         .expect("its reserve");
     loop {
-        if node.figure("quorate_room_bytes").await.expect("its room") >= 2.0 * reserve {
+        if node.metric("quorate_room_bytes").await.expect("its room") >= 2.0 * reserve {
             cluster.quorate(publish).await;
         }
         tokio::time::sleep(PAUSE).await;
@@ -93,7 +95,7 @@ async fn keep_almost_full(cluster: &Cluster, publish: &str) {
 }
 
 /// A reserve between this disk's free space and its size, so that a node considers the disk full.
-fn too_much(dir: &Path) -> String {
+fn oversized_reserve(dir: &Path) -> String {
     let disk = rustix::fs::statvfs(dir).expect("the disk");
     (disk.f_frsize * u64::midpoint(disk.f_bavail, disk.f_blocks)).to_string()
 }
@@ -101,5 +103,5 @@ fn too_much(dir: &Path) -> String {
 async fn restart(cluster: &Cluster, options: &[&str]) {
     cluster.nodes[0].kill().await;
     cluster.nodes[0].start(&cluster.program, options);
-    cluster.insist("health").await;
+    cluster.retry_until_success("health").await;
 }

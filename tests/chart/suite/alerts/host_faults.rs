@@ -84,14 +84,14 @@ impl Machine {
     }
 
     /// Sets the clock's offset from real time.
-    pub fn clock_is_ahead(&self, seconds: i64) {
+    pub fn set_clock_offset(&self, seconds: i64) {
         self.file
             .write_all_at(&seconds.to_ne_bytes(), 0)
             .expect("the clock is set");
     }
 
     /// Sets the latency of syncs, including one in progress.
-    pub fn sync_takes(&self, time: Duration) {
+    pub fn set_sync_latency(&self, time: Duration) {
         let ms = i64::try_from(time.as_millis()).expect("a short time");
         self.file
             .write_all_at(&ms.to_ne_bytes(), 8)

@@ -25,26 +25,26 @@ pub fn prepare(dir: &Path, program: &Path) -> Cluster {
 pub async fn run(prometheus: &Prometheus, cluster: &Cluster, other: &Path) {
     cluster.nodes[2].start(other, &[]);
     cluster.start(&[0, 1]).await;
-    killed(prometheus, cluster).await;
+    kill_nodes(prometheus, cluster).await;
     // This alert takes the longest to fire, and all nodes must stay up until it does.
     tokio::join!(
         prometheus.fires(JOB, &["QuorateVersionsDiffer"], ready(())),
         async {
             tokio::join!(
-                drained(prometheus, cluster),
-                clock(prometheus, cluster),
-                hanging(prometheus, cluster)
+                drain_node(prometheus, cluster),
+                skew_clock(prometheus, cluster),
+                hang_disk(prometheus, cluster)
             );
             let hand_over = async {
                 for _ in 0..6 {
-                    cluster.insist("cluster transfer-leader").await;
+                    cluster.retry_until_success("cluster transfer-leader").await;
                 }
             };
             prometheus
                 .fires(JOB, &["QuorateLeadershipUnstable"], hand_over)
                 .await;
-            let calm = prometheus.ends(JOB, &["QuorateLeadershipUnstable"], ready(()));
-            tokio::join!(calm, slow(prometheus, cluster));
+            let calm = prometheus.resolves(JOB, &["QuorateLeadershipUnstable"], ready(()));
+            tokio::join!(calm, slow_all_disks(prometheus, cluster));
         }
     );
     let update = async {
@@ -52,76 +52,78 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster, other: &Path) {
         cluster.start(&[2]).await;
     };
     prometheus
-        .ends(JOB, &["QuorateVersionsDiffer"], update)
+        .resolves(JOB, &["QuorateVersionsDiffer"], update)
         .await;
 }
 
-async fn drained(prometheus: &Prometheus, cluster: &Cluster) {
+async fn drain_node(prometheus: &Prometheus, cluster: &Cluster) {
     let alert = ["QuorateNodeNotReady"];
     prometheus
         .fires(JOB, &alert, cluster.quorate("cluster drain n2"))
         .await;
     prometheus
-        .ends(JOB, &alert, cluster.quorate("cluster undrain n2"))
+        .resolves(JOB, &alert, cluster.quorate("cluster undrain n2"))
         .await;
 }
 
-async fn clock(prometheus: &Prometheus, cluster: &Cluster) {
+async fn skew_clock(prometheus: &Prometheus, cluster: &Cluster) {
     let alert = ["QuorateClocksDiffer"];
     let machine = &cluster.nodes[1].machine;
     prometheus
-        .fires(JOB, &alert, async { machine.clock_is_ahead(-3) })
+        .fires(JOB, &alert, async { machine.set_clock_offset(-3) })
         .await;
     prometheus
-        .ends(JOB, &alert, async { machine.clock_is_ahead(0) })
+        .resolves(JOB, &alert, async { machine.set_clock_offset(0) })
         .await;
 }
 
 /// The disk of one node hangs, and the others go on without it.
-async fn hanging(prometheus: &Prometheus, cluster: &Cluster) {
+async fn hang_disk(prometheus: &Prometheus, cluster: &Cluster) {
     let alerts = ["QuorateLogStalled", "QuorateMemberLags"];
     let machine = &cluster.nodes[2].machine;
     let load = cluster.spawn(LOAD);
     prometheus
-        .fires(JOB, &alerts, async { machine.sync_takes(HANGS) })
+        .fires(JOB, &alerts, async { machine.set_sync_latency(HANGS) })
         .await;
     drop(load);
     prometheus
-        .ends(JOB, &alerts, async { machine.sync_takes(Duration::ZERO) })
+        .resolves(JOB, &alerts, async {
+            machine.set_sync_latency(Duration::ZERO)
+        })
         .await;
 }
 
 /// The disks of all nodes are slow.
-async fn slow(prometheus: &Prometheus, cluster: &Cluster) {
+async fn slow_all_disks(prometheus: &Prometheus, cluster: &Cluster) {
     let alerts = ["QuorateDiskSlow", "QuorateSlowPublishes"];
-    let sync_takes = async |time| {
+    let set_sync_latency = async |time| {
         cluster
             .nodes
             .iter()
-            .for_each(|node| node.machine.sync_takes(time))
+            .for_each(|node| node.machine.set_sync_latency(time))
     };
     let load = cluster.spawn(LOAD);
-    prometheus.fires(JOB, &alerts, sync_takes(SLOW)).await;
+    prometheus.fires(JOB, &alerts, set_sync_latency(SLOW)).await;
     prometheus
-        .ends(JOB, &alerts, sync_takes(Duration::ZERO))
+        .resolves(JOB, &alerts, set_sync_latency(Duration::ZERO))
         .await;
     drop(load);
 }
 
 /// One node is killed, and then two at once.
-async fn killed(prometheus: &Prometheus, cluster: &Cluster) {
+async fn kill_nodes(prometheus: &Prometheus, cluster: &Cluster) {
     let [n1, n2, _] = &cluster.nodes[..] else {
         unreachable!("there are three")
     };
     let alerts = ["QuorateMemberSilent", "QuorateQuorumCritical"];
     prometheus.fires(JOB, &alerts, n2.kill()).await;
-    prometheus.ends(JOB, &alerts, cluster.start(&[1])).await;
+    prometheus.resolves(JOB, &alerts, cluster.start(&[1])).await;
     let majority = async {
         n1.kill().await;
         n2.kill().await;
     };
     prometheus.fires(JOB, &["QuorateNoLeader"], majority).await;
     prometheus
-        .ends(JOB, &["QuorateNoLeader"], cluster.start(&[0, 1]))
+        .resolves(JOB, &["QuorateNoLeader"], cluster.start(&[0, 1]))
         .await;
 }

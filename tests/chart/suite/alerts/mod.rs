@@ -50,13 +50,13 @@ fn of_another_version(program: &Path, dir: &Path) -> PathBuf {
     let path = dir.join("quorate-of-another-version");
     fs::copy(program, &path).expect("a copy, which may be run");
     fs::write(&path, bytes).expect("its bytes");
-    let said = Command::new(&path)
+    let printed = Command::new(&path)
         .arg("--version")
         .output()
         .expect("it runs");
     assert!(
-        String::from_utf8_lossy(&said.stdout).contains(&other),
-        "its version is {other}: {said:?}"
+        String::from_utf8_lossy(&printed.stdout).contains(&other),
+        "its version is {other}: {printed:?}"
     );
     path
 }
@@ -92,7 +92,7 @@ async fn every_alert_fires_and_resolves_in_a_running_cluster() {
         Box::pin(shards::run(&prometheus, &shards)),
     );
     for cluster in [&members, &room, &shards] {
-        cluster.each_series_comes_once().await;
+        cluster.assert_no_duplicate_series().await;
     }
     prometheus.finish();
 }

@@ -16,7 +16,7 @@ use super::cluster::{Cluster, free_port, get};
 use super::rules;
 
 /// How often to poll the alerts.
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The longest rule duration is two hours, or one minute here, and a late scrape response restarts it.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(150);
 
@@ -37,7 +37,7 @@ pub struct Prometheus {
 impl Prometheus {
     /// Starts Prometheus. Each job has a name, a cluster and extra scrape settings.
     pub fn start(dir: &Path, jobs: &[(&str, &Cluster, Value)]) -> Self {
-        let (text, all) = rules::faster();
+        let (text, all) = rules::shortened();
         fs::write(dir.join("rules.json"), text).expect("the rules");
         let job = |(name, cluster, settings): &(&str, &Cluster, Value)| {
             let targets = cluster
@@ -74,8 +74,8 @@ impl Prometheus {
             .stdout(Stdio::null())
             .stderr(File::create(&log).expect("a log"));
         let process = command.kill_on_drop(true).spawn().expect("a process");
-        let (sees, firing) = watch::channel(Firing::new());
-        tokio::spawn(look(port, sees));
+        let (sender, firing) = watch::channel(Firing::new());
+        tokio::spawn(poll_alerts(port, sender));
         Self {
             _process: process,
             log,
@@ -98,10 +98,10 @@ impl Prometheus {
         self.wait(job, alerts, true, begun).await;
     }
 
-    /// Runs `mending`, and waits until these alerts resolve.
-    pub async fn ends(&self, job: &str, alerts: &[&str], mending: impl Future<Output = ()>) {
+    /// Runs `fix`, and waits until these alerts resolve.
+    pub async fn resolves(&self, job: &str, alerts: &[&str], fix: impl Future<Output = ()>) {
         let begun = Instant::now();
-        mending.await;
+        fix.await;
         self.wait(job, alerts, false, begun).await;
         self.done
             .lock()
@@ -162,9 +162,9 @@ impl Prometheus {
 }
 
 /// Polls for firing alerts, and publishes them on the channel.
-async fn look(port: u16, sees: watch::Sender<Firing>) {
+async fn poll_alerts(port: u16, sender: watch::Sender<Firing>) {
     loop {
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let Ok(text) = get(port, "/api/v1/alerts").await else {
             continue;
         };
@@ -177,7 +177,7 @@ async fn look(port: u16, sees: watch::Sender<Firing>) {
         let label =
             |alert: &Value, name: &str| alert["labels"][name].as_str().expect("a label").to_owned();
         let firing = alerts.iter().filter(|alert| alert["state"] == "firing");
-        sees.send_replace(
+        sender.send_replace(
             firing
                 .map(|alert| (label(alert, "job"), label(alert, "alertname")))
                 .collect(),

@@ -29,7 +29,7 @@ pub async fn prepare(dir: &Path, program: &Path) -> Cluster {
         writeln!(file, "{token}").expect("a token");
     }
     fs::create_dir(file("backup-folder")).expect("a folder");
-    point(&dir.join("backups"), &dir.join("backup-folder"));
+    replace_symlink(&dir.join("backups"), &dir.join("backup-folder"));
     let options = [
         ["--tls-cert", &file("n1.crt")],
         ["--tls-key", &file("n1.key")],
@@ -50,7 +50,7 @@ pub async fn prepare(dir: &Path, program: &Path) -> Cluster {
     cluster
         .quorate(&format!("tls init --dir {}", file("tls")))
         .await;
-    certify(&cluster, dir, 365).await;
+    issue_certificate(&cluster, dir, 365).await;
     cluster
 }
 
@@ -61,7 +61,7 @@ pub fn settings(dir: &Path) -> Value {
 }
 
 /// Gives the node a certificate that is valid for `days` days.
-async fn certify(cluster: &Cluster, dir: &Path, days: u32) {
+async fn issue_certificate(cluster: &Cluster, dir: &Path, days: u32) {
     cluster
         .quorate(&format!(
             "tls issue n1 --dir {} --days {days}",
@@ -78,41 +78,43 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster, dir: &Path) {
     cluster.start(&[0]).await;
     let alert = ["QuorateCertificateExpires"];
     prometheus
-        .fires(JOB, &alert, certify(cluster, dir, 10))
+        .fires(JOB, &alert, issue_certificate(cluster, dir, 10))
         .await;
     prometheus
-        .ends(JOB, &alert, certify(cluster, dir, 365))
+        .resolves(JOB, &alert, issue_certificate(cluster, dir, 365))
         .await;
 
     let alert = ["QuorateLoginsFail"];
-    prometheus.fires(JOB, &alert, guess(cluster, dir)).await;
-    prometheus.ends(JOB, &alert, ready(())).await;
+    prometheus
+        .fires(JOB, &alert, fail_logins(cluster, dir))
+        .await;
+    prometheus.resolves(JOB, &alert, ready(())).await;
 
     tokio::join!(
-        unconsumed(prometheus, cluster),
-        parked(prometheus, cluster),
-        backups(prometheus, dir)
+        unconsumed_queue(prometheus, cluster),
+        parked_messages(prometheus, cluster),
+        failing_backups(prometheus, dir)
     );
-    pending(prometheus, cluster).await;
-    in_transit(prometheus, cluster).await;
-    near_limit(prometheus, cluster).await;
-    behind(prometheus, cluster).await;
+    pending_copies(prometheus, cluster).await;
+    blocked_transit(prometheus, cluster).await;
+    namespace_near_limit(prometheus, cluster).await;
+    queue_behind(prometheus, cluster).await;
 
     let begin_again = async {
         cluster.nodes[0].kill().await;
-        cluster.nodes[0].forget();
+        cluster.nodes[0].delete_data();
         cluster.start(&[0]).await;
     };
     prometheus
         .fires(JOB, &["QuorateClusterChanged"], begin_again)
         .await;
     prometheus
-        .ends(JOB, &["QuorateClusterChanged"], ready(()))
+        .resolves(JOB, &["QuorateClusterChanged"], ready(()))
         .await;
 }
 
 /// Makes 100 logins with a wrong token. They run concurrently, or they would miss the alert's shortened window on a busy host.
-async fn guess(cluster: &Cluster, dir: &Path) {
+async fn fail_logins(cluster: &Cluster, dir: &Path) {
     let start = |_| {
         cluster
             .command("whoami")
@@ -121,45 +123,47 @@ async fn guess(cluster: &Cluster, dir: &Path) {
     };
     for running in (0..100).map(start).collect::<Vec<_>>() {
         let output = running.await.expect("a process");
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(said.contains("UNAUTHENTICATED"), "{said}");
+        let printed = String::from_utf8_lossy(&output.stderr);
+        assert!(printed.contains("UNAUTHENTICATED"), "{printed}");
     }
 }
 
 /// Makes backups fail by replacing their folder with a file.
-async fn backups(prometheus: &Prometheus, dir: &Path) {
+async fn failing_backups(prometheus: &Prometheus, dir: &Path) {
     let alerts = ["QuorateBackupsFail", "QuorateBackupOld"];
     let link = dir.join("backups");
     prometheus
-        .fires(JOB, &alerts, async { point(&link, &dir.join("token")) })
+        .fires(JOB, &alerts, async {
+            replace_symlink(&link, &dir.join("token"))
+        })
         .await;
     prometheus
-        .ends(JOB, &alerts, async {
-            point(&link, &dir.join("backup-folder"))
+        .resolves(JOB, &alerts, async {
+            replace_symlink(&link, &dir.join("backup-folder"))
         })
         .await;
 }
 
 /// Replaces a symbolic link atomically.
-fn point(link: &Path, target: &Path) {
+fn replace_symlink(link: &Path, target: &Path) {
     let new = link.with_extension("new");
     symlink(target, &new)
         .and_then(|()| fs::rename(new, link))
         .expect("a link");
 }
 
-async fn unconsumed(prometheus: &Prometheus, cluster: &Cluster) {
+async fn unconsumed_queue(prometheus: &Prometheus, cluster: &Cluster) {
     let alert = ["QuorateQueueNotConsumed"];
     cluster.quorate("queue create idle").await;
     prometheus
         .fires(JOB, &alert, cluster.quorate("publish idle message"))
         .await;
     prometheus
-        .ends(JOB, &alert, cluster.quorate("receive idle --count 1"))
+        .resolves(JOB, &alert, cluster.quorate("receive idle --count 1"))
         .await;
 }
 
-async fn parked(prometheus: &Prometheus, cluster: &Cluster) {
+async fn parked_messages(prometheus: &Prometheus, cluster: &Cluster) {
     let alert = ["QuorateParkedGrow"];
     cluster.quorate("queue create failing").await;
     cluster.quorate("publish failing message").await;
@@ -171,11 +175,11 @@ async fn parked(prometheus: &Prometheus, cluster: &Cluster) {
         )
         .await;
     prometheus
-        .ends(JOB, &alert, cluster.quorate("parked discard failing"))
+        .resolves(JOB, &alert, cluster.quorate("parked discard failing"))
         .await;
 }
 
-async fn pending(prometheus: &Prometheus, cluster: &Cluster) {
+async fn pending_copies(prometheus: &Prometheus, cluster: &Cluster) {
     let alert = ["QuorateCopiesPending"];
     cluster
         .quorate("queue create brief --ttl 1ms --dead-letter-exchange missing")
@@ -184,11 +188,11 @@ async fn pending(prometheus: &Prometheus, cluster: &Cluster) {
         .fires(JOB, &alert, cluster.quorate("publish brief message"))
         .await;
     prometheus
-        .ends(JOB, &alert, cluster.quorate("queue purge brief"))
+        .resolves(JOB, &alert, cluster.quorate("queue purge brief"))
         .await;
 }
 
-async fn in_transit(prometheus: &Prometheus, cluster: &Cluster) {
+async fn blocked_transit(prometheus: &Prometheus, cluster: &Cluster) {
     let alert = ["QuorateTransitBlocked"];
     cluster
         .quorate("queue create narrow --partitions 2 --shards 1 --max-length 1")
@@ -206,11 +210,11 @@ async fn in_transit(prometheus: &Prometheus, cluster: &Cluster) {
         )
         .await;
     prometheus
-        .ends(JOB, &alert, cluster.quorate("queue delete narrow"))
+        .resolves(JOB, &alert, cluster.quorate("queue delete narrow"))
         .await;
 }
 
-async fn near_limit(prometheus: &Prometheus, cluster: &Cluster) {
+async fn namespace_near_limit(prometheus: &Prometheus, cluster: &Cluster) {
     let alert = ["QuorateNamespaceNearLimit"];
     cluster.quorate("namespace create small --max-keys 1").await;
     prometheus
@@ -221,7 +225,7 @@ async fn near_limit(prometheus: &Prometheus, cluster: &Cluster) {
         )
         .await;
     prometheus
-        .ends(
+        .resolves(
             JOB,
             &alert,
             cluster.quorate("namespace update small --max-keys 2"),
@@ -230,7 +234,7 @@ async fn near_limit(prometheus: &Prometheus, cluster: &Cluster) {
 }
 
 /// Simulates a two-hour outage, after which the only consumer is stuck on its first message.
-async fn behind(prometheus: &Prometheus, cluster: &Cluster) {
+async fn queue_behind(prometheus: &Prometheus, cluster: &Cluster) {
     let alert = ["QuorateQueueBehind"];
     let node = &cluster.nodes[0];
     cluster.quorate("queue create late").await;
@@ -239,13 +243,13 @@ async fn behind(prometheus: &Prometheus, cluster: &Cluster) {
     let mut consumer = None;
     let outage = async {
         node.kill().await;
-        node.machine.clock_is_ahead(2 * 3600);
+        node.machine.set_clock_offset(2 * 3600);
         cluster.start(&[0]).await;
         consumer = Some(cluster.spawn("receive late --follow --credit 1 --no-ack"));
     };
     prometheus.fires(JOB, &alert, outage).await;
     drop(consumer);
     prometheus
-        .ends(JOB, &alert, cluster.quorate("queue purge late"))
+        .resolves(JOB, &alert, cluster.quorate("queue purge late"))
         .await;
 }

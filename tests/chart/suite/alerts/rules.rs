@@ -7,10 +7,10 @@ use chart::{Object, root};
 use serde_json::Value;
 
 /// The factor by which rule durations are shortened: a minute becomes half a second.
-pub const FASTER: u32 = 120;
+pub const SPEEDUP: u32 = 120;
 
 /// Returns the shortened rules file and the names of its alerts. Everything else is as shipped, including thresholds in seconds that metrics are compared with.
-pub fn faster() -> (String, BTreeSet<String>) {
+pub fn shortened() -> (String, BTreeSet<String>) {
     let text =
         fs::read_to_string(root().join("helm/quorate/rules/quorate.yaml")).expect("the rules");
     let mut rules = Object::read_all(&text).expect("rules").remove(0).0;
@@ -19,9 +19,9 @@ pub fn faster() -> (String, BTreeSet<String>) {
         for rule in group["rules"].as_array_mut().expect("rules") {
             names.insert(rule["alert"].as_str().expect("a name").to_owned());
             for (key, change) in [
-                ("for", shorter as fn(&str) -> String),
-                ("keep_firing_for", shorter),
-                ("expr", query),
+                ("for", shorten_duration as fn(&str) -> String),
+                ("keep_firing_for", shorten_duration),
+                ("expr", shorten_query),
             ] {
                 if let Some(Value::String(text)) = rule.get_mut(key) {
                     *text = change(text);
@@ -33,7 +33,7 @@ pub fn faster() -> (String, BTreeSet<String>) {
 }
 
 /// Shortens a duration such as `10m`.
-fn shorter(time: &str) -> String {
+fn shorten_duration(time: &str) -> String {
     let (number, unit) = time.split_at(time.len() - 1);
     let seconds = match unit {
         "s" => 1,
@@ -43,15 +43,15 @@ fn shorter(time: &str) -> String {
     };
     let ms = number.parse::<u32>().expect("a number") * seconds * 1000;
     assert_eq!(
-        ms % FASTER,
+        ms % SPEEDUP,
         0,
         "{time} becomes a whole number of milliseconds"
     );
-    format!("{}ms", ms / FASTER)
+    format!("{}ms", ms / SPEEDUP)
 }
 
 /// Shortens the ranges and offsets in a query.
-fn query(mut rest: &str) -> String {
+fn shorten_query(mut rest: &str) -> String {
     let mut text = String::new();
     let next = |rest: &str| {
         let ends = ["[", "offset "]
@@ -67,7 +67,7 @@ fn query(mut rest: &str) -> String {
                 .unwrap_or(after.len()),
         );
         text += before;
-        text += &shorter(time);
+        text += &shorten_duration(time);
         rest = after;
     }
     text + rest
@@ -76,7 +76,7 @@ fn query(mut rest: &str) -> String {
 #[test]
 fn speeding_up_alert_rules_for_tests_changes_only_their_durations() {
     assert_eq!(
-        query("rate(a[5m]) > 60 and b offset 1h == 5 or c[30s]"),
+        shorten_query("rate(a[5m]) > 60 and b offset 1h == 5 or c[30s]"),
         "rate(a[2500ms]) > 60 and b offset 30000ms == 5 or c[250ms]"
     );
 }

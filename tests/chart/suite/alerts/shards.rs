@@ -21,12 +21,16 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster) {
     };
     cluster.start(&[0, 1, 2, 3, 4]).await;
     // The first shard goes to n1, n2 and n3.
-    cluster.insist("namespace create busy --partitions 1").await;
+    cluster
+        .retry_until_success("namespace create busy --partitions 1")
+        .await;
     // The shard lags from the kills if it has not confirmed its namespace yet, and otherwise from the pause.
     let outage = async {
         n2.kill().await;
         n3.kill().await;
-        cluster.insist("cluster rebalance --pause").await;
+        cluster
+            .retry_until_success("cluster rebalance --pause")
+            .await;
     };
     prometheus
         .fires(JOB, &["QuorateNodeDown", "QuorateShardsLagging"], outage)
@@ -45,6 +49,6 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster) {
         "QuorateShardStuck",
     ];
     prometheus
-        .ends(JOB, &alerts, cluster.start(&[1, 2, 4]))
+        .resolves(JOB, &alerts, cluster.start(&[1, 2, 4]))
         .await;
 }

@@ -6,7 +6,7 @@ use prost::Message;
 use quorate_machine::admit;
 use quorate_proto::v1;
 
-fn same<M: Message + Default>(bytes: &[u8]) {
+fn assert_round_trip<M: Message + Default>(bytes: &[u8]) {
     if let Ok(message) = M::decode(bytes) {
         let written = message.encode_to_vec();
         assert_eq!(
@@ -23,13 +23,13 @@ libfuzzer_sys::fuzz_target!(|data: &[u8]| {
         return;
     };
     match which % 8 {
-        0 => same::<v1::PublishRequest>(bytes),
-        1 => same::<v1::ReceiveRequest>(bytes),
-        2 => same::<v1::TransactRequest>(bytes),
-        3 => same::<v1::CreateQueueRequest>(bytes),
-        4 => same::<v1::CreateSubscriptionRequest>(bytes),
-        5 => same::<v1::UnparkRequest>(bytes),
-        6 => same::<v1::CreateUserRequest>(bytes),
+        0 => assert_round_trip::<v1::PublishRequest>(bytes),
+        1 => assert_round_trip::<v1::ReceiveRequest>(bytes),
+        2 => assert_round_trip::<v1::TransactRequest>(bytes),
+        3 => assert_round_trip::<v1::CreateQueueRequest>(bytes),
+        4 => assert_round_trip::<v1::CreateSubscriptionRequest>(bytes),
+        5 => assert_round_trip::<v1::UnparkRequest>(bytes),
+        6 => assert_round_trip::<v1::CreateUserRequest>(bytes),
         _ => drop(admit(&bytes.to_vec().into(), || 0)),
     }
 });

@@ -27,7 +27,7 @@ pub const BACKOFF_MS: u64 = 100;
 
 /// A message that is leased to a consumer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Got {
+pub struct Delivery {
     pub consumer: u64,
     pub position: u64,
     pub token: u64,
@@ -92,7 +92,7 @@ pub fn publish(queue: &str, session: ProducerSession, first_seq: u64, bodies: &[
     }
 }
 
-pub fn range(first: Got, count: u32, outcome: Settled) -> SettleRange {
+pub fn range(first: Delivery, count: u32, outcome: Settled) -> SettleRange {
     SettleRange {
         first_position: first.position,
         count,
@@ -113,7 +113,7 @@ pub fn untimed(_: &MemoryStore, _: &Bytes, _: u64) -> Duration {
 
 impl World {
     /// Returns an independent copy of the state and the clock.
-    pub fn again(&self) -> Self {
+    pub fn fork(&self) -> Self {
         let store = self.store.clone();
         let clock_ms = self.clock_ms;
         let unchecked = self.unchecked;
@@ -140,8 +140,8 @@ impl World {
     }
 
     /// Applies one entry and checks every invariant after it.
-    pub fn entry(&mut self, verbs: Vec<Op>) -> Vec<Outcome> {
-        let commands = verbs.into_iter().map(Command::from).collect();
+    pub fn entry(&mut self, ops: Vec<Op>) -> Vec<Outcome> {
+        let commands = ops.into_iter().map(Command::from).collect();
         let format_version = self.version.unwrap_or(quorate_machine::FORMAT_VERSION);
         let batch = Batch {
             format_version,
@@ -162,8 +162,13 @@ impl World {
         replies
     }
 
-    /// Like [`World::one`], but skips the invariant check and also returns the entry's duration. That is `None` if it touches fewer than `rows_min` rows.
-    pub fn measured(&mut self, op: Op, clock: Clock, rows_min: u64) -> (Outcome, Option<Duration>) {
+    /// Like [`World::run`], but skips the invariant check and also returns the entry's duration. That is `None` if it touches fewer than `rows_min` rows.
+    pub fn run_timed(
+        &mut self,
+        op: Op,
+        clock: Clock,
+        rows_min: u64,
+    ) -> (Outcome, Option<Duration>) {
         let rows_max = self.rows_max.unwrap_or(ENTRY_ROWS);
         let entry = Batch::new(self.clock_ms, vec![Command::from(op)]).encode();
         let before = self.store.clone();
@@ -174,11 +179,11 @@ impl World {
         (reply, time)
     }
 
-    pub fn one(&mut self, op: Op) -> Outcome {
+    pub fn run(&mut self, op: Op) -> Outcome {
         self.entry(vec![op]).remove(0)
     }
 
-    pub fn after(&mut self, ms: u64) -> &mut Self {
+    pub fn advance(&mut self, ms: u64) -> &mut Self {
         self.clock_ms += ms;
         self
     }
@@ -197,7 +202,7 @@ impl World {
     }
 
     pub fn tick(&mut self) {
-        assert_eq!(self.one(Op::Tick(Tick {})), Ok(Reply::Done));
+        assert_eq!(self.run(Op::Tick(Tick {})), Ok(Reply::Done));
     }
 
     pub fn create(&mut self, name: &str, order: Order) -> Outcome {
@@ -213,7 +218,7 @@ impl World {
     }
 
     pub fn create_with(&mut self, name: &str, settings: Settings) -> Outcome {
-        self.one(Op::CreateQueue(CreateQueue {
+        self.run(Op::CreateQueue(CreateQueue {
             name: name.into(),
             settings,
             ..CreateQueue::default()
@@ -221,7 +226,7 @@ impl World {
     }
 
     pub fn delete(&mut self, name: &str) -> Outcome {
-        self.one(Op::DeleteQueue(DeleteQueue {
+        self.run(Op::DeleteQueue(DeleteQueue {
             namespace: String::new(),
             name: name.into(),
         }))
@@ -238,7 +243,7 @@ impl World {
     pub fn open_as(&mut self, name: &str, by: u8, resume: u64) -> Outcome {
         let namespace = String::new();
         let session = name.into();
-        self.one(Op::OpenProducer(OpenProducer {
+        self.run(Op::OpenProducer(OpenProducer {
             namespace,
             session,
             ttl_ms: 5000,
@@ -249,21 +254,21 @@ impl World {
 
     /// Publishes without a session.
     pub fn publish(&mut self, bodies: &[&str]) -> Vec<PositionRun> {
-        match self.one(Op::Publish(publish("jobs", (0, 0), 0, bodies))) {
+        match self.run(Op::Publish(publish("jobs", (0, 0), 0, bodies))) {
             Ok(Reply::Published { positions, .. }) => positions,
             other => panic!("{other:?}"),
         }
     }
 
     pub fn attach(&mut self, name: u8, credit: u32) -> Attached {
-        match self.one(attach("jobs", name, credit)) {
+        match self.run(attach("jobs", name, credit)) {
             Ok(Reply::Attached(attached)) => attached,
             other => panic!("{other:?}"),
         }
     }
 
     pub fn detach(&mut self, session: &Attached) -> Outcome {
-        self.one(Op::Detach(Detach {
+        self.run(Op::Detach(Detach {
             consumer: session.consumer,
             generation: session.generation,
             died: false,
@@ -273,7 +278,7 @@ impl World {
     pub fn credit(&mut self, session: &Attached, credit: u32) -> Outcome {
         let consumer = session.consumer;
         let generation = session.generation;
-        self.one(Op::Credit(Credit {
+        self.run(Op::Credit(Credit {
             consumer,
             generation,
             credit,
@@ -282,7 +287,7 @@ impl World {
     }
 
     pub fn settle(&mut self, consumer: u64, ranges: Vec<SettleRange>) -> Vec<NotSettled> {
-        match self.one(Op::Settle(Settle {
+        match self.run(Op::Settle(Settle {
             consumer,
             ranges,
             ..Settle::default()
@@ -293,7 +298,7 @@ impl World {
     }
 
     /// Settles one leased message as its consumer, and asserts that this succeeds.
-    pub fn settle_one(&mut self, got: Got, outcome: Settled) {
+    pub fn settle_one(&mut self, got: Delivery, outcome: Settled) {
         assert_eq!(
             self.settle(got.consumer, vec![range(got, 1, outcome)]),
             vec![]
@@ -301,16 +306,16 @@ impl World {
     }
 
     /// The messages that the last entry leased.
-    pub fn got(&self) -> Vec<Got> {
-        self.moved(|effect| matches!(effect, Effect::Assigned { .. }))
+    pub fn deliveries(&self) -> Vec<Delivery> {
+        self.messages_in_effects(|effect| matches!(effect, Effect::Assigned { .. }))
     }
 
     /// The messages whose leases the last entry revoked.
-    pub fn lost(&self) -> Vec<Got> {
-        self.moved(|effect| matches!(effect, Effect::Revoked { .. }))
+    pub fn revoked(&self) -> Vec<Delivery> {
+        self.messages_in_effects(|effect| matches!(effect, Effect::Revoked { .. }))
     }
 
-    fn moved(&self, wanted: fn(&Effect) -> bool) -> Vec<Got> {
+    fn messages_in_effects(&self, wanted: fn(&Effect) -> bool) -> Vec<Delivery> {
         let effects = &self.last.as_ref().expect("an entry was applied").effects;
         let mut each = Vec::new();
         for effect in effects.iter().filter(|effect| wanted(effect)) {
@@ -320,7 +325,7 @@ impl World {
                 continue;
             };
             for at in 0..u64::from(lease.count) {
-                each.push(Got {
+                each.push(Delivery {
                     consumer: *consumer,
                     position: lease.first_position + at,
                     token: lease.first_token + at,
@@ -347,7 +352,7 @@ pub fn attach(queue: &str, name: u8, credit: u32) -> Op {
     })
 }
 
-pub fn positions(got: &[Got]) -> Vec<u64> {
+pub fn positions(got: &[Delivery]) -> Vec<u64> {
     got.iter().map(|got| got.position).collect()
 }
 
@@ -364,7 +369,7 @@ pub fn reasons(refused: &[NotSettled]) -> Vec<(u64, Refusal)> {
 }
 
 /// A consumer's leases as ranges of one message each, up to the limit of one settle.
-pub fn held_singly(
+pub fn single_lease_ranges(
     store: &MemoryStore,
     consumer: u64,
     outcome: Settled,

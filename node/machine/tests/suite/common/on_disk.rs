@@ -34,7 +34,7 @@ struct OnDisk {
 pub fn time(rows: &MemoryStore, entry: &Bytes, rows_max: u64) -> Duration {
     let once = |_| {
         let disk = OnDisk::new(rows);
-        let time = disk.measured(entry, rows_max);
+        let time = disk.run_timed(entry, rows_max);
         disk.close();
         time
     };
@@ -42,7 +42,7 @@ pub fn time(rows: &MemoryStore, entry: &Bytes, rows_max: u64) -> Duration {
 }
 
 /// The CPU time that this thread has used.
-fn spent() -> Duration {
+fn thread_cpu_time() -> Duration {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
@@ -102,21 +102,21 @@ impl OnDisk {
     }
 
     /// Applies the entry several times to the same state, and commits the last run. Returns the shortest apply time plus the commit time.
-    fn measured(&self, entry: &Bytes, rows_max: u64) -> Duration {
+    fn run_timed(&self, entry: &Bytes, rows_max: u64) -> Duration {
         let id = LogId { index: 1, ..FIRST };
         append(&self.shard, id, entry);
         let mut least = Duration::MAX;
         for _ in 1..TIMES {
-            let start = spent();
+            let start = thread_cpu_time();
             let mut writer = self.state.write_entry(id.index, entry);
             apply_within(&mut writer, entry, rows_max).expect("the disk works");
-            least = least.min(spent() - start);
+            least = least.min(thread_cpu_time() - start);
         }
         let mut writer = self.state.write_entry(id.index, entry);
         apply_within(&mut writer, entry, rows_max).expect("the disk works");
-        let start = spent();
+        let start = thread_cpu_time();
         writer.commit(id, None).expect("it is the next");
-        least + (spent() - start)
+        least + (thread_cpu_time() - start)
     }
 
     fn close(self) {

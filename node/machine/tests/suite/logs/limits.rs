@@ -106,13 +106,13 @@ fn retention_does_not_count_what_compaction_removes_or_still_spares() {
     world.append(&large("quiet"), None);
     for _ in 0..3 {
         (0..5).for_each(|_| _ = world.append(&large("busy"), None));
-        world.pass(SEGMENT_MS);
+        world.advance_and_tick(SEGMENT_MS);
     }
     assert_eq!(offsets(&world), [0, 15]);
     ["b", "c"]
         .into_iter()
         .for_each(|key| _ = world.append(&large(key), None));
-    world.pass(SEGMENT_MS);
+    world.advance_and_tick(SEGMENT_MS);
     assert_eq!(offsets(&world), [15, 16, 17]);
 }
 
@@ -120,9 +120,9 @@ fn retention_does_not_count_what_compaction_removes_or_still_spares() {
 fn compaction_spares_a_segment_by_size_and_by_age() {
     let mut world = World::with_log(with_segment(2000, 0));
     (0..5).for_each(|_| _ = world.append(&large("a"), None));
-    world.pass(SEGMENT_MS - 1);
+    world.advance_and_tick(SEGMENT_MS - 1);
     assert_eq!(offsets(&world), [2, 3, 4]);
-    world.pass(1);
+    world.advance_and_tick(1);
     assert_eq!(offsets(&world), [4]);
 }
 
@@ -131,7 +131,7 @@ fn last_tombstone_stays_until_a_record_follows() {
     let mut world = World::with_log(compacted());
     for (record, left) in [(("a".into(), None), 0), (record("b", "1"), 1)] {
         world.append(&[record], None);
-        (0..2).for_each(|_| world.pass(TOMBSTONE_MS));
+        (0..2).for_each(|_| world.advance_and_tick(TOMBSTONE_MS));
         assert_eq!(offsets(&world), [left]);
     }
 }
@@ -147,9 +147,9 @@ fn event_time_in_the_future_extends_the_retention() {
         time_ms: Some(world.clock_ms + ahead_ms),
         ..append(&large("a"), None)
     });
-    world.pass(ahead_ms + 999);
+    world.advance_and_tick(ahead_ms + 999);
     assert_eq!(world.bounds().start, 0);
-    world.pass(1);
+    world.advance_and_tick(1);
     assert_eq!(world.bounds().start, 1);
 }
 
@@ -168,16 +168,16 @@ fn producers_count_against_the_quota_until_they_expire_or_their_queue_is_deleted
     };
     (0..2).for_each(|producer| drop(world.ok(by(producer))));
     assert!(matches!(
-        world.one(by(2).into()),
+        world.run(by(2).into()),
         Err(Refusal::QuotaReached { what: "bytes", .. })
     ));
-    world.pass(APPENDER_TTL_MS);
+    world.advance_and_tick(APPENDER_TTL_MS);
     world.ok(by(2));
     world.ok(DeleteQueue {
         name: LOG.into(),
         ..DeleteQueue::default()
     });
-    world.pass(0);
+    world.advance_and_tick(0);
     assert_eq!(
         read::namespace(&world.store, "default")
             .expect("it exists")
@@ -200,7 +200,7 @@ fn coordinators_have_a_bounded_reserve_and_can_always_finish() {
             ..Put::default()
         }];
         world
-            .one(
+            .run(
                 Transact {
                     put,
                     quota_use: quota_use.into(),
@@ -269,7 +269,7 @@ fn largest_batch_for_an_indexed_queue_stays_within_the_bound_of_every_entry() {
         }
         quorate_machine::check::check(&world.store).unwrap();
         assert_eq!(offsets(&world).len() as u64, count);
-        assert!(world.one(batch(0..count + 1).into()).is_err());
+        assert!(world.run(batch(0..count + 1).into()).is_err());
     }
 }
 
@@ -278,7 +278,7 @@ fn retention_does_not_count_what_waits_for_the_compaction_lag() {
     let mut world = World::with_log(with_segment(1000, 2500));
     world.append(&large("quiet"), None);
     (0..9).for_each(|_| _ = world.append(&large("busy"), None));
-    world.pass(SEGMENT_MS);
+    world.advance_and_tick(SEGMENT_MS);
     assert_eq!(offsets(&world), [0, 9]);
 }
 
@@ -293,16 +293,16 @@ fn compaction_spares_little_once_the_largest_batch_would_exceed_the_quota() {
         ..compacted()
     });
     (0..3).for_each(|_| _ = world.append(&large("a"), None));
-    world.pass(RETAIN_RECHECK_MS);
+    world.advance_and_tick(RETAIN_RECHECK_MS);
     assert_eq!(offsets(&world), [0, 1, 2]);
     set_quota(&mut world, 1 << 20);
-    world.pass(RETAIN_RECHECK_MS);
+    world.advance_and_tick(RETAIN_RECHECK_MS);
     assert_eq!(offsets(&world), [2]);
 
     world.append(&large("a"), None);
-    world.pass(SPARED_NEAR_QUOTA_MS - 1);
+    world.advance_and_tick(SPARED_NEAR_QUOTA_MS - 1);
     assert_eq!(offsets(&world), [2, 3]);
-    world.pass(1);
+    world.advance_and_tick(1);
     assert_eq!(offsets(&world), [3]);
 }
 
@@ -321,7 +321,7 @@ fn compaction_spares_little_once_half_of_the_quota_is_used() {
         });
         (0..20).for_each(|_| _ = world.append(&[record("a", &value)], None));
         set_quota(&mut world, quota_mib << 20);
-        world.pass(RETAIN_RECHECK_MS);
+        world.advance_and_tick(RETAIN_RECHECK_MS);
         assert_eq!(offsets(&world).len(), kept);
     }
 }
@@ -335,7 +335,7 @@ fn transactions_begin_within_a_reserve_and_always_end() {
     set_quota(&mut world, 1);
     let refused = (0..999).find(|producer| {
         world
-            .one(mark(*producer, 0, 1, Marker::Begin).into())
+            .run(mark(*producer, 0, 1, Marker::Begin).into())
             .is_err()
     });
     assert_eq!(refused, Some(APPENDERS_RESERVE_BYTES / APPENDER_BYTES));
@@ -362,7 +362,7 @@ fn last_aborted_batch_stays_until_a_record_follows() {
     );
     world.ok(mark(1, 0, 1, Marker::Abort));
     for first in [0, 1] {
-        world.pass(LAG_MS);
+        world.advance_and_tick(LAG_MS);
         assert_eq!(world.records(false)[0].0, first);
         world.append(&large("b"), None);
     }
@@ -397,9 +397,9 @@ fn sweep_deletes_the_chunk_of_a_superseded_message_that_was_already_acknowledged
         .chunks(1)
         .for_each(|one| drop(world.ok(append(one, None))));
     world.ok(attach(LOG, 1, 1));
-    world.settle_one(world.got()[0], Outcome::Ack);
+    world.settle_one(world.deliveries()[0], Outcome::Ack);
     world.append(&records, None);
-    world.pass(0);
+    world.advance_and_tick(0);
     assert_eq!(chunks(&world), 1);
 }
 
@@ -421,7 +421,7 @@ fn large_batches_supersede_each_other_before_a_tick_has_run() {
             None,
         );
     }
-    world.pass(0);
+    world.advance_and_tick(0);
     assert_eq!(
         chunks(&world),
         3,
@@ -462,7 +462,7 @@ fn compaction_frees_replaced_messages_that_have_ids_delays_and_expiries() {
         }
     };
     world.ok(publish(0..10));
-    world.pass(LAG_MS);
+    world.advance_and_tick(LAG_MS);
     assert_eq!(
         read::namespace(&world.store, "default")
             .expect("it exists")
@@ -475,7 +475,7 @@ fn compaction_frees_replaced_messages_that_have_ids_delays_and_expiries() {
     world.ok(publish(9..10));
     let stat = |world: &World| read::stat(&world.store, "", LOG, "").expect("it exists");
     assert_eq!(stat(&world).delayed, 1, "it keeps its delay, and its id");
-    world.pass(6 * LAG_MS);
+    world.advance_and_tick(6 * LAG_MS);
     assert_eq!(stat(&world).length, 0);
 }
 
@@ -511,7 +511,7 @@ fn compaction_frees_a_large_record_among_small_ones() {
         None,
     );
     world.append(&[record("big", "small now")], None);
-    world.pass(LAG_MS);
+    world.advance_and_tick(LAG_MS);
     assert_eq!(offsets(&world), [0, 2, 3]);
     assert!(
         read::namespace(&world.store, "default")
@@ -554,7 +554,7 @@ fn large_record_that_version_6_has_only_marked_is_freed_by_the_upgrade() {
     world.ok(quorate_machine::command::RaiseVersion {
         to: quorate_machine::versions::JOINS,
     });
-    world.pass(0);
+    world.advance_and_tick(0);
     assert!(bytes(&world) < 1000);
 }
 
@@ -566,7 +566,7 @@ fn tombstones_shrink_a_compacted_log_at_the_quota_within_a_reserve() {
         .for_each(|key| _ = world.append(&large(key), None));
     set_quota(&mut world, 1500);
     let is_refused = |world: &mut World, records: &[Record]| {
-        let refusal = world.one(append(records, None).into()).err();
+        let refusal = world.run(append(records, None).into()).err();
         refusal
             == Some(Refusal::QuotaReached {
                 what: "bytes",
@@ -589,6 +589,6 @@ fn tombstones_shrink_a_compacted_log_at_the_quota_within_a_reserve() {
             ..Sequence::default()
         }),
     );
-    world.pass(LAG_MS);
+    world.advance_and_tick(LAG_MS);
     assert!(!is_refused(&mut world, &[record("c", "fits")]));
 }

@@ -142,7 +142,7 @@ impl World {
 
     #[track_caller]
     fn ok(&mut self, op: impl Into<Op>) -> Reply {
-        self.one(op.into()).expect("it is accepted")
+        self.run(op.into()).expect("it is accepted")
     }
 
     #[track_caller]
@@ -160,8 +160,8 @@ impl World {
     }
 
     /// Advances the clock, and ticks until nothing is due.
-    fn pass(&mut self, ms: u64) {
-        self.after(ms).ok(Tick {});
+    fn advance_and_tick(&mut self, ms: u64) {
+        self.advance(ms).ok(Tick {});
         while self.is_due() {
             self.ok(Tick {});
         }
@@ -195,7 +195,7 @@ impl World {
 }
 
 /// Samples for the golden files and for mutation.
-pub fn everything_new() -> Vec<Op> {
+pub fn sample_ops() -> Vec<Op> {
     let sequence = Sequence {
         producer: 7,
         owner: 9,
@@ -239,8 +239,8 @@ pub fn everything_new() -> Vec<Op> {
     ]
 }
 
-/// The same for the fields of version 7, after [`everything_new`].
-pub fn new_in_version_7() -> Vec<Op> {
+/// The same for the fields of version 7, after [`sample_ops`].
+pub fn version_7_sample_ops() -> Vec<Op> {
     let write = |key: &str, quota_use: QuotaUse| {
         let put = vec![Put {
             key: key.into(),
@@ -295,7 +295,7 @@ pub fn apply_largest(mut each: impl FnMut(&'static str, u64)) {
             )
             .into(),
         );
-        run(world.after(LAG_MS), Tick {}.into());
+        run(world.advance(LAG_MS), Tick {}.into());
     }
     run(
         &mut world,

@@ -155,7 +155,7 @@ impl Model {
     }
 
     /// Sends a duplicate or invalid batch, and checks that it is not stored.
-    fn refuse(&mut self, world: &mut World, step: &Step) {
+    fn send_unstored_batch(&mut self, world: &mut World, step: &Step) {
         let (Step::Repeat(by, _) | Step::SkipSequence(by) | Step::Stray(by, _)) = *step else {
             return;
         };
@@ -210,7 +210,13 @@ impl Model {
         }
     }
 
-    fn toggle(&mut self, world: &mut World, producer: u64, commits: bool, fences: bool) {
+    fn toggle_transaction(
+        &mut self,
+        world: &mut World,
+        producer: u64,
+        commits: bool,
+        fences: bool,
+    ) {
         let own = self.producers.entry(producer).or_default();
         if fences {
             own.epoch += 1;
@@ -240,19 +246,21 @@ impl Model {
     fn step(&mut self, world: &mut World, step: &Step) {
         match *step {
             Step::Append(by, ref keys) => self.append(world, by, keys),
-            Step::Repeat(..) | Step::SkipSequence(_) | Step::Stray(..) => self.refuse(world, step),
+            Step::Repeat(..) | Step::SkipSequence(_) | Step::Stray(..) => {
+                self.send_unstored_batch(world, step)
+            }
             Step::Toggle {
                 producer,
                 commits,
                 fences,
-            } => self.toggle(world, producer, commits, fences),
+            } => self.toggle_transaction(world, producer, commits, fences),
             Step::Trim(more) => {
                 self.start = (self.start + more).min(self.stable()).max(self.start);
                 world.ok(trim(self.start));
             }
             Step::Purge => {
                 let is_purged = world
-                    .one(
+                    .run(
                         Purge {
                             namespace: PARTITION.into(),
                             name: LOG.into(),
@@ -290,9 +298,9 @@ impl Model {
                 world.ok(subscribe("s"));
             }
             Step::Park(count) => settle(world, count, |_| Outcome::Park),
-            Step::Pass(ms) => world.pass(ms),
+            Step::Pass(ms) => world.advance_and_tick(ms),
         }
-        world.pass(0);
+        world.advance_and_tick(0);
         self.compare(world);
     }
 
@@ -370,7 +378,7 @@ impl Model {
                 .map(|(by, _)| *by),
         );
         open.into_iter()
-            .for_each(|producer| self.toggle(world, producer, producer == 0, false));
+            .for_each(|producer| self.toggle_transaction(world, producer, producer == 0, false));
         if self.subscribed.is_some() {
             self.step(world, &Step::Subscribe);
         }
@@ -395,11 +403,13 @@ fn settle(world: &mut World, count: u32, outcome: fn(u32) -> Outcome) {
         credit: 1,
         ..Attach::default()
     };
-    let Ok(Reply::Attached(session)) = world.one(attach.into()) else {
+    let Ok(Reply::Attached(session)) = world.run(attach.into()) else {
         return;
     };
     for nth in 0..count {
-        let Some(got) = world.got().pop() else { break };
+        let Some(got) = world.deliveries().pop() else {
+            break;
+        };
         world.settle_one(got, outcome(nth));
     }
     world.detach(&session).expect("it is attached");
@@ -438,11 +448,11 @@ proptest! {
         for step in steps {
             match step {
                 Step::Append(by, keys) => model.append(world, by, &keys),
-                Step::Pass(ms) => world.pass(ms),
-                Step::Subscribe => drop(world.one(subscribe("s").into())),
-                Step::Toggle { .. } => drop(world.one(DeleteSub { queue: LOG.into(), name: "s".into(), ..DeleteSub::default() }.into())),
+                Step::Pass(ms) => world.advance_and_tick(ms),
+                Step::Subscribe => drop(world.run(subscribe("s").into())),
+                Step::Toggle { .. } => drop(world.run(DeleteSub { queue: LOG.into(), name: "s".into(), ..DeleteSub::default() }.into())),
                 Step::Park(count) => settle(world, count, |nth| if nth == 0 { Outcome::Park } else { Outcome::Ack }),
-                Step::Trim(more) => drop(world.one(trim(world.bounds().start + more).into())),
+                Step::Trim(more) => drop(world.run(trim(world.bounds().start + more).into())),
                 _ => {}
             }
             model.check_no_value_is_stale(world);

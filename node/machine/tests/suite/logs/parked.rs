@@ -30,7 +30,7 @@ fn consume(world: &mut World, number: u8, outcomes: impl IntoIterator<Item = Out
         ..Attach::default()
     });
     for outcome in outcomes {
-        world.settle_one(world.got()[0], outcome);
+        world.settle_one(world.deliveries()[0], outcome);
     }
 }
 
@@ -47,16 +47,16 @@ fn compaction_passes_an_unfinished_record_which_its_subscription_keeps() {
     });
     (0..4).for_each(|_| drop(world.ok(append(&large("a"), None))));
     world.ok(attach(LOG, 1, 4));
-    let got = world.got();
+    let got = world.deliveries();
     got[1..]
         .iter()
         .for_each(|one| world.settle_one(*one, Outcome::Ack));
-    world.pass(LAG_MS);
+    world.advance_and_tick(LAG_MS);
     assert_eq!((offsets(&world), chunks(&world)), (vec![3], 2));
 
     world.settle_one(got[0], Outcome::Release);
-    world.settle_one(world.got()[0], Outcome::Park);
-    world.pass(TOMBSTONE_MS);
+    world.settle_one(world.deliveries()[0], Outcome::Park);
+    world.advance_and_tick(TOMBSTONE_MS);
     assert_eq!((offsets(&world), chunks(&world)), (vec![3], 2));
     let (parked, _) = read::peek(&world.store, "", LOG, "", 0, 9, None).expect("it exists");
     assert!(
@@ -71,7 +71,7 @@ fn compaction_passes_an_unfinished_record_which_its_subscription_keeps() {
         name: "default".into(),
         ..DeleteSub::default()
     });
-    world.pass(0);
+    world.advance_and_tick(0);
     assert_eq!(chunks(&world), 1);
 }
 
@@ -99,9 +99,9 @@ fn compaction_passes_a_parked_key_and_keeps_its_tombstone() {
         }
         world.ok(attach(LOG, 1, 1));
         for outcome in [Outcome::Retry, Outcome::Ack, Outcome::Ack] {
-            world.settle_one(world.got()[0], outcome);
+            world.settle_one(world.deliveries()[0], outcome);
         }
-        (0..2).for_each(|_| world.pass(TOMBSTONE_MS));
+        (0..2).for_each(|_| world.advance_and_tick(TOMBSTONE_MS));
         assert_eq!(offsets(&world), [1, 3]);
     }
 }
@@ -120,7 +120,7 @@ fn parked_tombstone_keeps_no_later_one_and_is_purged_once_released() {
         1,
         [Outcome::Park].into_iter().chain([Outcome::Ack; 4]),
     );
-    (0..2).for_each(|_| world.pass(TOMBSTONE_MS));
+    (0..2).for_each(|_| world.advance_and_tick(TOMBSTONE_MS));
     assert_eq!(offsets(&world), [0, 1, 2, 4]);
 
     world.ok(DeleteSub {
@@ -128,7 +128,7 @@ fn parked_tombstone_keeps_no_later_one_and_is_purged_once_released() {
         name: "s1".into(),
         ..DeleteSub::default()
     });
-    world.pass(0);
+    world.advance_and_tick(0);
     assert_eq!(offsets(&world), [1, 2, 4]);
 }
 
@@ -153,7 +153,7 @@ fn retention_does_not_revive_keys_in_a_batch_that_is_kept_for_a_parked_record() 
         1,
         [Outcome::Park].into_iter().chain([Outcome::Ack; 4]),
     );
-    world.pass(retention_ms);
+    world.advance_and_tick(retention_ms);
     assert_eq!(chunks(&world), 1);
 
     world.ok(subscribe("new"));
@@ -178,7 +178,7 @@ fn compaction_passes_many_parked_records_in_many_subscriptions() {
             [Outcome::Park, Outcome::Ack].repeat(128),
         );
     }
-    world.pass(LAG_MS);
+    world.advance_and_tick(LAG_MS);
     assert_eq!(offsets(&world), [255]);
 }
 
@@ -219,7 +219,7 @@ fn pending_copy_delays_only_the_rewrite_of_its_own_batch() {
     }
     world.ok(attach(LOG, 1, 1));
     for outcome in [Outcome::Park].into_iter().chain([Outcome::Ack; 5]) {
-        world.settle_one(world.got()[0], outcome);
+        world.settle_one(world.deliveries()[0], outcome);
     }
     world.ok(Unpark {
         queue: LOG.into(),
@@ -232,7 +232,7 @@ fn pending_copy_delays_only_the_rewrite_of_its_own_batch() {
             .bytes
             / 2_000_000
     };
-    world.pass(LAG_MS);
+    world.advance_and_tick(LAG_MS);
     assert_eq!(large_records(&world), 2);
 
     // The copy needs both the reserve and what compaction will free.
@@ -241,7 +241,7 @@ fn pending_copy_delays_only_the_rewrite_of_its_own_batch() {
         ..Purge::default()
     });
     set_quota(&mut world, 1_500_000);
-    world.pass(TOMBSTONE_MS);
+    world.advance_and_tick(TOMBSTONE_MS);
     assert_eq!(large_records(&world), 1);
 }
 
@@ -262,15 +262,15 @@ fn unfinished_record_does_not_stop_retention_and_stays_in_its_subscription() {
     });
     (0..4).for_each(|_| _ = world.append(&large("a"), None));
     world.ok(attach(LOG, 1, 4));
-    let got = world.got();
+    let got = world.deliveries();
     got[1..]
         .iter()
         .for_each(|one| world.settle_one(*one, Outcome::Ack));
-    world.pass(retention_ms);
+    world.advance_and_tick(retention_ms);
     assert_eq!(chunks(&world), 1);
 
     world.settle_one(got[0], Outcome::Release);
-    world.settle_one(world.got()[0], Outcome::Ack);
+    world.settle_one(world.deliveries()[0], Outcome::Ack);
     assert_eq!(chunks(&world), 0);
 }
 
@@ -321,15 +321,15 @@ fn copies_at_the_quota_may_use_what_compaction_will_free_in_later_batches_of_ver
     });
     world.ok(attach(LOG, 1, 1));
     for outcome in [Outcome::Park, Outcome::Park, Outcome::Ack, Outcome::Ack] {
-        world.settle_one(world.got()[0], outcome);
+        world.settle_one(world.deliveries()[0], outcome);
     }
-    world.pass(LAG_MS);
+    world.advance_and_tick(LAG_MS);
     set_quota(&mut world, 1_500_000);
     world.ok(Purge {
         name: "dead".into(),
         ..Purge::default()
     });
-    world.pass(TOMBSTONE_MS);
+    world.advance_and_tick(TOMBSTONE_MS);
     assert_eq!(
         read::stat(&world.store, "", "dead", "")
             .expect("it exists")

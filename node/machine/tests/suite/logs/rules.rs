@@ -33,12 +33,12 @@ fn recreated_log_starts_at_offset_0_and_leaves_no_rows_behind() {
             offset(world.append(&[record("a", "1")], Some(Sequence::default()))),
             0
         );
-        world.pass(LAG_MS);
+        world.advance_and_tick(LAG_MS);
         world.ok(DeleteQueue {
             name: LOG.into(),
             ..DeleteQueue::default()
         });
-        world.pass(APPENDER_TTL_MS);
+        world.advance_and_tick(APPENDER_TTL_MS);
         assert!(
             world
                 .store
@@ -54,11 +54,11 @@ fn recreated_log_starts_at_offset_0_and_leaves_no_rows_behind() {
 fn log_created_soon_after_a_data_loss_does_not_reuse_offsets() {
     for (age_ms, is_skipped) in [(LOST_OFFSETS_MS - 1, true), (LOST_OFFSETS_MS, false)] {
         let mut world = World::new();
-        world.pass(1 << 40);
+        world.advance_and_tick(1 << 40);
         let numbers_from =
             read::numbers_after_loss(&world.store, world.clock_ms).expect("it is read");
         world.ok(BeginEpoch { numbers_from });
-        world.after(age_ms).ok(create(compacted()));
+        world.advance(age_ms).ok(create(compacted()));
         let first = if is_skipped { numbers_from - 1 } else { 0 };
         assert_eq!([world.bounds().start, world.bounds().end], [0; 2]);
         assert_eq!(
@@ -83,7 +83,7 @@ fn log_created_soon_after_a_data_loss_does_not_reuse_offsets() {
 #[test]
 fn ordinary_queue_that_is_created_again_after_a_data_loss_does_not_reuse_offsets() {
     let mut world = World::new();
-    world.pass(1 << 40);
+    world.advance_and_tick(1 << 40);
     let numbers_from = read::numbers_after_loss(&world.store, world.clock_ms).expect("it is read");
     world.ok(BeginEpoch { numbers_from });
     for first in [numbers_from - 1, numbers_from] {
@@ -124,7 +124,7 @@ fn producer_sequence_number_wraps_around_and_idle_producer_state_expires() {
     assert_eq!(offset(world.append(&two, at(i32::MAX as u32))), 0);
     assert_eq!(world.append(&two, at(0)), Appended::OutOfOrder);
     assert_eq!(offset(world.append(&two, at(1))), 2);
-    world.pass(APPENDER_TTL_MS);
+    world.advance_and_tick(APPENDER_TTL_MS);
     assert_eq!(
         read::appenders(&world.store, PARTITION, LOG, None).expect("it exists"),
         []
@@ -160,9 +160,9 @@ fn compaction_frees_superseded_messages_even_if_their_batch_still_has_a_live_mes
         &[record("a", "2"), record("b", "2"), record("c", "2")],
         None,
     );
-    world.pass(LAG_MS - 1);
+    world.advance_and_tick(LAG_MS - 1);
     assert!(stored_bytes(&world) > 3000 && world.records(true).len() == 7);
-    world.pass(1);
+    world.advance_and_tick(1);
     assert!(stored_bytes(&world) < 100);
     assert_eq!(
         Vec::from_iter(world.records(true).into_iter().map(|it| it.0)),
@@ -180,7 +180,7 @@ fn compaction_frees_superseded_messages_even_if_their_batch_still_has_a_live_mes
         ..append(&[record("", "1")], None)
     };
     assert!(matches!(
-        world.one(keyless.into()),
+        world.run(keyless.into()),
         Err(Refusal::Invalid { field: "key", .. })
     ));
 }
@@ -192,7 +192,7 @@ fn retention_and_trimming_advance_the_log_start_offset() {
         ..LogSettings::default()
     });
     world.append(&[record("a", "1"), record("b", "2")], None);
-    world.pass(5000);
+    world.advance_and_tick(5000);
     assert_eq!((world.bounds().start, stored_bytes(&world)), (2, 0));
     world.append(&[record("c", "3"), record("d", "4")], None);
     world.ok(subscribe("workers"));
@@ -228,7 +228,7 @@ fn retention_and_trimming_advance_the_log_start_offset() {
         ));
     }
     assert!(matches!(
-        world.one(trim(5).into()),
+        world.run(trim(5).into()),
         Err(Refusal::OutOfRange { .. })
     ));
     let forgetful = UpdateQueue {
@@ -237,7 +237,7 @@ fn retention_and_trimming_advance_the_log_start_offset() {
         ..UpdateQueue::default()
     };
     assert!(matches!(
-        world.one(forgetful.into()),
+        world.run(forgetful.into()),
         Err(Refusal::Invalid {
             field: "retain",
             ..

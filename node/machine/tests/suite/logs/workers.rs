@@ -114,7 +114,7 @@ impl Model {
             record(&key.to_string(), &format!("{position:08}{padding}"))
         };
         let records = Vec::from_iter((self.end + 1..).zip(keys).map(one));
-        if let Err(refusal) = world.one(append(&records, None).into()) {
+        if let Err(refusal) = world.run(append(&records, None).into()) {
             let is_quota = self.has_quota && matches!(refusal, Refusal::QuotaReached { .. });
             assert!(
                 is_quota || matches!(refusal, Refusal::QueueFull { .. }),
@@ -135,7 +135,9 @@ impl Model {
             panic!("another reply")
         };
         for outcome in outcomes {
-            let Some(got) = world.got().pop() else { break };
+            let Some(got) = world.deliveries().pop() else {
+                break;
+            };
             assert!(
                 self.unfinished.contains(&got.position),
                 "{got:?} is delivered again"
@@ -159,7 +161,7 @@ impl Model {
                 name: DEAD.into(),
                 ..Purge::default()
             });
-            world.pass(TOMBSTONE_MS);
+            world.advance_and_tick(TOMBSTONE_MS);
         }
     }
 
@@ -194,15 +196,15 @@ impl Model {
                 world.ok(RaiseVersion { to: JOINS });
                 world.version = None;
             }
-            Step::Pass(ms) => world.pass(*ms),
+            Step::Pass(ms) => world.advance_and_tick(*ms),
         }
-        world.pass(0);
+        world.advance_and_tick(0);
     }
 
     /// With the quota in place, everything drains and compaction frees what was replaced.
     fn finish(&mut self, world: &mut World) {
         self.step(world, &Step::Upgrade);
-        world.pass(TOMBSTONE_MS);
+        world.advance_and_tick(TOMBSTONE_MS);
         self.work(world, std::iter::repeat(Outcome::Ack));
         assert_eq!(
             self.unfinished,
@@ -210,7 +212,7 @@ impl Model {
             "these were never delivered"
         );
 
-        (0..2).for_each(|_| world.pass(TOMBSTONE_MS));
+        (0..2).for_each(|_| world.advance_and_tick(TOMBSTONE_MS));
         self.take_copies(world);
         assert!(
             self.copies.is_empty(),
@@ -219,7 +221,7 @@ impl Model {
         );
 
         self.step(world, &Step::DiscardParked);
-        (0..2).for_each(|_| world.pass(TOMBSTONE_MS));
+        (0..2).for_each(|_| world.advance_and_tick(TOMBSTONE_MS));
         let read = BTreeSet::from_iter(
             world
                 .records(true)

@@ -10,7 +10,9 @@ use quorate_machine::reply::{Refusal, Reply};
 use quorate_machine::tables::Table;
 use quorate_terms::routing::{EXCHANGE_HEADER, EXCHANGES};
 
-use super::{Cluster, add_partition, assigned, batch, bound, partitioned, plain, transact};
+use super::{
+    Cluster, add_partition, batch, messages_for, namespace_of, partitioned, plain, transact,
+};
 use crate::common::World;
 use crate::exchanges::bind;
 use crate::outbox::{delete, set_limit, target};
@@ -18,14 +20,14 @@ use crate::outbox::{delete, set_limit, target};
 impl Cluster {
     /// A transaction with the routes that the partition's leader gets from partition 0.
     fn routed(&self, at: u32, batches: &[&[Message]]) -> Transact {
-        let found =
-            read::routing(self.store(0), &bound(0), &batches.concat()).expect("they are valid");
+        let found = read::routing(self.store(0), &namespace_of(0), &batches.concat())
+            .expect("they are valid");
         let publish = batches
             .iter()
             .map(|messages| batch(EXCHANGES, messages))
             .collect();
         Transact {
-            namespace: bound(at),
+            namespace: namespace_of(at),
             publish,
             exchange_routes: found.routes,
             ..Transact::default()
@@ -88,7 +90,9 @@ fn transaction_with_an_unroutable_message_fails_unless_unroutable_messages_are_a
             &[direct("lost", "b"), direct("both", "c")],
         ],
     );
-    command.publish.insert(0, batch("large", &assigned(0, "z")));
+    command
+        .publish
+        .insert(0, batch("large", &messages_for(0, "z")));
     assert_eq!(
         cluster.run(1, command.clone()),
         Err(Refusal::Unroutable("lost".into()))
@@ -113,7 +117,10 @@ fn transaction_with_an_unroutable_message_fails_unless_unroutable_messages_are_a
 fn deleting_a_queue_drops_in_transit_messages_from_exchanges_but_keeps_direct_publishes() {
     let cluster = &mut with_two_queues();
     cluster.ok(1, cluster.routed(1, &[&[direct("both", "a")]]));
-    cluster.ok(1, transact(&bound(1), "small", &assigned(0, "b")));
+    cluster.ok(
+        1,
+        transact(&namespace_of(1), "small", &messages_for(0, "b")),
+    );
     cluster.define(delete("small"));
     assert_eq!(
         (cluster.bodies(0, "large"), cluster.in_transit()),
@@ -156,7 +163,7 @@ fn cross_partition_fan_out_is_accepted_up_to_its_limit_and_rejected_above() {
     cluster.ok(1, cluster.routed(1, &[&message]));
     assert_eq!(cluster.in_transit(), PARTITION_FAN_OUT_MAX);
     add(cluster, PARTITION_FAN_OUT_MAX);
-    let found = read::routing(cluster.store(0), &bound(0), &message);
+    let found = read::routing(cluster.store(0), &namespace_of(0), &message);
     assert!(
         matches!(found, Err(ReadError::Refused(Refusal::LimitReached { .. }))),
         "{found:?}"
@@ -298,12 +305,12 @@ fn transaction_with_too_many_cross_partition_sends_for_one_log_entry_is_rejected
     (1..count)
         .map(add_partition)
         .chain(queues)
-        .for_each(|op| drop(world.one(op).expect("it is accepted")));
+        .for_each(|op| drop(world.run(op).expect("it is accepted")));
     let messages = Vec::from_iter((0..count).map(|to| Message {
         partition: Some(to),
         ..direct("all", "a")
     }));
-    let reply = world.one(transact("", EXCHANGES, &messages).into());
+    let reply = world.run(transact("", EXCHANGES, &messages).into());
     assert!(
         matches!(
             reply,

@@ -70,7 +70,7 @@ impl Cluster {
     }
 
     fn run(&mut self, at: u32, op: impl Into<Op>) -> Outcome {
-        self.world(at).one(op.into())
+        self.world(at).run(op.into())
     }
 
     #[track_caller]
@@ -91,7 +91,7 @@ impl Cluster {
     }
 
     fn outboxes(&self, at: u32) -> Vec<Outbound> {
-        read::outboxes(self.store(at), Some(&bound(at))).expect("the partition exists")
+        read::outboxes(self.store(at), Some(&namespace_of(at))).expect("the partition exists")
     }
 
     fn waiting(&self, outbox: &Outbound) -> Vec<Waiting> {
@@ -173,8 +173,8 @@ impl Cluster {
     /// The messages of the default subscription in one partition.
     #[track_caller]
     fn messages(&self, at: u32, queue: &str) -> Vec<Message> {
-        let (found, _) =
-            read::peek(self.store(at), &bound(at), queue, "", 0, 1000, None).expect("it exists");
+        let (found, _) = read::peek(self.store(at), &namespace_of(at), queue, "", 0, 1000, None)
+            .expect("it exists");
         found
             .into_iter()
             .map(|one| Message::decode(one.message).expect("a message"))
@@ -191,13 +191,13 @@ impl Cluster {
     }
 }
 
-fn bound(at: u32) -> String {
+fn namespace_of(at: u32) -> String {
     bind("default", at)
 }
 
 pub fn add_partition(at: u32) -> Op {
     PutNamespace {
-        name: bound(at),
+        name: namespace_of(at),
         revision: 0,
         quotas: Some(Quotas::default()),
     }
@@ -231,7 +231,7 @@ fn raise(name: &str, partitions: u32) -> PartitionQueue {
 }
 
 /// One message for each character, all for one partition.
-fn assigned(partition: u32, bodies: &str) -> Vec<Message> {
+fn messages_for(partition: u32, bodies: &str) -> Vec<Message> {
     let partition = Some(partition);
     bodies
         .bytes()
@@ -298,7 +298,7 @@ fn attach(namespace: &str, queue: &str, credit: u32) -> Attach {
 
 /// Samples for the golden files and for mutation. They need a queue `jobs` and partition 1, and leave a row
 /// in each table of partitions.
-pub fn everything_new() -> Vec<Op> {
+pub fn sample_ops() -> Vec<Op> {
     let parcel = |number,
                   PublishTo {
                       lengths,
@@ -313,7 +313,7 @@ pub fn everything_new() -> Vec<Op> {
         ..Parcel::default()
     };
     let relay = |(source, target), cargo: Cargo, queue: &str, parcel| {
-        let namespace = bound(target);
+        let namespace = namespace_of(target);
         let queue = queue.into();
         Op::from(Relay {
             namespace,
@@ -347,30 +347,35 @@ pub fn everything_new() -> Vec<Op> {
     let passed = Parcel {
         is_forwarded: true,
         is_routed: true,
-        ..parcel(5, batch("", &assigned(0, "c")))
+        ..parcel(5, batch("", &messages_for(0, "c")))
     };
     vec![
         partitioned(plain("parts"), 2),
         relay((0, 1), Cargo::Definitions, "", definition),
-        publish("", "parts", &[assigned(1, "ab"), assigned(0, "z")].concat()).into(),
+        publish(
+            "",
+            "parts",
+            &[messages_for(1, "ab"), messages_for(0, "z")].concat(),
+        )
+        .into(),
         relay(
             (0, 1),
             Cargo::Placed,
             "parts",
             Parcel {
                 origin: 7,
-                ..parcel(2, batch("", &assigned(1, "ab")))
+                ..parcel(2, batch("", &messages_for(1, "ab")))
             },
         ),
         relay((1, 0), Cargo::Unplaced, "jobs", passed),
-        transact(&bound(1), "jobs", &assigned(0, "d")).into(),
+        transact(&namespace_of(1), "jobs", &messages_for(0, "d")).into(),
         Transact {
             exchange_routes: vec![ExchangeRoute {
                 queue: "jobs".into(),
                 numbers: vec![0],
                 id: 1,
             }],
-            ..transact(&bound(1), EXCHANGES, &assigned(0, "e"))
+            ..transact(&namespace_of(1), EXCHANGES, &messages_for(0, "e"))
         }
         .into(),
         // The definition's parcel number, without and with a preceding `BeginEpoch`.
@@ -386,9 +391,9 @@ fn sample_cross_partition_commands_are_accepted_and_store_their_messages() {
     let mut world = World::new();
     for op in [plain("jobs").into(), add_partition(1)]
         .into_iter()
-        .chain(everything_new())
+        .chain(sample_ops())
     {
-        let reply = world.one(op);
+        let reply = world.run(op);
         assert!(
             !matches!(
                 reply,
@@ -402,7 +407,7 @@ fn sample_cross_partition_commands_are_accepted_and_store_their_messages() {
         );
     }
     assert_eq!(
-        read::stat(&world.store, &bound(1), "parts", "")
+        read::stat(&world.store, &namespace_of(1), "parts", "")
             .map(|stat| stat.length)
             .ok(),
         Some(2)

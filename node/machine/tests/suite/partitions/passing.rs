@@ -8,7 +8,7 @@ use quorate_machine::reply::Refusal;
 use quorate_machine::tables::Table;
 use quorate_machine::versions::OUTBOXES;
 
-use super::{Cluster, assigned, bound, partitioned, plain, publish, transact};
+use super::{Cluster, messages_for, namespace_of, partitioned, plain, publish, transact};
 use crate::outbox::{delete, set_limit};
 
 /// Partition 3 lacks this queue.
@@ -18,8 +18,8 @@ fn with_two_partitions() -> Cluster {
 
 impl Cluster {
     /// Publishes in partition 3, and relays the messages to partition 0 without trimming them.
-    fn pass(&mut self, queue: &str, messages: &[Message]) -> Relay {
-        self.ok(3, transact(&bound(3), queue, messages));
+    fn relay_to_partition_0(&mut self, queue: &str, messages: &[Message]) -> Relay {
+        self.ok(3, transact(&namespace_of(3), queue, messages));
         let outbox = self
             .outboxes(3)
             .into_iter()
@@ -77,7 +77,7 @@ impl Cluster {
 fn recreated_queue_does_not_get_the_untrimmed_messages_again() {
     for create in [plain("mail").into(), partitioned(plain("mail"), 2)] {
         let mut cluster = Cluster::modelled().defining([create.clone()]);
-        let relay = cluster.pass("mail", &assigned(0, "ab"));
+        let relay = cluster.relay_to_partition_0("mail", &messages_for(0, "ab"));
         cluster.ok(0, delete("mail"));
         let end = relay.parcels[0].end();
         assert_eq!(
@@ -86,7 +86,7 @@ fn recreated_queue_does_not_get_the_untrimmed_messages_again() {
             "the source can trim without the queue"
         );
         cluster.ok(0, create);
-        cluster.ok(3, transact(&bound(3), "mail", &assigned(0, "c")));
+        cluster.ok(3, transact(&namespace_of(3), "mail", &messages_for(0, "c")));
         cluster.drain();
         assert_eq!(cluster.bodies(0, "mail"), "c");
     }
@@ -98,7 +98,7 @@ fn markers_of_former_queues_are_removed_and_a_stale_relay_is_still_a_repeat() {
     let mut relays = Vec::new();
     for name in (0..200).map(|number| format!("reply-{number}")) {
         cluster.ok(0, plain(&name));
-        relays.push(cluster.pass(&name, &assigned(0, "a")));
+        relays.push(cluster.relay_to_partition_0(&name, &messages_for(0, "a")));
         cluster.drain();
     }
     let markers = cluster
@@ -118,9 +118,9 @@ fn only_the_parcels_for_a_stalled_partition_stay_pending() {
     for (stalled, healthy) in [(0, 1), (1, 0)] {
         let mut cluster = with_two_partitions();
         cluster.define(set_limit("mail", 1));
-        cluster.define(publish("", "mail", &assigned(stalled, "x")));
-        cluster.pass("mail", &assigned(stalled, "a"));
-        let relay = cluster.pass("mail", &assigned(healthy, "b"));
+        cluster.define(publish("", "mail", &messages_for(stalled, "x")));
+        cluster.relay_to_partition_0("mail", &messages_for(stalled, "a"));
+        let relay = cluster.relay_to_partition_0("mail", &messages_for(healthy, "b"));
         assert_eq!(cluster.pending(&relay), [0, 1]);
         cluster.forward_to(healthy);
         assert_eq!(cluster.pending(&relay), [0]);
@@ -135,7 +135,7 @@ fn only_the_parcels_for_a_stalled_partition_stay_pending() {
 #[test]
 fn parcel_that_was_passed_on_in_version_6_is_taken_once_and_stays_pending() {
     let mut cluster = with_two_partitions();
-    cluster.ok(3, transact(&bound(3), "mail", &assigned(1, "a")));
+    cluster.ok(3, transact(&namespace_of(3), "mail", &messages_for(1, "a")));
     let old = Relay {
         floor: 0,
         ..cluster.relay_of(3, 0, Cargo::Unplaced)
@@ -143,7 +143,7 @@ fn parcel_that_was_passed_on_in_version_6_is_taken_once_and_stays_pending() {
     cluster.world(0).version = Some(OUTBOXES);
     cluster.deliver(0, &old);
     cluster.world(0).version = None;
-    let relay = cluster.pass("mail", &assigned(0, "b"));
+    let relay = cluster.relay_to_partition_0("mail", &messages_for(0, "b"));
     cluster.forward_to(0);
     assert_eq!(cluster.pending(&relay), [0]);
     cluster.forward_to(1);
@@ -169,8 +169,8 @@ fn messages_without_a_key_avoid_the_partitions_that_are_down() {
 #[test]
 fn messages_without_a_key_avoid_a_stalled_outbox_until_it_moves_again() {
     let mut cluster = Cluster::modelled().defining([partitioned(plain("jobs"), 4)]);
-    cluster.ok(0, publish("", "jobs", &assigned(1, "x")));
-    cluster.world(0).after(STALLED_OUTBOX_MS);
+    cluster.ok(0, publish("", "jobs", &messages_for(1, "x")));
+    cluster.world(0).advance(STALLED_OUTBOX_MS);
     cluster.publish_without_key("abcd");
     cluster.drain();
     cluster.publish_without_key("e");
@@ -182,11 +182,11 @@ fn messages_without_a_key_avoid_a_stalled_outbox_until_it_moves_again() {
 fn messages_without_a_key_avoid_a_full_partition_0_and_are_refused_when_all_are_full() {
     let mut cluster =
         Cluster::modelled().defining([partitioned(plain("jobs"), 2), set_limit("jobs", 1)]);
-    cluster.ok(0, publish("", "jobs", &assigned(0, "x")));
+    cluster.ok(0, publish("", "jobs", &messages_for(0, "x")));
     cluster.publish_without_key("ab");
     cluster.drain();
     assert_eq!(cluster.bodies(1, "jobs"), "a");
-    cluster.world(0).after(STALLED_OUTBOX_MS);
+    cluster.world(0).advance(STALLED_OUTBOX_MS);
     let refused = cluster.run(0, publish("", "jobs", &[Message::default()]));
     assert!(
         matches!(refused, Err(Refusal::QueueFull { .. })),
@@ -197,7 +197,7 @@ fn messages_without_a_key_avoid_a_full_partition_0_and_are_refused_when_all_are_
 #[test]
 fn recreated_queue_does_not_get_what_it_took_in_version_6_again() {
     let mut cluster = Cluster::modelled().defining([plain("mail").into()]);
-    cluster.ok(3, transact(&bound(3), "mail", &assigned(0, "a")));
+    cluster.ok(3, transact(&namespace_of(3), "mail", &messages_for(0, "a")));
     let relay = Relay {
         floor: 0,
         ..cluster.relay_of(3, 0, Cargo::Unplaced)
@@ -215,7 +215,10 @@ fn parcel_of_version_6_does_not_wait_for_itself_in_the_shard_of_partition_0() {
     let mut cluster = with_two_partitions();
     cluster.world(0).version = Some(OUTBOXES);
     for body in ["a", "b"] {
-        cluster.ok(2, transact(&bound(2), "mail", &assigned(1, body)));
+        cluster.ok(
+            2,
+            transact(&namespace_of(2), "mail", &messages_for(1, body)),
+        );
         cluster.deliver(
             0,
             &Relay {

@@ -20,7 +20,7 @@ use quorate_model::partitions::Movement;
 use quorate_terms::routing::EXCHANGES;
 
 use super::joins::{any_step, removal, steps};
-use super::{Cluster, PARTITIONS, attach, batch, bound, partitioned, plain, publish, raise};
+use super::{Cluster, PARTITIONS, attach, batch, namespace_of, partitioned, plain, publish, raise};
 use crate::common::{holder, range};
 use crate::outbox::delete;
 
@@ -173,14 +173,14 @@ struct Run {
     arrived: BTreeSet<(u32, u64, u32)>,
     flights: Vec<Flight>,
     /// The acknowledgements that sources have received: by source, outbox and target, the number below which every parcel has arrived.
-    heard: BTreeMap<(u32, Bytes, u32), u64>,
+    acked: BTreeMap<(u32, Bytes, u32), u64>,
     /// By partition: the last batch of its producer.
     sessions: Vec<Publish>,
     published: u32,
 }
 
-fn entering(at: Option<u32>) -> (u32, String) {
-    at.map_or((0, String::new()), |at| (at, bound(at)))
+fn entry_point(at: Option<u32>) -> (u32, String) {
+    at.map_or((0, String::new()), |at| (at, namespace_of(at)))
 }
 
 fn routes(name: &str) -> Vec<String> {
@@ -201,7 +201,7 @@ impl Run {
         let mut cluster = Cluster::modelled();
         let open = |at| {
             let open = OpenProducer {
-                namespace: bound(at),
+                namespace: namespace_of(at),
                 session: "p".into(),
                 holder: holder(1),
                 ..OpenProducer::default()
@@ -221,7 +221,7 @@ impl Run {
             cluster,
             arrived: BTreeSet::new(),
             flights: Vec::new(),
-            heard: BTreeMap::new(),
+            acked: BTreeMap::new(),
             sessions,
             published: 0,
         }
@@ -245,7 +245,7 @@ impl Run {
                 }
             }
             Step::Transact(at, mut parts) => {
-                let (at, namespace) = entering(at);
+                let (at, namespace) = entry_point(at);
                 // Partition 0 resolves its exchanges itself; `exchanges` covers that.
                 parts
                     .iter_mut()
@@ -253,14 +253,14 @@ impl Run {
                     .for_each(|it| it.0 = "");
                 parts
                     .iter_mut()
-                    .for_each(|(_, messages)| self.number(messages));
+                    .for_each(|(_, messages)| self.number_bodies(messages));
                 let publish = parts
                     .iter()
                     .map(|(queue, messages)| batch(queue, messages))
                     .collect();
                 let routed = parts.iter().filter(|(queue, _)| *queue == EXCHANGES);
                 let routed = Vec::from_iter(routed.flat_map(|(_, messages)| messages.clone()));
-                let routing = read::routing(self.cluster.store(0), &bound(0), &routed);
+                let routing = read::routing(self.cluster.store(0), &namespace_of(0), &routed);
                 let exchange_routes = routing.expect("the default exchange exists").routes;
                 let command = Transact {
                     namespace,
@@ -299,7 +299,7 @@ impl Run {
                 is_late,
                 is_answered,
             } => {
-                let all = self.due(parcels);
+                let all = self.sendable_relays(parcels);
                 self.flights
                     .extend((!all.is_empty()).then(|| lane.get(&all).clone()));
                 if !is_late && !all.is_empty() {
@@ -309,13 +309,13 @@ impl Run {
             Step::Arrive(_) if self.flights.is_empty() => {}
             Step::Arrive(which) => self.arrive(&which.get(&self.flights).clone(), true),
             Step::Trim(at) => self.trim(at),
-            Step::Tick(at) => self.cluster.world(at).after(STALLED_OUTBOX_MS / 3).tick(),
+            Step::Tick(at) => self.cluster.world(at).advance(STALLED_OUTBOX_MS / 3).tick(),
             Step::Drain => self.drain(),
         }
     }
 
     /// Gives each message a unique body.
-    fn number(&mut self, messages: &mut [Message]) {
+    fn number_bodies(&mut self, messages: &mut [Message]) {
         for message in messages {
             self.published += 1;
             message.body = self.published.to_string().into();
@@ -417,8 +417,8 @@ impl Run {
         mut messages: Vec<Message>,
         in_session: bool,
     ) {
-        let (at, namespace) = entering(at);
-        self.number(&mut messages);
+        let (at, namespace) = entry_point(at);
+        self.number_bodies(&mut messages);
         let mut command = publish(&namespace, queue, &messages);
         let last = &mut self.sessions[at as usize];
         if in_session {
@@ -436,7 +436,9 @@ impl Run {
     }
 
     fn consume(&mut self, at: u32, queue: &str, count: u32, fails: bool) {
-        let Ok(Reply::Attached(session)) = self.cluster.run(at, attach(&bound(at), queue, count))
+        let Ok(Reply::Attached(session)) = self
+            .cluster
+            .run(at, attach(&namespace_of(at), queue, count))
         else {
             return;
         };
@@ -444,7 +446,7 @@ impl Run {
         let consumer = session.consumer;
         let outcome = if fails { Settled::Retry } else { Settled::Ack };
         let ranges: Vec<_> = world
-            .got()
+            .deliveries()
             .into_iter()
             .map(|got| range(got, 1, outcome))
             .collect();
@@ -467,12 +469,12 @@ impl Run {
     }
 
     fn lacks(&self, outbox: &Outbound, target: u32, parcel: &read::Waiting) -> bool {
-        let next = self.heard.get(&(outbox.source, outbox.key.clone(), target));
+        let next = self.acked.get(&(outbox.source, outbox.key.clone(), target));
         parcel.targets.contains(&target) && next.is_none_or(|next| *next < parcel.numbers.end)
     }
 
-    /// The relays that could be sent now, with at most `most` parcels each.
-    fn due(&self, most: usize) -> Vec<Flight> {
+    /// The relays that could be sent now, with at most `limit` parcels each.
+    fn sendable_relays(&self, limit: usize) -> Vec<Flight> {
         let mut all = Vec::new();
         for outbox in (0..PARTITIONS).flat_map(|at| self.cluster.outboxes(at)) {
             let waiting = self.cluster.waiting(&outbox);
@@ -480,7 +482,7 @@ impl Run {
                 let some = waiting
                     .iter()
                     .filter(|one| self.lacks(&outbox, target, one))
-                    .take(most);
+                    .take(limit);
                 let numbers = Vec::from_iter(some.map(|one| one.numbers.start));
                 if !numbers.is_empty() {
                     let relay =
@@ -531,11 +533,11 @@ impl Run {
             }
         }
         if is_answered {
-            let heard = self
-                .heard
+            let acked = self
+                .acked
                 .entry((outbox.source, outbox.key.clone(), *target))
                 .or_default();
-            *heard = next.max(*heard);
+            *acked = next.max(*acked);
         }
     }
 
@@ -561,7 +563,7 @@ impl Run {
     /// Enough rounds for a definition, a join, a message that partition 0 passes on, and its arrival.
     fn drain(&mut self) {
         for _ in 0..4 {
-            self.due(usize::MAX)
+            self.sendable_relays(usize::MAX)
                 .iter()
                 .for_each(|flight| self.arrive(flight, true));
             (0..PARTITIONS).for_each(|at| self.trim(at));
@@ -570,8 +572,8 @@ impl Run {
 
     fn settings(&self, at: u32, name: &str) -> Option<Settings> {
         let store = self.cluster.store(at);
-        let queue = read::queue(store, &bound(at), name).ok()?;
-        let subs = read::subs(store, &bound(at), name).ok()?;
+        let queue = read::queue(store, &namespace_of(at), name).ok()?;
+        let subs = read::subs(store, &namespace_of(at), name).ok()?;
         let forwards = subs[0].forward.exhausted == DEAD;
         let spare = subs.get(1).map(|sub| sub.paused);
         Some(Settings {

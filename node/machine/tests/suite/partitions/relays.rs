@@ -12,7 +12,8 @@ use quorate_machine::reply::{PositionRun, Refusal, Reply, Span};
 use quorate_machine::tables::Table;
 
 use super::{
-    Cluster, add_partition, assigned, attach, bound, partitioned, plain, publish, raise, transact,
+    Cluster, add_partition, attach, messages_for, namespace_of, partitioned, plain, publish, raise,
+    transact,
 };
 use crate::common::{World, holder};
 use crate::outbox::{delete, limited, set_limit};
@@ -31,7 +32,7 @@ impl Cluster {
     /// Returns the producer and its epoch.
     fn open(&mut self, at: u32) -> (u64, u64) {
         let open = OpenProducer {
-            namespace: bound(at),
+            namespace: namespace_of(at),
             session: "p".into(),
             holder: holder(1),
             ..OpenProducer::default()
@@ -44,7 +45,7 @@ impl Cluster {
 
     /// The subscriptions of `jobs`, without the fields that differ between partitions.
     fn subs(&self, at: u32) -> Vec<SubInfo> {
-        let all = read::subs(self.store(at), &bound(at), "jobs").expect("it exists");
+        let all = read::subs(self.store(at), &namespace_of(at), "jobs").expect("it exists");
         all.into_iter()
             .map(|sub| SubInfo {
                 revision: 0,
@@ -58,9 +59,9 @@ impl Cluster {
 #[test]
 fn messages_resent_between_partitions_are_stored_once() {
     let cluster = &mut with_jobs();
-    cluster.ok(0, publish("", "jobs", &assigned(1, "ab")));
+    cluster.ok(0, publish("", "jobs", &messages_for(1, "ab")));
     let first = cluster.relay_of(0, 1, Cargo::Placed);
-    cluster.ok(0, publish("", "jobs", &assigned(1, "c")));
+    cluster.ok(0, publish("", "jobs", &messages_for(1, "c")));
     let both = cluster.relay_of(0, 1, Cargo::Placed);
     for relay in [&first, &first, &both, &first, &both] {
         assert_eq!(cluster.deliver(1, relay).1, None);
@@ -72,7 +73,7 @@ fn messages_resent_between_partitions_are_stored_once() {
 fn messages_for_another_partition_wait_until_their_queue_exists_there() {
     let cluster = &mut Cluster::new();
     cluster.ok(0, partitioned(plain("jobs"), 2));
-    cluster.ok(0, publish("", "jobs", &assigned(1, "a")));
+    cluster.ok(0, publish("", "jobs", &messages_for(1, "a")));
     let early = cluster.relay_of(0, 1, Cargo::Placed);
     assert_eq!(
         cluster.deliver(1, &early),
@@ -90,10 +91,10 @@ fn messages_for_another_partition_wait_until_their_queue_exists_there() {
 #[test]
 fn in_transit_messages_never_enter_another_incarnation_of_a_recreated_queue() {
     let cluster = &mut with_jobs();
-    cluster.ok(1, publish(&bound(1), "jobs", &assigned(0, "o")));
+    cluster.ok(1, publish(&namespace_of(1), "jobs", &messages_for(0, "o")));
     cluster.ok(0, delete("jobs"));
     cluster.ok(0, partitioned(plain("jobs"), 2));
-    cluster.ok(0, publish("", "jobs", &assigned(1, "n")));
+    cluster.ok(0, publish("", "jobs", &messages_for(1, "n")));
     // Partition 1 still has the old queue.
     for (source, target) in [(0, 1), (1, 0)] {
         let relay = cluster.relay_of(source, target, Cargo::Placed);
@@ -110,7 +111,7 @@ fn in_transit_messages_never_enter_another_incarnation_of_a_recreated_queue() {
 #[test]
 fn cross_partition_batch_over_the_target_queue_length_limit_is_accepted_in_parts() {
     let cluster = &mut Cluster::with([partitioned(limited("jobs", 2, OnFull::Reject), 2)]);
-    cluster.ok(0, publish("", "jobs", &assigned(1, "abcde")));
+    cluster.ok(0, publish("", "jobs", &messages_for(1, "abcde")));
     let relay = cluster.relay_of(0, 1, Cargo::Placed);
     for (limit, bodies) in [(2, "ab"), (2, "ab"), (3, "abc")] {
         cluster.define(set_limit("jobs", limit));
@@ -150,7 +151,12 @@ fn full_outbox_for_one_partition_rejects_only_publishes_that_involve_that_partit
         }],
     );
     (0..8).for_each(|_| drop(cluster.ok(0, large.clone())));
-    let mixed = [assigned(0, "a"), assigned(2, "b"), assigned(1, "c")].concat();
+    let mixed = [
+        messages_for(0, "a"),
+        messages_for(2, "b"),
+        messages_for(1, "c"),
+    ]
+    .concat();
     for refusal in [
         cluster.run(0, publish("", "jobs", &mixed)),
         cluster.run(0, transact("", "jobs", &mixed)),
@@ -201,11 +207,14 @@ fn queue_updates_are_rejected_while_too_many_earlier_updates_are_still_propagati
 fn messages_from_a_partition_restored_from_backup_are_not_mistaken_for_duplicates() {
     let cluster = &mut with_jobs();
     let backup = cluster.store(1).clone();
-    cluster.ok(1, publish(&bound(1), "jobs", &assigned(0, "abc")));
+    cluster.ok(
+        1,
+        publish(&namespace_of(1), "jobs", &messages_for(0, "abc")),
+    );
     cluster.drain();
     cluster.world(1).store = backup;
     cluster.ok(1, BeginEpoch { numbers_from: 1000 });
-    cluster.ok(1, publish(&bound(1), "jobs", &assigned(0, "d")));
+    cluster.ok(1, publish(&namespace_of(1), "jobs", &messages_for(0, "d")));
     cluster.drain();
     assert_eq!(cluster.bodies(0, "jobs"), "abcd");
 }
@@ -243,7 +252,7 @@ fn partition_that_lost_its_state_recovers_the_queue_configuration_on_the_next_up
         ..DeleteSub::default()
     });
     let mut empty = World::new();
-    empty.one(add_partition(1)).expect("it is new");
+    empty.run(add_partition(1)).expect("it is new");
     for (limit, store) in [(7, backup), (8, empty.store)] {
         cluster.world(1).store = store;
         cluster.define(set_limit("jobs", limit));
@@ -251,7 +260,7 @@ fn partition_that_lost_its_state_recovers_the_queue_configuration_on_the_next_up
             (cluster.subs(1), cluster.in_transit()),
             (cluster.subs(0), 0)
         );
-        let shown = read::queue(cluster.store(1), &bound(1), "jobs").expect("it exists");
+        let shown = read::queue(cluster.store(1), &namespace_of(1), "jobs").expect("it exists");
         assert_eq!((shown.partitions, shown.queue.max_length), (2, limit));
     }
 }
@@ -265,8 +274,11 @@ fn offsets_of_a_lost_partition_do_not_go_back_after_a_second_data_loss() {
         ..CreateLog::default()
     };
     let next_offset = |cluster: &mut Cluster| {
-        cluster.ok(1, publish(&bound(1), "events", &assigned(1, "a")));
-        read::log(cluster.store(1), &bound(1), "events")
+        cluster.ok(
+            1,
+            publish(&namespace_of(1), "events", &messages_for(1, "a")),
+        );
+        read::log(cluster.store(1), &namespace_of(1), "events")
             .expect("it exists")
             .bounds
             .end
@@ -355,10 +367,10 @@ fn restored_partition_adopts_the_immutable_settings_of_a_queue_recreated_since_t
         let cluster = &mut Cluster::with([partitioned(old.clone(), 2)]);
         let message = Message {
             key: "k".into(),
-            ..assigned(1, "a").remove(0)
+            ..messages_for(1, "a").remove(0)
         };
-        cluster.ok(1, publish(&bound(1), "jobs", &[message]));
-        cluster.ok(1, attach(&bound(1), "jobs", 1));
+        cluster.ok(1, publish(&namespace_of(1), "jobs", &[message]));
+        cluster.ok(1, attach(&namespace_of(1), "jobs", 1));
         let backup = cluster.store(1).clone();
         cluster.define(delete("jobs"));
         cluster.define(partitioned(new.clone(), 2));
@@ -372,7 +384,7 @@ fn restored_partition_adopts_the_immutable_settings_of_a_queue_recreated_since_t
             "{old:?} to {new:?}"
         );
         let settings = [0, 1].map(|at| {
-            read::queue(cluster.store(at), &bound(at), "jobs")
+            read::queue(cluster.store(at), &namespace_of(at), "jobs")
                 .expect("it")
                 .queue
         });
@@ -420,9 +432,9 @@ fn recreated_queue_keeps_messages_in_other_partitions_when_partition_0_is_rolled
         cluster.define(create(!was_compacted));
         let message = Message {
             key: "k".into(),
-            ..assigned(1, "a").remove(0)
+            ..messages_for(1, "a").remove(0)
         };
-        cluster.ok(1, publish(&bound(1), "jobs", &[message]));
+        cluster.ok(1, publish(&namespace_of(1), "jobs", &[message]));
         cluster.world(0).store = backup;
         cluster.ok(0, BeginEpoch { numbers_from: 1000 });
         for _ in 0..2 {
@@ -439,8 +451,11 @@ fn recreated_queue_keeps_messages_in_other_partitions_when_partition_0_is_rolled
 #[test]
 fn subscription_update_on_partition_0_also_applies_to_a_partition_with_leased_messages() {
     let cluster = &mut with_jobs();
-    cluster.ok(1, publish(&bound(1), "jobs", &assigned(1, "abc")));
-    cluster.ok(1, attach(&bound(1), "jobs", 1));
+    cluster.ok(
+        1,
+        publish(&namespace_of(1), "jobs", &messages_for(1, "abc")),
+    );
+    cluster.ok(1, attach(&namespace_of(1), "jobs", 1));
     let none = Settings::default();
     for settings in [
         Settings {
@@ -480,7 +495,7 @@ fn new_subscription_starts_at_the_same_point_in_every_partition() {
     cluster.define(publish(
         "",
         "jobs",
-        &[assigned(0, "a"), assigned(1, "b")].concat(),
+        &[messages_for(0, "a"), messages_for(1, "b")].concat(),
     ));
     for (name, kind, length) in [
         ("all", StartKind::Earliest, 1),
@@ -498,7 +513,7 @@ fn new_subscription_starts_at_the_same_point_in_every_partition() {
         });
         for at in 0..2 {
             assert_eq!(
-                read::stat(cluster.store(at), &bound(at), "jobs", name)
+                read::stat(cluster.store(at), &namespace_of(at), "jobs", name)
                     .map(|it| it.length)
                     .ok(),
                 Some(length)
@@ -510,8 +525,8 @@ fn new_subscription_starts_at_the_same_point_in_every_partition() {
 #[test]
 fn latest_subscription_gets_what_a_partition_stored_before_it_learned_of_it() {
     let cluster = &mut Cluster::modelled().defining([partitioned(plain("jobs"), 2)]);
-    cluster.ok(1, transact(&bound(1), "jobs", &assigned(1, "a")));
-    cluster.world(0).after(100);
+    cluster.ok(1, transact(&namespace_of(1), "jobs", &messages_for(1, "a")));
+    cluster.world(0).advance(100);
     let start = Start {
         kind: StartKind::Latest.into(),
         at: 0,
@@ -525,11 +540,14 @@ fn latest_subscription_gets_what_a_partition_stored_before_it_learned_of_it() {
             ..CreateSub::default()
         },
     );
-    cluster.world(1).after(5000);
-    cluster.ok(1, transact(&bound(1), "jobs", &assigned(1, "bc")));
+    cluster.world(1).advance(5000);
+    cluster.ok(
+        1,
+        transact(&namespace_of(1), "jobs", &messages_for(1, "bc")),
+    );
     cluster.drain();
     assert_eq!(
-        read::stat(cluster.store(1), &bound(1), "jobs", "new")
+        read::stat(cluster.store(1), &namespace_of(1), "jobs", "new")
             .expect("it exists")
             .length,
         2
@@ -544,22 +562,22 @@ fn partition_is_not_deleted_while_it_has_messages_in_transit() {
     }
     .into()]);
     let remove = PutNamespace {
-        name: bound(1),
+        name: namespace_of(1),
         revision: 1,
         quotas: None,
     };
-    cluster.ok(1, transact(&bound(1), "jobs", &assigned(0, "a")));
+    cluster.ok(1, transact(&namespace_of(1), "jobs", &messages_for(0, "a")));
     assert_eq!(
         cluster.run(1, remove.clone()),
         Err(Refusal::InUse {
-            name: bound(1),
+            name: namespace_of(1),
             what: "messages in transit"
         })
     );
     cluster.define(raise("jobs", 2));
     assert_eq!(cluster.bodies(0, "jobs"), "a");
     // Messages in transit to a deleted queue are discarded with it.
-    cluster.ok(1, publish(&bound(1), "jobs", &assigned(0, "b")));
+    cluster.ok(1, publish(&namespace_of(1), "jobs", &messages_for(0, "b")));
     cluster.define(delete("jobs"));
     assert!(cluster.has_rows(1, &[Table::Relayed]));
     cluster.ok(1, remove);
@@ -579,7 +597,12 @@ fn partition_is_not_deleted_while_it_has_messages_in_transit() {
 fn retried_cross_partition_publish_does_not_duplicate_in_transit_messages() {
     let cluster = &mut with_jobs();
     let (producer, epoch) = cluster.open(0);
-    let messages = [assigned(1, "ab"), assigned(0, "c"), assigned(1, "d")].concat();
+    let messages = [
+        messages_for(1, "ab"),
+        messages_for(0, "c"),
+        messages_for(1, "d"),
+    ]
+    .concat();
     let command = Publish {
         producer,
         epoch,
@@ -600,7 +623,7 @@ fn retried_cross_partition_publish_does_not_duplicate_in_transit_messages() {
     };
     assert_eq!(positions, runs(false));
     let first_seq = 5;
-    let later = publish("", "jobs", &assigned(0, "e"));
+    let later = publish("", "jobs", &messages_for(0, "e"));
     assert!(matches!(
         cluster.ok(
             0,
@@ -635,7 +658,7 @@ fn retried_cross_partition_transaction_does_not_duplicate_its_in_transit_message
         producer,
         epoch,
         seq: 1,
-        ..transact(&bound(3), "jobs", &assigned(1, "a"))
+        ..transact(&namespace_of(3), "jobs", &messages_for(1, "a"))
     };
     let spans = [false, true].map(|duplicate| match cluster.ok(3, command.clone()) {
         Reply::Transacted(done) if done.duplicate == duplicate => done.transit,

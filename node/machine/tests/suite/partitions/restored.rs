@@ -12,7 +12,7 @@ use quorate_machine::command::{
 use quorate_machine::message::Message;
 use quorate_machine::read;
 
-use super::{Cluster, assigned, bound, partitioned, plain, publish, raise};
+use super::{Cluster, messages_for, namespace_of, partitioned, plain, publish, raise};
 use crate::outbox::{delete, set_limit};
 
 /// These are not in the shard of partition 0.
@@ -20,21 +20,21 @@ const HEALTHY: [u32; 2] = [1, 3];
 
 impl Cluster {
     /// Restores partition 0 from a backup. Partition 2 shares its shard, so it is rolled back too.
-    fn restore_first(&mut self, backup: MemoryStore, numbers_from: u64) {
+    fn restore_partition_0(&mut self, backup: MemoryStore, numbers_from: u64) {
         self.world(0).store = backup;
         self.ok(0, BeginEpoch { numbers_from });
     }
 
     /// The backlog of each subscription, and whether it is paused.
     fn backlogs(&self, at: u32) -> BTreeMap<String, (u64, bool)> {
-        let all = read::subs(self.store(at), &bound(at), "jobs").expect("it exists");
+        let all = read::subs(self.store(at), &namespace_of(at), "jobs").expect("it exists");
         all.into_iter()
             .map(|sub| (sub.name, (sub.stat.length, sub.paused)))
             .collect()
     }
 
     fn settings(&self, at: u32) -> (u32, QueueSettings) {
-        let shown = read::queue(self.store(at), &bound(at), "jobs").expect("it exists");
+        let shown = read::queue(self.store(at), &namespace_of(at), "jobs").expect("it exists");
         (shown.partitions, shown.queue)
     }
 
@@ -42,11 +42,11 @@ impl Cluster {
         self.ok(
             at,
             publish(
-                &bound(at),
+                &namespace_of(at),
                 "jobs",
                 &[Message {
                     key: "k".into(),
-                    ..assigned(at, "a").remove(0)
+                    ..messages_for(at, "a").remove(0)
                 }],
             ),
         );
@@ -111,7 +111,7 @@ fn restored_partition_0_regains_newer_subscriptions_settings_and_partitions() {
     let settings = cluster.settings(1);
     let backlogs = cluster.backlogs(1);
 
-    cluster.restore_first(backup, 1000);
+    cluster.restore_partition_0(backup, 1000);
     cluster.define(raise("jobs", 2));
     for at in HEALTHY {
         cluster.ok(at, Tick {});
@@ -128,7 +128,7 @@ fn restored_partition_0_regains_newer_subscriptions_settings_and_partitions() {
         read::routed_to(cluster.store(0), "", "jobs.a").ok(),
         Some(vec!["jobs".into()])
     );
-    cluster.define(publish("", "jobs", &assigned(3, "b")));
+    cluster.define(publish("", "jobs", &messages_for(3, "b")));
     assert_eq!(
         (cluster.bodies(3, "jobs").as_str(), cluster.in_transit()),
         ("aaab", 0)
@@ -175,7 +175,7 @@ fn recreating_a_queue_lost_in_a_partition_0_restore_keeps_the_other_partitions_d
         HEALTHY.into_iter().for_each(|at| cluster.fill(at));
         let backlogs = cluster.backlogs(1);
         let settings = cluster.settings(1);
-        cluster.restore_first(backup, 1000);
+        cluster.restore_partition_0(backup, 1000);
         // The queue gets a higher id than it had.
         cluster.define(plain("other"));
         cluster.define(create(new, 2));
@@ -226,7 +226,7 @@ fn updating_a_setting_after_a_partition_0_restore_does_not_roll_back_other_setti
         queue: "jobs".into(),
         ..UpdateSub::default()
     });
-    cluster.restore_first(backup, 1000);
+    cluster.restore_partition_0(backup, 1000);
     cluster.ok(
         0,
         update(QueueSettings {
@@ -250,9 +250,9 @@ fn deleting_a_queue_after_a_partition_0_restore_deletes_it_in_every_partition() 
     let cluster = &mut Cluster::with([partitioned(plain("jobs"), 4)]);
     let backup = cluster.store(0).clone();
     cluster.define(subscribe("audit"));
-    cluster.restore_first(backup, 1000);
+    cluster.restore_partition_0(backup, 1000);
     cluster.define(delete("jobs"));
-    assert!((0..4).all(|at| read::queue(cluster.store(at), &bound(at), "jobs").is_err()));
+    assert!((0..4).all(|at| read::queue(cluster.store(at), &namespace_of(at), "jobs").is_err()));
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -327,7 +327,7 @@ proptest! {
             cluster.drain();
             HEALTHY.into_iter().for_each(|at| cluster.fill(at));
             expected.subs.values_mut().for_each(|(backlog, _)| *backlog += 1);
-            cluster.restore_first(backup, round * 1000);
+            cluster.restore_partition_0(backup, round * 1000);
             for (step, drains) in later {
                 expected.run(cluster, step);
                 if drains {

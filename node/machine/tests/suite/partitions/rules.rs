@@ -12,11 +12,11 @@ use quorate_machine::command::{
 use quorate_machine::read::{self, ReadError};
 use quorate_machine::reply::{Refusal, Reply};
 
-use super::{Cluster, assigned, attach, bound, partitioned, plain, publish, raise};
-use crate::common::{Got, range};
+use super::{Cluster, attach, messages_for, namespace_of, partitioned, plain, publish, raise};
+use crate::common::{Delivery, range};
 use crate::outbox::delete;
 
-const FIRST: Got = Got {
+const FIRST: Delivery = Delivery {
     consumer: 1,
     position: 1,
     token: 1,
@@ -201,11 +201,11 @@ fn settings_that_cannot_be_enforced_across_partitions_are_rejected() {
             "queue",
         );
     }
-    (0..2).for_each(|at| cluster.assert_invalid(at, exclusive(&bound(at)), "role"));
+    (0..2).for_each(|at| cluster.assert_invalid(at, exclusive(&namespace_of(at)), "role"));
     for count in [0, 1, 1025] {
         cluster.assert_invalid(0, partitioned(plain("new"), count), "partitions");
     }
-    cluster.assert_invalid(0, publish("", "jobs", &assigned(2, "a")), "partition");
+    cluster.assert_invalid(0, publish("", "jobs", &messages_for(2, "a")), "partition");
 }
 
 #[test]
@@ -299,10 +299,10 @@ fn queue_and_subscription_changes_addressed_to_one_partition_are_rejected() {
     let cluster = &mut with_jobs(2);
     for at in 0..2 {
         let create = || CreateQueue {
-            namespace: bound(at),
+            namespace: namespace_of(at),
             ..plain("new")
         };
-        let namespace = || bound(at);
+        let namespace = || namespace_of(at);
         let name = jobs;
         let queue = jobs;
         let ops: [Op; 12] = [
@@ -406,7 +406,7 @@ fn settling(queue: &str, outcome: Outcome) -> Transact {
 }
 
 /// The operations that see the messages or consumers of `jobs`.
-fn seeing(namespace: &str) -> Vec<Op> {
+fn ops_on_messages(namespace: &str) -> Vec<Op> {
     let own = || namespace.to_owned();
     let queue = jobs;
     let cancel = vec![Cancel {
@@ -492,12 +492,15 @@ fn operations_on_stored_messages_of_a_partitioned_queue_must_name_a_partition() 
         partitions: 3,
     };
     let cluster = &mut with_jobs(3);
-    cluster.ok(0, publish("", "jobs", &assigned(0, "a")));
-    cluster.ok(0, attach(&bound(0), "jobs", 1));
-    for op in seeing("").into_iter().chain(seeing("default")) {
+    cluster.ok(0, publish("", "jobs", &messages_for(0, "a")));
+    cluster.ok(0, attach(&namespace_of(0), "jobs", 1));
+    for op in ops_on_messages("")
+        .into_iter()
+        .chain(ops_on_messages("default"))
+    {
         assert_eq!(cluster.refusal(0, op.clone()), required, "{op:?}");
     }
-    for op in seeing(&bound(0)) {
+    for op in ops_on_messages(&namespace_of(0)) {
         assert_ne!(cluster.run(0, op.clone()), Err(required.clone()), "{op:?}");
     }
 }
@@ -548,7 +551,7 @@ fn reading_messages_of_a_partitioned_queue_requires_naming_a_partition() {
             }))
         )
     };
-    for ((name, unbound), (_, in_one)) in reads("").into_iter().zip(reads(&bound(0))) {
+    for ((name, unbound), (_, in_one)) in reads("").into_iter().zip(reads(&namespace_of(0))) {
         assert!(
             is_required(&unbound) && !is_required(&in_one),
             "{name}: {unbound:?}, {in_one:?}"
@@ -560,7 +563,7 @@ fn reading_messages_of_a_partitioned_queue_requires_naming_a_partition() {
         read::queues(store, "", "", 0).ok(),
         Some((vec![shown], false))
     );
-    assert!(read::queue(store, &bound(0), "jobs").is_ok_and(|shown| shown.stat.is_some()));
+    assert!(read::queue(store, &namespace_of(0), "jobs").is_ok_and(|shown| shown.stat.is_some()));
 }
 
 fn put(key: &str) -> Vec<Put> {
@@ -574,12 +577,12 @@ fn put(key: &str) -> Vec<Put> {
 impl Cluster {
     /// Tries a KV write in a transaction that requires a lease of this queue. Returns the KV's partition count if that is rejected as cross-partition. All of the queue's partitions must agree on whether it is.
     #[track_caller]
-    fn other_key_count(&mut self, queue: &str) -> Option<u32> {
+    fn conflicting_kv_partitions(&mut self, queue: &str) -> Option<u32> {
         let count = read::partitions(self.store(0), "", queue).expect("it exists");
         let answer = |at| match self.run(
             at,
             Transact {
-                namespace: bound(at),
+                namespace: namespace_of(at),
                 put: put("k"),
                 ..requiring(held(queue))
             },
@@ -605,17 +608,17 @@ fn transaction_on_a_queue_and_a_kv_store_with_different_partition_counts_is_reje
         partitioned(plain("jobs"), 3),
     ]);
     for (queue, session) in [("first", 1), ("jobs", 2)] {
-        cluster.ok(1, publish(&bound(1), queue, &assigned(1, "a")));
+        cluster.ok(1, publish(&namespace_of(1), queue, &messages_for(1, "a")));
         cluster.ok(
             1,
             Attach {
                 session: crate::common::holder(session),
-                ..attach(&bound(1), queue, 1)
+                ..attach(&namespace_of(1), queue, 1)
             },
         );
     }
     let in_one = |command| Transact {
-        namespace: bound(1),
+        namespace: namespace_of(1),
         ..command
     };
     let version = requiring(Condition::Version(RequireVersion {
@@ -684,8 +687,9 @@ fn kv_store_has_the_partition_count_of_the_first_created_queue_until_keys_are_re
         partitioned(plain("b"), 2),
         partitioned(plain("c"), 3),
     ]);
-    let counts =
-        |cluster: &mut Cluster| ["a", "b", "c"].map(|queue| cluster.other_key_count(queue));
+    let counts = |cluster: &mut Cluster| {
+        ["a", "b", "c"].map(|queue| cluster.conflicting_kv_partitions(queue))
+    };
     assert_eq!(counts(cluster), [None, None, Some(2)]);
     cluster.define(raise("c", 4));
     assert_eq!(
@@ -721,5 +725,5 @@ fn kv_store_has_the_partition_count_of_the_first_created_queue_until_keys_are_re
         .into_iter()
         .for_each(|queue| cluster.define(delete(queue)));
     cluster.define(partitioned(plain("d"), 3));
-    assert_eq!(cluster.other_key_count("d"), None);
+    assert_eq!(cluster.conflicting_kv_partitions("d"), None);
 }

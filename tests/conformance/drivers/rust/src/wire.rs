@@ -74,7 +74,7 @@ pub(crate) fn lease(command: &Value) -> Lease {
     (partition(command), number(&command["token"]))
 }
 
-pub(crate) fn placed(mut fields: Value, partition: Option<u32>) -> Value {
+pub(crate) fn with_partition(mut fields: Value, partition: Option<u32>) -> Value {
     if let Some(partition) = partition {
         fields["partition"] = partition.into();
     }
@@ -149,12 +149,12 @@ pub(crate) fn delivery(delivery: &Delivery<Value>) -> Value {
         "event": delivery.event::<Value>().expect("an event is JSON"),
         "timed_out": delivery.timed_out(),
     });
-    placed(fields, delivery.partition())
+    with_partition(fields, delivery.partition())
 }
 
 pub(crate) async fn receipt(mut pending: Pending) -> Result<Value, Error> {
     let receipt = (&mut pending).await?;
-    Ok(placed(
+    Ok(with_partition(
         json!({ "position": receipt.position, "duplicate": receipt.duplicate }),
         pending.partition(),
     ))

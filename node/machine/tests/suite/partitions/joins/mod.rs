@@ -19,7 +19,7 @@ use quorate_machine::reply::{Refusal, Reply};
 use quorate_machine::tables::Table;
 use quorate_terms::joins::{EVENT_HEADER, KEPT_MS, TIMEOUT_HEADER};
 
-use super::{Cluster, assigned, batch, bound, partitioned, plain, transact};
+use super::{Cluster, batch, messages_for, namespace_of, partitioned, plain, transact};
 use crate::outbox::{delete, set_limit};
 
 const TIMEOUT_MS: u64 = 60_000;
@@ -85,7 +85,7 @@ fn signal(name: &str) -> Join {
 
 pub fn steps(at: u32, joins: impl IntoIterator<Item = Join>) -> Transact {
     Transact {
-        namespace: bound(at),
+        namespace: namespace_of(at),
         joins: joins.into_iter().collect(),
         ..Transact::default()
     }
@@ -98,18 +98,18 @@ fn put(at: u32, key: &str, value: String) -> Transact {
         ..Put::default()
     }];
     Transact {
-        namespace: bound(at),
+        namespace: namespace_of(at),
         put,
         ..Transact::default()
     }
 }
 
 /// What version 7 adds. It needs the queues `jobs` and `parts`, and partition 1.
-pub fn everything_new() -> Vec<Op> {
+pub fn sample_ops() -> Vec<Op> {
     let relay = |cargo: Cargo, queue: &str, parcel| {
         let queue = queue.into();
         Relay {
-            namespace: bound(0),
+            namespace: namespace_of(0),
             source: 1,
             cargo: cargo.into(),
             queue,
@@ -124,7 +124,7 @@ pub fn everything_new() -> Vec<Op> {
         messages: encoded,
         ..Parcel::default()
     };
-    let messages = batch("", &assigned(1, "f"));
+    let messages = batch("", &messages_for(1, "f"));
     let passed = Parcel {
         number: 21,
         lengths: messages.lengths,
@@ -221,7 +221,7 @@ impl Cluster {
     }
 
     fn pass_time(&mut self, ms: u64) {
-        self.0.iter_mut().for_each(|world| world.after(ms).tick());
+        self.0.iter_mut().for_each(|world| world.advance(ms).tick());
         self.drain();
     }
 
@@ -229,7 +229,7 @@ impl Cluster {
     fn ready(&self, queue: &str) -> Vec<String> {
         let mut found = Vec::new();
         for at in 0..4 {
-            let Ok(stat) = read::stat(self.store(at), &bound(at), queue, "") else {
+            let Ok(stat) = read::stat(self.store(at), &namespace_of(at), queue, "") else {
                 continue;
             };
             for message in self
@@ -254,7 +254,7 @@ impl Cluster {
 
     fn obstacle(&self, queue: &str) -> Option<Obstacle> {
         let (all, _) =
-            read::explain(self.store(0), &bound(0), queue, "").expect("the queue exists");
+            read::explain(self.store(0), &namespace_of(0), queue, "").expect("the queue exists");
         all.into_iter()
             .find(|one| matches!(one, Obstacle::FanIn { .. } | Obstacle::StepRejected { .. }))
     }
@@ -350,7 +350,7 @@ fn waiter_times_out_in_its_own_partition_and_a_later_signal_is_late() {
         let mut cluster = start();
         cluster.step(1, wait("e", "parts", target));
         assert_eq!(
-            read::stat(cluster.store(0), &bound(0), "parts", "")
+            read::stat(cluster.store(0), &namespace_of(0), "parts", "")
                 .expect("it exists")
                 .delayed,
             1
@@ -369,7 +369,7 @@ fn timer_for_another_partition_can_be_purged_or_rescheduled() {
     cluster.ok(
         0,
         Purge {
-            namespace: bound(0),
+            namespace: namespace_of(0),
             name: "parts".into(),
         },
     );
@@ -381,7 +381,7 @@ fn timer_for_another_partition_can_be_purged_or_rescheduled() {
     cluster.ok(
         0,
         Reschedule {
-            namespace: bound(0),
+            namespace: namespace_of(0),
             queue: "parts".into(),
             id,
             deliver_at_ms,
@@ -398,7 +398,7 @@ fn timer_for_another_partition_can_be_purged_or_rescheduled() {
 fn relayed_steps_for_a_full_or_missing_queue_wait_and_delay_no_others() {
     for obstruct in [set_limit("jobs", 1), delete("jobs")] {
         let mut cluster = start();
-        cluster.ok(0, transact("", "jobs", &assigned(0, "x")));
+        cluster.ok(0, transact("", "jobs", &messages_for(0, "x")));
         cluster.ok(0, obstruct);
         let stuck = [
             child(0, 1, "jobs"),
@@ -491,7 +491,7 @@ fn records_that_an_older_client_left_in_another_partition_are_finished_there() {
         };
         cluster.ok(
             3,
-            transact(&bound(3), "parts", std::slice::from_ref(&timer)),
+            transact(&namespace_of(3), "parts", std::slice::from_ref(&timer)),
         );
         cluster.ok(
             3,
