@@ -71,7 +71,7 @@ fn workflow(seed: u64, broken: bool) -> Result<(), Failure> {
 
 async fn shop(context: Context, broken: bool) -> Result<(), Error> {
     let client = context.client(WAIT_TIMEOUT)?;
-    patiently(|| async {
+    retry_until_ok(|| async {
         client
             .queues()
             .create(QUEUE, QueueSettings::default())
@@ -82,9 +82,9 @@ async fn shop(context: Context, broken: bool) -> Result<(), Error> {
     while next < ORDERS {
         // The shop retries after any error. The variants differ only in what they resend.
         match if broken {
-            send_anew(&client, next).await
+            send_from_new_producer(&client, next).await
         } else {
-            send_on(&client).await
+            send_in_session(&client).await
         } {
             Ok(sent) => next = sent,
             Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
@@ -95,14 +95,14 @@ async fn shop(context: Context, broken: bool) -> Result<(), Error> {
 }
 
 /// Sends one order from a new producer. Returns the number of orders sent so far.
-async fn send_anew(client: &Client, next: u64) -> Result<u64, Error> {
+async fn send_from_new_producer(client: &Client, next: u64) -> Result<u64, Error> {
     let producer = client.queue::<Order>(QUEUE).producer().open().await?;
     producer.send(Order { id: next }).await?.await?;
     Ok(next + 1)
 }
 
 /// Resumes the named session and sends its next order. Returns the number of orders sent so far.
-async fn send_on(client: &Client) -> Result<u64, Error> {
+async fn send_in_session(client: &Client) -> Result<u64, Error> {
     let producer = client
         .queue::<Order>(QUEUE)
         .producer()
@@ -120,7 +120,7 @@ async fn send_on(client: &Client) -> Result<u64, Error> {
 async fn cashier(context: Context, bank: Bank) -> Result<(), Error> {
     let client = context.client(Duration::from_secs(10))?;
     let mut charged = BTreeMap::new();
-    patiently(|| async {
+    retry_until_ok(|| async {
         client
             .queues()
             .create(QUEUE, QueueSettings::default())
@@ -128,7 +128,7 @@ async fn cashier(context: Context, bank: Bank) -> Result<(), Error> {
     })
     .await;
     let mut consumer =
-        patiently(|| async { client.queue::<Order>(QUEUE).consumer().attach().await }).await;
+        retry_until_ok(|| async { client.queue::<Order>(QUEUE).consumer().attach().await }).await;
     loop {
         match tokio::time::timeout(Duration::from_secs(5), consumer.next()).await {
             Ok(Some(Ok(delivery))) => {
@@ -143,13 +143,14 @@ async fn cashier(context: Context, bank: Bank) -> Result<(), Error> {
             }
             Ok(Some(Err(_))) => {}
             Ok(None) => {
-                consumer =
-                    patiently(|| async { client.queue::<Order>(QUEUE).consumer().attach().await })
-                        .await;
+                consumer = retry_until_ok(|| async {
+                    client.queue::<Order>(QUEUE).consumer().attach().await
+                })
+                .await;
             }
             Err(_) if bank.borrow().len() as u64 == ORDERS => {
                 let stat =
-                    patiently(|| async { client.queues().stat(QUEUE, "default").await }).await;
+                    retry_until_ok(|| async { client.queues().stat(QUEUE, "default").await }).await;
                 if stat.length == 0 {
                     return Ok(());
                 }
@@ -160,7 +161,7 @@ async fn cashier(context: Context, bank: Bank) -> Result<(), Error> {
 }
 
 /// Retries until `attempt` succeeds.
-async fn patiently<T, F: Future<Output = Result<T, Error>>>(attempt: impl Fn() -> F) -> T {
+async fn retry_until_ok<T, F: Future<Output = Result<T, Error>>>(attempt: impl Fn() -> F) -> T {
     loop {
         match attempt().await {
             Ok(done) => return done,

@@ -67,7 +67,7 @@ async fn set_up(client: &Client) {
         ..Default::default()
     };
     for queue in STEPS.into_iter().chain([END]) {
-        patiently(|| async { client.queues().create(queue, settings()).await }).await;
+        retry_until_ok(|| async { client.queues().create(queue, settings()).await }).await;
     }
 }
 
@@ -76,7 +76,7 @@ async fn shop(context: Context) -> Result<(), Error> {
     let client = context.client(Duration::from_secs(5))?;
     set_up(&client).await;
     // A failed precondition means that an earlier attempt already created the stock.
-    patiently(|| async {
+    retry_until_ok(|| async {
         let first = client
             .transaction()
             .require_absent("stock")
@@ -120,10 +120,10 @@ async fn work(context: Context, broken: bool) -> Result<(), Error> {
 async fn work_on(client: &Client, step: usize, broken: bool) {
     let queue = client.queue::<Order>(STEPS[step]);
     // A worker exits if its queue does not exist yet or attaching times out.
-    patiently(|| async {
+    retry_until_ok(|| async {
         let worker = queue.worker().concurrency(2).prefetch(0);
         worker
-            .run_until(closed(client), |job| take(job, step, broken))
+            .run_until(closed(client), |job| handle_step(job, step, broken))
             .await
     })
     .await;
@@ -136,20 +136,20 @@ async fn closed(client: &Client) {
     }
 }
 
-async fn take(job: Job<Order>, step: usize, broken: bool) -> Result<Handled, Error> {
+async fn handle_step(job: Job<Order>, step: usize, broken: bool) -> Result<Handled, Error> {
     match broken {
-        true => take_apart(&job, step).await.map(Handled::from),
-        false => take_whole(&job, step).await.map(Handled::from),
+        true => step_as_separate_calls(&job, step).await.map(Handled::from),
+        false => step_as_transaction(&job, step).await.map(Handled::from),
     }
 }
 
 /// The queue of the next step.
-fn next_of(step: usize) -> &'static str {
+fn next_queue(step: usize) -> &'static str {
     STEPS.get(step + 1).copied().unwrap_or(END)
 }
 
 /// Builds one step of an order as a transaction, which the worker commits with the acknowledgement.
-async fn take_whole(job: &Job<Order>, step: usize) -> Result<Transaction, Error> {
+async fn step_as_transaction(job: &Job<Order>, step: usize) -> Result<Transaction, Error> {
     let client = job.client();
     let id = job.value.id;
     let key = format!("order/{id}");
@@ -157,7 +157,7 @@ async fn take_whole(job: &Job<Order>, step: usize) -> Result<Transaction, Error>
     let transaction = job
         .transaction()
         .require_unchanged(&key, known.get(&key))
-        .publish(&client.queue::<Order>(next_of(step)), Order { id })
+        .publish(&client.queue::<Order>(next_queue(step)), Order { id })
         .put_json(&key, &STATES[step]);
     if step > 0 {
         return Ok(transaction);
@@ -170,7 +170,7 @@ async fn take_whole(job: &Job<Order>, step: usize) -> Result<Transaction, Error>
 }
 
 /// The broken variant: runs the step as separate calls, so a crash can leave it half done. The worker acknowledges afterwards.
-async fn take_apart(job: &Job<Order>, step: usize) -> Result<(), Error> {
+async fn step_as_separate_calls(job: &Job<Order>, step: usize) -> Result<(), Error> {
     let client = job.client();
     let id = job.value.id;
     if step == 0 {
@@ -192,7 +192,7 @@ async fn take_apart(job: &Job<Order>, step: usize) -> Result<(), Error> {
         .await?;
     client
         .transaction()
-        .publish(&client.queue::<Order>(next_of(step)), Order { id })
+        .publish(&client.queue::<Order>(next_queue(step)), Order { id })
         .commit()
         .await?;
     Ok(())
@@ -207,18 +207,18 @@ async fn audit(context: Context) -> Result<(), String> {
     let length = |queue: &'static str| {
         let client = client.clone();
         async move {
-            patiently(|| async { client.queues().stat(queue, "").await })
+            retry_until_ok(|| async { client.queues().stat(queue, "").await })
                 .await
                 .length
         }
     };
     loop {
-        let mut under_way = 0;
+        let mut in_progress = 0;
         let shipped = length(END).await;
         for step in STEPS {
-            under_way += length(step).await;
+            in_progress += length(step).await;
         }
-        if under_way == 0 && shipped >= ORDERS {
+        if in_progress == 0 && shipped >= ORDERS {
             break;
         }
         tokio::time::sleep(Duration::from_millis(500)).await;
@@ -232,13 +232,13 @@ async fn audit(context: Context) -> Result<(), String> {
             *times.entry(order.id).or_default() += 1;
         }
     }
-    let (states, _) = patiently(|| async { client.kv().list("order/", "").await }).await;
-    let stock = patiently(|| async { client.kv().get("stock").await }).await;
+    let (states, _) = retry_until_ok(|| async { client.kv().list("order/", "").await }).await;
+    let stock = retry_until_ok(|| async { client.kv().get("stock").await }).await;
     let left: u64 = stock
         .ok_or("there is no stock")?
         .json()
         .map_err(|error| error.to_string())?;
-    patiently(|| async { client.transaction().put("closed", "").commit().await }).await;
+    retry_until_ok(|| async { client.transaction().put("closed", "").commit().await }).await;
     let once = (0..ORDERS).map(|id| (id, 1)).collect();
     if times != once {
         return Err(format!("shipped, by order: {times:?}"));
@@ -261,7 +261,7 @@ async fn audit(context: Context) -> Result<(), String> {
 }
 
 /// Retries until `attempt` succeeds.
-async fn patiently<T, F: Future<Output = Result<T, Error>>>(attempt: impl Fn() -> F) -> T {
+async fn retry_until_ok<T, F: Future<Output = Result<T, Error>>>(attempt: impl Fn() -> F) -> T {
     loop {
         match attempt().await {
             Ok(done) => return done,

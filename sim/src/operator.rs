@@ -29,11 +29,11 @@ const ADDED: &str = "added";
 /// The fault number of the stall during a raise. No real fault uses it.
 const RAISE_STALL: usize = usize::MAX - 1;
 
-type Job = Box<dyn FnOnce(Desk) -> LocalBoxFuture<'static, ()>>;
+type Job = Box<dyn FnOnce(JobContext) -> LocalBoxFuture<'static, ()>>;
 
 /// The context of the operator's jobs.
 #[derive(Clone)]
-struct Desk {
+struct JobContext {
     client: Client,
     layout: Layout,
     book: Book,
@@ -79,13 +79,13 @@ impl Operator {
             let client = host
                 .connect_to_all(TIMEOUT)
                 .expect("the addresses of the nodes can be read");
-            let desk = Desk {
+            let context = JobContext {
                 client,
                 layout: layout.clone(),
                 book: book.clone(),
                 history: Rc::clone(&history),
             };
-            take_jobs(desk, Rc::clone(&waiting))
+            take_jobs(context, Rc::clone(&waiting))
         });
         world.start_client(id);
         operator
@@ -95,11 +95,11 @@ impl Operator {
         Rc::strong_count(&self.jobs) == 1
     }
 
-    fn add<F: Future<Output = ()> + 'static>(&self, job: impl FnOnce(Desk) -> F + 'static) {
+    fn add<F: Future<Output = ()> + 'static>(&self, job: impl FnOnce(JobContext) -> F + 'static) {
         let busy = Rc::clone(&self.jobs);
-        self.waiting.borrow_mut().push(Box::new(move |desk| {
+        self.waiting.borrow_mut().push(Box::new(move |context| {
             Box::pin(async move {
-                job(desk).await;
+                job(context).await;
                 drop(busy);
             })
         }));
@@ -107,13 +107,13 @@ impl Operator {
 
     /// Creates the namespaces, partitions and workflow queues, and sets the quotas.
     pub(crate) fn set_up(&self, mut rng: Rng) {
-        self.add(async move |desk| desk.set_up(&mut rng).await);
+        self.add(async move |context| context.set_up(&mut rng).await);
     }
 
     /// Lifts the quotas, so that all work can finish.
     pub(crate) fn lift_quotas(&self) {
         if self.layout.tight.is_some() {
-            self.add(async |desk| desk.set_quotas(Quotas::default(), 0).await);
+            self.add(async |context| context.set_quotas(Quotas::default(), 0).await);
         }
     }
 
@@ -141,17 +141,17 @@ impl Operator {
             Action::Recreate if self.layout.partitions > 0 && !has_version_7(world) => {}
             Action::Recreate | Action::Raise if Rc::strong_count(&self.ledger_jobs) == 1 => {
                 let busy = Rc::clone(&self.ledger_jobs);
-                self.add(async move |desk| {
+                self.add(async move |context| {
                     if action == Action::Raise {
-                        desk.raise().await
+                        context.raise().await
                     } else {
-                        desk.recreate(&mut rng).await
+                        context.recreate(&mut rng).await
                     }
                     drop(busy);
                 });
             }
             Action::MoveReplica => self.move_replica(&mut rng, world),
-            Action::AddShard => self.add(async |desk| desk.create_namespace(ADDED).await),
+            Action::AddShard => self.add(async |context| context.create_namespace(ADDED).await),
             Action::Recreate | Action::Raise | Action::StopShard => {}
         }
     }
@@ -175,10 +175,10 @@ impl Operator {
         let shard = entry.id;
         let from = rng.pick(&entry.nodes).clone();
         let to = rng.pick(&others).clone();
-        self.add(async move |desk| {
+        self.add(async move |context| {
             // Errors are only logged, since there are many valid reasons to reject a move.
-            let answer = desk.client.cluster().move_shard(shard, &from, &to).await;
-            desk.history.note(format!(
+            let answer = context.client.cluster().move_shard(shard, &from, &to).await;
+            context.history.note(format!(
                 "the operator moves shard {shard} from {from} to {to}: {answer:?}"
             ));
         });
@@ -186,21 +186,21 @@ impl Operator {
 
     pub(crate) fn pause_balancing(&self, paused: bool) {
         if self.layout.is_sharded() {
-            self.ask("set balancing", async move |desk| {
-                desk.client.cluster().set_balancing_paused(paused).await
+            self.add_retried("set balancing", async move |context| {
+                context.client.cluster().set_balancing_paused(paused).await
             });
         }
     }
 
     pub(crate) fn finalize(&self) {
-        self.ask("finalize", async |desk| {
-            desk.client.cluster().raise_version(None).await.map(drop)
+        self.add_retried("finalize", async |context| {
+            context.client.cluster().raise_version(None).await.map(drop)
         });
     }
 
     pub(crate) fn back_up(&self) -> Rc<Cell<Vec<Bytes>>> {
-        self.ask("back up", async |desk| {
-            let mut backup = desk.client.cluster().backup(None).await?;
+        self.add_retried("back up", async |context| {
+            let mut backup = context.client.cluster().backup(None).await?;
             let mut pieces = Vec::new();
             while let Some(piece) = backup.next().await? {
                 pieces.push(piece);
@@ -211,11 +211,11 @@ impl Operator {
 
     /// Cancels the removals that were not completed during the faults.
     pub(crate) fn keep_nodes(&self, names: BTreeSet<String>) {
-        self.ask("cancel removals", async move |desk| {
+        self.add_retried("cancel removals", async move |context| {
             for name in &names {
-                unless(
+                ignore_reason(
                     Reason::UnknownMember,
-                    desk.client.cluster().set_leaving(name, false).await,
+                    context.client.cluster().set_leaving(name, false).await,
                 )?;
             }
             Ok(())
@@ -224,12 +224,18 @@ impl Operator {
 
     /// Makes a shard's only remaining replica its only member.
     pub(crate) fn recover(&self, shard: u32, survivor: String) {
-        self.ask("recover a shard", async move |desk| {
-            unless(
+        self.add_retried("recover a shard", async move |context| {
+            ignore_reason(
                 Reason::MemberUnfit,
-                desk.client.cluster().shard(shard).recover(&survivor).await,
+                context
+                    .client
+                    .cluster()
+                    .shard(shard)
+                    .recover(&survivor)
+                    .await,
             )?;
-            desk.client
+            context
+                .client
                 .cluster()
                 .shard(shard)
                 .transfer_leader(Some(&survivor))
@@ -240,21 +246,21 @@ impl Operator {
 
     /// Starts a shard again from the replica that was restored on a node.
     pub(crate) fn refound(&self, shard: u32, node: String) {
-        self.ask("refound a shard", async move |desk| {
-            desk.client.cluster().refound_shard(shard, &node).await
+        self.add_retried("refound a shard", async move |context| {
+            context.client.cluster().refound_shard(shard, &node).await
         });
     }
 
     /// Realigns each queue's partitions after a data loss, as the manual describes.
     pub(crate) fn reunite_queues(&self) {
-        self.ask("reunite the queues", async |desk| {
-            let queues = desk.home().queues();
-            for details in desk.home().partition(0).queues().list_details().await? {
+        self.add_retried("reunite the queues", async |context| {
+            let queues = context.home().queues();
+            for details in context.home().partition(0).queues().list_details().await? {
                 if details.partitions > 0 {
                     let done = queues
                         .repartition(&details.queue.name, details.partitions, 0, false)
                         .await;
-                    unless(Reason::UnknownQueue, done)?;
+                    ignore_reason(Reason::UnknownQueue, done)?;
                 }
             }
             Ok(())
@@ -262,14 +268,20 @@ impl Operator {
     }
 
     /// Repeats a call until it succeeds. The cell has the answer once the operator is idle.
-    fn ask<T: Default + 'static>(
+    fn add_retried<T: Default + 'static>(
         &self,
         what: &'static str,
-        call: impl AsyncFn(&Desk) -> Result<T, Error> + 'static,
+        call: impl AsyncFn(&JobContext) -> Result<T, Error> + 'static,
     ) -> Rc<Cell<T>> {
         let answer = Rc::<Cell<T>>::default();
         let cell = Rc::clone(&answer);
-        self.add(async move |desk| cell.set(desk.persist(what, async || call(&desk).await).await));
+        self.add(async move |context| {
+            cell.set(
+                context
+                    .retry_until_ok(what, async || call(&context).await)
+                    .await,
+            )
+        });
         answer
     }
 }
@@ -284,29 +296,29 @@ fn has_version_7(world: &World) -> bool {
     world.shard_ids().into_iter().all(has_it)
 }
 
-async fn take_jobs(desk: Desk, waiting: Rc<RefCell<Vec<Job>>>) {
+async fn take_jobs(context: JobContext, waiting: Rc<RefCell<Vec<Job>>>) {
     loop {
         for job in waiting.take() {
-            tokio::task::spawn_local(job(desk.clone()));
+            tokio::task::spawn_local(job(context.clone()));
         }
         tokio::time::sleep(POLL_EVERY).await;
     }
 }
 
 /// Treats an error with this reason as success, since an earlier attempt caused it.
-fn unless<T>(reason: Reason, result: Result<T, Error>) -> Result<(), Error> {
+fn ignore_reason<T>(reason: Reason, result: Result<T, Error>) -> Result<(), Error> {
     match result {
         Err(error) if error.reason() != Some(&reason) => Err(error),
         _ => Ok(()),
     }
 }
 
-impl Desk {
+impl JobContext {
     fn home(&self) -> Client {
         self.client.in_namespace(self.layout.home())
     }
 
-    async fn persist<T>(&self, what: &str, call: impl AsyncFn() -> Result<T, Error>) -> T {
+    async fn retry_until_ok<T>(&self, what: &str, call: impl AsyncFn() -> Result<T, Error>) -> T {
         loop {
             match Box::pin(call()).await {
                 Ok(answer) => {
@@ -333,10 +345,10 @@ impl Desk {
                     .add_partitions(layout.home(), layout.partitions, layout.shards)
                     .await
             };
-            self.persist("add partitions", add).await;
+            self.retry_until_ok("add partitions", add).await;
         }
         if layout.has_flows {
-            self.persist("create the queues", async || {
+            self.retry_until_ok("create the queues", async || {
                 flows::create_queues(&self.home(), layout).await
             })
             .await;
@@ -354,8 +366,8 @@ impl Desk {
                 .create_partitioned(name, Quotas::default(), 1)
                 .await
         };
-        self.persist("create a namespace", async || {
-            unless(Reason::NamespaceExists, create().await)
+        self.retry_until_ok("create a namespace", async || {
+            ignore_reason(Reason::NamespaceExists, create().await)
         })
         .await;
     }
@@ -369,7 +381,7 @@ impl Desk {
             }
             Ok(())
         };
-        self.persist("set the quotas", set).await;
+        self.retry_until_ok("set the quotas", set).await;
     }
 
     async fn create_ledger(&self, rng: &mut Rng) {
@@ -381,7 +393,7 @@ impl Desk {
             1
         };
         let length = rng.between(2, 4);
-        self.persist("create the ledger", async || {
+        self.retry_until_ok("create the ledger", async || {
             flows::create_ledger(&self.home(), partitions, length).await
         })
         .await;
@@ -391,8 +403,8 @@ impl Desk {
     async fn recreate(&self, rng: &mut Rng) {
         self.book.open().ledger_since = Duration::MAX;
         let queues = self.home().queues();
-        self.persist("delete the ledger", async || {
-            unless(Reason::UnknownQueue, queues.delete(LEDGER).await)
+        self.retry_until_ok("delete the ledger", async || {
+            ignore_reason(Reason::UnknownQueue, queues.delete(LEDGER).await)
         })
         .await;
         tokio::time::sleep(Duration::from_millis(rng.below(800))).await;
@@ -420,7 +432,7 @@ impl Desk {
             }
             raised
         };
-        self.persist("raise the ledger's count", raise).await;
+        self.retry_until_ok("raise the ledger's count", raise).await;
         self.book.open().stalled.remove(&RAISE_STALL);
         self.book.open().raise_ledger(count);
     }

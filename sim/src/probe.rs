@@ -117,12 +117,12 @@ impl Points {
     }
 
     /// Enables CPU and memory accounting, using `here` to identify the calling host.
-    pub(crate) fn know_hosts(&self, here: impl Fn() -> Option<usize> + 'static) {
+    pub(crate) fn identify_hosts_with(&self, here: impl Fn() -> Option<usize> + 'static) {
         *self.costs.here.borrow_mut() = Some(Box::new(here));
     }
 
     /// Reports the memory of each host's components, and resets the peaks.
-    pub(crate) fn look_at_held(&self, mut look: impl FnMut(usize, Component, Held)) {
+    pub(crate) fn sample_memory(&self, mut look: impl FnMut(usize, Component, Held)) {
         for ((host, component), held) in &mut *self.costs.held.borrow_mut() {
             look(*host, *component, *held);
             held.most = held.now;
@@ -135,7 +135,7 @@ impl Points {
     }
 
     /// Makes this site fire every time, even if the other hooks are off.
-    pub(crate) fn insist_on(&self, site: &'static str) {
+    pub(crate) fn force_site(&self, site: &'static str) {
         self.insisted.set(Some(site));
     }
 
@@ -302,7 +302,7 @@ mod tests {
         assert_eq!(points.spend(), Duration::ZERO, "outside of all hosts");
         let host = Rc::new(Cell::new(1));
         let here = Rc::clone(&host);
-        points.know_hosts(move || Some(here.get()));
+        points.identify_hosts_with(move || Some(here.get()));
         points.touched(100_000, 0);
         assert_eq!(
             (points.rows_touched(), points.spend()),
@@ -325,7 +325,7 @@ mod tests {
     #[test]
     fn memory_is_tracked_by_host_and_component() {
         let points = Points::new(3, false, None, || 0, |_, _| {});
-        points.know_hosts(|| Some(4));
+        points.identify_hosts_with(|| Some(4));
         assert_eq!(
             (
                 points.holds(Component::Waiting, 70),
@@ -336,7 +336,7 @@ mod tests {
         points.lets_go(Component::Waiting, 4, 70);
         let look = || {
             let mut seen = Vec::new();
-            points.look_at_held(|host, component, held| seen.push((host, component, held)));
+            points.sample_memory(|host, component, held| seen.push((host, component, held)));
             seen
         };
         assert_eq!(

@@ -15,9 +15,9 @@ use crate::world::{NodeHost, World};
 
 type Outcome = Result<(), String>;
 
-const LOOK_INTERVAL: Duration = Duration::from_millis(10);
+const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// Delay before a replica's deletion is checked, so that its removal from the group has certainly been observed.
-const JUDGED_AFTER: Duration = Duration::from_secs(2);
+const DELETION_CHECK_DELAY: Duration = Duration::from_secs(2);
 
 /// A Raft group: its shard and its cluster id.
 type Group = (u32, [u8; 16]);
@@ -27,19 +27,19 @@ type Group = (u32, [u8; 16]);
 pub(crate) struct Invariants {
     /// Whether nodes are removed, so that shards may shrink.
     may_shrink: bool,
-    looked_at: Duration,
+    checked_at: Duration,
     catalogues: BTreeMap<u64, Catalogue>,
     /// The group that the catalogue first named for each shard.
     founded: BTreeMap<u32, Bytes>,
-    groups: BTreeMap<Group, Seen>,
+    groups: BTreeMap<Group, GroupState>,
     /// Keyed by node and process generation.
-    lives: BTreeMap<(usize, u32), Life>,
+    lives: BTreeMap<(usize, u32), NodeProcess>,
     /// Replicas that have disappeared from running nodes.
     deleted: Vec<(Duration, Group, u64)>,
 }
 
 #[derive(Default)]
-struct Seen {
+struct GroupState {
     incarnations: BTreeMap<u64, [u8; 16]>,
     /// The newest applied membership, with its index.
     members: (u64, BTreeSet<u64>),
@@ -51,10 +51,10 @@ struct Seen {
 }
 
 #[derive(Default)]
-struct Life {
+struct NodeProcess {
     replicas: BTreeSet<(Group, u64)>,
     /// The log index that each replica must reach before the node reports ready. Empty once it has.
-    owed: BTreeMap<(Group, u64), u64>,
+    catch_up_to: BTreeMap<(Group, u64), u64>,
 }
 
 impl Invariants {
@@ -67,22 +67,22 @@ impl Invariants {
 
     pub(crate) fn look(&mut self, world: &World) -> Outcome {
         let now = world.elapsed();
-        if now < self.looked_at + LOOK_INTERVAL {
+        if now < self.checked_at + CHECK_INTERVAL {
             return Ok(());
         }
-        self.looked_at = now;
+        self.checked_at = now;
         for (id, node) in world
             .nodes
             .iter()
             .enumerate()
             .filter(|(_, node)| !node.is_gone())
         {
-            self.look_at_node(id, node, now)
+            self.check_node(id, node, now)
                 .map_err(|why| format!("{} at {now:?}: {why}", node.name()))?;
         }
         for (_, group, id) in self
             .deleted
-            .extract_if(.., |(at, ..)| now >= *at + JUDGED_AFTER)
+            .extract_if(.., |(at, ..)| now >= *at + DELETION_CHECK_DELAY)
         {
             // A shard that fails to form is abandoned with its members. It never had data.
             let mut entries = self
@@ -100,7 +100,7 @@ impl Invariants {
         Ok(())
     }
 
-    fn look_at_node(&mut self, id: usize, node: &NodeHost, now: Duration) -> Outcome {
+    fn check_node(&mut self, id: usize, node: &NodeHost, now: Duration) -> Outcome {
         let Some(service) = node.service() else {
             return Ok(());
         };
@@ -114,7 +114,7 @@ impl Invariants {
             )
         };
         let replicas: BTreeSet<_> = all.iter().map(key).collect();
-        let owed = |of: &(Group, u64)| {
+        let catch_up_to = |of: &(Group, u64)| {
             Some((
                 *of,
                 self.groups
@@ -126,12 +126,12 @@ impl Invariants {
         let life = self
             .lives
             .entry((id, node.lives()))
-            .or_insert_with(|| Life {
+            .or_insert_with(|| NodeProcess {
                 replicas: BTreeSet::new(),
                 // Some entries may have been committed since the node started.
-                owed: replicas
+                catch_up_to: replicas
                     .iter()
-                    .filter_map(owed)
+                    .filter_map(catch_up_to)
                     .map(|(of, index)| (of, index.saturating_sub(4)))
                     .collect(),
             });
@@ -142,7 +142,7 @@ impl Invariants {
         );
         life.replicas = replicas;
         if directory.is_caught_up() {
-            let owed = std::mem::take(&mut life.owed);
+            let catch_up_to = std::mem::take(&mut life.catch_up_to);
             let name = node.name();
             let counts = |it: &&Shard| {
                 catalogue
@@ -151,7 +151,8 @@ impl Invariants {
                     .is_some_and(|it| it.is_active && it.wants(&name) && it.to != name)
             };
             let is_behind = |it: &&Shard| {
-                owed.get(&key(it))
+                catch_up_to
+                    .get(&key(it))
                     .is_some_and(|index| it.replica.last_index() < *index)
             };
             if let Some(shard) = all.iter().filter(counts).find(is_behind) {
@@ -162,13 +163,13 @@ impl Invariants {
             }
         }
         all.iter().try_for_each(|shard| {
-            self.look_at_copy(shard)
-                .and_then(|()| self.look_at_members(shard))
+            self.check_catalogue_copy(shard)
+                .and_then(|()| self.check_members(shard))
         })
     }
 
     /// Checks that a shard's copy equals the catalogue at its revision and never regresses, and that no shard is founded twice.
-    fn look_at_copy(&mut self, shard: &Shard) -> Outcome {
+    fn check_catalogue_copy(&mut self, shard: &Shard) -> Outcome {
         let id = shard.id();
         let state = shard.state().read();
         let seen = self
@@ -228,7 +229,7 @@ impl Invariants {
     }
 
     /// Checks that no member id is reused and that a move never leaves fewer voters.
-    fn look_at_members(&mut self, shard: &Shard) -> Outcome {
+    fn check_members(&mut self, shard: &Shard) -> Outcome {
         let id = shard.id();
         let membership = shard.replica.membership();
         let seen = self

@@ -15,7 +15,7 @@ const CHECK: &str = "B12-convergence";
 
 /// A node's final applied index and membership.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Arrived {
+struct FinalState {
     node: usize,
     applied: Option<u64>,
     membership: Vec<u8>,
@@ -29,7 +29,7 @@ pub(super) fn check(
     at: Duration,
     report: &mut Report,
 ) -> u64 {
-    let mut arrived = Vec::new();
+    let mut final_states = Vec::new();
     let mut rows = 0;
     for &Hosted {
         node, ref shard, ..
@@ -37,24 +37,24 @@ pub(super) fn check(
     {
         let state = shard.state().read();
         let applied = state.applied().last.map(|id| id.index);
-        arrived.push(Arrived {
+        final_states.push(FinalState {
             node,
             applied,
             membership: state.applied().membership.to_vec(),
         });
         if applied.map(|index| index + 1) == Some(replay.next()) && replay.next() == log.end() {
-            rows += same_rows(node, &state, replay.store(), at, report);
+            rows += compare_rows(node, &state, replay.store(), at, report);
         }
     }
-    together(&arrived, at, report);
+    check_agreement(&final_states, at, report);
     rows
 }
 
-fn together(arrived: &[Arrived], at: Duration, report: &mut Report) {
-    let Some(furthest) = arrived.iter().max_by_key(|node| node.applied) else {
+fn check_agreement(final_states: &[FinalState], at: Duration, report: &mut Report) {
+    let Some(furthest) = final_states.iter().max_by_key(|node| node.applied) else {
         return;
     };
-    for node in arrived {
+    for node in final_states {
         let name = node.node + 1;
         let of = furthest.node + 1;
         if node.applied != furthest.applied {
@@ -76,7 +76,7 @@ fn together(arrived: &[Arrived], at: Duration, report: &mut Report) {
 }
 
 /// Compares a node's rows with the replay's, and detects missing and extra ones. Returns how many matched.
-fn same_rows(
+fn compare_rows(
     node: usize,
     state: &impl Read,
     reference: &MemoryStore,
@@ -131,7 +131,7 @@ mod tests {
         let reference = store(&[(b"a", b"1"), (b"b", b"2")]);
         let found = |other: MemoryStore| {
             let mut report = Report::default();
-            same_rows(0, &other, &reference, Duration::ZERO, &mut report);
+            compare_rows(0, &other, &reference, Duration::ZERO, &mut report);
             report.found()
         };
         assert_eq!(found(reference.clone()), 0);
@@ -143,14 +143,14 @@ mod tests {
 
     #[test]
     fn detects_lagging_nodes_and_differing_membership() {
-        let node = |node, applied, member| Arrived {
+        let node = |node, applied, member| FinalState {
             node,
             applied: Some(applied),
             membership: vec![member],
         };
-        let found = |nodes: &[Arrived]| {
+        let found = |nodes: &[FinalState]| {
             let mut report = Report::default();
-            together(nodes, Duration::ZERO, &mut report);
+            check_agreement(nodes, Duration::ZERO, &mut report);
             report
                 .violations()
                 .iter()

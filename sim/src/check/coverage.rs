@@ -3,18 +3,18 @@
 
 use std::time::Duration;
 
-use super::history_index::Past;
+use super::history_index::HistoryIndex;
 use crate::history::{Answer, Call, Event};
 use crate::summary::Counts;
 
 /// Runs with at least this much workload time must meet `FLOORS`.
-const WORKED_MIN: Duration = Duration::from_secs(60);
+const WORKLOAD_TIME_MIN: Duration = Duration::from_secs(60);
 /// The minimum numbers of writes, reads and deliveries to check against the log.
 const FLOORS: [(&str, u64); 3] = [("writes", 20), ("reads", 5), ("deliveries", 5)];
 
 /// Whether the clients have completed too few operations for the time they ran. Counts only responses that are always matched to a log entry.
-pub(crate) fn is_little(events: &[Event], worked: Duration) -> bool {
-    let past = Past::of(events);
+pub(crate) fn has_too_few_ops(events: &[Event], worked: Duration) -> bool {
+    let past = HistoryIndex::of(events);
     let mut counts = [0, 0, past.deliveries.len() as u64];
     for op in past.ops.values() {
         let Some((_, _, answer)) = op.returned else {
@@ -30,7 +30,7 @@ pub(crate) fn is_little(events: &[Event], worked: Duration) -> bool {
             _ => {}
         }
     }
-    worked >= WORKED_MIN
+    worked >= WORKLOAD_TIME_MIN
         && FLOORS
             .iter()
             .zip(counts)
@@ -85,7 +85,7 @@ impl Judged {
             .iter()
             .zip(counts)
             .find(|((_, floor), count)| count < floor);
-        let ((what, floor), count) = few.filter(|_| worked >= WORKED_MIN)?;
+        let ((what, floor), count) = few.filter(|_| worked >= WORKLOAD_TIME_MIN)?;
         Some(format!(
             "{count} {what} were judged in {} s of work; at least {floor} are to be",
             worked.as_secs()
@@ -94,7 +94,7 @@ impl Judged {
 }
 
 /// Counts the items that each black-box check examines. The labels are listed in `blackbox`.
-pub(super) fn by_check(past: &Past<'_>) -> Counts {
+pub(super) fn by_check(past: &HistoryIndex<'_>) -> Counts {
     let mut counts = Counts::new();
     for queue in past.queues() {
         let mut add =
@@ -118,7 +118,7 @@ pub(super) fn by_check(past: &Past<'_>) -> Counts {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::check::fixtures::Story;
+    use crate::check::fixtures::HistoryBuilder;
 
     const MINUTE: Duration = Duration::from_secs(60);
 
@@ -178,7 +178,7 @@ mod tests {
 
     #[test]
     fn producer_open_responses_do_not_count_towards_minimum_coverage() {
-        let mut story = Story::default();
+        let mut story = HistoryBuilder::default();
         for n in 1..=20 {
             story.published(1, n, n);
             story.delivered(5, n, n, 1, n);
@@ -192,19 +192,19 @@ mod tests {
                 Answer::Opened { last_seq: n },
             );
         }
-        assert!(is_little(&story.events, MINUTE), "nothing was read");
+        assert!(has_too_few_ops(&story.events, MINUTE), "nothing was read");
         (0..10).for_each(|_| story.empty(20));
-        assert!(!is_little(&story.events, MINUTE));
+        assert!(!has_too_few_ops(&story.events, MINUTE));
     }
 
     #[test]
     fn coverage_counts_the_events_that_each_check_examined() {
-        let mut story = Story::default();
+        let mut story = HistoryBuilder::default();
         story.create(true);
         story.published(1, 7, 1);
         story.delivered(5, 1, 1, 1, 7);
         story.acked(5, 1, 1);
-        let of = |story: &Story| by_check(&Past::of(&story.events));
+        let of = |story: &HistoryBuilder| by_check(&HistoryIndex::of(&story.events));
         let counts = of(&story);
         assert!(
             ["B1", "B3", "B5", "B7", "B9"]

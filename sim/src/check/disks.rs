@@ -12,13 +12,13 @@ use super::report::Report;
 use crate::world::{Hosted, World, leading};
 
 /// Ticks between checks.
-const EVERY: u64 = 20;
+const CHECK_EVERY_TICKS: u64 = 20;
 /// Deadline for a leader with a full disk to transfer leadership, while a healthy successor is available.
 const HAND_OVER_MAX: Duration = Duration::from_secs(6);
 /// Deadline for the leader to notice that a majority of disks is full.
 const REFUSE_MAX: Duration = Duration::from_secs(3);
 /// Deadline for purging an oversized log. It spans several of the node's purge checks.
-const HELD_MAX: Duration = Duration::from_secs(6);
+const PURGE_MAX: Duration = Duration::from_secs(6);
 /// A follower that lags by fewer entries than this could take over.
 const LAG_ENTRIES_MAX: u64 = 100;
 /// How large a purgeable log may stay, as a multiple of its size limit.
@@ -28,7 +28,7 @@ const BOUNDS_MAX_BEHIND_SNAPSHOT: u64 = 4;
 
 /// When a condition that must not persist began, and under which leader.
 #[derive(Debug, Default)]
-struct Since(Option<(Lead, Duration)>);
+struct ConditionTimer(Option<(Lead, Duration)>);
 
 /// A leader, with its term and process generation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,13 +38,13 @@ struct Lead {
     life: u32,
 }
 
-impl Since {
+impl ConditionTimer {
     /// Returns how long the condition has held continuously under this leader.
-    fn lasts(&mut self, is_so: bool, lead: Lead, now: Duration) -> Duration {
+    fn lasts(&mut self, holds: bool, lead: Lead, now: Duration) -> Duration {
         match self.0 {
-            Some((of, since)) if is_so && of == lead => now - since,
+            Some((of, since)) if holds && of == lead => now - since,
             _ => {
-                self.0 = is_so.then_some((lead, now));
+                self.0 = holds.then_some((lead, now));
                 Duration::ZERO
             }
         }
@@ -55,9 +55,9 @@ impl Since {
 #[derive(Default)]
 pub(super) struct Disks {
     ticks: u64,
-    stays: Since,
-    admits: Since,
-    held: Since,
+    not_handed_over: ConditionTimer,
+    not_rejecting: ConditionTimer,
+    held: ConditionTimer,
     /// The leader's purged index at the last check.
     purged: Option<u64>,
 }
@@ -66,7 +66,7 @@ impl Disks {
     /// Checks the leader of one group.
     pub(super) fn tick(&mut self, world: &World, replicas: &[Hosted], report: &mut Report) {
         self.ticks += 1;
-        if !self.ticks.is_multiple_of(EVERY) {
+        if !self.ticks.is_multiple_of(CHECK_EVERY_TICKS) {
             return;
         }
         let Some(leader) = leading(replicas) else {
@@ -87,14 +87,15 @@ impl Disks {
             life: host.lives(),
         };
         let heartbeat = Duration::from_millis(host.raft().heartbeat_ms);
-        let calm = world.net.lets_nodes_talk(heartbeat)
+        let calm = world.net.is_healthy_between_nodes(heartbeat)
             && world.nodes.iter().all(|node| node.is_running());
         let now = world.elapsed();
-        let is_so =
-            calm && in_need(leader) && replicas.iter().any(|other| could_lead(other, leader));
-        let lasts = self.stays.lasts(is_so, lead, now);
+        let holds = calm
+            && should_step_down(leader)
+            && replicas.iter().any(|other| could_lead(other, leader));
+        let lasts = self.not_handed_over.lasts(holds, lead, now);
         let patience = HAND_OVER_MAX
-            + if is_short(leader) {
+            + if is_low_on_space(leader) {
                 Duration::ZERO
             } else {
                 host.raft().log_stall_after
@@ -108,11 +109,13 @@ impl Disks {
         }
         let full = replicas
             .iter()
-            .filter(|it| is_short(it) && is_voter(it, leader))
+            .filter(|it| is_low_on_space(it) && is_voter(it, leader))
             .count();
         let voters = shard.replica.membership().target().len();
-        let is_so = calm && full > voters / 2 && shard.replica.refusal().borrow().is_none();
-        let lasts = self.admits.lasts(is_so && !in_need(leader), lead, now);
+        let holds = calm && full > voters / 2 && shard.replica.refusal().borrow().is_none();
+        let lasts = self
+            .not_rejecting
+            .lasts(holds && !should_step_down(leader), lead, now);
         if lasts > REFUSE_MAX {
             let what = format!(
                 "{} takes new bytes though {full} disks have been full for {lasts:?}",
@@ -120,11 +123,11 @@ impl Disks {
             );
             report.safety("P11", "room-of-a-majority", now, what);
         }
-        self.look_at_the_log(leader, lead, calm, now, report);
+        self.check_log_purged(leader, lead, calm, now, report);
     }
 
     /// Checks that log entries needed only by a lagging follower are eventually purged.
-    fn look_at_the_log(
+    fn check_log_purged(
         &mut self,
         leader: &Hosted,
         lead: Lead,
@@ -152,10 +155,10 @@ impl Disks {
         let needed = state
             .needed_from()
             .min(state.flushed().map_or(0, |id| id.index));
-        let is_so =
-            calm && host.is_at_ease() && stands && over > 0 && useless > 0 && useless < needed;
-        let lasts = self.held.lasts(is_so, lead, now);
-        if lasts > HELD_MAX {
+        let holds =
+            calm && host.is_healthy() && stands && over > 0 && useless > 0 && useless < needed;
+        let lasts = self.held.lasts(holds, lead, now);
+        if lasts > PURGE_MAX {
             let what = format!(
                 "the log of {} has {} bytes, {over} of them for nobody, and has not been purged for {lasts:?}",
                 host.name(),
@@ -167,7 +170,7 @@ impl Disks {
 }
 
 /// Whether a replica's free disk space is below its reserve.
-fn is_short(replica: &Hosted) -> bool {
+fn is_low_on_space(replica: &Hosted) -> bool {
     let room = replica
         .shard
         .replica
@@ -178,9 +181,9 @@ fn is_short(replica: &Hosted) -> bool {
 }
 
 /// Whether the leader should step down because its disk is full or stalled.
-fn in_need(leader: &Hosted) -> bool {
+fn should_step_down(leader: &Hosted) -> bool {
     let log = leader.shard.replica.log();
-    is_short(leader) || leader.host.is_log_stalled() && log.durable() < log.last()
+    is_low_on_space(leader) || leader.host.is_log_stalled() && log.durable() < log.last()
 }
 
 fn is_voter(replica: &Hosted, leader: &Hosted) -> bool {
@@ -195,7 +198,7 @@ fn is_voter(replica: &Hosted, leader: &Hosted) -> bool {
 fn could_lead(other: &Hosted, leader: &Hosted) -> bool {
     let is_close =
         other.shard.replica.last_index() + LAG_ENTRIES_MAX > leader.shard.replica.last_index();
-    other.host.is_at_ease() && !is_short(other) && is_close && is_voter(other, leader)
+    other.host.is_healthy() && !is_low_on_space(other) && is_close && is_voter(other, leader)
 }
 
 #[cfg(test)]
@@ -210,8 +213,8 @@ mod tests {
             term: 1,
             life: 1,
         };
-        let mut since = Since::default();
-        let mut look = |is_so, term, at| since.lasts(is_so, Lead { term, ..lead }, s(at));
+        let mut since = ConditionTimer::default();
+        let mut look = |holds, term, at| since.lasts(holds, Lead { term, ..lead }, s(at));
         assert_eq!(
             [look(true, 1, 1), look(true, 1, 3), look(true, 1, 4)],
             [s(0), s(2), s(3)]

@@ -14,21 +14,21 @@ use quorate_simpoint::Applied;
 
 use super::log::{CommittedLog, Node};
 
-use super::history_index::Past;
+use super::history_index::HistoryIndex;
 use super::report::Report;
 use crate::history::{Answer, Call, Event, How, OpId, What, Who};
 
 /// Builds a client history.
-pub(super) struct Story {
+pub(super) struct HistoryBuilder {
     pub(super) events: Vec<Event>,
     /// The queue that the calls refer to.
     pub(super) queue: &'static str,
     ops: u64,
 }
 
-impl Default for Story {
+impl Default for HistoryBuilder {
     fn default() -> Self {
-        Story {
+        HistoryBuilder {
             events: Vec::new(),
             queue: "q",
             ops: 0,
@@ -46,12 +46,12 @@ pub(super) fn who(actor: u32) -> Who {
     }
 }
 
-impl Story {
+impl HistoryBuilder {
     /// Starts a history for the given queue.
     pub(super) fn of(queue: &'static str) -> Self {
-        Story {
+        HistoryBuilder {
             queue,
-            ..Story::default()
+            ..HistoryBuilder::default()
         }
     }
 
@@ -241,9 +241,9 @@ impl Story {
     }
 
     /// Runs a check on the history and returns its violations.
-    pub(super) fn found(&self, check: impl FnOnce(&Past<'_>, &mut Report)) -> Vec<String> {
+    pub(super) fn found(&self, check: impl FnOnce(&HistoryIndex<'_>, &mut Report)) -> Vec<String> {
         let mut report = Report::default();
-        check(&Past::of(&self.events), &mut report);
+        check(&HistoryIndex::of(&self.events), &mut report);
         report
             .violations()
             .iter()
@@ -254,13 +254,13 @@ impl Story {
 
 /// Builds a committed log, along with the state of the node that applies it.
 #[derive(Default)]
-pub(super) struct Written {
+pub(super) struct LogBuilder {
     pub(super) store: MemoryStore,
     pub(super) log: CommittedLog,
     pub(super) report: Report,
 }
 
-impl Written {
+impl LogBuilder {
     /// Applies an entry at the given history time and returns its results.
     pub(super) fn entry(&mut self, at: Duration, verbs: Vec<Op>) -> Vec<Outcome> {
         let time_ms = 1_000_000 + at.as_millis() as u64;

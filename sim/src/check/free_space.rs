@@ -10,7 +10,7 @@ use crate::world::{Hosted, World};
 
 const CHECK: &str = "reserve";
 /// How long the leader may keep accepting publishes after a shortage begins: one disk check (every 250 ms), plus a heartbeat to learn about the other nodes' disks.
-const UNDER_WAY: Duration = Duration::from_secs(1);
+const GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// The periods during which every running node reported low disk space.
 #[derive(Default)]
@@ -54,7 +54,7 @@ impl Shortages {
                     if let Some((since, _)) = self
                         .over
                         .iter()
-                        .find(|(a, b)| *a + UNDER_WAY < *from && event.at < *b)
+                        .find(|(a, b)| *a + GRACE_PERIOD < *from && event.at < *b)
                     {
                         let what = format!(
                             "position {position} was stored {} ms after the last node had run short",

@@ -90,7 +90,7 @@ pub(super) struct Transaction<'a> {
 
 /// The client operations and observations for one queue name, across deletions and recreations.
 #[derive(Debug, Default)]
-pub(super) struct QueuePast<'a> {
+pub(super) struct QueueHistory<'a> {
     pub(super) name: &'a str,
     pub(super) total: bool,
     /// Whether the queue is ordered by key.
@@ -110,7 +110,7 @@ pub(super) struct QueuePast<'a> {
     pub(super) redrives: Vec<usize>,
 }
 
-impl QueuePast<'_> {
+impl QueueHistory<'_> {
     /// Whether the queue may have been deleted.
     pub(super) fn was_deleted(&self) -> bool {
         !self.deletes.is_empty()
@@ -132,7 +132,7 @@ impl QueuePast<'_> {
 }
 
 /// The client history, indexed by operation and by queue.
-pub(super) struct Past<'a> {
+pub(super) struct HistoryIndex<'a> {
     pub(super) events: &'a [Event],
     /// In the order of their invocations.
     pub(super) ops: BTreeMap<OpId, Op<'a>>,
@@ -143,9 +143,9 @@ pub(super) struct Past<'a> {
     pub(super) parked_at_end: Vec<(String, u64)>,
 }
 
-impl<'a> Past<'a> {
+impl<'a> HistoryIndex<'a> {
     pub(super) fn of(events: &'a [Event]) -> Self {
-        let mut past = Past {
+        let mut past = HistoryIndex {
             events,
             ops: BTreeMap::new(),
             deliveries: Vec::new(),
@@ -205,10 +205,10 @@ impl<'a> Past<'a> {
     }
 
     /// Groups the history by queue name. A recreated queue shares its predecessor's group.
-    pub(super) fn queues(&self) -> Vec<QueuePast<'a>> {
-        let mut queues: BTreeMap<&'a str, QueuePast<'a>> = BTreeMap::new();
+    pub(super) fn queues(&self) -> Vec<QueueHistory<'a>> {
+        let mut queues: BTreeMap<&'a str, QueueHistory<'a>> = BTreeMap::new();
         for op in self.ops.values() {
-            self.transacted(op, &mut queues);
+            self.add_transaction(op, &mut queues);
             if let Call::Manage {
                 queue,
                 verb: "unpark",
@@ -220,7 +220,7 @@ impl<'a> Past<'a> {
             let Some(name) = queue_of(op.call) else {
                 continue;
             };
-            let queue = named(&mut queues, name);
+            let queue = queue_entry(&mut queues, name);
             match (op.call, op.returned) {
                 (Call::DeleteQueue { .. }, returned) => {
                     let absent = matches!(
@@ -256,7 +256,7 @@ impl<'a> Past<'a> {
             queue.settles.extend(settle(op));
         }
         for delivery in &self.deliveries {
-            named(&mut queues, delivery.queue)
+            queue_entry(&mut queues, delivery.queue)
                 .deliveries
                 .push(*delivery);
         }
@@ -269,7 +269,7 @@ impl<'a> Past<'a> {
             .values_mut()
             .filter(|queue| self.deleted.contains(queue.name))
         {
-            queue.doubt_refusals(self);
+            queue.mark_refusals_unknown(self);
         }
         queues.into_values().collect()
     }
@@ -280,7 +280,7 @@ impl<'a> Past<'a> {
     }
 
     /// Adds a transaction's acks and publishes to the queues that they affect.
-    fn transacted(&self, op: &Op<'a>, queues: &mut BTreeMap<&'a str, QueuePast<'a>>) {
+    fn add_transaction(&self, op: &Op<'a>, queues: &mut BTreeMap<&'a str, QueueHistory<'a>>) {
         let Some(transaction) = transaction(op) else {
             return;
         };
@@ -308,7 +308,7 @@ impl<'a> Past<'a> {
                 at,
                 fate,
             };
-            named(queues, queue).settles.push(settle);
+            queue_entry(queues, queue).settles.push(settle);
         }
         for (nth, Sent { queue, body, bytes }) in transaction.sends.iter().enumerate() {
             let position = match transaction.answer {
@@ -320,7 +320,7 @@ impl<'a> Past<'a> {
             let bytes = *bytes;
             // Transactions belong to no producer session, so no session order applies.
             let session = "";
-            named(queues, queue).sends.push(Send {
+            queue_entry(queues, queue).sends.push(Send {
                 op: op_id,
                 who,
                 session,
@@ -336,9 +336,9 @@ impl<'a> Past<'a> {
     }
 }
 
-impl QueuePast<'_> {
+impl QueueHistory<'_> {
     /// Marks rejected operations as unknown. If a queue was deleted, an earlier attempt may have succeeded before the deletion.
-    fn doubt_refusals(&mut self, past: &Past<'_>) {
+    fn mark_refusals_unknown(&mut self, past: &HistoryIndex<'_>) {
         let is_refused = |op: &OpId| {
             let op = past.ops.get(op);
             op.is_some_and(|op| {
@@ -359,10 +359,10 @@ impl QueuePast<'_> {
     }
 }
 
-fn named<'q, 'a>(
-    queues: &'q mut BTreeMap<&'a str, QueuePast<'a>>,
+fn queue_entry<'q, 'a>(
+    queues: &'q mut BTreeMap<&'a str, QueueHistory<'a>>,
     name: &'a str,
-) -> &'q mut QueuePast<'a> {
+) -> &'q mut QueueHistory<'a> {
     let queue = queues.entry(name).or_default();
     queue.name = name;
     queue.keyed = is_keyed(name);
@@ -424,7 +424,7 @@ pub(super) fn queue_of(call: &Call) -> Option<&str> {
 }
 
 /// What an answer says about the effect of a publish.
-pub(super) fn fate_of_send(answer: Option<&Answer>) -> Fate {
+pub(super) fn send_outcome(answer: Option<&Answer>) -> Fate {
     match answer {
         Some(Answer::Receipt { .. }) => Fate::Happened,
         // The session was lost, and with it the outcome of any earlier attempt.
@@ -440,7 +440,7 @@ pub(super) fn fate_of_send(answer: Option<&Answer>) -> Fate {
 }
 
 /// What an answer says about the effect of a settle.
-pub(super) fn fate_of_settle(answer: Option<&Answer>) -> Fate {
+pub(super) fn settle_outcome(answer: Option<&Answer>) -> Fate {
     match answer {
         Some(Answer::Done) => Fate::Happened,
         // An earlier attempt may have ended the lease, which makes a later one stale.
@@ -475,7 +475,7 @@ fn send<'a>(op: &Op<'a>) -> Option<Send<'a>> {
         returned: op.returned.map(|(place, ..)| place),
         at: op.returned.map_or(op.invoked_at, |(_, at, _)| at),
         position,
-        fate: fate_of_send(answer),
+        fate: send_outcome(answer),
     })
 }
 
@@ -497,6 +497,6 @@ fn settle(op: &Op<'_>) -> Option<Settle> {
         invoked: op.invoked,
         returned: op.returned.map(|(place, ..)| place),
         at: op.returned.map_or(op.invoked_at, |(_, at, _)| at),
-        fate: fate_of_settle(op.returned.map(|(_, _, answer)| answer)),
+        fate: settle_outcome(op.returned.map(|(_, _, answer)| answer)),
     })
 }

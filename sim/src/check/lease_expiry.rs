@@ -7,9 +7,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::history_index::Past;
+use super::history_index::HistoryIndex;
 use super::log::CommittedLog;
-use super::log_effects::Facts;
+use super::log_effects::LogEffects;
 use super::report::Report;
 
 const CHECK: &str = "handed-over";
@@ -18,9 +18,9 @@ const SLACK: Duration = Duration::from_millis(300);
 
 /// Checks the first delivery of each lease. Returns how many were checked.
 pub(super) fn check(
-    past: &Past<'_>,
+    past: &HistoryIndex<'_>,
     log: &CommittedLog,
-    facts: &Facts,
+    facts: &LogEffects,
     report: &mut Report,
 ) -> u64 {
     let mut seen = BTreeSet::new();
@@ -72,7 +72,7 @@ mod tests {
     use quorate_machine::command::{Attach, CreateQueue, Op, OpenProducer, Publish, Settings};
 
     use super::*;
-    use crate::check::fixtures::{Story, Written, message};
+    use crate::check::fixtures::{HistoryBuilder, LogBuilder, message};
     use crate::check::replay::Replay;
 
     const DEFAULT: &str = "default";
@@ -80,7 +80,7 @@ mod tests {
 
     /// Runs the check on a message that is leased at 3 ms and last delivered `after_ms` later.
     fn found(after_ms: u64, times: usize) -> (u64, Vec<String>) {
-        let mut written = Written::default();
+        let mut written = LogBuilder::default();
         let at = Duration::from_millis;
         let settings = Settings {
             lease_ms: LEASE_MS,
@@ -124,14 +124,14 @@ mod tests {
         let mut replay = Replay::default();
         replay.advance(&written.log, &mut written.report);
         assert_eq!(written.report.violations(), []);
-        let mut story = Story::default();
+        let mut story = HistoryBuilder::default();
         for _ in 0..times {
             story.delivered(5, 1, 1, 1, 7);
         }
         story.events.last_mut().expect("it was delivered").at = at(3 + after_ms);
         let mut report = Report::default();
         let judged = check(
-            &Past::of(&story.events),
+            &HistoryIndex::of(&story.events),
             &written.log,
             &replay.facts["default"],
             &mut report,

@@ -61,7 +61,7 @@ impl CommittedLog {
         report: &mut Report,
     ) {
         self.applied += 1;
-        self.follow(node, at, applied.index, report);
+        self.check_progress(node, at, applied.index, report);
         if self.entries.is_empty() {
             self.first = applied.index;
             if applied.index > 1 {
@@ -114,7 +114,7 @@ impl CommittedLog {
     }
 
     /// Checks that the indexes applied by one process increase, and counts the jumps that snapshots cause.
-    fn follow(&mut self, node: Node, at: Duration, index: u64, report: &mut Report) {
+    fn check_progress(&mut self, node: Node, at: Duration, index: u64, report: &mut Report) {
         let slot = self.last.entry(node.id).or_insert((node.life, None));
         if slot.0 != node.life {
             *slot = (node.life, None);
@@ -199,12 +199,12 @@ mod tests {
 
     use super::*;
 
-    struct Told {
+    struct Fixture {
         log: CommittedLog,
         report: Report,
     }
 
-    impl Told {
+    impl Fixture {
         fn apply(
             &mut self,
             id: usize,
@@ -230,66 +230,66 @@ mod tests {
         }
     }
 
-    fn told() -> Told {
-        let mut told = Told {
+    fn fixture() -> Fixture {
+        let mut fixture = Fixture {
             log: CommittedLog::default(),
             report: Report::default(),
         };
-        told.apply(0, 1, 0, 0, None, 0);
-        told.apply(0, 1, 1, 1, None, 0);
-        told.apply(0, 1, 2, 1, Some(b"a"), 1);
-        told.apply(0, 1, 3, 1, Some(b"b"), 2);
-        told
+        fixture.apply(0, 1, 0, 0, None, 0);
+        fixture.apply(0, 1, 1, 1, None, 0);
+        fixture.apply(0, 1, 2, 1, Some(b"a"), 1);
+        fixture.apply(0, 1, 3, 1, Some(b"b"), 2);
+        fixture
     }
 
     #[test]
     fn accepts_reapplied_identical_entries() {
-        let mut told = told();
-        told.apply(1, 1, 0, 0, None, 0);
-        told.apply(1, 1, 3, 1, Some(b"b"), 2); // after a snapshot
-        told.apply(0, 2, 2, 1, Some(b"a"), 1);
-        told.apply(0, 2, 3, 1, Some(b"b"), 2);
-        assert_eq!(told.report.violations(), []);
+        let mut fixture = fixture();
+        fixture.apply(1, 1, 0, 0, None, 0);
+        fixture.apply(1, 1, 3, 1, Some(b"b"), 2); // after a snapshot
+        fixture.apply(0, 2, 2, 1, Some(b"a"), 1);
+        fixture.apply(0, 2, 3, 1, Some(b"b"), 2);
+        assert_eq!(fixture.report.violations(), []);
         assert_eq!(
-            (told.log.applied, told.log.jumps, told.log.end()),
+            (fixture.log.applied, fixture.log.jumps, fixture.log.end()),
             (8, 1, 4)
         );
-        assert_eq!(told.log.last_at(Duration::from_millis(2)), Some(2));
+        assert_eq!(fixture.log.last_at(Duration::from_millis(2)), Some(2));
     }
 
     #[test]
     fn detects_replicas_that_diverge_or_apply_entries_out_of_order() {
-        type Act = fn(&mut Told);
+        type Act = fn(&mut Fixture);
         let cases: [(Act, &str); 6] = [
             (
-                |told| told.apply(1, 1, 2, 1, Some(b"x"), 1),
+                |fixture| fixture.apply(1, 1, 2, 1, Some(b"x"), 1),
                 "another entry at 2",
             ),
             (
-                |told| told.apply(1, 1, 2, 2, Some(b"a"), 1),
+                |fixture| fixture.apply(1, 1, 2, 2, Some(b"a"), 1),
                 "another entry at 2",
             ),
             (
-                |told| told.apply(1, 1, 2, 1, Some(b"a"), 7),
+                |fixture| fixture.apply(1, 1, 2, 1, Some(b"a"), 7),
                 "after 2 n2 (life 1) has the digest",
             ),
             (
-                |told| told.apply(1, 1, 5, 1, Some(b"c"), 7),
+                |fixture| fixture.apply(1, 1, 5, 1, Some(b"c"), 7),
                 "nobody applied 4",
             ),
             (
-                |told| told.apply(0, 1, 3, 1, Some(b"b"), 2),
+                |fixture| fixture.apply(0, 1, 3, 1, Some(b"b"), 2),
                 "applied 3 after 3",
             ),
             (
-                |told| told.apply(0, 1, 4, 0, Some(b"c"), 2),
+                |fixture| fixture.apply(0, 1, 4, 0, Some(b"c"), 2),
                 "after a later term",
             ),
         ];
         for (act, expected) in cases {
-            let mut told = told();
-            act(&mut told);
-            let found = &told.report.violations()[0].what;
+            let mut fixture = fixture();
+            act(&mut fixture);
+            let found = &fixture.report.violations()[0].what;
             assert!(found.contains(expected), "{found} for {expected}");
         }
     }

@@ -93,7 +93,7 @@ pub(super) type Listing = BTreeMap<String, (Option<Settings>, u64)>;
 
 /// Effects of committed entries, indexed by the identifiers that clients know.
 #[derive(Debug, Default)]
-pub(super) struct Facts {
+pub(super) struct LogEffects {
     /// The namespace or partition that they are about.
     pub(super) namespace: String,
     /// By the number in the body.
@@ -121,7 +121,7 @@ pub(super) struct Facts {
     queues: BTreeMap<u64, String>,
 }
 
-impl Facts {
+impl LogEffects {
     pub(super) fn of(namespace: &str) -> Self {
         Self {
             namespace: namespace.to_owned(),

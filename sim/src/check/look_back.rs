@@ -7,8 +7,8 @@ use std::time::Duration;
 use quorate_model::naive::At;
 use quorate_model::namespaces::{parts, stored};
 
-use super::history_index::Past;
-use super::shard::Applying;
+use super::history_index::HistoryIndex;
+use super::shard::GroupLog;
 use super::{Checker, backups, blackbox, coverage, lease_expiry, linearizability};
 use crate::history::Event;
 
@@ -25,9 +25,9 @@ impl Checker {
                 .and_then(|group| group.lost_at);
             events.retain(|event| lost_at.is_none_or(|lost_at| event.at < lost_at));
         }
-        let mut pasts: BTreeMap<&str, Past<'_>> = sites
+        let mut pasts: BTreeMap<&str, HistoryIndex<'_>> = sites
             .iter()
-            .map(|(site, events)| (&**site, Past::of(events)))
+            .map(|(site, events)| (&**site, HistoryIndex::of(events)))
             .collect();
         for group in self.groups.values().filter(|group| group.lost_at.is_some()) {
             pasts
@@ -41,18 +41,18 @@ impl Checker {
                 .into_iter()
                 .for_each(|(check, count)| self.count(&check, count));
         }
-        history.look(|events| self.judge_whole(events));
+        history.look(|events| self.check_across_shards(events));
     }
 
     /// Checks every response against its shard's log.
-    fn witness(&mut self, pasts: &BTreeMap<&str, Past<'_>>) {
+    fn witness(&mut self, pasts: &BTreeMap<&str, HistoryIndex<'_>>) {
         let mut handed = 0;
         for group in self
             .groups
             .values()
             .filter(|group| group.replay.is_complete(&group.log))
         {
-            let Applying { log, replay, .. } = group;
+            let GroupLog { log, replay, .. } = group;
             let mut reads = Vec::new();
             for (site, past) in pasts.iter().filter(|(site, _)| group.holds(site)) {
                 let facts = &replay.facts[*site];
@@ -66,7 +66,7 @@ impl Checker {
         self.count("handed-over", handed);
     }
 
-    fn judge_whole(&mut self, events: &[Event]) {
+    fn check_across_shards(&mut self, events: &[Event]) {
         self.shortages.check(events, &mut self.report);
         backups::check_readable(events, &mut self.report);
         // Only a shard's most recent group has served clients.
@@ -91,7 +91,7 @@ impl Checker {
     }
 }
 
-impl Applying {
+impl GroupLog {
     /// The queues and positions that the model has parked in the default subscriptions of a site.
     fn parked(&self, site: &str) -> Vec<(String, u64)> {
         let mut found = Vec::new();

@@ -9,7 +9,7 @@ use crate::world::{Hosted, World};
 
 const CHECK: &str = "one-id-one-directory";
 /// Ticks between checks.
-const EVERY: u64 = 20;
+const CHECK_EVERY_TICKS: u64 = 20;
 
 type Incarnation = [u8; 16];
 
@@ -24,19 +24,19 @@ impl Ids {
     /// Checks the membership as each running node sees it.
     pub(super) fn tick(&mut self, world: &World, replicas: &[Hosted], report: &mut Report) {
         self.ticks += 1;
-        if !self.ticks.is_multiple_of(EVERY) {
+        if !self.ticks.is_multiple_of(CHECK_EVERY_TICKS) {
             return;
         }
         for Hosted { shard, .. } in replicas {
             let membership = shard.replica.membership();
             // Ignore uncommitted memberships, which may exist only on a leader that has since failed.
             for member in membership.members.iter().filter(|_| membership.committed) {
-                self.see(member.id, member.peer.incarnation, world.elapsed(), report);
+                self.observe(member.id, member.peer.incarnation, world.elapsed(), report);
             }
         }
     }
 
-    fn see(&mut self, id: u64, directory: Incarnation, at: Duration, report: &mut Report) {
+    fn observe(&mut self, id: u64, directory: Incarnation, at: Duration, report: &mut Report) {
         let known = *self.directories.entry(id).or_insert(directory);
         if known != directory {
             let what = format!(
@@ -59,7 +59,7 @@ mod tests {
             let mut ids = Ids::default();
             let mut report = Report::default();
             seen.iter().for_each(|(id, directory)| {
-                ids.see(*id, [*directory; 16], Duration::ZERO, &mut report)
+                ids.observe(*id, [*directory; 16], Duration::ZERO, &mut report)
             });
             report.found()
         };

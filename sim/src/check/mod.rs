@@ -48,7 +48,7 @@ use quorate_simpoint::{Applied, Component};
 
 pub(crate) use bounds::Bounds;
 pub(crate) use catalogue::Invariants;
-pub(crate) use coverage::{Judged, is_little};
+pub(crate) use coverage::{Judged, has_too_few_ops};
 
 use crate::history::History;
 use crate::probe::Held;
@@ -86,7 +86,7 @@ const DEFINITIONS_EVERY: u128 = 50;
 pub(crate) struct Checker {
     history: Rc<History>,
     replicas: groups::Groups,
-    groups: BTreeMap<Group, shard::Applying>,
+    groups: BTreeMap<Group, shard::GroupLog>,
     /// The shards that have lost data, by id.
     forked: BTreeMap<u32, shard::Forked>,
     monitors: BTreeMap<Group, shard::Monitors>,

@@ -37,12 +37,12 @@ pub(super) fn check(log: &CommittedLog, report: &mut Report) -> u64 {
             versions::read(NEXT, bytes).map_or_else(|_| Vec::new(), |batch| batch.commands);
         for command in commands {
             let Some(op) = command.op else { continue };
-            match users.asks(command.caller) {
-                Asks::Nobody => continue, // it is refused
-                Asks::Anybody => {}
-                Asks::Somebody(name, user) => {
+            match users.requester(command.caller) {
+                Requester::Rejected => continue, // it is refused
+                Requester::Unrestricted => {}
+                Requester::Known(name, user) => {
                     judged += 1;
-                    if !may(user, &op) {
+                    if !is_permitted(user, &op) {
                         let what = format!("entry {index}: {name} may not do this: {op:?}");
                         report.safety("P13", CHECK, entry.at, what);
                     }
@@ -58,17 +58,17 @@ pub(super) fn check(log: &CommittedLog, report: &mut Report) -> u64 {
     judged
 }
 
-enum Asks<'a> {
-    Nobody,
-    Anybody,
-    Somebody(&'a str, &'a User),
+enum Requester<'a> {
+    Rejected,
+    Unrestricted,
+    Known(&'a str, &'a User),
 }
 
 impl Users {
-    fn asks(&self, caller: Option<Caller>) -> Asks<'_> {
+    fn requester(&self, caller: Option<Caller>) -> Requester<'_> {
         match caller {
-            None => Asks::Anybody,
-            Some(Caller { user: 0, .. }) if self.all.is_empty() => Asks::Anybody,
+            None => Requester::Unrestricted,
+            Some(Caller { user: 0, .. }) if self.all.is_empty() => Requester::Unrestricted,
             Some(Caller { user, revision }) => {
                 let found = self
                     .all
@@ -80,7 +80,9 @@ impl Users {
                         .map(|(name, user)| (name, user))
                 };
                 let found = found.map(|(name, (_, _, user))| (name, user)).or_else(copy);
-                found.map_or(Asks::Nobody, |(name, user)| Asks::Somebody(name, user))
+                found.map_or(Requester::Rejected, |(name, user)| {
+                    Requester::Known(name, user)
+                })
             }
         }
     }
@@ -123,7 +125,7 @@ impl Users {
 }
 
 /// Whether `user` may run `op`. Only the guest's operations are modelled in detail; the rest require a cluster administrator.
-fn may(user: &User, op: &Op) -> bool {
+fn is_permitted(user: &User, op: &Op) -> bool {
     let (permission, namespace, queue) = match op {
         Op::CreateQueue(one) => (Permission::Manage, &one.namespace, one.name.as_str()),
         Op::DeleteQueue(one) => (Permission::Manage, &one.namespace, one.name.as_str()),
@@ -135,7 +137,7 @@ fn may(user: &User, op: &Op) -> bool {
             return user
                 .grants
                 .iter()
-                .filter(|grant| is_there(grant, &one.namespace))
+                .filter(|grant| covers_namespace(grant, &one.namespace))
                 .any(|grant| {
                     grant.permissions.contains(&Permission::Publish.into())
                         || grant.permissions.contains(&Permission::Admin.into())
@@ -147,7 +149,7 @@ fn may(user: &User, op: &Op) -> bool {
     };
     user.grants
         .iter()
-        .filter(|grant| is_there(grant, namespace))
+        .filter(|grant| covers_namespace(grant, namespace))
         .any(|grant| {
             let is_named = match grant.pattern.split_once('*') {
                 Some((begin, _)) => queue.starts_with(begin),
@@ -158,7 +160,7 @@ fn may(user: &User, op: &Op) -> bool {
         })
 }
 
-fn is_there(grant: &Grant, namespace: &str) -> bool {
+fn covers_namespace(grant: &Grant, namespace: &str) -> bool {
     let namespace = quorate_model::partitions::plain(namespace);
     ["*", namespace].contains(&grant.namespace.as_str())
 }
@@ -187,24 +189,24 @@ mod tests {
             grants: vec![grant("a*", Permission::Manage)],
             ..User::default()
         };
-        assert!(may(&user, &purge("ab")) && !may(&user, &purge("b")));
+        assert!(is_permitted(&user, &purge("ab")) && !is_permitted(&user, &purge("b")));
         let other = User {
             grants: vec![grant("a*", Permission::Peek)],
             ..User::default()
         };
-        assert!(!may(&other, &purge("ab")));
+        assert!(!is_permitted(&other, &purge("ab")));
         let elsewhere = Grant {
             namespace: "shop".into(),
             ..grant("a*", Permission::Manage)
         };
-        assert!(!may(
+        assert!(!is_permitted(
             &User {
                 grants: vec![elsewhere],
                 ..User::default()
             },
             &purge("ab")
         ));
-        assert!(may(
+        assert!(is_permitted(
             &User {
                 grants: vec![grant("*", Permission::Admin)],
                 ..User::default()

@@ -16,7 +16,7 @@ use quorate_model::naive::Naive;
 use quorate_model::partitions::Movement;
 
 use super::log::{CommittedLog, hex};
-use super::log_effects::Facts;
+use super::log_effects::LogEffects;
 use super::report::Report;
 use crate::world::NEXT;
 
@@ -35,7 +35,7 @@ pub(super) struct Replay {
     store: MemoryStore,
     pub(super) naive: Naive,
     /// By namespace or partition.
-    pub(super) facts: BTreeMap<String, Facts>,
+    pub(super) facts: BTreeMap<String, LogEffects>,
     /// The hints that the model needs to replay each entry again, by index.
     pub(super) hints: BTreeMap<u64, Hints>,
     /// Relay activity since this was last drained, with the index of each entry.
@@ -44,7 +44,7 @@ pub(super) struct Replay {
     next: Option<u64>,
     unchecked: u64,
     /// Set once the model cannot predict the state machine: they disagreed, or the log went beyond what is modelled.
-    left: bool,
+    diverged: bool,
     /// The last index that the model followed before that.
     followed: u64,
     pub(super) entries: u64,
@@ -62,7 +62,7 @@ impl Replay {
             if let Some(bytes) = &entry.bytes {
                 self.apply(index, bytes, entry.at, report);
             }
-            self.followed = if self.left { self.followed } else { index };
+            self.followed = if self.diverged { self.followed } else { index };
             let digest = read::digest(&self.store).unwrap_or_default();
             if let Some((given, by)) = entry.digest
                 && given != digest
@@ -94,10 +94,10 @@ impl Replay {
         // Data that awaits a sweep by later ticks is still stored, so tell the model about it first.
         let same = compare::note_sweeps(&self.store, &mut self.naive)
             .and_then(|()| compare::reads(&self.store, &self.naive));
-        if !self.left
+        if !self.diverged
             && let Err(problem) = same
         {
-            self.left = true;
+            self.diverged = true;
             report.safety("P7", MODEL, at, format!("after {index}: {problem}"));
         }
     }
@@ -108,7 +108,7 @@ impl Replay {
         let applied = match apply_as(NEXT, &mut self.store, bytes) {
             Ok(applied) => applied,
             Err(error) => {
-                self.left = true; // later entries cannot be checked
+                self.diverged = true; // later entries cannot be checked
                 return report.safety("P10", REFERENCE, at, format!("at {index}: {error}"));
             }
         };
@@ -129,7 +129,7 @@ impl Replay {
             );
             report.safety("P12", WORK, at, what);
         }
-        if self.left {
+        if self.diverged {
             return;
         }
         self.naive.entry_rows = Some(quorate_simpoint::entry_rows(ENTRY_ROWS));
@@ -141,7 +141,7 @@ impl Replay {
             .and_then(|()| compare::deadline(&applied, &self.naive))
             .and_then(|()| compare::sent(&self.store, &applied, &self.naive));
         if let Err(problem) = same {
-            self.left = true;
+            self.diverged = true;
             return report.safety("P10", MODEL, at, format!("entry {index}: {problem}"));
         }
         self.movements.extend(
@@ -161,7 +161,7 @@ impl Replay {
         let default = (self.shard == 0).then_some("default");
         for name in self.naive.spaces.keys().map(String::as_str).chain(default) {
             if !self.facts.contains_key(name) {
-                self.facts.insert(name.to_owned(), Facts::of(name));
+                self.facts.insert(name.to_owned(), LogEffects::of(name));
             }
         }
         self.facts
@@ -186,7 +186,7 @@ impl Replay {
 
     /// Whether `facts` covers the whole log.
     pub(super) fn is_complete(&self, log: &CommittedLog) -> bool {
-        !self.left && self.next() == log.end()
+        !self.diverged && self.next() == log.end()
     }
 }
 
@@ -200,7 +200,7 @@ mod tests {
     use quorate_machine::command::{CreateQueue, DeleteQueue, Op, Settings};
 
     use super::*;
-    use crate::check::fixtures::Written;
+    use crate::check::fixtures::LogBuilder;
 
     fn create(name: &str) -> Op {
         let settings = Settings::default();
@@ -211,8 +211,8 @@ mod tests {
         })
     }
 
-    fn written() -> Written {
-        let mut written = Written::default();
+    fn written() -> LogBuilder {
+        let mut written = LogBuilder::default();
         written.apply(Duration::ZERO, 0, None, [0; 16]);
         written.entry(Duration::from_millis(1), vec![create("q"), create("-")]);
         let delete = Op::DeleteQueue(DeleteQueue {
@@ -223,7 +223,7 @@ mod tests {
         written
     }
 
-    fn found(written: &mut Written, replay: &mut Replay) -> Vec<&'static str> {
+    fn found(written: &mut LogBuilder, replay: &mut Replay) -> Vec<&'static str> {
         replay.advance(&written.log, &mut written.report);
         written.report.checks()
     }

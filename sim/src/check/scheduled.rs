@@ -28,7 +28,7 @@ impl Scheduled {
             .publish
             .iter()
             .flat_map(messages)
-            .filter_map(|message| time(&message))
+            .filter_map(|message| firing(&message))
         {
             self.0.entry(time).or_default().push(index);
         }
@@ -57,7 +57,7 @@ pub(super) fn messages(publish: &PublishTo) -> impl Iterator<Item = Message> {
 }
 
 /// The schedule name and due time in a message's headers.
-fn time(message: &Message) -> Option<(String, String)> {
+fn firing(message: &Message) -> Option<(String, String)> {
     let header = |name: &str| {
         let found = message.headers.iter().find(|header| header.name == name)?;
         Some(String::from_utf8_lossy(&found.value).into_owned())

@@ -13,7 +13,7 @@ use crate::world::{Hosted, World};
 
 /// What a group has applied.
 #[derive(Default)]
-pub(super) struct Applying {
+pub(super) struct GroupLog {
     pub(super) log: CommittedLog,
     pub(super) replay: Replay,
     /// When an operator accepted the loss of this log's entries. The log ends there.

@@ -15,7 +15,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A leader's log that is waiting for its disk.
 #[derive(Clone, Copy)]
-struct Waits {
+struct PendingWrite {
     durable: Option<LogId>,
     since: Duration,
     /// The highest durable entry on any other node when the timeout expired.
@@ -24,7 +24,7 @@ struct Waits {
 
 /// The leaders whose logs are waiting, by node.
 #[derive(Default)]
-pub(super) struct StalledLeader(BTreeMap<usize, Waits>);
+pub(super) struct StalledLeader(BTreeMap<usize, PendingWrite>);
 
 impl StalledLeader {
     /// Checks every node that considers itself the leader.
@@ -38,19 +38,19 @@ impl StalledLeader {
                 self.0.remove(id);
                 continue;
             }
-            let waits = self.0.entry(*id).or_insert(Waits {
+            let pending = self.0.entry(*id).or_insert(PendingWrite {
                 durable,
                 since: now,
                 others: None,
             });
-            if waits.durable != durable {
-                *waits = Waits {
+            if pending.durable != durable {
+                *pending = PendingWrite {
                     durable,
                     since: now,
                     others: None,
                 };
             }
-            if now < waits.since + WAIT_TIMEOUT {
+            if now < pending.since + WAIT_TIMEOUT {
                 continue;
             }
             let others = logs
@@ -58,12 +58,12 @@ impl StalledLeader {
                 .filter(|(other, _)| other != id)
                 .map(|(_, shard)| shard.replica.log().durable());
             let others = others.max().flatten();
-            let then = *waits.others.get_or_insert(others);
+            let then = *pending.others.get_or_insert(others);
             if others > then && others.map(|id| id.term) == log.last().map(|id| id.term) {
                 let what = format!(
                     "{} leads on, and others store what it sends, {} ms after its own disk took the last of it",
                     world.nodes[*id].name(),
-                    (now - waits.since).as_millis()
+                    (now - pending.since).as_millis()
                 );
                 report.liveness("P8", CHECK, now, what);
             }

@@ -22,7 +22,7 @@ const SCAN_EVERY_MS: u128 = 250;
 
 /// One observation of a node's Raft and storage state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-struct Seen {
+struct Observation {
     term: u64,
     /// The leader that it knows for this term.
     leader: Option<u64>,
@@ -34,7 +34,7 @@ struct Seen {
 
 /// A consistent snapshot of openraft's log indexes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Marks {
+struct RaftIndexes {
     applied: u64,
     committed: u64,
     last: u64,
@@ -46,7 +46,7 @@ pub(super) struct Watch {
     /// The current process generation of each node.
     lives: BTreeMap<usize, u32>,
     /// The last observation of each node since its restart.
-    seen: BTreeMap<usize, Seen>,
+    seen: BTreeMap<usize, Observation>,
     /// The last replicated time observed on each node since its restart.
     time_ms: BTreeMap<usize, u64>,
     ticks: u64,
@@ -71,16 +71,16 @@ impl Watch {
             ref shard,
         } in replicas
         {
-            self.in_life(node, host.lives());
-            self.look(node, seen(shard), at, report);
+            self.set_generation(node, host.lives());
+            self.observe(node, seen(shard), at, report);
             if self.ticks.is_multiple_of(MARKS_EVERY)
                 && let Ok(status) = shard.replica.status()
             {
                 let applied = status.applied;
                 let committed = status.committed;
-                ordered(
+                check_index_order(
                     node,
-                    Marks {
+                    RaftIndexes {
                         applied,
                         committed,
                         last: status.last,
@@ -103,14 +103,14 @@ impl Watch {
     }
 
     /// Forgets a node's observations if it restarted, because its indexes may then go back. A restart can happen within one tick.
-    fn in_life(&mut self, node: usize, life: u32) {
+    fn set_generation(&mut self, node: usize, life: u32) {
         if self.lives.insert(node, life) != Some(life) {
             self.seen.remove(&node);
             self.time_ms.remove(&node);
         }
     }
 
-    fn look(&mut self, node: usize, seen: Seen, at: Duration, report: &mut Report) {
+    fn observe(&mut self, node: usize, seen: Observation, at: Duration, report: &mut Report) {
         let name = node + 1;
         let before = self.seen.insert(node, seen).unwrap_or_default();
         // A leader is identified by term and node id. Within one term, a higher node id may take over from a lower one.
@@ -175,10 +175,10 @@ impl Watch {
                 return report.safety("P10", INVARIANT, at, what);
             }
         };
-        self.time(node, time_ms, at, report);
+        self.check_time(node, time_ms, at, report);
     }
 
-    fn time(&mut self, node: usize, time_ms: u64, at: Duration, report: &mut Report) {
+    fn check_time(&mut self, node: usize, time_ms: u64, at: Duration, report: &mut Report) {
         let before = self.time_ms.insert(node, time_ms).unwrap_or(0);
         if time_ms < before {
             let what = format!(
@@ -190,12 +190,12 @@ impl Watch {
     }
 }
 
-fn seen(shard: &Shard) -> Seen {
+fn seen(shard: &Shard) -> Observation {
     let leadership = shard.leadership.borrow().clone();
     let log = shard.replica.log();
     let state = shard.state();
     let index = |id: Option<quorate_storage::log::LogId>| id.map(|id| id.index);
-    Seen {
+    Observation {
         term: leadership.term,
         leader: leadership.leader,
         purged: index(log.purged()),
@@ -205,8 +205,8 @@ fn seen(shard: &Shard) -> Seen {
     }
 }
 
-fn ordered(node: usize, marks: Marks, at: Duration, report: &mut Report) {
-    let Marks {
+fn check_index_order(node: usize, marks: RaftIndexes, at: Duration, report: &mut Report) {
+    let RaftIndexes {
         applied,
         committed,
         last,
@@ -226,11 +226,11 @@ mod tests {
 
     const AT: Duration = Duration::from_secs(1);
 
-    fn good() -> Seen {
+    fn good() -> Observation {
         let purged = Some(3);
         let flushed = Some(5);
         let applied = Some(9);
-        Seen {
+        Observation {
             term: 4,
             leader: Some(2),
             purged,
@@ -243,8 +243,8 @@ mod tests {
     fn found(act: impl FnOnce(&mut Watch, &mut Report)) -> Vec<&'static str> {
         let mut watch = Watch::default();
         let mut report = Report::default();
-        watch.in_life(0, 1);
-        watch.look(0, good(), AT, &mut report);
+        watch.set_generation(0, 1);
+        watch.observe(0, good(), AT, &mut report);
         act(&mut watch, &mut report);
         report.checks()
     }
@@ -253,52 +253,52 @@ mod tests {
     fn accepts_unchanged_or_advancing_node_state() {
         let none: Vec<&str> = Vec::new();
         assert_eq!(
-            found(|watch, report| watch.look(0, good(), AT, report)),
+            found(|watch, report| watch.observe(0, good(), AT, report)),
             none
         );
-        let later = Seen {
+        let later = Observation {
             term: 5,
             leader: None,
             purged: Some(5),
             ..good()
         };
         assert_eq!(
-            found(|watch, report| watch.look(0, later, AT, report)),
+            found(|watch, report| watch.observe(0, later, AT, report)),
             none
         );
         assert_eq!(
-            found(|watch, report| watch.look(1, good(), AT, report)),
+            found(|watch, report| watch.observe(1, good(), AT, report)),
             none
         );
-        let stopped = Seen {
+        let stopped = Observation {
             term: 0,
             leader: None,
             ..good()
         };
         assert_eq!(
-            found(|watch, report| watch.look(0, stopped, AT, report)),
+            found(|watch, report| watch.observe(0, stopped, AT, report)),
             none
         );
     }
 
     #[test]
     fn applied_and_flushed_indexes_may_decrease_only_after_a_restart() {
-        let less = Seen {
+        let less = Observation {
             flushed: Some(4),
             applied: Some(4),
             ..good()
         };
         let less_in = |life| {
             found(|watch, report| {
-                watch.in_life(0, life);
-                watch.look(0, less, AT, report);
+                watch.set_generation(0, life);
+                watch.observe(0, less, AT, report);
             })
         };
         assert_eq!(less_in(1), [BACK]);
         assert_eq!(less_in(2), Vec::<&str>::new());
-        let lower = Seen { term: 3, ..good() };
+        let lower = Observation { term: 3, ..good() };
         assert_eq!(
-            found(|watch, report| watch.look(0, lower, AT, report)),
+            found(|watch, report| watch.observe(0, lower, AT, report)),
             [BACK]
         );
     }
@@ -306,47 +306,47 @@ mod tests {
     #[test]
     fn detects_a_lower_node_id_taking_over_leadership_in_the_same_term() {
         let leader = good().leader.expect("there is one");
-        let higher = Seen {
+        let higher = Observation {
             leader: Some(leader + 1),
             ..good()
         };
         assert_eq!(
-            found(|watch, report| watch.look(0, higher, AT, report)),
+            found(|watch, report| watch.observe(0, higher, AT, report)),
             Vec::<&str>::new()
         );
-        let lower = Seen {
+        let lower = Observation {
             leader: Some(leader - 1),
             ..good()
         };
         assert_eq!(
-            found(|watch, report| watch.look(0, lower, AT, report)),
+            found(|watch, report| watch.observe(0, lower, AT, report)),
             [LEADER]
         );
     }
 
     #[test]
     fn detects_inconsistent_log_indexes() {
-        let purged = Seen {
+        let purged = Observation {
             purged: Some(6),
             ..good()
         };
         assert_eq!(
-            found(|watch, report| watch.look(1, purged, AT, report)),
+            found(|watch, report| watch.observe(1, purged, AT, report)),
             [MARKS]
         );
-        let flushed = Seen {
+        let flushed = Observation {
             flushed: Some(10),
             ..good()
         };
         assert_eq!(
-            found(|watch, report| watch.look(1, flushed, AT, report)),
+            found(|watch, report| watch.observe(1, flushed, AT, report)),
             [MARKS]
         );
         let marks = |applied, committed, last| {
             found(|_, report| {
-                ordered(
+                check_index_order(
                     0,
-                    Marks {
+                    RaftIndexes {
                         applied,
                         committed,
                         last,
@@ -365,8 +365,8 @@ mod tests {
     fn detects_time_moving_backwards() {
         let times = |first, second| {
             found(|watch, report| {
-                watch.time(0, first, AT, report);
-                watch.time(0, second, AT, report);
+                watch.check_time(0, first, AT, report);
+                watch.check_time(0, second, AT, report);
             })
         };
         assert_eq!(times(7, 7), Vec::<&str>::new());

@@ -58,8 +58,8 @@ pub(super) fn run(args: &Args) -> ExitCode {
         drills::run(drill, args.seed, args.days, args.plant, scratch.path())
     });
     drop(guard);
-    let (Ok(said) | Err(said)) = &ended;
-    println!("{said}");
+    let (Ok(message) | Err(message)) = &ended;
+    println!("{message}");
     ExitCode::from(
         if ended.is_ok() {
             Verdict::Clean

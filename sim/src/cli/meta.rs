@@ -34,7 +34,7 @@ pub(super) fn run(args: Args) -> ExitCode {
         .or_else(|| args.seed.map(|seed| seed..seed + 1))
         .unwrap_or(0..0);
     for seed in seeds {
-        match twice(seed, args.seconds) {
+        match run_twice(seed, args.seconds) {
             Ok(Same { lines, code }) => {
                 println!("seed {seed}: {lines} lines of trace are the same, exit code {code}")
             }
@@ -69,7 +69,7 @@ impl From<std::io::Error> for Differs {
 }
 
 /// Runs a seed twice and compares the traces. A trace includes the history, and ends with hashes of the run and of the data files.
-fn twice(seed: u64, seconds: u64) -> Result<Same, Differs> {
+fn run_twice(seed: u64, seconds: u64) -> Result<Same, Differs> {
     let scratch = crate::scratch()?;
     // Nodes log their disk paths, so both runs use the same layout below separate roots.
     let task = |name: &str| Task {
@@ -109,7 +109,7 @@ fn compare(one: &mut Child, other: &mut Child, places: &[PathBuf; 2]) -> Result<
     loop {
         let mut ended = [false; 2];
         for i in 0..2 {
-            ended[i] = !fill(&mut readers[i], &mut rests[i], &places[i])?;
+            ended[i] = !read_chunk(&mut readers[i], &mut rests[i], &places[i])?;
         }
         let whole = |rest: &[u8]| memchr::memrchr(b'\n', rest).map_or(0, |at| at + 1);
         let is_end = ended == [true; 2];
@@ -133,7 +133,7 @@ fn compare(one: &mut Child, other: &mut Child, places: &[PathBuf; 2]) -> Result<
 }
 
 /// Reads the next chunk and masks the disks' root path in it. Returns `false` at end of file.
-fn fill(
+fn read_chunk(
     from: &mut impl Read,
     into: &mut Vec<u8>,
     place: &std::path::Path,
@@ -142,12 +142,12 @@ fn fill(
     let read = from.read(&mut chunk)?;
     let place = place.as_os_str().as_encoded_bytes();
     // The path may begin at the end of the previous chunk.
-    let mut looked_through = into.len().saturating_sub(place.len());
+    let mut searched = into.len().saturating_sub(place.len());
     into.extend_from_slice(&chunk[..read]);
-    while let Some(at) = memmem::find(&into[looked_through..], place) {
-        let at = looked_through + at;
+    while let Some(at) = memmem::find(&into[searched..], place) {
+        let at = searched + at;
         into.splice(at..at + place.len(), *b"<disks>");
-        looked_through = at;
+        searched = at;
     }
     Ok(read > 0)
 }
@@ -183,7 +183,7 @@ mod tests {
             let mut from = text;
             while !from.is_empty() {
                 let (part, rest) = from.split_at(size.min(from.len()));
-                fill(&mut &*part, &mut into, std::path::Path::new("/a/b"))
+                read_chunk(&mut &*part, &mut into, std::path::Path::new("/a/b"))
                     .expect("it is in memory");
                 from = rest;
             }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::fail;
 use quorate_simpoint::Bug;
 
-use super::process::{self, Concluded, Task};
+use super::process::{self, Task, TaskResult};
 use crate::plan::{Plan, Profile};
 use crate::shrink::shrink;
 use crate::summary::Verdict;
@@ -32,7 +32,7 @@ pub(super) struct Args {
 }
 
 pub(super) fn run(args: Args) -> ExitCode {
-    match smallest(&args) {
+    match minimise_seed(&args) {
         Ok(code) => code,
         Err(e) => fail(e),
     }
@@ -45,7 +45,7 @@ struct Search {
     runs: u32,
 }
 
-fn smallest(args: &Args) -> std::io::Result<ExitCode> {
+fn minimise_seed(args: &Args) -> std::io::Result<ExitCode> {
     let scratch = crate::scratch()?;
     let base = Task {
         seed: args.seed,
@@ -108,7 +108,7 @@ fn smallest(args: &Args) -> std::io::Result<ExitCode> {
 
 impl Search {
     /// Whether a run fails in the same way.
-    fn fails(&mut self, task: &Task) -> std::io::Result<Option<Concluded>> {
+    fn fails(&mut self, task: &Task) -> std::io::Result<Option<TaskResult>> {
         self.runs += 1;
         let concluded = process::one(task.clone())?;
         let same =

@@ -92,7 +92,7 @@ fn judged(figures: &Figures) -> String {
 }
 
 /// Formats counts on one line.
-fn each(counts: &Counts) -> String {
+fn format_counts(counts: &Counts) -> String {
     counts
         .iter()
         .map(|(name, count)| format!("{name} {count}"))

@@ -126,7 +126,7 @@ pub(super) fn run(args: Args) -> ExitCode {
     println!("| bug | seeds | met | caught | first seed | by |\n|---|---|---|---|---|---|");
     let mut escaped = Vec::new();
     for bug in bugs {
-        match hunt(&args, bug) {
+        match test_bug(&args, bug) {
             Ok(row) => {
                 if row.caught == 0 {
                     escaped.push(bug.name());
@@ -143,7 +143,7 @@ pub(super) fn run(args: Args) -> ExitCode {
     ExitCode::from(Verdict::Safety.exit_code())
 }
 
-fn hunt(args: &Args, bug: Bug) -> std::io::Result<Row> {
+fn test_bug(args: &Args, bug: Bug) -> std::io::Result<Row> {
     let scratch = crate::scratch()?;
     let recipe = Recipe::of(bug, args);
     let jobs = args

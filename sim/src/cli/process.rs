@@ -12,7 +12,7 @@ use crate::interpose::real_now;
 use crate::summary::{Figures, Summary, Verdict};
 
 /// How often to poll child processes.
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The settings for one child process.
 #[derive(Debug, Clone, Default)]
@@ -111,16 +111,16 @@ impl Running {
         self.child.try_wait()
     }
 
-    pub(super) fn conclude(self, status: ExitStatus) -> Concluded {
+    pub(super) fn conclude(self, status: ExitStatus) -> TaskResult {
         let output = std::fs::read_to_string(&self.task.output).unwrap_or_default();
         let _ = std::fs::remove_file(&self.task.output); // a leftover file is harmless
         let _ = std::fs::remove_dir_all(self.task.dir());
-        let said = output
+        let printed = output
             .lines()
             .rev()
             .find_map(|line| serde_json::from_str::<Summary>(line).ok());
-        let summary = said.unwrap_or_else(|| crashed(&self.task, status, &output));
-        Concluded {
+        let summary = printed.unwrap_or_else(|| crashed(&self.task, status, &output));
+        TaskResult {
             task: self.task,
             summary,
             output,
@@ -129,7 +129,7 @@ impl Running {
 }
 
 /// A process that has ended.
-pub(super) struct Concluded {
+pub(super) struct TaskResult {
     pub(super) task: Task,
     pub(super) summary: Summary,
     pub(super) output: String,
@@ -157,7 +157,7 @@ fn crashed(task: &Task, status: ExitStatus, output: &str) -> Summary {
 pub(super) fn all(
     tasks: impl Iterator<Item = Task>,
     jobs: usize,
-    mut wanted: impl FnMut(Concluded) -> bool,
+    mut wanted: impl FnMut(TaskResult) -> bool,
 ) -> io::Result<()> {
     let mut tasks = tasks.fuse();
     let mut running: Vec<Running> = Vec::new();
@@ -174,7 +174,7 @@ pub(super) fn all(
             clippy::disallowed_methods,
             reason = "it waits for a process, outside of every simulation"
         )]
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
         let mut i = 0;
         while i < running.len() {
             match running[i].poll()? {
@@ -186,7 +186,7 @@ pub(super) fn all(
 }
 
 /// Runs one task.
-pub(super) fn one(task: Task) -> io::Result<Concluded> {
+pub(super) fn one(task: Task) -> io::Result<TaskResult> {
     let mut end = None;
     all(std::iter::once(task), 1, |concluded| {
         end = Some(concluded);

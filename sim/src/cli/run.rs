@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use quorate_simpoint::Bug;
 
-use super::{each, fail, judged};
+use super::{fail, format_counts, judged};
 use crate::plan::{Plan, Profile};
 use crate::run::{self, Finished, RunOptions};
 use crate::trace;
@@ -159,11 +159,11 @@ fn report(args: &Args, finished: &Finished) {
     );
     println!(
         "held at most, in bytes: {}; most rows of an entry: {}",
-        each(&figures.held),
+        format_counts(&figures.held),
         figures.rows_most
     );
     println!(
         "looked at by the checks of what clients saw: {}",
-        each(&figures.by_check)
+        format_counts(&figures.by_check)
     );
 }

@@ -8,16 +8,16 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::process::{self, Concluded, Task};
-use super::{each, fail, judged, seeds};
+use super::process::{self, Task, TaskResult};
+use super::{fail, format_counts, judged, seeds};
 use crate::interpose::real_now;
 use crate::plan::Profile;
 use crate::summary::{Counts, Figures, Verdict};
 
 /// One in this many seeds runs twice, to check determinism.
-const TWICE: u64 = 20;
+const REPEAT_EVERY: u64 = 20;
 /// In a sweep of at least this many seeds, every check must have examined something.
-const LARGE: u64 = 20;
+const LARGE_SWEEP_SEEDS: u64 = 20;
 
 /// Runs many seeds, each in a process of its own.
 #[derive(Debug, clap::Args)]
@@ -90,7 +90,7 @@ pub(super) fn run(args: Args) -> ExitCode {
         ..Task::default()
     };
     let twice = |seed| {
-        if seed % TWICE == 0 {
+        if seed % REPEAT_EVERY == 0 {
             vec![seed, seed]
         } else {
             vec![seed]
@@ -102,10 +102,10 @@ pub(super) fn run(args: Args) -> ExitCode {
     let mut first_runs = Counts::new();
     let mut worst = Verdict::Clean;
     let ended = process::all(tasks, jobs, |concluded| {
-        let verdict = judge(&mut totals, &mut first_runs, &concluded);
+        let verdict = add_run(&mut totals, &mut first_runs, &concluded);
         worst = worst.max(verdict);
         if verdict != Verdict::Clean {
-            tell(&args, &concluded, verdict);
+            report_failure(&args, &concluded, verdict);
         }
         totals.real_s = (real_now() - started).as_secs();
         progress(&args, &totals);
@@ -130,7 +130,7 @@ fn idle(totals: &Totals) -> Vec<String> {
         .iter()
         .filter(|(_, count)| **count == 0);
     let idle = by_check.map(|(name, _)| name.clone());
-    if totals.seeds < LARGE {
+    if totals.seeds < LARGE_SWEEP_SEEDS {
         Vec::new()
     } else {
         idle.collect()
@@ -138,10 +138,10 @@ fn idle(totals: &Totals) -> Vec<String> {
 }
 
 /// Adds a run to the totals. A seed's second run is only compared with its first.
-fn judge(totals: &mut Totals, first_runs: &mut Counts, concluded: &Concluded) -> Verdict {
+fn add_run(totals: &mut Totals, first_runs: &mut Counts, concluded: &TaskResult) -> Verdict {
     let summary = &concluded.summary;
     let key = format!("{} {} {}", summary.seed, summary.trace, summary.data);
-    if summary.seed.is_multiple_of(TWICE) {
+    if summary.seed.is_multiple_of(REPEAT_EVERY) {
         let seen: Vec<String> = first_runs
             .keys()
             .filter(|k| k.starts_with(&format!("{} ", summary.seed)))
@@ -174,7 +174,7 @@ fn judge(totals: &mut Totals, first_runs: &mut Counts, concluded: &Concluded) ->
     summary.verdict
 }
 
-fn tell(args: &Args, concluded: &Concluded, verdict: Verdict) {
+fn report_failure(args: &Args, concluded: &TaskResult, verdict: Verdict) {
     let summary = &concluded.summary;
     eprintln!(
         "\nseed {}: {verdict}: {}",
@@ -231,11 +231,11 @@ fn report(args: &Args, totals: &Totals) {
         ("faults", &figures.faults),
         ("odd sites", &figures.odd),
     ] {
-        println!("{what}: {}", each(counts));
+        println!("{what}: {}", format_counts(counts));
     }
     println!(
         "held at most, in bytes: {}; most rows of an entry: {}",
-        each(&figures.held),
+        format_counts(&figures.held),
         figures.rows_most
     );
     for name in &totals.idle {

@@ -53,7 +53,7 @@ impl Turn {
 
 /// The faults that are armed on a disk.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Trouble {
+pub(crate) struct DiskFaults {
     /// A scheduled power failure or crash.
     pub(crate) failure: Option<Failure>,
     /// The next sync fails. Its data stays readable but never becomes durable.
@@ -66,7 +66,7 @@ pub(crate) struct Trouble {
     pub(crate) lose_at_turn: Vec<Turn>,
 }
 
-impl Trouble {
+impl DiskFaults {
     /// Whether to lose this write. If so, removes its kind from `lose_at_turn`.
     pub(super) fn loses(&mut self, bytes: &[u8], offset: u64) -> bool {
         let at = self

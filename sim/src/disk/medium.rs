@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::content::{Change, Content, SECTOR};
 use super::crash::{self, Inode, Synced, list};
-use super::fault_settings::{BATCH, BLOCK, Failure, Trouble};
+use super::fault_settings::{BATCH, BLOCK, DiskFaults, Failure};
 use super::{Image, Loss, Space, Work, image, pages, path_of};
 use crate::seed::Rng;
 
@@ -21,10 +21,10 @@ pub(crate) struct Medium {
     pub(crate) root: PathBuf,
     pub(super) files: BTreeMap<Inode, Content>,
     /// How many files were renumbered because another file reused their inode number.
-    formers: u64,
+    renumbered: u64,
     /// Names as of the last sync of their directory.
     pub(super) names: BTreeMap<Inode, BTreeMap<OsString, Inode>>,
-    pub(crate) trouble: Trouble,
+    pub(crate) trouble: DiskFaults,
     pub(crate) work: Work,
     /// Set once the power is off. Later writes do not count, and nothing may leave the host.
     pub(crate) dead: Arc<AtomicBool>,
@@ -43,9 +43,9 @@ impl Medium {
         let mut medium = Medium {
             root: root.to_owned(),
             files: BTreeMap::new(),
-            formers: 0,
+            renumbered: 0,
             names: BTreeMap::new(),
-            trouble: Trouble::default(),
+            trouble: DiskFaults::default(),
             work: Work::default(),
             dead: Arc::default(),
             space: Arc::default(),
@@ -59,7 +59,7 @@ impl Medium {
                 .files
                 .insert(fs::metadata(root.join(path))?.ino(), saved.content.clone());
         }
-        medium.take_in(root)?;
+        medium.register_existing(root)?;
         Ok(medium)
     }
 
@@ -69,13 +69,13 @@ impl Medium {
     }
 
     /// Registers a directory's contents as durable, except for files that are already tracked.
-    fn take_in(&mut self, dir: &Path) -> io::Result<()> {
+    fn register_existing(&mut self, dir: &Path) -> io::Result<()> {
         let names = list(dir)?;
         for name in names.keys() {
             let path = dir.join(name);
             let meta = fs::symlink_metadata(&path)?;
             if meta.is_dir() {
-                self.take_in(&path)?;
+                self.register_existing(&path)?;
             } else if let Entry::Vacant(file) = self.files.entry(meta.ino()) {
                 file.insert(Content::settled(image::read(&path, meta.len())?));
             }
@@ -94,7 +94,7 @@ impl Medium {
     }
 
     /// Call before an operation. Fails if the power is off or is due to fail now, so that a dead process does not spend its last tick acting as if the write had succeeded.
-    fn before(&mut self) -> Result<(), c_int> {
+    fn before_op(&mut self) -> Result<(), c_int> {
         self.before_write(false)
     }
 
@@ -112,7 +112,7 @@ impl Medium {
     }
 
     /// Call after an operation has been counted, since the power may be due to fail now. The write reaches the real file only after this returns, so the image is taken later. No other write is accepted meanwhile.
-    fn after(&mut self) {
+    fn after_op(&mut self) {
         if let Some(Failure {
             op,
             after: true,
@@ -172,13 +172,13 @@ impl Medium {
                 .get(&stat.st_ino)
                 .is_some_and(|file| file.extent > 0);
         if is_new || self.names.contains_key(&stat.st_ino) {
-            self.keep_former(fd, stat.st_ino);
+            self.preserve_deleted(fd, stat.st_ino);
         }
         self.files.entry(stat.st_ino).or_default()
     }
 
     /// Preserves a deleted file whose deletion is not yet durable, because it reappears after a power failure. A real file system would not reuse its inode or blocks before then, so it gets another inode number here.
-    fn keep_former(&mut self, fd: c_int, inode: Inode) {
+    fn preserve_deleted(&mut self, fd: c_int, inode: Inode) {
         self.renumber(
             path_of(fd)
                 .and_then(|path| path.file_name().map(OsString::from))
@@ -189,8 +189,8 @@ impl Medium {
 
     /// Gives a new inode number to whatever had `inode`, except the entry named `now`.
     fn renumber(&mut self, now: Option<&OsString>, inode: Inode) {
-        let number = Inode::MAX - self.formers;
-        self.formers += 1;
+        let number = Inode::MAX - self.renumbered;
+        self.renumbered += 1;
         let file = self.files.remove(&inode);
         let names = self.names.remove(&inode);
         for (_, one) in self
@@ -208,7 +208,7 @@ impl Medium {
     }
 
     /// Makes a directory's entries durable. A subdirectory stays a directory, even if it is removed before its own sync and reappears after a power failure.
-    fn keep_names(&mut self, dir: &Path, number: Inode) {
+    fn sync_names(&mut self, dir: &Path, number: Inode) {
         let Ok(names) = list(dir) else { return };
         for (name, &inode) in names.iter().filter(|(name, _)| dir.join(name).is_dir()) {
             if self.files.contains_key(&inode) {
@@ -263,7 +263,7 @@ impl Medium {
                 vec![Change::Put(offset, bytes.to_vec())]
             }
             (true, true) if bytes.starts_with(BATCH) => self.withhold(&stat, bytes, offset),
-            (true, false) => self.lie(&stat, bytes, offset),
+            (true, false) => self.corrupt_write(&stat, bytes, offset),
             _ => vec![Change::Put(offset, bytes.to_vec())],
         };
         let content = self.content(fd, &stat);
@@ -274,7 +274,7 @@ impl Medium {
                 change => content.pending.push(change),
             }
         }
-        self.after();
+        self.after_op();
         Ok(len)
     }
 
@@ -304,7 +304,7 @@ impl Medium {
     }
 
     /// The changes that result from a lost or misdirected write. In an LMDB page, everything but the values is written correctly.
-    fn lie(&mut self, stat: &libc::stat, bytes: &[u8], offset: u64) -> Vec<Change> {
+    fn corrupt_write(&mut self, stat: &libc::stat, bytes: &[u8], offset: u64) -> Vec<Change> {
         let whole = || Change::Put(offset, bytes.to_vec());
         let is_lmdb = stat.st_size as usize > 2 * 4096;
         let lost = match is_lmdb {
@@ -360,7 +360,7 @@ impl Medium {
     }
 
     pub(super) fn resize(&mut self, fd: c_int, len: u64) -> Result<(), c_int> {
-        self.before()?;
+        self.before_op()?;
         self.work.writes += 1;
         let Some(stat) = stat(fd) else { return Ok(()) };
         if self.space.left_bytes() == 0 && len > stat.st_size as u64 {
@@ -369,7 +369,7 @@ impl Medium {
         let content = self.content(fd, &stat);
         content.extent = content.extent.min(len);
         content.pending.push(Change::Resize(len));
-        self.after();
+        self.after_op();
         Ok(())
     }
 
@@ -378,31 +378,31 @@ impl Medium {
         let Some(stat) = stat(fd).filter(|stat| to > stat.st_size as u64) else {
             return Ok(());
         };
-        self.before()?;
+        self.before_op()?;
         self.work.writes += 1;
         if !self.space.is_thin() && !self.space.take(to - stat.st_size as u64) {
             return Err(libc::ENOSPC);
         }
         self.content(fd, &stat).pending.push(Change::Resize(to));
-        self.after();
+        self.after_op();
         Ok(())
     }
 
     pub(super) fn sync(&mut self, fd: c_int) -> Result<(), c_int> {
-        self.before()?;
+        self.before_op()?;
         self.work.syncs += 1;
         let Some(stat) = stat(fd) else { return Ok(()) };
         let fails = std::mem::take(&mut self.trouble.fail_sync);
         self.work.failed_syncs += u64::from(fails);
         if stat.st_mode & libc::S_IFMT == libc::S_IFDIR {
             if self.files.contains_key(&stat.st_ino) {
-                self.keep_former(fd, stat.st_ino);
+                self.preserve_deleted(fd, stat.st_ino);
             }
             if fails {
                 return Err(libc::EIO);
             }
             if let Some(dir) = path_of(fd) {
-                self.keep_names(&dir, stat.st_ino);
+                self.sync_names(&dir, stat.st_ino);
             }
         } else {
             let content = self.content(fd, &stat);
@@ -415,7 +415,7 @@ impl Medium {
             }
             content.settle();
         }
-        self.after();
+        self.after_op();
         Ok(())
     }
 

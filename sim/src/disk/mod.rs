@@ -15,7 +15,7 @@ pub(crate) mod pages;
 mod space;
 
 pub(crate) use content::Bytes;
-pub(crate) use fault_settings::{Failure, Trouble, Turn};
+pub(crate) use fault_settings::{DiskFaults, Failure, Turn};
 pub(crate) use image::Image;
 pub use image::Loss;
 pub(crate) use medium::Medium;

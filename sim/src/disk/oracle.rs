@@ -28,7 +28,7 @@ enum Step {
 
 /// A file's history of operations, and its names.
 #[derive(Default)]
-struct Story {
+struct FileHistory {
     steps: Vec<Step>,
     /// The synchronous write that was in progress when the power failed.
     torn: Option<Step>,
@@ -45,7 +45,7 @@ fn put(file: &mut Vec<u8>, at: usize, bytes: &[u8]) {
     file[at..at + bytes.len()].copy_from_slice(bytes);
 }
 
-impl Story {
+impl FileHistory {
     /// The contents after all writes.
     fn visible(&self) -> Vec<u8> {
         let mut file = Vec::new();
@@ -108,28 +108,28 @@ impl Story {
 
 struct Bench {
     root: PathBuf,
-    stories: Vec<Story>,
+    histories: Vec<FileHistory>,
     rng: Rng,
 }
 
 impl Bench {
-    fn open(&self, story: usize, through: bool) -> io::Result<File> {
+    fn open(&self, history: usize, through: bool) -> io::Result<File> {
         let flags = if through { libc::O_DSYNC } else { 0 };
         File::options()
             .write(true)
             .custom_flags(flags)
-            .open(self.root.join(&self.stories[story].name))
+            .open(self.root.join(&self.histories[history].name))
     }
 
     /// Performs one random operation on the real files, and records it in the model.
-    fn act(&mut self) -> io::Result<()> {
-        let chosen = self.rng.below(self.stories.len() as u64 + 1) as usize;
-        if chosen == self.stories.len() {
+    fn random_op(&mut self) -> io::Result<()> {
+        let chosen = self.rng.below(self.histories.len() as u64 + 1) as usize;
+        if chosen == self.histories.len() {
             let name = format!("file-{chosen}");
             File::create(self.root.join(&name))?;
-            self.stories.push(Story {
+            self.histories.push(FileHistory {
                 name,
-                ..Story::default()
+                ..FileHistory::default()
             });
             return Ok(());
         }
@@ -138,7 +138,7 @@ impl Bench {
             6 => {
                 let len = self.rng.below(16) as usize * SECTOR;
                 self.open(chosen, false)?.set_len(len as u64)?;
-                self.stories[chosen].steps.push(Step::Resize(len));
+                self.histories[chosen].steps.push(Step::Resize(len));
                 Ok(())
             }
             7..9 => {
@@ -148,23 +148,23 @@ impl Bench {
                 } else {
                     file.sync_data()?
                 }
-                self.stories[chosen].steps.push(Step::Sync);
+                self.histories[chosen].steps.push(Step::Sync);
                 Ok(())
             }
             9 => {
-                let name = format!("{}'", self.stories[chosen].name);
+                let name = format!("{}'", self.histories[chosen].name);
                 fs::rename(
-                    self.root.join(&self.stories[chosen].name),
+                    self.root.join(&self.histories[chosen].name),
                     self.root.join(&name),
                 )?;
-                self.stories[chosen].name = name;
+                self.histories[chosen].name = name;
                 Ok(())
             }
             _ => {
                 File::open(&self.root)?.sync_all()?;
-                self.stories
+                self.histories
                     .iter_mut()
-                    .for_each(|story| story.synced_name = Some(story.name.clone()));
+                    .for_each(|history| history.synced_name = Some(history.name.clone()));
                 Ok(())
             }
         }
@@ -183,11 +183,11 @@ impl Bench {
                 .and_then(|_| file.write_all(&bytes)),
             _ => file.write_all_at(&bytes, at as u64),
         };
-        let story = &mut self.stories[chosen];
+        let history = &mut self.histories[chosen];
         let step = Step::Put { at, bytes, through };
         match written {
-            Ok(()) => story.steps.push(step),
-            Err(_) => story.torn = Some(step),
+            Ok(()) => history.steps.push(step),
+            Err(_) => history.torn = Some(step),
         }
         written
     }
@@ -198,8 +198,8 @@ impl Bench {
             .iter()
             .map(|(p, s)| (p.as_path(), whole(s)))
             .collect();
-        let names = |of: &dyn Fn(&Story) -> Option<String>| -> Vec<String> {
-            let mut names: Vec<String> = self.stories.iter().filter_map(of).collect();
+        let names = |of: &dyn Fn(&FileHistory) -> Option<String>| -> Vec<String> {
+            let mut names: Vec<String> = self.histories.iter().filter_map(of).collect();
             names.sort();
             names
         };
@@ -216,8 +216,8 @@ impl Bench {
                 "{loss:?}: names are {found:?}, now {now:?}, synced {synced:?}"
             ));
         }
-        for story in &self.stories {
-            let called = [Some(&story.name), story.synced_name.as_ref()];
+        for history in &self.histories {
+            let called = [Some(&history.name), history.synced_name.as_ref()];
             let Some((name, file)) = called
                 .into_iter()
                 .flatten()
@@ -226,17 +226,17 @@ impl Bench {
                 continue;
             };
             let fits = match loss {
-                Loss::Nothing => *file == story.visible(),
-                Loss::Unsynced => *file == story.durable(),
+                Loss::Nothing => *file == history.visible(),
+                Loss::Unsynced => *file == history.durable(),
                 Loss::Torn => file
                     .chunks(SECTOR)
                     .enumerate()
-                    .all(|(i, s)| story.sectors(i).iter().any(|had| had == s)),
+                    .all(|(i, s)| history.sectors(i).iter().any(|had| had == s)),
             };
             if !fits {
                 return Err(format!(
                     "{loss:?}: {name} is not what it must be, its story has {} steps",
-                    story.steps.len()
+                    history.steps.len()
                 ));
             }
         }
@@ -252,9 +252,9 @@ fn whole(saved: &super::image::Saved) -> Vec<u8> {
 }
 
 /// Removes the interposition hook when dropped.
-struct Hooked;
+struct HookGuard;
 
-impl Drop for Hooked {
+impl Drop for HookGuard {
     fn drop(&mut self) {
         interpose::set_hook(None);
     }
@@ -267,7 +267,7 @@ impl Drop for Hooked {
 pub fn against_naive(seed: u64, dir: &Path) -> Result<u64, String> {
     let disks = Rc::new(Disks::default());
     interpose::set_hook(Some(Rc::clone(&disks) as Rc<dyn interpose::Hook>));
-    let _hooked = Hooked;
+    let _hooked = HookGuard;
     let mut rng = Rng::new(seed, "oracle");
     let mut acts = 0;
     let loss = *rng.pick(&[Loss::Nothing, Loss::Unsynced, Loss::Torn]);
@@ -286,13 +286,13 @@ pub fn against_naive(seed: u64, dir: &Path) -> Result<u64, String> {
     }
     let mut bench = Bench {
         root: root.clone(),
-        stories: Vec::new(),
+        histories: Vec::new(),
         rng: rng.fork(),
     };
     for _ in 0..rng.between(1, 120) {
         acts += 1;
         // A failed operation is not recorded. One that completed just before the power failed is.
-        let done = bench.act();
+        let done = bench.random_op();
         let lost = medium.borrow().lost().is_some();
         if let (Err(e), false) = (&done, lost) {
             return Err(format!("seed {seed}: {e}"));
@@ -307,13 +307,13 @@ pub fn against_naive(seed: u64, dir: &Path) -> Result<u64, String> {
     bench
         .check(&image, loss)
         .map_err(|e| format!("seed {seed}: {e}"))?;
-    survive(&disks, &image, &dir.join(format!("again-{seed}")))
+    check_restart(&disks, &image, &dir.join(format!("again-{seed}")))
         .map_err(|e| format!("seed {seed}: {e}"))?;
     Ok(acts)
 }
 
 /// Checks that a restart finds the surviving files, and that a later power failure loses what a killed process had not synced.
-fn survive(disks: &Rc<Disks>, image: &Image, root: &Path) -> Result<(), String> {
+fn check_restart(disks: &Rc<Disks>, image: &Image, root: &Path) -> Result<(), String> {
     image.restore(root).map_err(|e| e.to_string())?;
     let medium = disks.mount(root, Some(image)).map_err(|e| e.to_string())?;
     for (path, saved) in &image.files {
@@ -345,7 +345,7 @@ fn survive(disks: &Rc<Disks>, image: &Image, root: &Path) -> Result<(), String> 
 pub fn failures(dir: &Path) -> Result<(), String> {
     let disks = Rc::new(Disks::default());
     interpose::set_hook(Some(Rc::clone(&disks) as Rc<dyn interpose::Hook>));
-    let _hooked = Hooked;
+    let _hooked = HookGuard;
     let root = dir.join("failures");
     fs::create_dir_all(&root).map_err(|e| e.to_string())?;
     let medium = disks.mount(&root, None).map_err(|e| e.to_string())?;

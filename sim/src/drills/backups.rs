@@ -13,7 +13,7 @@ use quorate_node::backups::{BackupBytes, BackupStore, Schedule};
 use quorate_storage::backup::{Reader, Summary};
 
 use super::harness::{NODES, Outcome, Stage, ms};
-use super::restore::{self, Kept};
+use super::restore::{self, SavedBackup};
 use crate::disk::Loss;
 
 const EVERY: Duration = Duration::from_secs(5);
@@ -120,7 +120,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
         .expect("it was counted");
     restore::from(
         stage,
-        &Kept {
+        &SavedBackup {
             pieces: newest.1,
             published,
             settled,

@@ -29,7 +29,8 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
                 "time is off by {off_ms} ms, with one clock off by {error_days} days"
             ));
         }
-        let status = stage.ask("the status", async |client| client.cluster().status().await)?;
+        let status =
+            stage.operator_call("the status", async |client| client.cluster().status().await)?;
         let is_off = |one: &&ReplicaStatus| one.clock_ahead_ms.unsigned_abs() > OFF_MS_MAX;
         if !status
             .iter()

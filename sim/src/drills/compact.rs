@@ -9,7 +9,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
         if stage.rng.percent(50) {
             stage.fail_power_within(node, 30);
         }
-        stage.ask_about(node, "compact", async |client, name| {
+        stage.operator_call_for(node, "compact", async |client, name| {
             client.cluster().compact(&name).await
         })?;
         if stage.rng.percent(50) {

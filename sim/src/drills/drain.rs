@@ -6,7 +6,7 @@ use super::harness::{Outcome, Stage, ms};
 pub(super) fn run(stage: &mut Stage) -> Outcome {
     let drained = stage.leader()?;
     stage.fail_power_within((drained + 1) % 3, 4);
-    stage.ask_about(drained, "drain", async |client, name| {
+    stage.operator_call_for(drained, "drain", async |client, name| {
         client.cluster().drain(&name).await
     })?;
     for _ in 0..4 {
@@ -20,7 +20,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
             leader => stage.stop(leader)?,
         }
     }
-    stage.ask_about(drained, "undrain", async |client, name| {
+    stage.operator_call_for(drained, "undrain", async |client, name| {
         client.cluster().undrain(&name).await
     })
 }

@@ -12,27 +12,27 @@ use crate::disk::Loss;
 use crate::faults::leader;
 
 /// Deadline for the next receipt. It is below the election timeout, so timers alone cannot meet it.
-const AT_ONCE: Duration = ms(700);
+const FAST_FAILOVER_MAX: Duration = ms(700);
 /// Deadline for electing a new leader after the old one goes silent.
-const BY_THE_TIMERS: Duration = ms(2000);
+const ELECTION_MAX: Duration = ms(2000);
 /// Deadline for a producer's next receipt after the leader goes silent.
-const AFTER_SILENCE: Duration = ms(3000);
+const PRODUCER_PAUSE_MAX: Duration = ms(3000);
 
 pub(super) fn run(stage: &mut Stage) -> Outcome {
     for _ in NODES {
         let (_, receipt) = replace(stage, |stage, node| stage.world.crash(node, Loss::Nothing))?;
-        within(AT_ONCE, receipt, "a receipt after a crash")?;
+        check_within(FAST_FAILOVER_MAX, receipt, "a receipt after a crash")?;
         let (election, _) = replace(stage, |stage, node| stage.world.crash(node, Loss::Unsynced))?;
-        within(BY_THE_TIMERS, election, "an election after a power failure")?;
+        check_within(ELECTION_MAX, election, "an election after a power failure")?;
         let (_, receipt) = replace(stage, |stage, node| stage.world.nodes[node].ask_to_stop())?;
-        within(AT_ONCE, receipt, "a receipt after a planned stop")?;
+        check_within(FAST_FAILOVER_MAX, receipt, "a receipt after a planned stop")?;
     }
     producer_after_silence(stage)
 }
 
 /// A producer's stream notices a silent leader by itself, and finds the next one.
 fn producer_after_silence(stage: &mut Stage) -> Outcome {
-    stage.ask("create a queue", async |client| {
+    stage.operator_call("create a queue", async |client| {
         client
             .queues()
             .create("stream", QueueSettings::default())
@@ -66,8 +66,8 @@ fn producer_after_silence(stage: &mut Stage) -> Outcome {
         stage.until("receipts from the next leader", |_| {
             receipts.get() > before + 1
         })?;
-        within(
-            AFTER_SILENCE,
+        check_within(
+            PRODUCER_PAUSE_MAX,
             stage.world.elapsed() - began,
             "a producer's pause after a power failure",
         )?;
@@ -94,7 +94,7 @@ fn replace(stage: &mut Stage, remove: impl Fn(&mut Stage, usize)) -> Outcome<(Du
     Ok((election, stage.world.elapsed() - began))
 }
 
-fn within(bound: Duration, took: Duration, what: &str) -> Outcome {
+fn check_within(bound: Duration, took: Duration, what: &str) -> Outcome {
     if took > bound {
         Err(format!("{what} took {took:?}"))
     } else {

@@ -14,7 +14,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
         world.net.cut(&mut world.sim, node, client);
     }
     for (round, leader) in others.into_iter().cycle().take(4).enumerate() {
-        stage.ask_about(leader, "lead", async |client, name| {
+        stage.operator_call_for(leader, "lead", async |client, name| {
             client.cluster().transfer_leader(Some(&name)).await
         })?;
         stage.work(10)?;

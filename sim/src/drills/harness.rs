@@ -14,7 +14,7 @@ use quorate_client::{Client, Error};
 use quorate_machine::Versions;
 use tokio::sync::Notify;
 
-use super::orders::{self, Books};
+use super::orders::{self, OrderLedger};
 use super::shards::{Invariants, Tenant};
 use crate::disk::{Failure, Image, Loss};
 use crate::faults::leader;
@@ -62,7 +62,7 @@ impl Shape {
 /// The cluster, workload and operator client of a drill.
 pub(super) struct Stage {
     pub world: World,
-    pub books: Rc<Books>,
+    pub books: Rc<OrderLedger>,
     pub rng: Rng,
     /// All other nodes are started again when they are down.
     pub kept_down: BTreeSet<usize>,
@@ -141,7 +141,7 @@ impl Stage {
             invariants,
             loads,
         };
-        stage.ask("create the queues", orders::open)?;
+        stage.operator_call("create the queues", orders::open)?;
         let books = Rc::clone(&stage.books);
         let loads = Rc::clone(&stage.loads);
         let host = Rc::clone(&stage.world.clients[LOAD]);
@@ -219,9 +219,9 @@ impl Stage {
             .map_or(Ok(()), Err)
     }
 
-    pub fn until(&mut self, what: &str, is_so: impl Fn(&Self) -> bool) -> Outcome {
+    pub fn until(&mut self, what: &str, condition: impl Fn(&Self) -> bool) -> Outcome {
         let end = self.world.elapsed() + WAIT_TIMEOUT;
-        while !is_so(self) {
+        while !condition(self) {
             self.step()?;
             if self.world.elapsed() > end {
                 let phases: Vec<Phase> = self.world.nodes.iter().map(|node| node.phase()).collect();
@@ -245,7 +245,7 @@ impl Stage {
     }
 
     /// Retries an operator call until it succeeds.
-    pub fn ask<T: 'static, F>(
+    pub fn operator_call<T: 'static, F>(
         &mut self,
         what: &str,
         call: impl Fn(Client) -> F + Clone + 'static,
@@ -279,7 +279,7 @@ impl Stage {
     }
 
     /// Retries an operator call that takes a node's name.
-    pub fn ask_about<T: 'static, F>(
+    pub fn operator_call_for<T: 'static, F>(
         &mut self,
         node: usize,
         what: &str,
@@ -289,7 +289,7 @@ impl Stage {
         F: Future<Output = Result<T, Error>> + 'static,
     {
         let name = self.world.nodes[node].name();
-        self.ask(what, move |client| call(client, name.clone()))
+        self.operator_call(what, move |client| call(client, name.clone()))
     }
 
     pub fn leader(&mut self) -> Outcome<usize> {
@@ -369,12 +369,12 @@ impl Stage {
         self.heal()?;
         self.books.is_closed.set(true);
         for node in NODES {
-            self.ask_about(node, "scrub and lead", async |client, name| {
+            self.operator_call_for(node, "scrub and lead", async |client, name| {
                 client.cluster().scrub(&name, None).await?;
                 client.cluster().transfer_leader(Some(&name)).await
             })?;
             let books = Rc::clone(&self.books);
-            self.ask("balance the books", move |client| {
+            self.operator_call("balance the books", move |client| {
                 let books = Rc::clone(&books);
                 async move {
                     books

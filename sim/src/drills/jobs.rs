@@ -40,7 +40,7 @@ struct History {
 }
 
 pub(super) fn run(stage: &mut Stage) -> Outcome {
-    stage.ask("create the queues and publish", prepare)?;
+    stage.operator_call("create the queues and publish", prepare)?;
     let history = Rc::<History>::default();
     let own = Rc::clone(&history);
     stage.assign(OPERATOR, move |client| Rc::clone(&own).work(client));
@@ -62,7 +62,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
         }
     }
     stage.world.kill_client(OPERATOR);
-    let fired = stage.ask("count the continuations", async |client| {
+    let fired = stage.operator_call("count the continuations", async |client| {
         client.queues().stat("albums", "").await
     })?;
     if fired.last_position != 1 {
@@ -238,7 +238,7 @@ async fn repeat(step: impl AsyncFn() -> Result<(), Error>) {
 }
 
 fn check_outcomes(stage: &mut Stage, history: &History) -> Outcome {
-    let (keys, _) = stage.ask("read the keys", async |client| {
+    let (keys, _) = stage.operator_call("read the keys", async |client| {
         client.kv().list("done/", "").await
     })?;
     for (n, status) in history.outcomes.take() {
@@ -263,7 +263,7 @@ fn check_outcomes(stage: &mut Stage, history: &History) -> Outcome {
 
 /// Checks a tenant's rate limit using the lease times in the trace, since arrivals at a worker can bunch up after a failover.
 fn check_rate(stage: &mut Stage, tenant: u32) -> Outcome {
-    let mut times = stage.ask("read the traces", move |client| async move {
+    let mut times = stage.operator_call("read the traces", move |client| async move {
         let mut times = Vec::new();
         for n in (tenant..JOBS).step_by(TENANTS as usize) {
             let events = client.queues().trace("jobs", u64::from(n) + 1).await?;

@@ -105,7 +105,7 @@ pub(crate) fn run(
     let points = Points::new(seed, hooks.is_some(), bug, || 0, |_, _| {});
     points.follow(&hooks.unwrap_or_default());
     if drill == Drill::Founder {
-        points.insist_on(founder::SLOW_START);
+        points.force_site(founder::SLOW_START);
     }
     let _scope = quorate_simpoint::install(points as Rc<dyn quorate_simpoint::Probe>);
     let rate = if drill == Drill::Snapshot {

@@ -21,7 +21,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// Tracks what the cluster has acknowledged. Only a drill that loses data may roll it back.
 #[derive(Default)]
-pub(super) struct Books {
+pub(super) struct OrderLedger {
     pub published: Cell<u64>,
     pub settled: Cell<u64>,
     /// While set, no more orders are published.
@@ -67,7 +67,7 @@ pub(super) async fn bodies(client: &Client, queue: &str) -> Result<Vec<Bytes>, E
     Ok(all)
 }
 
-impl Books {
+impl OrderLedger {
     /// Runs the workload forever. A failed call leaves the counts unchanged.
     pub async fn work(self: Rc<Self>, client: Client) {
         let publishing = async {
@@ -93,7 +93,7 @@ impl Books {
         let archive = bodies(&client, "archive").await?;
         let (published, _) = self.count(&client, "published", &self.published).await?;
         let last = (published.saturating_sub(ARCHIVED) + 1..=published).map(body);
-        self.demand(settled < published || last.eq(archive), || {
+        self.ensure(settled < published || last.eq(archive), || {
             "the archive lacks orders".into()
         });
         Ok(settled == published)
@@ -112,12 +112,12 @@ impl Books {
             .commit()
             .await?;
         self.published.set(last + 1);
-        self.grows(
+        self.check_increasing(
             "position",
             &self.position,
             done.published[0].receipts[0].position,
         );
-        self.grows("version", &self.version, done.versions[0]);
+        self.check_increasing("version", &self.version, done.versions[0]);
         Ok(())
     }
 
@@ -138,11 +138,11 @@ impl Books {
                 .ack(&order)
                 .commit()
                 .await?;
-            self.demand(order.value == body(last + 1), || {
+            self.ensure(order.value == body(last + 1), || {
                 format!("order {} was not the next", last + 1)
             });
             self.settled.set(last + 1);
-            self.grows("token", &self.token, order.token);
+            self.check_increasing("token", &self.token, order.token);
         }
         Ok(())
     }
@@ -157,18 +157,18 @@ impl Books {
         let seen = client.kv().get(key).await?;
         let count = seen.as_ref().map_or(Ok(0), KvEntry::json)?;
         let least = before.min(known.get());
-        self.demand(count >= least, || {
+        self.ensure(count >= least, || {
             format!("{least} orders were {key}, and {count} are left")
         });
         Ok((count, seen))
     }
 
-    fn grows(&self, what: &str, last: &Cell<u64>, next: u64) {
+    fn check_increasing(&self, what: &str, last: &Cell<u64>, next: u64) {
         let last = last.replace(next);
-        self.demand(next > last, || format!("{what} {next} follows {last}"));
+        self.ensure(next > last, || format!("{what} {next} follows {last}"));
     }
 
-    fn demand(&self, holds: bool, otherwise: impl FnOnce() -> String) {
+    fn ensure(&self, holds: bool, otherwise: impl FnOnce() -> String) {
         if !holds {
             self.broken.borrow_mut().get_or_insert_with(otherwise);
         }

@@ -8,7 +8,7 @@ use crate::disk::Loss;
 use crate::faults::leader;
 
 /// How long the operator waits for a leader before retrying the recovery.
-const WAITS_MS: u64 = 4000;
+const LEADER_WAIT_MS: u64 = 4000;
 
 pub(super) fn run(stage: &mut Stage) -> Outcome {
     for _ in 0..2 {
@@ -25,7 +25,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
             .clone()
             .into_iter()
             .for_each(|node| stage.lose_disk(node));
-        stage.ask_about(
+        stage.operator_call_for(
             survivor,
             "diagnose without a leader",
             async |client, name| {
@@ -46,14 +46,14 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
         for ops in [8, 16, 1 << 30] {
             if leader(&stage.world).is_none() {
                 stage.fail_power_within(survivor, ops);
-                stage.ask_about(survivor, "recover", async |client, name| {
+                stage.operator_call_for(survivor, "recover", async |client, name| {
                     match client.cluster().recover(&name).await {
                         // An earlier attempt succeeded but its response was lost, so the node is now a majority.
                         Err(error) if error.reason() == Some(&Reason::MemberUnfit) => Ok(()),
                         answer => answer,
                     }
                 })?;
-                stage.wait(ms(WAITS_MS))?;
+                stage.wait(ms(LEADER_WAIT_MS))?;
             }
         }
         stage.work(3)?;

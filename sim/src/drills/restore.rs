@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::harness::{NODES, Outcome, Stage, ms};
 
 /// A backup, with the order counts that were acknowledged before it was requested.
-pub(super) struct Kept {
+pub(super) struct SavedBackup {
     pub pieces: Vec<Bytes>,
     pub published: u64,
     pub settled: u64,
@@ -23,10 +23,10 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     Ok(())
 }
 
-pub(super) fn back_up(stage: &mut Stage) -> Outcome<Kept> {
+pub(super) fn back_up(stage: &mut Stage) -> Outcome<SavedBackup> {
     let published = stage.books.published.get();
     let settled = stage.books.settled.get();
-    let pieces = stage.ask("back up", async |client| {
+    let pieces = stage.operator_call("back up", async |client| {
         let mut backup = client.cluster().backup(None).await?;
         let mut pieces = Vec::new();
         while let Some(piece) = backup.next().await? {
@@ -34,14 +34,14 @@ pub(super) fn back_up(stage: &mut Stage) -> Outcome<Kept> {
         }
         Ok(pieces)
     })?;
-    Ok(Kept {
+    Ok(SavedBackup {
         pieces,
         published,
         settled,
     })
 }
 
-pub(super) fn from(stage: &mut Stage, backup: &Kept) -> Outcome {
+pub(super) fn from(stage: &mut Stage, backup: &SavedBackup) -> Outcome {
     for node in NODES {
         stage.lose_disk(node);
         stage.kept_down.insert(node);

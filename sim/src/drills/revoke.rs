@@ -12,7 +12,7 @@ use crate::world::{GUEST, ROOT, Seeded, token_of};
 const PROMISED: Duration = ms(2000);
 
 pub(super) fn run(stage: &mut Stage) -> Outcome {
-    stage.ask("create a queue", async |client| {
+    stage.operator_call("create a queue", async |client| {
         client
             .queues()
             .create("idle", QueueSettings::default())
@@ -30,7 +30,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
             token: Some(("known".into(), token_of(name))),
             grants: vec![grant],
         };
-        stage.ask("create a user", move |client| {
+        stage.operator_call("create a user", move |client| {
             let user = user.clone();
             async move { client.users().create(name, user).await }
         })?;

@@ -10,7 +10,7 @@ pub(super) const RATE: u64 = 1 << 20;
 
 pub(super) fn run(stage: &mut Stage) -> Outcome {
     stage.work(150)?;
-    stage.ask("store 12 MiB", async |client| {
+    stage.operator_call("store 12 MiB", async |client| {
         client
             .queues()
             .create("ballast", quorate_client::QueueSettings::default())

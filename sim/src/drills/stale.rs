@@ -14,7 +14,7 @@ use super::harness::{NODES, OPERATOR, Outcome, Stage, ms};
 const QUEUE: &str = "stale";
 
 pub(super) fn run(stage: &mut Stage) -> Outcome {
-    if !stage.ask("replace a producer", a_replaced_producer_stays_fenced)? {
+    if !stage.operator_call("replace a producer", a_replaced_producer_stays_fenced)? {
         return Err("a producer took its session back when it reconnected".into());
     }
     let is_attached = Rc::new(Cell::new(false));

@@ -21,7 +21,7 @@ pub(super) fn to(stage: &mut Stage, version: u32) -> Outcome {
         let leader = stage.leader()?;
         stage.fail_power_within(leader, 4);
         let is_early = node + 1 < NODES.end;
-        is_active = stage.ask("finalize", move |client| async move {
+        is_active = stage.operator_call("finalize", move |client| async move {
             match client.cluster().raise_version(Some(version)).await {
                 Err(error) if is_early && error.reason() == Some(&Reason::VersionNotRead) => {
                     Ok(false)

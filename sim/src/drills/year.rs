@@ -22,7 +22,7 @@ const ORDERS_A_DAY: u64 = 12;
 const KEPT_DAYS: u64 = 20;
 
 pub(super) fn run(stage: &mut Stage, days: u64) -> Outcome<String> {
-    stage.ask("create", async |client| {
+    stage.operator_call("create", async |client| {
         client
             .queues()
             .create("reminders", QueueSettings::default())
@@ -38,7 +38,7 @@ pub(super) fn run(stage: &mut Stage, days: u64) -> Outcome<String> {
             .for_each(|node| node.clock.skip(DAY));
         stage.work(ORDERS_A_DAY)?;
         stage
-            .ask("the day's errands", move |client| errands(client, day))?
+            .operator_call("the day's errands", move |client| daily_tasks(client, day))?
             .map_err(|e| format!("day {day}: {e}"))?;
         if day % MONTH_DAYS == 0 {
             let files = stage
@@ -86,7 +86,7 @@ pub(super) fn run(stage: &mut Stage, days: u64) -> Outcome<String> {
 }
 
 /// Leaves a reminder and a note, takes the reminder that is due, and counts what is left of both.
-async fn errands(client: Client, day: u64) -> Result<Outcome, Error> {
+async fn daily_tasks(client: Client, day: u64) -> Result<Outcome, Error> {
     let reminders = client.raw_queue("reminders");
     let note = format!("note/{day}");
     let kept = DAY * KEPT_DAYS as u32 - DAY / 2;

@@ -1,6 +1,6 @@
 //! Injects wall-clock faults: jumps, drift and rapid oscillation.
 
-use super::{Site, Work};
+use super::{FaultContext, Injector};
 use crate::plan::ClockFault;
 
 /// See [`ClockFault`].
@@ -20,8 +20,8 @@ impl Clock {
     }
 }
 
-impl Work for Clock {
-    fn begin(&mut self, site: &mut Site<'_>) -> String {
+impl Injector for Clock {
+    fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
         self.normal_ms = site.plan.clocks_off_ms[self.node];
         let node = &site.world.nodes[self.node];
         match self.what {
@@ -32,7 +32,7 @@ impl Work for Clock {
         format!("{} {:?}", node.name(), self.what)
     }
 
-    fn tick(&mut self, site: &mut Site<'_>) {
+    fn tick(&mut self, site: &mut FaultContext<'_>) {
         if let ClockFault::Strobe { by_ms, every } = self.what {
             let turns = site.elapsed().as_millis() / every.as_millis().max(1);
             let by_ms = if turns.is_multiple_of(2) { by_ms } else { 0 };
@@ -42,7 +42,7 @@ impl Work for Clock {
         }
     }
 
-    fn end(&mut self, site: &mut Site<'_>) {
+    fn end(&mut self, site: &mut FaultContext<'_>) {
         let clock = &site.world.nodes[self.node].clock;
         clock.set_drift(0);
         clock.set_offset(self.normal_ms);

@@ -25,7 +25,7 @@ const LOG_BYTES_MAX: u64 = MIB;
 const STALL: Duration = Duration::from_secs(5);
 const BLOCKED_MAX: Duration = Duration::from_millis(1500);
 /// How long the disk fault lasts.
-const ILL: Duration = Duration::from_secs(20);
+const FAULT_DURATION: Duration = Duration::from_secs(20);
 
 /// A disk fault scenario, with its expected result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,8 +77,8 @@ impl Ill {
     }
 
     /// Describes how the observations violate the scenario's expectation, if they do.
-    fn problem(self, world: &World, seen: &Seen) -> Option<String> {
-        let Seen {
+    fn problem(self, world: &World, seen: &Observations) -> Option<String> {
+        let Observations {
             led,
             most,
             left,
@@ -105,7 +105,7 @@ impl Ill {
 }
 
 /// Observations made during the disk fault.
-struct Seen {
+struct Observations {
     /// The leader when the fault began.
     led: usize,
     /// How long it went on leading.
@@ -199,24 +199,24 @@ pub fn run(ill: Ill, unseen: bool, dir: &Path) -> Result<String, String> {
         if let Some(shard) = world.nodes[led].shard() {
             most.set(most.get().max(shard.replica.log().bytes()));
         }
-        world.elapsed() >= ill_from + ILL
+        world.elapsed() >= ill_from + FAULT_DURATION
     })?;
     let room = world.nodes[follower]
         .shard()
         .map(|shard| shard.replica.log().room());
     let (left, waits) = room.map_or((0, false), |room| (room.free_bytes, room.waiting));
-    let seen = Seen {
+    let seen = Observations {
         led,
         led_for: led_for.get(),
         most: most.get(),
         left,
         waits,
     };
-    let told = format!(
+    let summary = format!(
         "the leader led for {:?}, and its log had {} KiB at most; a follower has room for {} KiB",
         seen.led_for,
         seen.most >> 10,
         left >> 10
     );
-    ill.problem(&world, &seen).map_or(Ok(told), Err)
+    ill.problem(&world, &seen).map_or(Ok(summary), Err)
 }

@@ -28,18 +28,18 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub(crate) use operate::{Request, majority_of};
-pub(crate) use outages::Ledger;
+pub(crate) use outages::Outages;
 
 use crate::history::History;
-use crate::plan::{Action, Fault, Kind, Plan, Scheduled, Whom};
+use crate::plan::{Action, Fault, Kind, Plan, Scheduled, Target};
 use crate::seed::Rng;
 use crate::violation::Violation;
 use crate::world::{DiskSpeed, Phase, World};
 
 /// The context in which a fault runs.
-pub(crate) struct Site<'a> {
+pub(crate) struct FaultContext<'a> {
     pub(crate) world: &'a mut World,
-    pub(crate) ledger: &'a mut Ledger,
+    pub(crate) ledger: &'a mut Outages,
     /// Pending requests for the operator.
     pub(crate) requests: &'a mut Vec<Request>,
     /// The fault's own random number generator.
@@ -50,7 +50,7 @@ pub(crate) struct Site<'a> {
     pub(crate) plan: &'a Plan,
 }
 
-impl Site<'_> {
+impl FaultContext<'_> {
     /// Picks a random shard.
     fn any_shard(&mut self) -> u32 {
         if self.plan.layout.is_sharded() {
@@ -61,14 +61,14 @@ impl Site<'_> {
     }
 
     /// Resolves a target to a node, using the current leader of a random shard.
-    fn find(&mut self, whom: Whom) -> usize {
+    fn find(&mut self, whom: Target) -> usize {
         let nodes = self.world.nodes.len();
         let shard = self.any_shard();
         let leader = self.world.leader_of(shard);
         match (whom, leader) {
-            (Whom::Node(node), _) => node,
-            (Whom::Leader, Some(leader)) => leader,
-            (Whom::Follower, Some(leader)) if nodes > 1 => {
+            (Target::Node(node), _) => node,
+            (Target::Leader, Some(leader)) => leader,
+            (Target::Follower, Some(leader)) if nodes > 1 => {
                 let others: Vec<usize> = (0..nodes).filter(|node| *node != leader).collect();
                 *self.rng.pick(&others)
             }
@@ -100,18 +100,18 @@ pub(crate) fn leader(world: &World) -> Option<usize> {
 }
 
 /// The behaviour of an injected fault.
-pub(crate) trait Work {
+pub(crate) trait Injector {
     /// Starts the fault. Returns a description for the history.
-    fn begin(&mut self, site: &mut Site<'_>) -> String;
+    fn begin(&mut self, site: &mut FaultContext<'_>) -> String;
 
     /// Called once per tick while the fault lasts.
-    fn tick(&mut self, _site: &mut Site<'_>) {}
+    fn tick(&mut self, _site: &mut FaultContext<'_>) {}
 
     /// Ends the fault and undoes its effects.
-    fn end(&mut self, site: &mut Site<'_>);
+    fn end(&mut self, site: &mut FaultContext<'_>);
 }
 
-fn work(fault: &Fault) -> Box<dyn Work> {
+fn injector(fault: &Fault) -> Box<dyn Injector> {
     match fault.clone() {
         Fault::Loss { per_million } => Box::new(network::Loss::new(per_million)),
         Fault::Slow { whom, latency } => Box::new(network::Slow::new(whom, latency)),
@@ -175,7 +175,7 @@ fn work(fault: &Fault) -> Box<dyn Work> {
 struct Active {
     scheduled: Scheduled,
     rng: Rng,
-    work: Box<dyn Work>,
+    injector: Box<dyn Injector>,
 }
 
 /// Starts and ends the faults of a plan.
@@ -185,7 +185,7 @@ pub(crate) struct Faults {
     /// The next fault of the plan.
     next: usize,
     active: Vec<Active>,
-    ledger: Ledger,
+    ledger: Outages,
     requests: Vec<Request>,
     counts: BTreeMap<&'static str, u64>,
     healed: bool,
@@ -198,7 +198,7 @@ impl Faults {
             began: None,
             next: 0,
             active: Vec::new(),
-            ledger: Ledger::new(plan.nodes),
+            ledger: Outages::new(plan.nodes),
             requests: Vec::new(),
             counts: BTreeMap::new(),
             healed: false,
@@ -228,10 +228,10 @@ impl Faults {
             for Active {
                 scheduled,
                 rng,
-                work,
+                injector,
             } in active
             {
-                work.tick(&mut Site {
+                injector.tick(&mut FaultContext {
                     world,
                     ledger,
                     requests,
@@ -270,8 +270,8 @@ impl Faults {
             }
             *counts.entry(name).or_default() += 1;
             let mut rng = Rng::new(plan.seed, &format!("fault {}", scheduled.number));
-            let mut work = work(&scheduled.fault);
-            let said = work.begin(&mut Site {
+            let mut injector = injector(&scheduled.fault);
+            let description = injector.begin(&mut FaultContext {
                 world,
                 ledger,
                 requests,
@@ -279,11 +279,11 @@ impl Faults {
                 number,
                 plan,
             });
-            history.note(format!("fault {number} begins: {name}: {said}"));
+            history.note(format!("fault {number} begins: {name}: {description}"));
             active.push(Active {
                 scheduled: scheduled.clone(),
                 rng,
-                work,
+                injector,
             });
         }
     }
@@ -296,7 +296,7 @@ impl Faults {
         for Active {
             scheduled,
             mut rng,
-            mut work,
+            mut injector,
         } in over
         {
             let number = scheduled.number;
@@ -307,7 +307,7 @@ impl Faults {
                 requests,
                 ..
             } = self;
-            work.end(&mut Site {
+            injector.end(&mut FaultContext {
                 world,
                 ledger,
                 requests,
@@ -330,7 +330,7 @@ impl Faults {
             ));
             self.ledger.keep_down(node);
             world.crash(node, crate::disk::Loss::Nothing);
-            self.ledger.let_up(world, node);
+            self.ledger.allow_restart(world, node);
         }
         self.healed = true;
         assert!(
@@ -338,7 +338,7 @@ impl Faults {
             "a fault left a link as it was not before"
         );
         for node in &world.nodes {
-            node.medium().borrow_mut().trouble = crate::disk::Trouble::default();
+            node.medium().borrow_mut().trouble = crate::disk::DiskFaults::default();
             *node.speed.lock() = self.plan.disk;
             node.pause(false);
             node.space.set_full(false);
@@ -361,7 +361,7 @@ impl Faults {
     }
 
     /// For outages that the plan does not schedule.
-    pub(crate) fn ledger(&mut self) -> &mut Ledger {
+    pub(crate) fn ledger(&mut self) -> &mut Outages {
         &mut self.ledger
     }
 
@@ -383,16 +383,16 @@ impl Faults {
     /// Reports nodes that exited unexpectedly, failed to exit, or did not recover. Call it long enough after [`Faults::heal`].
     pub(crate) fn violations(&self, world: &World) -> Vec<Violation> {
         let mut found = self.ledger.violations().to_vec();
-        found.extend(self.ledger.stayed(world));
+        found.extend(self.ledger.missed_exits(world));
         for (id, node) in world.nodes.iter().enumerate() {
             let phase = node.phase();
             if phase == Phase::Running {
                 continue;
             }
             let is_out =
-                matches!(&phase, Phase::Ended(ended) if outages::is_of_the_disk(ended.cause));
+                matches!(&phase, Phase::Ended(ended) if outages::is_disk_damage(ended.cause));
             if !(is_out && self.ledger.is_damaged(id)) {
-                found.push(self.ledger.not_back(world, id, &phase));
+                found.push(self.ledger.not_recovered(world, id, &phase));
             }
         }
         found

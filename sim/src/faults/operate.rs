@@ -1,6 +1,6 @@
 //! Operator actions among the faults. Those that are API calls go to the [operator](crate::operator).
 
-use super::{Site, Work};
+use super::{FaultContext, Injector};
 use crate::disk::Loss;
 use crate::plan::Action;
 use crate::seed::Rng;
@@ -18,8 +18,8 @@ pub(crate) struct Request {
 /// Passes an action to the operator.
 pub(super) struct Operate(pub(super) Action);
 
-impl Work for Operate {
-    fn begin(&mut self, site: &mut Site<'_>) -> String {
+impl Injector for Operate {
+    fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
         site.requests.push(Request {
             action: self.0,
             number: site.number,
@@ -28,7 +28,7 @@ impl Work for Operate {
         "by the operator".into()
     }
 
-    fn end(&mut self, site: &mut Site<'_>) {
+    fn end(&mut self, site: &mut FaultContext<'_>) {
         site.requests.push(Request {
             action: self.0,
             number: site.number,
@@ -43,8 +43,8 @@ pub(super) struct StopShard {
     nodes: Vec<usize>,
 }
 
-impl Work for StopShard {
-    fn begin(&mut self, site: &mut Site<'_>) -> String {
+impl Injector for StopShard {
+    fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
         let shard = site.any_shard();
         self.nodes = majority_of(site.world, shard);
         for &node in &self.nodes {
@@ -55,10 +55,10 @@ impl Work for StopShard {
         format!("shard {shard} loses {}", names.join(", "))
     }
 
-    fn end(&mut self, site: &mut Site<'_>) {
+    fn end(&mut self, site: &mut FaultContext<'_>) {
         self.nodes
             .iter()
-            .for_each(|node| site.ledger.let_up(site.world, *node));
+            .for_each(|node| site.ledger.allow_restart(site.world, *node));
     }
 }
 

@@ -12,12 +12,12 @@ use crate::world::{Cause, Ended, Phase, World};
 const RESTART_AFTER: Duration = Duration::from_secs(1);
 
 /// Whether a node exited because it found its disk damaged or unusable.
-pub(super) fn is_of_the_disk(cause: Cause) -> bool {
+pub(super) fn is_disk_damage(cause: Cause) -> bool {
     matches!(cause, Cause::Damaged | Cause::Later | Cause::SetAside)
 }
 
 /// Per-node record of outages, damage and expected exits.
-pub(crate) struct Ledger {
+pub(crate) struct Outages {
     /// How many faults want the node down.
     down: Vec<u32>,
     /// Since when each node has been down with no fault keeping it down.
@@ -28,35 +28,35 @@ pub(crate) struct Ledger {
     /// Nodes whose current process may exit during startup.
     excused_starts: BTreeSet<usize>,
     /// The processes that must exit, by node and generation.
-    doomed: BTreeSet<(usize, u32)>,
+    must_exit: BTreeSet<(usize, u32)>,
     /// Nodes whose removal has been requested.
     removable: BTreeSet<usize>,
     seen: Vec<Phase>,
     violations: Vec<Violation>,
 }
 
-impl Ledger {
+impl Outages {
     pub(super) fn new(nodes: usize) -> Self {
-        Ledger {
+        Outages {
             down: vec![0; nodes],
             idle: vec![None; nodes],
             damaged: BTreeSet::new(),
             excused: BTreeSet::new(),
             excused_starts: BTreeSet::new(),
-            doomed: BTreeSet::new(),
+            must_exit: BTreeSet::new(),
             removable: BTreeSet::new(),
             seen: vec![Phase::Running; nodes],
             violations: Vec::new(),
         }
     }
 
-    /// Keeps the node down until a matching call to [`Ledger::let_up`].
+    /// Keeps the node down until a matching call to [`Outages::allow_restart`].
     pub(crate) fn keep_down(&mut self, node: usize) {
         self.down[node] += 1;
     }
 
-    /// Undoes one [`Ledger::keep_down`], and starts the node if that was the last.
-    pub(crate) fn let_up(&mut self, world: &mut World, node: usize) {
+    /// Undoes one [`Outages::keep_down`], and starts the node if that was the last.
+    pub(crate) fn allow_restart(&mut self, world: &mut World, node: usize) {
         self.down[node] = self.down[node].saturating_sub(1);
         if self.down[node] == 0 {
             self.start(world, node);
@@ -82,35 +82,41 @@ impl Ledger {
     }
 
     /// Allows the node's current process to exit.
-    pub(crate) fn excuse(&mut self, node: usize) {
+    pub(crate) fn allow_exit(&mut self, node: usize) {
         self.excused.insert(node);
     }
 
     /// Allows the node's current process to exit during startup.
-    pub(crate) fn excuse_start(&mut self, node: usize) {
+    pub(crate) fn allow_exit_at_start(&mut self, node: usize) {
         self.excused_starts.insert(node);
     }
 
     /// Requires this process to exit, at the latest soon after the faults are healed.
-    pub(crate) fn must_end(&mut self, node: usize, life: u32) {
-        self.doomed.insert((node, life));
+    pub(crate) fn require_exit(&mut self, node: usize, life: u32) {
+        self.must_exit.insert((node, life));
     }
 
     /// Reports the processes that had to exit but are still running.
-    pub(super) fn stayed<'a>(&'a self, world: &'a World) -> impl Iterator<Item = Violation> + 'a {
+    pub(super) fn missed_exits<'a>(
+        &'a self,
+        world: &'a World,
+    ) -> impl Iterator<Item = Violation> + 'a {
         let stays = |(id, life): &&(usize, u32)| {
             world.nodes[*id].lives() == *life && world.nodes[*id].is_up()
         };
-        self.doomed.iter().filter(stays).map(|(id, _)| Violation {
-            sort: Sort::Safety,
-            promise: "P1",
-            check: "faults/gone",
-            what: format!(
-                "{} goes on without its data directory",
-                world.nodes[*id].name()
-            ),
-            at: world.elapsed(),
-        })
+        self.must_exit
+            .iter()
+            .filter(stays)
+            .map(|(id, _)| Violation {
+                sort: Sort::Safety,
+                promise: "P1",
+                check: "faults/gone",
+                what: format!(
+                    "{} goes on without its data directory",
+                    world.nodes[*id].name()
+                ),
+                at: world.elapsed(),
+            })
     }
 
     /// Allows the cluster to remove the node at any later time, since a leader may be slow to do so.
@@ -136,7 +142,7 @@ impl Ledger {
 
     /// Stops keeping nodes down, and starts all that can recover.
     pub(super) fn release_all(&mut self, world: &mut World, history: &History) {
-        self.notice(world, history);
+        self.record_phases(world, history);
         for node in 0..self.down.len() {
             self.down[node] = 0;
             if !self.is_out(node) {
@@ -149,14 +155,14 @@ impl Ledger {
     /// Whether the node was damaged and has reported that. A node that exited for another reason, such as a full disk, is restarted.
     pub(super) fn is_out(&self, node: usize) -> bool {
         // A node whose data was set aside can be restarted.
-        let says_so = |cause| is_of_the_disk(cause) && cause != Cause::SetAside;
+        let reports_damage = |cause| is_disk_damage(cause) && cause != Cause::SetAside;
         self.is_damaged(node)
-            && matches!(&self.seen[node], Phase::Ended(ended) if says_so(ended.cause))
+            && matches!(&self.seen[node], Phase::Ended(ended) if reports_damage(ended.cause))
     }
 
     /// Records starts and exits, and restarts nodes that no fault keeps down.
     pub(super) fn supervise(&mut self, world: &mut World, history: &History) {
-        self.notice(world, history);
+        self.record_phases(world, history);
         let now = world.elapsed();
         for node in 0..self.down.len() {
             if world.nodes[node].is_up() || self.down[node] > 0 || self.is_out(node) {
@@ -168,7 +174,7 @@ impl Ledger {
         }
     }
 
-    fn notice(&mut self, world: &World, history: &History) {
+    fn record_phases(&mut self, world: &World, history: &History) {
         for (id, node) in world.nodes.iter().enumerate() {
             let phase = node.phase();
             if phase == self.seen[id] {
@@ -200,7 +206,7 @@ impl Ledger {
         }
     }
 
-    pub(super) fn not_back(&self, world: &World, id: usize, phase: &Phase) -> Violation {
+    pub(super) fn not_recovered(&self, world: &World, id: usize, phase: &Phase) -> Violation {
         let node = &world.nodes[id];
         let was = if self.is_damaged(id) {
             "damaged"

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Site, Work};
+use super::{FaultContext, Injector};
 use crate::world::Order;
 
 /// Frequent leadership transfers.
@@ -20,12 +20,12 @@ impl HandOver {
     }
 }
 
-impl Work for HandOver {
-    fn begin(&mut self, _site: &mut Site<'_>) -> String {
+impl Injector for HandOver {
+    fn begin(&mut self, _site: &mut FaultContext<'_>) -> String {
         format!("every {} ms", self.every.as_millis())
     }
 
-    fn tick(&mut self, site: &mut Site<'_>) {
+    fn tick(&mut self, site: &mut FaultContext<'_>) {
         if site.elapsed() >= self.next {
             self.next = site.elapsed() + self.every;
             let shard = site.any_shard();
@@ -35,7 +35,7 @@ impl Work for HandOver {
         }
     }
 
-    fn end(&mut self, _site: &mut Site<'_>) {}
+    fn end(&mut self, _site: &mut FaultContext<'_>) {}
 }
 
 /// Frequent state flushes and snapshots.
@@ -53,12 +53,12 @@ impl Snapshots {
     }
 }
 
-impl Work for Snapshots {
-    fn begin(&mut self, _site: &mut Site<'_>) -> String {
+impl Injector for Snapshots {
+    fn begin(&mut self, _site: &mut FaultContext<'_>) -> String {
         format!("every {} ms", self.every.as_millis())
     }
 
-    fn tick(&mut self, site: &mut Site<'_>) {
+    fn tick(&mut self, site: &mut FaultContext<'_>) {
         if site.elapsed() >= self.next {
             self.next = site.elapsed() + self.every;
             let node = site.rng.pick(&site.world.nodes);
@@ -70,5 +70,5 @@ impl Work for Snapshots {
         }
     }
 
-    fn end(&mut self, _site: &mut Site<'_>) {}
+    fn end(&mut self, _site: &mut FaultContext<'_>) {}
 }

@@ -36,17 +36,17 @@ pub fn run(
     let history = Rc::new(History::default());
     let mut world = World::new(&plan.world(dir, 1));
     let mut faults = Faults::new(&plan);
-    let result = phases(&mut world, &mut faults, &plan, &history);
+    let result = run_phases(&mut world, &mut faults, &plan, &history);
     let nodes: Vec<String> = world
         .nodes
         .iter()
         .map(|node| format!("{} {:?}", node.name(), node.phase()))
         .collect();
-    let disks = disks(&mut world);
+    let disks_hash = disks_hash(&mut world);
     let tell = |faults: &Faults, what: Result<(), String>| {
         let told = format!(
             "{plan}{}\n  {}\n",
-            account(&history, faults, disks),
+            summarize(&history, faults, disks_hash),
             nodes.join("\n  ")
         );
         what.map(|()| told.clone()).map_err(|why| {
@@ -59,7 +59,7 @@ pub fn run(
 }
 
 /// Kills all nodes and hashes their disks.
-fn disks(world: &mut World) -> u64 {
+fn disks_hash(world: &mut World) -> u64 {
     (0..world.nodes.len()).fold(0u64, |all, node| {
         world.crash(node, Loss::Nothing);
         all.rotate_left(1)
@@ -69,20 +69,20 @@ fn disks(world: &mut World) -> u64 {
     })
 }
 
-fn account(history: &History, faults: &Faults, disks: u64) -> String {
+fn summarize(history: &History, faults: &Faults, disks_hash: u64) -> String {
     let counts: Vec<String> = faults
         .stats()
         .iter()
         .map(|(kind, n)| format!("{n} {kind}"))
         .collect();
     format!(
-        "{} calls, disks {disks:016x}; happened: {}",
+        "{} calls, disks {disks_hash:016x}; happened: {}",
         history.calls(),
         counts.join(", ")
     )
 }
 
-fn phases(
+fn run_phases(
     world: &mut World,
     faults: &mut Faults,
     plan: &Plan,
@@ -97,7 +97,7 @@ fn phases(
     .ok_or("the cluster has not formed")?;
     let client = Rc::clone(&world.clients[0]);
     let told = Rc::clone(history);
-    world.clients[0].assign(move || ask(Rc::clone(&client), Rc::clone(&told)));
+    world.clients[0].assign(move || generate_load(Rc::clone(&client), Rc::clone(&told)));
     world.start_client(0);
     until(world, plan.duration, |world| {
         faults.step(world, history);
@@ -149,7 +149,7 @@ fn until(
 }
 
 /// Keeps the disks busy by creating and deleting queues forever.
-async fn ask(host: Rc<ClientHost>, history: Rc<History>) {
+async fn generate_load(host: Rc<ClientHost>, history: Rc<History>) {
     use crate::history::{Answer, Call, Who};
     let who = Who {
         client: 0,

@@ -85,16 +85,16 @@ pub fn run(spared: Spared, unseen: bool, dir: &Path) -> Result<String, String> {
     }
     (0..3).for_each(|node| world.start(node));
     until(&mut world, "a leader", |world| leader(world).is_some())?;
-    pass(&mut world, Duration::from_secs(2))?;
+    run_for(&mut world, Duration::from_secs(2))?;
     world.start_client(0);
     let led = leader(&world).ok_or("no leader")?;
     match spared {
-        Spared::Behind | Spared::Needed => behind(&mut world, led, spared),
-        Spared::NewLeader => new_leader(&mut world, led, (led + 1) % 3),
+        Spared::Behind | Spared::Needed => run_behind(&mut world, led, spared),
+        Spared::NewLeader => run_new_leader(&mut world, led, (led + 1) % 3),
     }
 }
 
-fn behind(world: &mut World, led: usize, spared: Spared) -> Result<String, String> {
+fn run_behind(world: &mut World, led: usize, spared: Spared) -> Result<String, String> {
     let follower = (led + 1) % 3;
     let other = (led + 2) % 3;
     world.crash(follower, Loss::Nothing);
@@ -102,33 +102,33 @@ fn behind(world: &mut World, led: usize, spared: Spared) -> Result<String, Strin
         replica(world, led).is_some_and(|led| led.log().bytes() > 64 * MIB)
     })?;
     world.kill_client(0);
-    pass(world, Duration::from_secs(3))?;
+    run_for(world, Duration::from_secs(3))?;
     if spared == Spared::Needed {
         world.nodes[other].space.leave(2 * MIB);
     }
-    pass(world, Duration::from_secs(3))?;
+    run_for(world, Duration::from_secs(3))?;
     world.nodes[follower]
         .space
         .leave(spared.reserve_bytes() + 4 * MIB);
     world.start(follower);
-    pass(world, Duration::from_secs(12))?;
+    run_for(world, Duration::from_secs(12))?;
     let room = replica(world, follower)
         .ok_or("the follower does not run")?
         .log()
         .room();
-    let told = format!(
+    let summary = format!(
         "the follower has room for {} KiB, and waits: {}",
         room.free_bytes >> 10,
         room.waiting
     );
     if room.waiting || room.free_bytes < spared.reserve_bytes() / 2 {
-        Err(told)
+        Err(summary)
     } else {
-        Ok(told)
+        Ok(summary)
     }
 }
 
-fn new_leader(world: &mut World, led: usize, follower: usize) -> Result<String, String> {
+fn run_new_leader(world: &mut World, led: usize, follower: usize) -> Result<String, String> {
     let purged = |world: &World| {
         replica(world, follower)
             .and_then(|it| it.log().purged())
@@ -146,7 +146,7 @@ fn new_leader(world: &mut World, led: usize, follower: usize) -> Result<String, 
         leader(world).is_some_and(|now| now != led)
     })?;
     let mark = replica(world, led).map(|led| led.last_index());
-    pass(world, Duration::from_secs(1))?;
+    run_for(world, Duration::from_secs(1))?;
     world.nodes[follower].stall_disk(false);
     until(world, "a snapshot of the new leader", |world| {
         purged(world) >= mark
@@ -158,7 +158,7 @@ fn replica(world: &World, node: usize) -> Option<Replica> {
     world.nodes[node].shard().map(|shard| shard.replica)
 }
 
-fn pass(world: &mut World, time: Duration) -> Result<(), String> {
+fn run_for(world: &mut World, time: Duration) -> Result<(), String> {
     let end = world.elapsed() + time;
     until(world, "some time", |world| world.elapsed() >= end)
 }

@@ -15,19 +15,19 @@ const TRIES: u64 = 40;
 
 /// The commands for the client, and its results.
 #[derive(Default)]
-struct Desk {
+struct ClientState {
     create: Option<String>,
     answered: Vec<String>,
     list: bool,
     listed: Option<Vec<String>>,
 }
 
-async fn serve(host: Rc<ClientHost>, desk: Rc<RefCell<Desk>>) {
+async fn serve(host: Rc<ClientHost>, state: Rc<RefCell<ClientState>>) {
     let Ok(client) = host.connect(Duration::from_secs(1)) else {
         return;
     };
     loop {
-        let create = desk.borrow_mut().create.take();
+        let create = state.borrow_mut().create.take();
         if let Some(name) = create
             && client
                 .queues()
@@ -35,11 +35,11 @@ async fn serve(host: Rc<ClientHost>, desk: Rc<RefCell<Desk>>) {
                 .await
                 .is_ok()
         {
-            desk.borrow_mut().answered.push(name);
+            state.borrow_mut().answered.push(name);
         }
-        if std::mem::take(&mut desk.borrow_mut().list) {
+        if std::mem::take(&mut state.borrow_mut().list) {
             let listed = client.queues().list().await;
-            desk.borrow_mut().listed = listed
+            state.borrow_mut().listed = listed
                 .ok()
                 .map(|all| all.into_iter().map(|q| q.name).collect());
         }
@@ -69,9 +69,9 @@ pub fn run(dir: &Path) -> Result<(u64, u64), String> {
         .find(|plan| plan.nodes == 1)
         .ok_or("no plan")?;
     let mut world = World::new(&plan.world(dir, 1));
-    let desk = Rc::new(RefCell::new(Desk::default()));
+    let state = Rc::new(RefCell::new(ClientState::default()));
     let client = Rc::clone(&world.clients[0]);
-    let at = Rc::clone(&desk);
+    let at = Rc::clone(&state);
     world.clients[0].assign(move || serve(Rc::clone(&client), Rc::clone(&at)));
     world.start_client(0);
     let mut there = 0;
@@ -80,7 +80,7 @@ pub fn run(dir: &Path) -> Result<(u64, u64), String> {
         world.start(0);
         until(&mut world, "a leader", |world| leader(world).is_some())?;
         let name = format!("queue-{ops}");
-        desk.borrow_mut().create = Some(name.clone());
+        state.borrow_mut().create = Some(name.clone());
         let medium = world.nodes[0].medium();
         let op = medium.borrow().ops() + ops % 8;
         medium.borrow_mut().trouble.failure = Some(Failure {
@@ -91,19 +91,19 @@ pub fn run(dir: &Path) -> Result<(u64, u64), String> {
         until(&mut world, "the power fails", |world| {
             !world.nodes[0].is_up()
         })?;
-        let answered = desk.borrow().answered.contains(&name);
+        let answered = state.borrow().answered.contains(&name);
         world.start(0);
         until(&mut world, "a leader again", |world| {
             leader(world).is_some()
         })?;
-        desk.borrow_mut().create = None;
-        desk.borrow_mut().listed = None;
-        while desk.borrow().listed.is_none() {
-            desk.borrow_mut().list = true;
+        state.borrow_mut().create = None;
+        state.borrow_mut().listed = None;
+        while state.borrow().listed.is_none() {
+            state.borrow_mut().list = true;
             let end = world.elapsed() + Duration::from_millis(100);
             until(&mut world, "a moment", |world| world.elapsed() >= end)?;
         }
-        let is_there = desk
+        let is_there = state
             .borrow()
             .listed
             .as_ref()

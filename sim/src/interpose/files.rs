@@ -23,14 +23,14 @@ pub(crate) trait Hook {
 
 thread_local! {
     static HOOK: RefCell<Option<Rc<dyn Hook>>> = const { RefCell::new(None) };
-    static LOOKS_AWAY: Cell<bool> = const { Cell::new(false) };
+    static IS_BYPASSED: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Runs `work` with its file operations hidden from the simulated disks.
 pub(crate) fn unseen<T>(work: impl FnOnce() -> T) -> T {
-    let before = LOOKS_AWAY.replace(true);
+    let before = IS_BYPASSED.replace(true);
     let result = work();
-    LOOKS_AWAY.set(before);
+    IS_BYPASSED.set(before);
     result
 }
 
@@ -39,7 +39,7 @@ pub(crate) fn set_hook(hook: Option<Rc<dyn Hook>>) {
 }
 
 fn hook() -> Option<Rc<dyn Hook>> {
-    if !armed() || LOOKS_AWAY.try_with(Cell::get).unwrap_or(true) {
+    if !armed() || IS_BYPASSED.try_with(Cell::get).unwrap_or(true) {
         return None;
     }
     HOOK.try_with(|slot| slot.try_borrow().ok()?.clone())
@@ -47,13 +47,13 @@ fn hook() -> Option<Rc<dyn Hook>> {
         .flatten()
 }
 
-fn place(fd: c_int) -> u64 {
+fn current_offset(fd: c_int) -> u64 {
     // Safety: takes no pointer.
     unsafe { libc::lseek(fd, 0, libc::SEEK_CUR) }.max(0) as u64
 }
 
 /// Asks the hook how many bytes to write. Returns `None` if the write fails.
-unsafe fn ask(fd: c_int, bytes: *const c_void, len: usize, offset: u64) -> Option<usize> {
+unsafe fn accepted_len(fd: c_int, bytes: *const c_void, len: usize, offset: u64) -> Option<usize> {
     let Some(hook) = hook() else { return Some(len) };
     // Safety: the caller upholds this function's contract.
     let bytes = unsafe { std::slice::from_raw_parts(bytes.cast::<u8>(), len) };
@@ -66,7 +66,7 @@ pub unsafe fn write(fd: c_int, bytes: *const c_void, len: usize) -> isize {
     // Safety: the caller upholds this function's contract, which covers both calls.
     unsafe {
         let asked = if fd > 2 && armed() {
-            ask(fd, bytes, len, place(fd))
+            accepted_len(fd, bytes, len, current_offset(fd))
         } else {
             Some(len)
         };
@@ -79,7 +79,7 @@ pub unsafe fn write(fd: c_int, bytes: *const c_void, len: usize) -> isize {
 pub unsafe fn pwrite64(fd: c_int, bytes: *const c_void, len: usize, offset: i64) -> isize {
     // Safety: the caller upholds this function's contract, which covers both calls.
     unsafe {
-        ask(fd, bytes, len, offset.max(0) as u64)
+        accepted_len(fd, bytes, len, offset.max(0) as u64)
             .map_or(-1, |len| raw::pwrite(fd, bytes, len, offset))
     }
 }
@@ -93,11 +93,11 @@ pub unsafe fn writev(fd: c_int, parts: *const c_void, count: c_int) -> isize {
             return raw::writev(fd, parts, count);
         }
         let each = std::slice::from_raw_parts(parts.cast::<libc::iovec>(), count.max(0) as usize);
-        let start = place(fd);
+        let start = current_offset(fd);
         let mut done = 0;
         let mut written = Vec::with_capacity(each.len());
         for part in each {
-            match ask(fd, part.iov_base, part.iov_len, start + done) {
+            match accepted_len(fd, part.iov_base, part.iov_len, start + done) {
                 None if done == 0 => return -1,
                 None => break,
                 Some(len) => {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::fault::{ClockFault, Damage, Fault, Kind, Shape, Victim, Whom};
+use super::fault::{ClockFault, Damage, Fault, Kind, Shape, Target, Victim};
 use crate::disk::Loss;
 use crate::seed::Rng;
 
@@ -10,15 +10,15 @@ fn ms(rng: &mut Rng, low: u64, high: u64) -> Duration {
     Duration::from_millis(rng.magnitude(low, high))
 }
 
-fn whom(rng: &mut Rng, nodes: usize) -> Whom {
+fn whom(rng: &mut Rng, nodes: usize) -> Target {
     match rng.below(4) {
-        0 => Whom::Leader,
-        1 => Whom::Follower,
-        _ => Whom::Node(rng.below(nodes as u64) as usize),
+        0 => Target::Leader,
+        1 => Target::Follower,
+        _ => Target::Node(rng.below(nodes as u64) as usize),
     }
 }
 
-fn target_or_random(rng: &mut Rng, nodes: usize, target: Option<Whom>) -> Whom {
+fn target_or_random(rng: &mut Rng, nodes: usize, target: Option<Target>) -> Target {
     target.unwrap_or_else(|| whom(rng, nodes))
 }
 
@@ -31,7 +31,7 @@ fn power_loss(rng: &mut Rng) -> Loss {
 }
 
 /// Picks a non-empty proper subset of the nodes, or the only node.
-fn part(rng: &mut Rng, nodes: usize) -> Vec<usize> {
+fn random_subset(rng: &mut Rng, nodes: usize) -> Vec<usize> {
     let mut all: Vec<usize> = (0..nodes).collect();
     rng.shuffle(&mut all);
     all.truncate(rng.between(1, (nodes as u64 - 1).max(1)) as usize);
@@ -39,7 +39,7 @@ fn part(rng: &mut Rng, nodes: usize) -> Vec<usize> {
     all
 }
 
-fn shape(rng: &mut Rng, nodes: usize, target: Option<Whom>) -> Shape {
+fn shape(rng: &mut Rng, nodes: usize, target: Option<Target>) -> Shape {
     if let Some(whom) = target {
         return Shape::One {
             whom,
@@ -47,9 +47,9 @@ fn shape(rng: &mut Rng, nodes: usize, target: Option<Whom>) -> Shape {
         };
     }
     match rng.below(9) {
-        0 => Shape::Halves(part(rng, nodes)),
+        0 => Shape::Halves(random_subset(rng, nodes)),
         1 => Shape::One {
-            whom: Whom::Leader,
+            whom: Target::Leader,
             clients: rng.percent(50),
         },
         2 => Shape::One {
@@ -58,7 +58,7 @@ fn shape(rng: &mut Rng, nodes: usize, target: Option<Whom>) -> Shape {
         },
         3 => Shape::Ring,
         4 => {
-            let half = part(rng, nodes);
+            let half = random_subset(rng, nodes);
             let others: Vec<usize> = (0..nodes).filter(|node| !half.contains(node)).collect();
             let bridge = if others.is_empty() {
                 half[0]
@@ -67,7 +67,7 @@ fn shape(rng: &mut Rng, nodes: usize, target: Option<Whom>) -> Shape {
             };
             Shape::Bridge { bridge, half }
         }
-        5 => Shape::Star(Whom::Follower),
+        5 => Shape::Star(Target::Follower),
         6 => Shape::Mute(whom(rng, nodes)),
         7 => Shape::Deaf(whom(rng, nodes)),
         _ => Shape::Clients {
@@ -116,7 +116,7 @@ pub(super) fn fault(
     rng: &mut Rng,
     nodes: usize,
     damageable: &[usize],
-    target: Option<Whom>,
+    target: Option<Target>,
 ) -> Fault {
     let whom = |rng: &mut Rng, nodes| target_or_random(rng, nodes, target);
     match kind {
@@ -194,7 +194,7 @@ pub(super) fn fault(
     }
 }
 
-fn slow_network(rng: &mut Rng, nodes: usize, target: Option<Whom>) -> Fault {
+fn slow_network(rng: &mut Rng, nodes: usize, target: Option<Target>) -> Fault {
     let least = ms(rng, 1, 300);
     Fault::Slow {
         whom: target_or_random(rng, nodes, target),
@@ -202,7 +202,7 @@ fn slow_network(rng: &mut Rng, nodes: usize, target: Option<Whom>) -> Fault {
     }
 }
 
-fn crash(rng: &mut Rng, nodes: usize, target: Option<Whom>) -> Fault {
+fn crash(rng: &mut Rng, nodes: usize, target: Option<Target>) -> Fault {
     let ops = if rng.percent(30) {
         0
     } else {
@@ -216,7 +216,7 @@ fn crash(rng: &mut Rng, nodes: usize, target: Option<Whom>) -> Fault {
     }
 }
 
-fn crash_installing(rng: &mut Rng, nodes: usize, target: Option<Whom>) -> Fault {
+fn crash_installing(rng: &mut Rng, nodes: usize, target: Option<Target>) -> Fault {
     Fault::CrashInstalling {
         whom: target_or_random(rng, nodes, target),
         away: ms(rng, 200, 5000),
@@ -225,7 +225,7 @@ fn crash_installing(rng: &mut Rng, nodes: usize, target: Option<Whom>) -> Fault 
     }
 }
 
-fn slow_disk(rng: &mut Rng, nodes: usize, target: Option<Whom>) -> Fault {
+fn slow_disk(rng: &mut Rng, nodes: usize, target: Option<Target>) -> Fault {
     let least = ms(rng, 5, 5000);
     // Operations that start on the slow disk must finish before the healed nodes have to agree.
     Fault::SlowDisk {

@@ -9,7 +9,7 @@ use crate::world::Latency;
 
 /// The node that a fault targets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Whom {
+pub(crate) enum Target {
     /// A specific node.
     Node(usize),
     /// The leader when the fault begins, or any node if there is none.
@@ -24,17 +24,17 @@ pub(crate) enum Shape {
     /// Separates these nodes from the others. Each client reaches one side or both.
     Halves(Vec<usize>),
     /// Isolates one node from the others, and from the clients if `clients` is set.
-    One { whom: Whom, clients: bool },
+    One { whom: Target, clients: bool },
     /// Each node reaches a majority, and no two reach the same one.
     Ring,
     /// Two halves, and one node that reaches both.
     Bridge { bridge: usize, half: Vec<usize> },
     /// All nodes reach only this one. Only it could be elected, and the old leader's heartbeats keep it from trying.
-    Star(Whom),
+    Star(Target),
     /// Drops everything that one node sends.
-    Mute(Whom),
+    Mute(Target),
     /// Drops everything that is sent to one node.
-    Deaf(Whom),
+    Deaf(Target),
     /// Cuts each direction of each client-node link with this probability.
     Clients { percent: u64 },
 }
@@ -80,7 +80,7 @@ pub(crate) enum Fault {
     /// Drops this many messages per million.
     Loss { per_million: u32 },
     /// The links of one host are slow.
-    Slow { whom: Whom, latency: Latency },
+    Slow { whom: Target, latency: Latency },
     /// Gives each link its own latency, which reorders messages across connections.
     Spread { greatest: Duration },
     /// A network partition.
@@ -88,10 +88,10 @@ pub(crate) enum Fault {
     /// An intermittent partition.
     Flap { shape: Shape, every: Duration },
     /// Holds the messages of one node, or of all hosts, until the fault ends.
-    Hold(Option<Whom>),
+    Hold(Option<Target>),
     /// The process dies or the power fails after `ops` more disk operations. The node restarts when the fault ends.
     Crash {
-        whom: Whom,
+        whom: Target,
         ops: u64,
         after: bool,
         loss: Loss,
@@ -100,14 +100,14 @@ pub(crate) enum Fault {
     CrashAll { ops_max: u64, loss: Loss },
     /// A node crashes repeatedly during startup.
     CrashAtStart {
-        whom: Whom,
+        whom: Target,
         ops_max: u64,
         loss: Loss,
     },
     /// The nodes restart gracefully, one at a time.
     Rolling { apart: Duration },
     /// A node pauses.
-    Pause(Whom),
+    Pause(Target),
     /// A clock goes wrong.
     Clock { node: usize, what: ClockFault },
     /// The leader is repeatedly asked to transfer leadership.
@@ -115,11 +115,11 @@ pub(crate) enum Fault {
     /// Nodes are repeatedly asked to take a snapshot.
     Snapshots { every: Duration },
     /// A sync fails.
-    FailSync(Whom),
+    FailSync(Target),
     /// Files cannot grow.
-    Full(Whom),
+    Full(Target),
     /// A disk is slow.
-    SlowDisk { whom: Whom, latency: Latency },
+    SlowDisk { whom: Target, latency: Latency },
     /// The node crashes, and its disk is corrupted before it restarts. Like the next three faults, it targets only the plan's damageable nodes.
     AtRest {
         node: usize,
@@ -148,20 +148,20 @@ pub(crate) enum Fault {
     /// The leader is cut off from its peers but not from clients. The peers restart, which makes them forget its lease, and their connections to it are refused.
     Depose { loss: Loss },
     /// The log's device stalls, the state's does not; then the power fails.
-    LogStalls { whom: Whom, loss: Loss },
+    LogStalls { whom: Target, loss: Loss },
     /// A running or crashed member is removed, and rejoins as a new one.
-    Remove { whom: Whom, dead: Option<Loss> },
+    Remove { whom: Target, dead: Option<Loss> },
     /// The nodes restart gracefully with the next version, one at a time. Meanwhile the leader is repeatedly asked to raise the active version.
     Upgrade { apart: Duration },
     /// Each node's disk has `left` bytes free, and the write that exceeds that is cut short.
     Scarce { left: Vec<u64> },
     /// A running node's disk stops responding.
-    Hang(Whom),
+    Hang(Target),
     /// A running node's data directory is deleted.
     Gone { node: usize },
     /// A node stays down for `away`, and then crashes repeatedly while it receives a snapshot, each time within `ops_max` disk operations.
     CrashInstalling {
-        whom: Whom,
+        whom: Target,
         away: Duration,
         ops_max: u64,
         loss: Loss,
@@ -169,7 +169,7 @@ pub(crate) enum Fault {
     /// A client process pauses. `nth` is its index, modulo the number of clients.
     PauseClient { nth: u64 },
     /// One node or all nodes restart with new addresses.
-    Move { whom: Option<Whom>, loss: Loss },
+    Move { whom: Option<Target>, loss: Loss },
     /// An operator action.
     Operate(Action),
 }

@@ -12,7 +12,7 @@ mod tests;
 pub use fault::Kind;
 
 pub(crate) use action::Action;
-pub(crate) use fault::{ClockFault, Damage, Fault, Scheduled, Shape, Victim, Whom};
+pub(crate) use fault::{ClockFault, Damage, Fault, Scheduled, Shape, Target, Victim};
 pub(crate) use layout::{Ending, Layout, Spread};
 pub(crate) use profile::{Actor, Profile};
 
@@ -115,7 +115,7 @@ impl Plan {
         let nodes = nodes(&mut Rng::new(seed, "plan/nodes")).max(layout.nodes_min());
         let mut rng = Rng::new(seed, "plan/clocks");
         let clocks_off_ms = (0..nodes).map(|_| off_ms(&mut rng)).collect();
-        let kinds = together(seed, nodes, kinds(&mut Rng::new(seed, "plan/kinds")));
+        let kinds = without_conflicts(seed, nodes, kinds(&mut Rng::new(seed, "plan/kinds")));
         let damageable = damageable(&mut Rng::new(seed, "plan/damageable"), nodes);
         let mut plan = Plan {
             seed,
@@ -195,7 +195,7 @@ impl Plan {
             rejoin: nodes > 1 && Rng::new(seed, "plan/rejoin").percent(50),
             pods: Rng::new(seed, "plan/pods").percent(50),
             clocks_off_ms: vec![0; nodes],
-            kinds: together(seed, nodes, kinds.iter().copied().collect()),
+            kinds: without_conflicts(seed, nodes, kinds.iter().copied().collect()),
             damageable: damageable(&mut Rng::new(seed, "plan/damageable"), nodes),
             faults: Vec::new(),
         };
@@ -204,7 +204,7 @@ impl Plan {
     }
 
     fn draw_faults(&mut self, every_ms_max: u64, profile: &Profile) {
-        let quiet = quiet(&mut Rng::new(self.seed, "plan/quiet"), self.duration);
+        let quiet_periods = quiet_periods(&mut Rng::new(self.seed, "plan/quiet"), self.duration);
         let mut drawn: Vec<(Duration, Duration, Fault)> = Vec::new();
         for kind in self.kinds.iter().copied() {
             let mut rng = Rng::new(self.seed, &format!("plan/faults/{}", kind.name()));
@@ -239,7 +239,11 @@ impl Plan {
                 if until >= self.duration {
                     break;
                 }
-                if profile.plain || quiet.iter().all(|(from, to)| until <= *from || *to <= at) {
+                if profile.plain
+                    || quiet_periods
+                        .iter()
+                        .all(|(from, to)| until <= *from || *to <= at)
+                {
                     drawn.push((at, until, fault));
                 }
             }
@@ -505,7 +509,7 @@ fn kinds(rng: &mut Rng) -> BTreeSet<Kind> {
 }
 
 /// Removes kinds that conflict. Only a minority may be damaged, and no node while members are being removed. Upgrades exclude faults that make a node rejoin, because a node with the old version would be rejected if the active version was raised in its absence.
-fn together(seed: u64, nodes: usize, mut kinds: BTreeSet<Kind>) -> BTreeSet<Kind> {
+fn without_conflicts(seed: u64, nodes: usize, mut kinds: BTreeSet<Kind>) -> BTreeSet<Kind> {
     if kinds.contains(&Kind::Upgrade) {
         let has_conflict = kinds
             .iter()
@@ -535,7 +539,7 @@ fn damageable(rng: &mut Rng, nodes: usize) -> Vec<usize> {
 }
 
 /// Draws the periods in which no fault is active.
-fn quiet(rng: &mut Rng, duration: Duration) -> Vec<(Duration, Duration)> {
+fn quiet_periods(rng: &mut Rng, duration: Duration) -> Vec<(Duration, Duration)> {
     let windows = rng.below(3);
     let from = |rng: &mut Rng| Duration::from_millis(rng.below(duration.as_millis().max(1) as u64));
     (0..windows)

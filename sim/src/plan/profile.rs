@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use clap::Parser;
 
-use super::{Action, Ending, Kind, Spread, Whom};
+use super::{Action, Ending, Kind, Spread, Target};
 
 /// Parsed from words such as `plain faults=crash,log-stalls actors=bulk`. `docs/simulation.md` lists them.
 #[derive(Debug, Clone, Default, Parser)]
@@ -39,7 +39,7 @@ pub(crate) struct Profile {
     #[arg(long, requires = "plain", value_parser = clap::value_parser!(u64).range(10..=60_000))]
     pub(crate) lasts_ms: Option<u64>,
     #[arg(long, requires = "faults", value_parser = target)]
-    pub(crate) target: Option<Whom>,
+    pub(crate) target: Option<Target>,
     #[arg(long)]
     pub(crate) rejoin: Option<bool>,
     #[arg(long, value_parser = clap::value_parser!(u64).range(16..=1 << 20))]
@@ -121,10 +121,10 @@ fn kind(name: &str) -> Result<Kind, String> {
     found.ok_or_else(|| format!("the faults are {}", Kind::ALL.map(Kind::name).join(", ")))
 }
 
-fn target(name: &str) -> Result<Whom, &'static str> {
+fn target(name: &str) -> Result<Target, &'static str> {
     match name {
-        "leader" => Ok(Whom::Leader),
-        "follower" => Ok(Whom::Follower),
+        "leader" => Ok(Target::Leader),
+        "follower" => Ok(Target::Follower),
         _ => Err("expected leader or follower"),
     }
 }

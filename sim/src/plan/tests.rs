@@ -160,7 +160,7 @@ fn profile_overrides_the_randomly_chosen_faults_and_settings() {
         assert_eq!((plan.nodes, plan.raft.log_bytes_max), (5, 32 << 10));
         assert!(!plan.faults.is_empty());
         for scheduled in plan.faults {
-            assert_eq!(scheduled.fault, Fault::Pause(super::Whom::Leader));
+            assert_eq!(scheduled.fault, Fault::Pause(super::Target::Leader));
             assert!((200..=400).contains(&(scheduled.until - scheduled.at).as_millis()));
         }
     }

@@ -40,7 +40,7 @@ impl Placement {
 }
 
 impl Run {
-    pub(super) fn play_the_ending(&mut self) -> Result<(), Stop> {
+    pub(super) fn run_ending(&mut self) -> Result<(), Stop> {
         let ending = self.plan.layout.ending;
         if ending == Ending::Calm {
             return Ok(());
@@ -134,7 +134,7 @@ impl Run {
         let impaired = placement.partitions_in(|shard| is_down(shard, &stopped));
         self.begin_ending("shard-down", format!("partitions {impaired:?}"));
         self.stop_nodes(&stopped);
-        self.pass(FAILOVER)?;
+        self.run_for(FAILOVER)?;
         self.demand_progress(&impaired, rng)?;
         self.start_nodes(&stopped)?;
         Ok(true)
@@ -142,7 +142,7 @@ impl Run {
 
     fn demand_progress(&mut self, impaired: &BTreeSet<u32>, rng: &mut Rng) -> Result<(), Stop> {
         let began = self.world.elapsed();
-        self.pass(Duration::from_millis(rng.between(5000, 9000)))?;
+        self.run_for(Duration::from_millis(rng.between(5000, 9000)))?;
         let period = began..self.world.elapsed();
         self.until_none(PROGRESS_MAX, |run| {
             run.book.open().held_up(&period, impaired)
@@ -173,7 +173,7 @@ impl Run {
         self.await_members()?;
         self.watch_the_catalogue();
         self.book.open().repaired();
-        self.pass(AFTER_REPAIR)?;
+        self.run_for(AFTER_REPAIR)?;
         Ok(true)
     }
 
@@ -182,7 +182,7 @@ impl Run {
         let survivor = self.world.nodes[hosts[0]].name();
         self.begin_ending("recover-shard", format!("shard {shard} from {survivor}"));
         self.stop_nodes(&hosts[..1]);
-        self.pass(2 * LOST)?;
+        self.run_for(2 * LOST)?;
         self.stop_nodes(&hosts[1..]);
         self.delete_replicas(shard, &hosts[1..]);
         self.start_nodes(hosts)?;
@@ -195,7 +195,7 @@ impl Run {
         self.begin_ending("restore-shard", format!("shard {shard} on {founder}"));
         let backup = self.operator.back_up();
         self.await_operator()?;
-        self.pass(LOST)?;
+        self.run_for(LOST)?;
         self.stop_nodes(hosts);
         self.delete_replicas(shard, hosts);
         self.world.nodes[hosts[0]]
@@ -222,7 +222,7 @@ impl Run {
     fn start_nodes(&mut self, nodes: &[usize]) -> Result<(), Stop> {
         nodes
             .iter()
-            .for_each(|node| self.faults.ledger().let_up(&mut self.world, *node));
+            .for_each(|node| self.faults.ledger().allow_restart(&mut self.world, *node));
         self.await_nodes()
     }
 

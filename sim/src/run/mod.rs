@@ -18,7 +18,7 @@ use std::time::Duration;
 use quorate_simpoint::Bug;
 use twox_hash::XxHash3_64;
 
-use crate::check::{Bounds, Checker, Invariants, is_little};
+use crate::check::{Bounds, Checker, Invariants, has_too_few_ops};
 use crate::disk::Loss;
 use crate::faults::Faults;
 use crate::history::{Event, History};
@@ -34,13 +34,13 @@ use crate::workload::{Workload, WorkloadPlan};
 use crate::world::World;
 
 /// The most extra time that clients get if they have completed too few operations.
-const WORK_ON_MAX: Duration = Duration::from_secs(120);
+const EXTRA_WORK_MAX: Duration = Duration::from_secs(120);
 /// How often to check whether they have completed enough.
-const WORK_ON_STEP: Duration = Duration::from_secs(5);
+const EXTRA_WORK_STEP: Duration = Duration::from_secs(5);
 /// Deadline for draining the queues at the end.
 const DRAIN_MAX: Duration = Duration::from_secs(120);
 /// The percentage of seeds in which `buggify` hooks may fire.
-const ODD_PERCENT: u64 = 60;
+const BUGGIFY_PERCENT: u64 = 60;
 /// How many history events to show around a violation.
 const SHOWN_EVENTS: usize = 40;
 
@@ -92,7 +92,7 @@ fn run_here(options: &RunOptions, profile: &Profile) -> Result<Finished, NotInte
     interpose::arm(options.seed)?;
     let started = interpose::real_now();
     let mut run = Run::new(options, profile);
-    let crashed = run.go().err();
+    let crashed = run.run_phases().err();
     let mut finished = run.finish(crashed, options.whole_history);
     finished.summary.figures.real_ms = (interpose::real_now() - started).as_millis() as u64;
     Ok(finished)
@@ -156,12 +156,13 @@ impl Run {
             here.map_or(0, |node| node.clock.now_ms())
         };
         let odd = options.odd
-            && (!profile.hooks.is_empty() || Rng::new(options.seed, "odd").percent(ODD_PERCENT));
+            && (!profile.hooks.is_empty()
+                || Rng::new(options.seed, "odd").percent(BUGGIFY_PERCENT));
         let points = Points::new(options.seed, odd, options.bug, clock_ms, on_applied);
         points.follow(profile);
         let nodes = world.nodes.clone();
         let clients = world.clients.clone();
-        points.know_hosts(move || {
+        points.identify_hosts_with(move || {
             let caller = tokio::runtime::Handle::try_current().ok()?.id();
             let mut hosts = nodes
                 .iter()
@@ -198,13 +199,13 @@ impl Run {
         }
     }
 
-    fn go(&mut self) -> Result<(), Stop> {
+    fn run_phases(&mut self) -> Result<(), Stop> {
         self.set_up()?;
         self.workload.start(&mut self.world);
-        self.pass(self.plan.duration)?;
+        self.run_for(self.plan.duration)?;
         self.heal()?;
-        self.play_the_ending()?;
-        self.work_on()?;
+        self.run_ending()?;
+        self.work_until_covered()?;
         self.workload.quiesce(&mut self.world);
         self.until(DRAIN_MAX, "drain", "all work is drained", |run| {
             run.workload.is_drained()
@@ -223,7 +224,7 @@ impl Run {
         // The leader may have written more entries during these waits, and the last checks compare all nodes.
         self.until(most, "convergence", same, is_same)?;
         self.late.append(&mut self.faults.violations(&self.world));
-        self.judge_the_clients();
+        self.check_client_stats();
         self.checker.borrow_mut().finish(&self.world);
         Ok(())
     }
@@ -261,20 +262,20 @@ impl Run {
     }
 
     /// Lets the clients continue without faults until there are enough operations to check. They may have been mostly idle, or held up by faults.
-    fn work_on(&mut self) -> Result<(), Stop> {
-        let end = self.world.elapsed() + WORK_ON_MAX;
+    fn work_until_covered(&mut self) -> Result<(), Stop> {
+        let end = self.world.elapsed() + EXTRA_WORK_MAX;
         while self
             .history
-            .look(|events| is_little(events, self.plan.duration))
+            .look(|events| has_too_few_ops(events, self.plan.duration))
             && self.world.elapsed() < end
         {
-            self.pass(WORK_ON_STEP)?;
+            self.run_for(EXTRA_WORK_STEP)?;
         }
         Ok(())
     }
 
     /// Runs the simulation for the given time.
-    fn pass(&mut self, time: Duration) -> Result<(), Stop> {
+    fn run_for(&mut self, time: Duration) -> Result<(), Stop> {
         let end = self.world.elapsed() + time;
         while self.world.elapsed() < end {
             self.step_all()?;
@@ -300,7 +301,7 @@ impl Run {
             admitted: self.plan.unanswered_bytes_max,
         };
         let at = self.world.elapsed();
-        self.points.look_at_held(|host, component, held| {
+        self.points.sample_memory(|host, component, held| {
             if held.most == 0 {
                 return;
             }
@@ -316,7 +317,7 @@ impl Run {
     }
 
     /// Reports the violations that only clients can observe.
-    fn judge_the_clients(&mut self) {
+    fn check_client_stats(&mut self) {
         let stats = self.workload.stats();
         let at = self.world.elapsed();
         for (check, count) in self.book.open().by_check() {

@@ -24,7 +24,7 @@ impl Run {
         let mut has_paused_hooks = false;
         while !is_done(self) {
             if self.world.elapsed() >= OPERATOR_MAX {
-                return Err(self.too_late("setup", "the layout is not ready".into()));
+                return Err(self.timed_out("setup", "the layout is not ready".into()));
             }
             // Hooks are faults: if most responses are lost, a request of several entries rarely ends.
             if self.world.elapsed() >= OPERATOR_MAX / 2 {
@@ -112,7 +112,7 @@ impl Run {
         let end = self.world.elapsed() + most;
         while !is_true(self) {
             if self.world.elapsed() >= end {
-                return Err(self.too_late(
+                return Err(self.timed_out(
                     check,
                     format!("after {} s it is not so that {what}", most.as_secs()),
                 ));
@@ -138,11 +138,11 @@ impl Run {
                 self.late.append(&mut found);
                 return Err(Stop::Violated);
             }
-            self.pass(EVALUATE_EVERY)?;
+            self.run_for(EVALUATE_EVERY)?;
         }
     }
 
-    fn too_late(&mut self, check: &'static str, what: String) -> Stop {
+    fn timed_out(&mut self, check: &'static str, what: String) -> Stop {
         self.late.append(&mut self.faults.violations(&self.world));
         self.late.push(self.liveness(check, what));
         Stop::Violated

@@ -19,7 +19,7 @@ use crate::shrink::shrink;
 const SEED: &str = "QUORATE_SIM_SEED";
 /// The environment variable that names the file in which a child lists its injected faults and its kind of failure.
 const RESULT: &str = "QUORATE_SIM_RESULT";
-const LOOK: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 const SHOWN_LINES_MAX: usize = 100;
 
 /// Runs `test` for each seed until one fails, with the defaults of [`Explorer`].
@@ -169,7 +169,7 @@ fn pause() {
         clippy::disallowed_methods,
         reason = "it waits for processes, outside of every simulation"
     )]
-    std::thread::sleep(LOOK);
+    std::thread::sleep(POLL_INTERVAL);
 }
 
 impl Running {

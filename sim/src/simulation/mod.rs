@@ -52,7 +52,7 @@ struct Program {
 
 /// How a program of a simulation has ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum End {
+enum ProgramResult {
     Done,
     Failed(String),
 }
@@ -267,7 +267,7 @@ impl Simulation {
             visits: RefCell::default(),
         };
         let crashes = programs.iter().map(|_| Rc::default()).collect();
-        let stage = Stage {
+        let stage = RunningSimulation {
             programs,
             limit,
             plan,
@@ -276,7 +276,7 @@ impl Simulation {
             crash_points: Rc::new(crash_points),
             crashes,
         };
-        stage.play(&mut world, seed)?;
+        stage.run_to_end(&mut world, seed)?;
         checks
             .into_iter()
             .try_for_each(|check| check())
@@ -288,7 +288,7 @@ impl Simulation {
 }
 
 /// The state of a running simulation.
-struct Stage {
+struct RunningSimulation {
     programs: Vec<Program>,
     limit: Duration,
     plan: Plan,
@@ -303,10 +303,10 @@ struct Stage {
 type Restarts = Vec<(Duration, usize)>;
 
 /// How each program has ended, if it has.
-type Ends = Vec<Rc<RefCell<Option<End>>>>;
+type Ends = Vec<Rc<RefCell<Option<ProgramResult>>>>;
 
-impl Stage {
-    fn play(&self, world: &mut World, seed: u64) -> Result<(), Failure> {
+impl RunningSimulation {
+    fn run_to_end(&self, world: &mut World, seed: u64) -> Result<(), Failure> {
         let ends: Ends = self.programs.iter().map(|_| Rc::default()).collect();
         for (id, end) in ends.iter().enumerate() {
             self.assign(world, id, end);
@@ -346,7 +346,7 @@ impl Stage {
         }
     }
 
-    fn assign(&self, world: &mut World, id: usize, end: &Rc<RefCell<Option<End>>>) {
+    fn assign(&self, world: &mut World, id: usize, end: &Rc<RefCell<Option<ProgramResult>>>) {
         let host = Rc::clone(&world.clients[id]);
         let rng = Rc::new(RefCell::new(host.rng()));
         let name = self.programs[id].name.as_str().into();
@@ -365,8 +365,8 @@ impl Stage {
             let end = Rc::clone(&end);
             async move {
                 let ended = match running.await {
-                    Ok(()) => End::Done,
-                    Err(error) => End::Failed(error),
+                    Ok(()) => ProgramResult::Done,
+                    Err(error) => ProgramResult::Failed(error),
                 };
                 *end.borrow_mut() = Some(ended);
             }
@@ -421,7 +421,7 @@ impl Stage {
     /// Whether every program is done.
     fn is_over(&self, ends: &Ends) -> Result<bool, Failure> {
         for (program, end) in self.programs.iter().zip(ends) {
-            if let Some(End::Failed(error)) = &*end.borrow() {
+            if let Some(ProgramResult::Failed(error)) = &*end.borrow() {
                 return Err(Failure::Program {
                     name: program.name.clone(),
                     error: error.clone(),

@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use super::flows::Book;
 use super::outbox::Outbox;
-use super::peekable_random::Foretold;
+use super::peekable_random::PeekableRandom;
 use super::plan::{Quiet, WorkloadPlan};
 use super::site::Site;
 use crate::history::{Answer, Call, History, OpId, What, Who};
@@ -20,13 +20,13 @@ use crate::interpose;
 use crate::seed::Rng;
 
 /// The longest that an actor sleeps before checking whether the workload is stopping.
-pub(crate) const LOOK: Duration = Duration::from_millis(250);
+pub(crate) const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A host has fewer actors than this.
 const ACTORS_MAX: u32 = 100;
 
 /// The state that all actors share. It outlives client processes.
-pub(crate) struct Shared {
+pub(crate) struct WorkloadState {
     pub(crate) plan: WorkloadPlan,
     pub(crate) history: Rc<History>,
     pub(crate) book: Book,
@@ -40,10 +40,10 @@ pub(crate) struct Shared {
     ended: RefCell<BTreeSet<usize>>,
 }
 
-impl Shared {
+impl WorkloadState {
     pub(crate) fn new(plan: WorkloadPlan, history: &Rc<History>) -> Rc<Self> {
         let outboxes = plan.actors.iter().map(|_| Rc::default()).collect();
-        Rc::new(Shared {
+        Rc::new(WorkloadState {
             plan,
             history: Rc::clone(history),
             book: Book::default(),
@@ -107,7 +107,7 @@ impl Shared {
 #[derive(Clone)]
 pub(crate) struct Cx {
     pub(crate) who: Who,
-    pub(crate) shared: Rc<Shared>,
+    pub(crate) shared: Rc<WorkloadState>,
     pub(crate) site: Site,
     /// A client for the actor's site.
     pub(crate) client: Client,
@@ -116,7 +116,7 @@ pub(crate) struct Cx {
     /// A client of a restricted user, for the actor that tests permissions.
     pub(crate) guest: Option<Client>,
     /// The client's random source.
-    pub(crate) random: Foretold,
+    pub(crate) random: PeekableRandom,
     pub(crate) quiet: Option<Quiet>,
 }
 
@@ -241,7 +241,7 @@ impl Cx {
     pub(crate) async fn pause(&self, time: Duration) {
         let mut left = time;
         while !left.is_zero() && !self.stopping() {
-            let part = left.min(LOOK);
+            let part = left.min(STOP_CHECK_INTERVAL);
             sleep(part).await;
             left -= part;
         }
@@ -252,7 +252,7 @@ impl Cx {
         self.pause(Duration::from_millis(rng.between(bounds_ms.0, bounds_ms.1)))
             .await;
         while self.quiet.is_some_and(is_quiet) && !self.stopping() {
-            sleep(LOOK).await;
+            sleep(STOP_CHECK_INTERVAL).await;
         }
     }
 }

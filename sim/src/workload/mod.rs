@@ -29,8 +29,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 
-use context::{Cx, Shared};
-use peekable_random::Foretold;
+use context::{Cx, WorkloadState};
+use peekable_random::PeekableRandom;
 use plan::HostPlan;
 use site::Site;
 
@@ -39,7 +39,7 @@ use crate::seed::Rng;
 use crate::world::{ClientHost, GUEST, ROOT, Seeded, World};
 
 /// How long actors get to stop before they are killed.
-const ENDING: Duration = Duration::from_secs(60);
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The call timeout of the client that drains the queues.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -47,7 +47,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 enum Phase {
     Working,
     /// The actors were asked to stop at this time.
-    Fatal(Duration),
+    Stopping(Duration),
     Draining,
 }
 
@@ -68,7 +68,7 @@ impl Host {
 
 /// Runs the client processes and their actors.
 pub(crate) struct Workload {
-    shared: Rc<Shared>,
+    shared: Rc<WorkloadState>,
     hosts: Vec<Host>,
     phase: Phase,
 }
@@ -82,7 +82,7 @@ impl Workload {
     /// Creates the workload without starting its clients.
     pub(crate) fn new(plan: WorkloadPlan, history: &Rc<History>) -> Self {
         let mut rng = Rng::new(plan.seed, "client processes");
-        let shared = Shared::new(plan, history);
+        let shared = WorkloadState::new(plan, history);
         let host = |plan: &HostPlan| Host {
             plan: plan.clone(),
             rng: rng.fork(),
@@ -132,9 +132,9 @@ impl Workload {
                     self.kill_or_start(world, id);
                 }
             }
-            Phase::Fatal(since) => {
+            Phase::Stopping(since) => {
                 let ended = (0..self.hosts.len()).all(|id| self.shared.has_ended(id));
-                if ended || world.elapsed() > since + ENDING {
+                if ended || world.elapsed() > since + STOP_TIMEOUT {
                     self.drain(world);
                 }
             }
@@ -149,7 +149,7 @@ impl Workload {
         }
         self.shared.history.note("the clients come to their end");
         self.shared.stop();
-        self.phase = Phase::Fatal(world.elapsed());
+        self.phase = Phase::Stopping(world.elapsed());
         self.stop_killing(world);
     }
 
@@ -215,7 +215,7 @@ impl Workload {
         let host = Rc::downgrade(&world.clients[id]);
         let shared = Rc::clone(&self.shared);
         world.clients[id].assign(move || {
-            actors::drain::run(some_cx(
+            actors::drain::run(new_cx(
                 &alive(&host),
                 Rc::clone(&shared),
                 id,
@@ -236,7 +236,7 @@ fn alive(host: &Weak<ClientHost>) -> Rc<ClientHost> {
 /// Runs all actors of one client process.
 fn process(
     host: &Weak<ClientHost>,
-    shared: Rc<Shared>,
+    shared: Rc<WorkloadState>,
     id: usize,
 ) -> impl Future<Output = ()> + use<> {
     let host = alive(host);
@@ -250,7 +250,7 @@ fn process(
         .filter(|(_, plan)| plan.host == id)
     {
         let site = shared.plan.site_of_actor(n);
-        let mut cx = some_cx(
+        let mut cx = new_cx(
             &host,
             Rc::clone(&shared),
             id,
@@ -277,15 +277,15 @@ fn process(
     }
 }
 
-fn some_cx(
+fn new_cx(
     host: &ClientHost,
-    shared: Rc<Shared>,
+    shared: Rc<WorkloadState>,
     client: usize,
     actor: u32,
     timeout: Duration,
     quiet: Option<plan::Quiet>,
 ) -> Cx {
-    let random = Foretold::new(host.rng());
+    let random = PeekableRandom::new(host.rng());
     let connected = host
         .connect_with(timeout, random.clone(), ROOT)
         .expect("the addresses of the nodes can be read");

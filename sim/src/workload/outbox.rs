@@ -4,7 +4,7 @@
 
 /// A message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Letter {
+pub(crate) struct SentMessage {
     /// The number in its body.
     pub(crate) body: u64,
     pub(crate) bytes: usize,
@@ -27,16 +27,16 @@ pub(crate) struct Outbox {
     /// `last_seq` when the session was last opened, or `None` if that is unknown.
     base: Option<u64>,
     /// The messages sent since then.
-    letters: Vec<(Letter, Fate)>,
+    messages: Vec<(SentMessage, Fate)>,
 }
 
 /// What reopening the session revealed.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Told {
+pub(crate) enum Reopened {
     /// The unconfirmed messages that were stored, and those that were not and may be resent.
     Resolved {
-        stored: Vec<Letter>,
-        again: Vec<Letter>,
+        stored: Vec<SentMessage>,
+        again: Vec<SentMessage>,
     },
     /// The session's state does not match this outbox: it expired, or another producer used it.
     Foreign,
@@ -44,15 +44,15 @@ pub(crate) enum Told {
 
 impl Outbox {
     /// Records that the session was opened, and uses `last_seq` to resolve the unconfirmed messages.
-    pub(crate) fn opened(&mut self, last_seq: u64) -> Told {
-        let letters = std::mem::take(&mut self.letters);
+    pub(crate) fn opened(&mut self, last_seq: u64) -> Reopened {
+        let messages = std::mem::take(&mut self.messages);
         let Some(base) = self.base.replace(last_seq) else {
-            return Told::Resolved {
+            return Reopened::Resolved {
                 stored: Vec::new(),
                 again: Vec::new(),
             };
         };
-        let numbered: Vec<(Letter, Fate)> = letters
+        let numbered: Vec<(SentMessage, Fate)> = messages
             .into_iter()
             .filter(|(_, fate)| *fate != Fate::Out)
             .collect();
@@ -60,19 +60,19 @@ impl Outbox {
             .checked_sub(base)
             .and_then(|count| usize::try_from(count).ok());
         let Some((stored, again)) = count.and_then(|count| numbered.split_at_checked(count)) else {
-            return Told::Foreign;
+            return Reopened::Foreign;
         };
         if again.iter().any(|(_, fate)| *fate == Fate::Stored) {
-            return Told::Foreign;
+            return Reopened::Foreign;
         }
-        let open = |letters: &[(Letter, Fate)]| {
-            letters
+        let open = |messages: &[(SentMessage, Fate)]| {
+            messages
                 .iter()
                 .filter(|(_, fate)| *fate == Fate::Open)
-                .map(|(letter, _)| *letter)
+                .map(|(sent_message, _)| *sent_message)
                 .collect()
         };
-        Told::Resolved {
+        Reopened::Resolved {
             stored: open(stored),
             again: open(again),
         }
@@ -84,17 +84,17 @@ impl Outbox {
     }
 
     /// Records a sent message and returns its index.
-    pub(crate) fn push(&mut self, letter: Letter) -> usize {
-        self.letters.push((letter, Fate::Open));
-        self.letters.len() - 1
+    pub(crate) fn push(&mut self, sent_message: SentMessage) -> usize {
+        self.messages.push((sent_message, Fate::Open));
+        self.messages.len() - 1
     }
 
     /// Records the response for the message at `place`. Ignores responses that arrive after the session was reopened, since the message is then resolved or its index reused.
     pub(crate) fn answered(&mut self, place: usize, body: u64, fate: Fate) {
         if let Some((_, known)) = self
-            .letters
+            .messages
             .get_mut(place)
-            .filter(|(letter, _)| letter.body == body)
+            .filter(|(sent_message, _)| sent_message.body == body)
         {
             *known = fate;
         }
@@ -102,7 +102,7 @@ impl Outbox {
 
     /// Whether any message is unconfirmed.
     pub(crate) fn has_open(&self) -> bool {
-        self.letters.iter().any(|(_, fate)| *fate == Fate::Open)
+        self.messages.iter().any(|(_, fate)| *fate == Fate::Open)
     }
 }
 
@@ -110,15 +110,15 @@ impl Outbox {
 mod tests {
     use super::*;
 
-    fn letter(body: u64) -> Letter {
-        Letter { body, bytes: 16 }
+    fn sent_message(body: u64) -> SentMessage {
+        SentMessage { body, bytes: 16 }
     }
 
     fn outbox(fates: &[Fate]) -> Outbox {
         let mut outbox = Outbox::default();
         outbox.opened(10);
         for (place, fate) in fates.iter().enumerate() {
-            assert_eq!(outbox.push(letter(place as u64)), place);
+            assert_eq!(outbox.push(sent_message(place as u64)), place);
             outbox.answered(place, place as u64, *fate);
         }
         outbox
@@ -131,17 +131,17 @@ mod tests {
         let told = outbox.opened(12);
         assert_eq!(
             told,
-            Told::Resolved {
-                stored: vec![letter(2)],
-                again: vec![letter(3)]
+            Reopened::Resolved {
+                stored: vec![sent_message(2)],
+                again: vec![sent_message(3)]
             }
         );
         assert!(!outbox.has_open());
-        outbox.push(letter(3));
+        outbox.push(sent_message(3));
         assert_eq!(
             outbox.opened(13),
-            Told::Resolved {
-                stored: vec![letter(3)],
+            Reopened::Resolved {
+                stored: vec![sent_message(3)],
                 again: vec![]
             }
         );
@@ -151,15 +151,19 @@ mod tests {
     fn inconsistent_last_sequence_number_shows_that_the_producer_session_was_lost() {
         assert_eq!(
             outbox(&[Fate::Stored, Fate::Open]).opened(10),
-            Told::Foreign,
+            Reopened::Foreign,
             "a receipt and no message"
         );
         assert_eq!(
             outbox(&[Fate::Open]).opened(12),
-            Told::Foreign,
+            Reopened::Foreign,
             "more than was sent"
         );
-        assert_eq!(outbox(&[Fate::Open]).opened(0), Told::Foreign, "begun anew");
+        assert_eq!(
+            outbox(&[Fate::Open]).opened(0),
+            Reopened::Foreign,
+            "begun anew"
+        );
     }
 
     #[test]
@@ -168,7 +172,7 @@ mod tests {
         outbox.closed();
         assert_eq!(
             outbox.opened(0),
-            Told::Resolved {
+            Reopened::Resolved {
                 stored: vec![],
                 again: vec![]
             }
@@ -179,7 +183,7 @@ mod tests {
     fn response_from_an_earlier_producer_session_is_ignored() {
         let mut outbox = outbox(&[Fate::Open]);
         outbox.opened(10);
-        outbox.push(letter(7));
+        outbox.push(sent_message(7));
         outbox.answered(0, 0, Fate::Stored);
         assert!(outbox.has_open());
     }

@@ -10,16 +10,16 @@ use crate::seed::Rng;
 
 /// A client's random source, with lookahead.
 #[derive(Clone)]
-pub(crate) struct Foretold(Arc<Mutex<State>>);
+pub(crate) struct PeekableRandom(Arc<Mutex<State>>);
 
 struct State {
     rng: Rng,
     next: Vec<u8>,
 }
 
-impl Foretold {
+impl PeekableRandom {
     pub(crate) fn new(rng: Rng) -> Self {
-        Foretold(Arc::new(Mutex::new(State {
+        PeekableRandom(Arc::new(Mutex::new(State {
             rng,
             next: Vec::new(),
         })))
@@ -42,7 +42,7 @@ fn swapped(mut bytes: [u8; 16]) -> [u8; 16] {
     bytes
 }
 
-impl Random for Foretold {
+impl Random for PeekableRandom {
     fn fill(&self, bytes: &mut [u8]) {
         let mut state = self.0.lock();
         let known = state.next.len().min(bytes.len());
@@ -59,7 +59,7 @@ mod tests {
 
     #[test]
     fn predicting_a_session_name_does_not_consume_random_numbers() {
-        let random = Foretold::new(Rng::new(1, "client"));
+        let random = PeekableRandom::new(Rng::new(1, "client"));
         for _ in 0..10 {
             let told = random.session();
             assert_eq!(

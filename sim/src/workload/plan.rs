@@ -13,7 +13,7 @@ use crate::seed::Rng;
 pub(crate) const TTL_LONG_MS: u64 = 30 * 24 * 60 * 60 * 1000;
 
 /// The most messages that fall due together.
-const CROWD_MAX: u64 = 900;
+const BULK_MESSAGES_MAX: u64 = 900;
 
 /// A queue that lasts for the whole run.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,9 +59,9 @@ pub(crate) enum Role {
     Consumer(ConsumerPlan),
     Reader(ReaderPlan),
     Admin(AdminPlan),
-    Everything(EverythingPlan),
-    Again(AgainPlan),
-    Crowd(CrowdPlan),
+    AllFeatures(AllFeaturesPlan),
+    Recreate(RecreatePlan),
+    Bulk(BulkPlan),
     Users(UsersPlan),
     Scheduling(SchedulingPlan),
     Copying(CopyingPlan),
@@ -143,7 +143,7 @@ pub(crate) struct AdminPlan {
 
 /// See [`Role`].
 #[derive(Debug, Clone)]
-pub(crate) struct EverythingPlan {
+pub(crate) struct AllFeaturesPlan {
     /// Its queue, which nobody else uses.
     pub(crate) queue: String,
     pub(crate) every_ms: (u64, u64),
@@ -151,7 +151,7 @@ pub(crate) struct EverythingPlan {
 
 /// See [`Role`].
 #[derive(Debug, Clone)]
-pub(crate) struct AgainPlan {
+pub(crate) struct RecreatePlan {
     pub(crate) every_ms: (u64, u64),
     /// The chance of deleting a queue in each round.
     pub(crate) delete_percent: u64,
@@ -161,7 +161,7 @@ pub(crate) struct AgainPlan {
 
 /// See [`Role`].
 #[derive(Debug, Clone)]
-pub(crate) struct CrowdPlan {
+pub(crate) struct BulkPlan {
     pub(crate) every_ms: (u64, u64),
     /// How many messages are affected together.
     pub(crate) messages: u64,
@@ -214,9 +214,9 @@ impl WorkloadPlan {
         };
         let producers = count(&mut sizes, (1, 2), (3, 6));
         let consumers = count(&mut sizes, (1, 3), (3, 6));
-        let queues: Vec<QueuePlan> = some_queues(&mut queues, count(&mut sizes, (1, 2), (2, 4)));
-        let hosts = some_hosts(&mut hosts, count(&mut sizes, (1, 3), (2, 4)));
-        let mut roles = some_producers(&mut actors, producers, queues.len());
+        let queues: Vec<QueuePlan> = draw_queues(&mut queues, count(&mut sizes, (1, 2), (2, 4)));
+        let hosts = draw_hosts(&mut hosts, count(&mut sizes, (1, 3), (2, 4)));
+        let mut roles = draw_producers(&mut actors, producers, queues.len());
         for n in 0..consumers {
             roles.push(Role::Consumer(ConsumerPlan::sample(
                 &mut actors,
@@ -238,27 +238,27 @@ impl WorkloadPlan {
         for n in 0..sizes.below(3) {
             let queue = format!("model-{}", n + 1);
             let every_ms = spread(&mut actors, 50, 1000);
-            roles.push(Role::Everything(EverythingPlan { queue, every_ms }));
+            roles.push(Role::AllFeatures(AllFeaturesPlan { queue, every_ms }));
         }
         let place = |role| ActorPlan {
             host: actors.below(hosts.len() as u64) as usize,
             timeout: Duration::from_millis(actors.between(2000, 10_000)),
-            quiet: actors.percent(25).then(|| some_quiet(&mut actors)),
+            quiet: actors.percent(25).then(|| draw_quiet(&mut actors)),
             role,
         };
         let mut actors: Vec<ActorPlan> = roles.into_iter().map(place).collect();
         // These use their own streams, forked after all others, so that they do not change a seed's other actors.
-        actors.extend(some_again(&mut rng.fork(), hosts.len() as u64));
-        actors.extend(some_crowd(&mut rng.fork(), hosts.len()));
-        actors.extend(some_users(&mut rng.fork(), hosts.len()));
-        actors.extend(some_scheduling(&mut rng.fork(), hosts.len()));
-        actors.extend(some_copying(&mut rng.fork(), hosts.len()));
+        actors.extend(draw_recreate_actors(&mut rng.fork(), hosts.len() as u64));
+        actors.extend(draw_bulk_actor(&mut rng.fork(), hosts.len()));
+        actors.extend(draw_users_actor(&mut rng.fork(), hosts.len()));
+        actors.extend(draw_scheduling_actor(&mut rng.fork(), hosts.len()));
+        actors.extend(draw_copying_actors(&mut rng.fork(), hosts.len()));
         let max_deaths = rng.fork().percent(50).then_some(DEATHS_MIN);
         if !actors
             .iter()
             .any(|actor| matches!(actor.role, Role::Reader(_)))
         {
-            actors.push(some_reader(&mut rng.fork(), hosts.len()));
+            actors.push(draw_reader(&mut rng.fork(), hosts.len()));
         }
         WorkloadPlan {
             seed,
@@ -272,7 +272,7 @@ impl WorkloadPlan {
 }
 
 /// Draws a reader, since a run without reads is inconclusive.
-fn some_reader(rng: &mut Rng, hosts: usize) -> ActorPlan {
+fn draw_reader(rng: &mut Rng, hosts: usize) -> ActorPlan {
     let role = Role::Reader(ReaderPlan {
         every_ms: spread(rng, 1000, 3000),
     });
@@ -285,7 +285,7 @@ fn some_reader(rng: &mut Rng, hosts: usize) -> ActorPlan {
 }
 
 /// In some runs, draws a few actors that delete and recreate each other's queues.
-fn some_again(rng: &mut Rng, hosts: u64) -> Vec<ActorPlan> {
+fn draw_recreate_actors(rng: &mut Rng, hosts: u64) -> Vec<ActorPlan> {
     let count = if rng.percent(40) {
         rng.between(2, 3)
     } else {
@@ -295,7 +295,7 @@ fn some_again(rng: &mut Rng, hosts: u64) -> Vec<ActorPlan> {
         host: rng.below(hosts) as usize,
         timeout: Duration::from_millis(rng.between(2000, 10_000)),
         quiet: None,
-        role: Role::Again(AgainPlan {
+        role: Role::Recreate(RecreatePlan {
             every_ms: spread(rng, 50, 500),
             delete_percent: rng.between(2, 8),
             keep: rng.between(1, 8),
@@ -304,10 +304,10 @@ fn some_again(rng: &mut Rng, hosts: u64) -> Vec<ActorPlan> {
     (0..count).map(actor).collect()
 }
 
-fn some_crowd(rng: &mut Rng, hosts: usize) -> Option<ActorPlan> {
-    let crowd = CrowdPlan {
+fn draw_bulk_actor(rng: &mut Rng, hosts: usize) -> Option<ActorPlan> {
+    let crowd = BulkPlan {
         every_ms: spread(rng, 500, 6000),
-        messages: rng.magnitude(20, CROWD_MAX),
+        messages: rng.magnitude(20, BULK_MESSAGES_MAX),
         long_percent: *rng.pick(&[0, 0, 30, 100]),
         long_max: rng.between(2, 8),
     };
@@ -317,12 +317,12 @@ fn some_crowd(rng: &mut Rng, hosts: usize) -> Option<ActorPlan> {
         host,
         timeout,
         quiet: None,
-        role: Role::Crowd(crowd),
+        role: Role::Bulk(crowd),
     })
 }
 
 /// In some runs, draws an actor that creates users, after which every client must authenticate.
-fn some_users(rng: &mut Rng, hosts: usize) -> Option<ActorPlan> {
+fn draw_users_actor(rng: &mut Rng, hosts: usize) -> Option<ActorPlan> {
     let users = UsersPlan {
         every_ms: spread(rng, 30, 600),
     };
@@ -336,7 +336,7 @@ fn some_users(rng: &mut Rng, hosts: usize) -> Option<ActorPlan> {
     })
 }
 
-fn some_scheduling(rng: &mut Rng, hosts: usize) -> Option<ActorPlan> {
+fn draw_scheduling_actor(rng: &mut Rng, hosts: usize) -> Option<ActorPlan> {
     let scheduling = SchedulingPlan {
         every_ms: spread(rng, 100, 2000),
     };
@@ -352,7 +352,7 @@ fn some_scheduling(rng: &mut Rng, hosts: usize) -> Option<ActorPlan> {
 }
 
 /// In some runs, draws one or two actors that copy a queue.
-fn some_copying(rng: &mut Rng, hosts: usize) -> Vec<ActorPlan> {
+fn draw_copying_actors(rng: &mut Rng, hosts: usize) -> Vec<ActorPlan> {
     let count = if rng.percent(25) {
         rng.between(1, 2)
     } else {
@@ -369,7 +369,7 @@ fn some_copying(rng: &mut Rng, hosts: usize) -> Vec<ActorPlan> {
     (0..count).map(actor).collect()
 }
 
-fn some_quiet(rng: &mut Rng) -> Quiet {
+fn draw_quiet(rng: &mut Rng) -> Quiet {
     let period_ms = rng.between(5000, 30_000);
     Quiet {
         period_ms,
@@ -384,7 +384,7 @@ fn spread(rng: &mut Rng, low: u64, high: u64) -> (u64, u64) {
 }
 
 /// Draws queues, usually with at least one ordered and one unordered.
-pub(super) fn some_queues(rng: &mut Rng, count: u64) -> Vec<QueuePlan> {
+pub(super) fn draw_queues(rng: &mut Rng, count: u64) -> Vec<QueuePlan> {
     let both = rng.percent(90);
     let queue = |n: u64| {
         let any = rng.percent(50);
@@ -403,7 +403,7 @@ pub(super) fn some_queues(rng: &mut Rng, count: u64) -> Vec<QueuePlan> {
     (0..count).map(queue).collect()
 }
 
-fn some_hosts(rng: &mut Rng, count: u64) -> Vec<HostPlan> {
+fn draw_hosts(rng: &mut Rng, count: u64) -> Vec<HostPlan> {
     let host = |_| {
         let lives = rng.percent(60).then(|| spread(rng, 3000, 30_000));
         let down_ms = if rng.percent(40) {
@@ -419,7 +419,7 @@ fn some_hosts(rng: &mut Rng, count: u64) -> Vec<HostPlan> {
     (0..count).map(host).collect()
 }
 
-fn some_producers(rng: &mut Rng, count: u64, queues: usize) -> Vec<Role> {
+fn draw_producers(rng: &mut Rng, count: u64, queues: usize) -> Vec<Role> {
     // The total number of messages that all producers send per ten seconds.
     let volume = rng.magnitude(60, 160);
     let mut made: Vec<ProducerPlan> = Vec::new();
@@ -562,11 +562,11 @@ mod tests {
                     Role::Consumer(c) => {
                         assert!(c.queue < plan.queues.len() && (1..=500).contains(&c.credit))
                     }
-                    Role::Again(again) => assert!(again.delete_percent < 50 && again.keep > 0),
+                    Role::Recreate(again) => assert!(again.delete_percent < 50 && again.keep > 0),
                     Role::Reader(_)
                     | Role::Admin(_)
-                    | Role::Everything(_)
-                    | Role::Crowd(_)
+                    | Role::AllFeatures(_)
+                    | Role::Bulk(_)
                     | Role::Users(_)
                     | Role::Scheduling(_)
                     | Role::Copying(_)
@@ -601,16 +601,21 @@ mod tests {
             .actors
             .iter()
             .any(|a| matches!(a.role, Role::Admin(_)))));
-        let again =
-            |plan: &WorkloadPlan| plan.actors.iter().any(|a| matches!(a.role, Role::Again(_)));
+        let again = |plan: &WorkloadPlan| {
+            plan.actors
+                .iter()
+                .any(|a| matches!(a.role, Role::Recreate(_)))
+        };
         assert!(any(&again) && any(&|plan| !again(plan)));
-        let crowd = |is: &dyn Fn(&CrowdPlan) -> bool| {
+        let crowd = |is: &dyn Fn(&BulkPlan) -> bool| {
             any(&|plan| {
                 plan.actors
                     .iter()
-                    .any(|a| matches!(&a.role, Role::Crowd(c) if is(c)))
+                    .any(|a| matches!(&a.role, Role::Bulk(c) if is(c)))
             })
         };
-        assert!(crowd(&|c| c.messages > CROWD_MAX / 2) && crowd(&|c| c.long_percent == 100));
+        assert!(
+            crowd(&|c| c.messages > BULK_MESSAGES_MAX / 2) && crowd(&|c| c.long_percent == 100)
+        );
     }
 }

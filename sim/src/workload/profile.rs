@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use super::flows::Duty;
 use super::plan::{
-    ActorPlan, AdminPlan, AgainPlan, ConsumerPlan, CopyingPlan, CrowdPlan, EverythingPlan,
-    HostPlan, Mix, ProducerPlan, ReaderPlan, Role, SchedulingPlan, TTL_LONG_MS, UsersPlan,
-    WorkloadPlan, some_queues,
+    ActorPlan, AdminPlan, AllFeaturesPlan, BulkPlan, ConsumerPlan, CopyingPlan, HostPlan, Mix,
+    ProducerPlan, ReaderPlan, RecreatePlan, Role, SchedulingPlan, TTL_LONG_MS, UsersPlan,
+    WorkloadPlan, draw_queues,
 };
 use crate::plan::{Actor, Layout, Profile};
 use crate::seed::Rng;
@@ -36,7 +36,7 @@ impl WorkloadPlan {
             let forwards = |role: &Role| {
                 matches!(
                     role,
-                    Role::Everything(_) | Role::Crowd(_) | Role::Routing(_) | Role::Users(_)
+                    Role::AllFeatures(_) | Role::Bulk(_) | Role::Routing(_) | Role::Users(_)
                 )
             };
             plan.actors.retain(|actor| !forwards(&actor.role));
@@ -55,7 +55,7 @@ impl WorkloadPlan {
 
     /// One ordered and one unordered queue, each with a producer and a consumer, and one reader.
     fn plain(rng: &mut Rng) -> Self {
-        let queues = some_queues(rng, 2);
+        let queues = draw_queues(rng, 2);
         let hosts = vec![
             HostPlan {
                 lives_ms: None,
@@ -120,7 +120,7 @@ impl WorkloadPlan {
             flush_percent: 0,
             ..self.producer(queues.end - 1, rng)
         };
-        let bulk = CrowdPlan {
+        let bulk = BulkPlan {
             every_ms,
             messages: 200,
             long_percent: 0,
@@ -169,22 +169,22 @@ impl WorkloadPlan {
                 scratch: 1,
             })],
             Actor::AllFeatures => {
-                vec![Role::Everything(EverythingPlan {
+                vec![Role::AllFeatures(AllFeaturesPlan {
                     queue: format!("model-{}", self.actors.len()),
                     every_ms,
                 })]
             }
             Actor::Recreate => vec![
-                Role::Again(AgainPlan {
+                Role::Recreate(RecreatePlan {
                     every_ms,
                     delete_percent: 8,
                     keep: 4
                 });
                 2
             ],
-            Actor::Bulk => vec![Role::Crowd(bulk)],
+            Actor::Bulk => vec![Role::Bulk(bulk)],
             Actor::LargeRequests => {
-                vec![Role::Crowd(CrowdPlan {
+                vec![Role::Bulk(BulkPlan {
                     every_ms: (500, 1000),
                     long_percent: 100,
                     ..bulk

@@ -31,13 +31,13 @@ pub(crate) async fn settle(
 }
 
 /// A settle that is sent in a batch, and whose result [`settled`] records.
-pub(crate) struct Later {
+pub(crate) struct BatchedSettle {
     op: OpId,
     position: u64,
     token: u64,
 }
 
-impl Later {
+impl BatchedSettle {
     pub(crate) fn new(cx: &Cx, queue: &str, delivery: &Delivery, how: How) -> Self {
         let position = delivery.position;
         let token = delivery.token;
@@ -47,7 +47,7 @@ impl Later {
             token,
             how,
         });
-        Later {
+        BatchedSettle {
             op,
             position,
             token,
@@ -55,15 +55,15 @@ impl Later {
     }
 }
 
-/// Waits for `laters`, which must be all of the consumer's batched settles since the last call. Returns `true` if each succeeded or was rejected, so that every lease's state is known.
-pub(crate) async fn settled(cx: &Cx, consumer: &Consumer, laters: Vec<Later>) -> bool {
+/// Waits for `batched`, which must be all of the consumer's batched settles since the last call. Returns `true` if each succeeded or was rejected, so that every lease's state is known.
+pub(crate) async fn settled(cx: &Cx, consumer: &Consumer, batched: Vec<BatchedSettle>) -> bool {
     let failures = cx.bounded(consumer.settled()).await;
     let mut certain = true;
-    for Later {
+    for BatchedSettle {
         op,
         position,
         token,
-    } in laters
+    } in batched
     {
         let answer = match &failures {
             Ok(failures) => failures

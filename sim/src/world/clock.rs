@@ -66,9 +66,9 @@ impl HostClock {
 }
 
 /// Adapts a [`HostClock`] to the node's clock trait.
-pub(super) struct Shown(pub(super) std::sync::Arc<HostClock>);
+pub(super) struct NodeClock(pub(super) std::sync::Arc<HostClock>);
 
-impl quorate_node::clock::Clock for Shown {
+impl quorate_node::clock::Clock for NodeClock {
     fn now_ms(&self) -> u64 {
         self.0.now_ms()
     }

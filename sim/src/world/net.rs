@@ -26,7 +26,7 @@ pub(crate) type Latency = (Duration, Duration);
 #[derive(Debug, Clone, Default)]
 struct Link {
     /// How many faults cut the direction from the first host to the second.
-    cut_there: u32,
+    cut_forward: u32,
     /// How many faults cut the opposite direction.
     cut_back: u32,
     /// How many faults hold back its messages.
@@ -39,7 +39,7 @@ struct Link {
 
 impl Link {
     fn is_whole(&self) -> bool {
-        (self.cut_there, self.cut_back, self.held) == (0, 0, 0)
+        (self.cut_forward, self.cut_back, self.held) == (0, 0, 0)
             && self.losses.is_empty()
             && self.latencies.is_empty()
     }
@@ -163,7 +163,7 @@ impl Net {
     }
 
     /// Whether the links between nodes have no faults, and are fast enough for heartbeats to be answered in time.
-    pub(crate) fn lets_nodes_talk(&self, heartbeat: Duration) -> bool {
+    pub(crate) fn is_healthy_between_nodes(&self, heartbeat: Duration) -> bool {
         let between_nodes = self.links.iter().filter(|((_, b), _)| *b < self.nodes);
         self.latency.1 * 4 < heartbeat && between_nodes.map(|(_, link)| link).all(Link::is_whole)
     }
@@ -190,7 +190,7 @@ impl Net {
         let first = self.hosts[a].as_str();
         let second = self.hosts[b].as_str();
         let off = self.off[a] || self.off[b];
-        let there = link.cut_there > 0 || off;
+        let there = link.cut_forward > 0 || off;
         let back = link.cut_back > 0 || off;
         // Either also ends a random loss that turmoil has not repaired yet.
         if link.held > 0 {
@@ -230,7 +230,7 @@ impl Net {
 impl Link {
     fn cut(&mut self, from: usize, to: usize) -> &mut u32 {
         if from < to {
-            &mut self.cut_there
+            &mut self.cut_forward
         } else {
             &mut self.cut_back
         }

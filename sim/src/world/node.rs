@@ -18,10 +18,10 @@ use quorate_node::shards::Shard;
 use quorate_node::{Components, Node, StartError, offline, pod};
 use tokio::sync::{Notify, mpsc};
 
-use super::clock::Shown;
+use super::clock::NodeClock;
 use super::links::Links;
 use super::net::node_name;
-use super::orders::{Order, obey};
+use super::orders::{Order, run_orders};
 use super::phase::{Cause, Ended, Phase};
 use super::random::Seeded;
 use super::reachability::Reach;
@@ -238,7 +238,7 @@ impl NodeHost {
     }
 
     /// Whether the node is running and not paused, and its disk is not stalled, slow or full.
-    pub(crate) fn is_at_ease(&self) -> bool {
+    pub(crate) fn is_healthy(&self) -> bool {
         let gate = self.gate.borrow();
         let is_slow = *self.speed.lock() != self.options.disk;
         let in_trouble = gate.is_paused() || self.is_log_stalled() || is_slow;
@@ -324,8 +324,8 @@ impl NodeHost {
             return Some(medium.borrow().lost().unwrap_or(Loss::Torn));
         }
         // After a storage failure, some pages look written but are not. Only a power loss reveals that, so cut the power half of the time.
-        let by_store = self.fatal.lock().is_some();
-        let after_failure = || match by_store && self.rng.borrow_mut().percent(50) {
+        let from_store_error = self.fatal.lock().is_some();
+        let after_failure = || match from_store_error && self.rng.borrow_mut().percent(50) {
             true => Loss::Unsynced,
             false => Loss::Nothing,
         };
@@ -384,11 +384,11 @@ impl NodeHost {
         if let Some((shard, pieces)) = self.shard_backup.take() {
             let backup = futures::stream::iter(pieces).map(Ok).boxed();
             let restoring = Box::pin(offline::restore_shard(&config, &parts, backup, shard));
-            restoring.await.map_err(|e| Ended::before_it_ran(&e))?;
+            restoring.await.map_err(|e| Ended::from_start_error(&e))?;
         }
         let node = Node::start(config.clone(), parts.clone())
             .await
-            .map_err(|e| Ended::before_it_ran(&e))?;
+            .map_err(|e| Ended::from_start_error(&e))?;
         let _kafka = quorate_kafka::Gateway::start(&node, Default::default());
         *self.shard.borrow_mut() = Some((
             node.replica(0),
@@ -402,8 +402,8 @@ impl NodeHost {
         let ended = tokio::select! {
             biased;
             () = stop.notified() => Ok(()),
-            why = node.ended() => Err(Ended::while_it_ran(&why)),
-            () = obey(node.service().clone(), orders) => Ok(()),
+            why = node.ended() => Err(Ended::from_fatal(&why)),
+            () = run_orders(node.service().clone(), orders) => Ok(()),
         };
         *self.shard.borrow_mut() = None;
         if ended.is_ok() {
@@ -425,7 +425,7 @@ impl NodeHost {
                 Err(StartError::Storage(quorate_storage::Error::InUse { .. })) => {
                     tokio::time::sleep(TICK).await
                 }
-                done => return done.map_err(|e| Ended::before_it_ran(&e)),
+                done => return done.map_err(|e| Ended::from_start_error(&e)),
             }
         }
         ended
@@ -491,7 +491,7 @@ impl NodeHost {
         let on_fatal_gate = gate.clone();
         let parts = Components {
             commit: "simulated",
-            clock: Arc::new(Shown(Arc::clone(&self.clock))),
+            clock: Arc::new(NodeClock(Arc::clone(&self.clock))),
             random: Arc::new(Seeded::new(rng())),
             transport: Arc::new(Links {
                 gate: gate.clone(),
@@ -505,7 +505,9 @@ impl NodeHost {
                 space: Arc::clone(&self.space),
             }),
             on_fatal: Arc::new(move |error| {
-                fatal.lock().get_or_insert_with(|| Ended::by_store(error));
+                fatal
+                    .lock()
+                    .get_or_insert_with(|| Ended::from_store_error(error));
                 on_fatal_gate.abort();
             }),
             traces: None,

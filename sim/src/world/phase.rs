@@ -44,7 +44,7 @@ pub(crate) enum Cause {
 }
 
 impl Ended {
-    pub(super) fn by_store(e: &quorate_storage::Error) -> Self {
+    pub(super) fn from_store_error(e: &quorate_storage::Error) -> Self {
         let cause = match e {
             quorate_storage::Error::NewerFormat { .. } => Cause::Later,
             e if e.is_loss() => Cause::Damaged,
@@ -56,10 +56,10 @@ impl Ended {
         }
     }
 
-    pub(super) fn before_it_ran(e: &StartError) -> Self {
+    pub(super) fn from_start_error(e: &StartError) -> Self {
         let cause = match e {
             StartError::Storage(e) | StartError::Raft(quorate_raft::Error::Damaged(e)) => {
-                return Self::by_store(e);
+                return Self::from_store_error(e);
             }
             StartError::Raft(quorate_raft::Error::NewerState { .. }) => Cause::Later,
             StartError::SetAside { .. } => Cause::SetAside,
@@ -71,7 +71,7 @@ impl Ended {
         }
     }
 
-    pub(super) fn while_it_ran(why: &Fatal) -> Self {
+    pub(super) fn from_fatal(why: &Fatal) -> Self {
         let cause = match why {
             Fatal::Damaged(_) => Cause::Damaged,
             Fatal::Removed { .. } => Cause::Removed,

@@ -51,33 +51,34 @@ pub fn tests() -> Vec<Trial> {
 }
 
 fn a_missing_batch_is_corruption(dir: &Path) -> bool {
-    life(dir, &[record(0, 500), record(1, 500), record(2, 500)]).expect("a new log");
+    open_and_append(dir, &[record(0, 500), record(1, 500), record(2, 500)]).expect("a new log");
     damage(dir, |bytes| {
         let start = payload(bytes, 1) / BLOCK * BLOCK;
         bytes[start..start + BLOCK].fill(0);
     });
-    matches!(life(dir, &[]), Err(Error::Corrupt { .. }))
+    matches!(open_and_append(dir, &[]), Err(Error::Corrupt { .. }))
 }
 
 fn a_torn_batch_is_discarded(dir: &Path) -> bool {
     tear_second_batch(dir);
-    life(dir, &[]).is_ok_and(|found| found == [record(0, 100_000)])
+    open_and_append(dir, &[]).is_ok_and(|found| found == [record(0, 100_000)])
 }
 
 /// If `next_bytes` is large, the next batch goes to another segment.
 fn the_log_goes_on_after_a_torn_batch(dir: &Path, next_bytes: usize) -> bool {
     tear_second_batch(dir);
-    let went_on = life(dir, &[record(1, next_bytes)]).is_ok();
+    let went_on = open_and_append(dir, &[record(1, next_bytes)]).is_ok();
     // The second crash comes before the first segment's summary is written.
     damage(dir, |bytes| {
         bytes[SEGMENT_BYTES as usize - BLOCK..SEGMENT_BYTES as usize].fill(0)
     });
     went_on
-        && life(dir, &[]).is_ok_and(|found| found == [record(0, 100_000), record(1, next_bytes)])
+        && open_and_append(dir, &[])
+            .is_ok_and(|found| found == [record(0, 100_000), record(1, next_bytes)])
 }
 
 fn tear_second_batch(dir: &Path) {
-    life(dir, &[record(0, 100_000), record(1, 9000)]).expect("a new log");
+    open_and_append(dir, &[record(0, 100_000), record(1, 9000)]).expect("a new log");
     damage(dir, |bytes| bytes[payload(bytes, 1) + 5000] = 0);
 }
 
@@ -110,7 +111,7 @@ fn damage(dir: &Path, change: impl FnOnce(&mut [u8])) {
 }
 
 /// Opens the log, appends each record as a batch, and crashes. Returns the records that were there before.
-fn life(dir: &Path, appends: &[Record]) -> Result<Vec<Record>, Error> {
+fn open_and_append(dir: &Path, appends: &[Record]) -> Result<Vec<Record>, Error> {
     let dir = DataDir::open(dir)?;
     if dir.identity().is_none() {
         dir.create(Identity {

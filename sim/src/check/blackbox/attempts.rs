@@ -9,13 +9,13 @@ use std::collections::BTreeMap;
 
 use super::parked::Parked;
 use super::tokens::Tokens;
-use crate::check::history_index::{Delivery, Fate, QueuePast};
+use crate::check::history_index::{Delivery, Fate, QueueHistory};
 use crate::check::report::Report;
 use crate::history::How;
 
 const CHECK: &str = "B8-attempts";
 
-pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
+pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
     let tokens = Tokens::of(queue);
     let parked = Parked::of(queue);
     let ends: BTreeMap<(u64, u64), How> = queue
@@ -67,12 +67,12 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::fixtures::Story;
-    use crate::check::history_index::Past;
+    use crate::check::fixtures::HistoryBuilder;
+    use crate::check::history_index::HistoryIndex;
     use crate::check::report::Report;
     use crate::history::{Answer, How};
 
-    fn check(past: &Past<'_>, report: &mut Report) {
+    fn check(past: &HistoryIndex<'_>, report: &mut Report) {
         past.queues()
             .iter()
             .for_each(|queue| super::check(queue, report));
@@ -80,7 +80,7 @@ mod tests {
 
     #[test]
     fn failures_count_as_attempts_but_releases_do_not() {
-        let mut story = Story::default();
+        let mut story = HistoryBuilder::default();
         story.delivered(5, 1, 1, 1, 7);
         story.settled(5, 1, 1, How::Retry(None), Answer::Done);
         story.delivered(5, 1, 2, 2, 7);
@@ -99,7 +99,7 @@ mod tests {
             (false, true, 1, 1),
         ];
         for (parked, redriven, attempt, found) in cases {
-            let mut story = Story::default();
+            let mut story = HistoryBuilder::default();
             story.delivered(5, 1, 2, 2, 7);
             story.parked(if parked { 1 } else { 9 });
             if redriven {
@@ -116,7 +116,7 @@ mod tests {
 
     #[test]
     fn detects_a_wrong_attempt_count() {
-        type Act = fn(&mut Story);
+        type Act = fn(&mut HistoryBuilder);
         let cases: [Act; 5] = [
             |story| story.delivered(5, 1, 1, 2, 7),
             |story| {
@@ -139,7 +139,7 @@ mod tests {
             },
         ];
         for (nth, act) in cases.into_iter().enumerate() {
-            let mut story = Story::default();
+            let mut story = HistoryBuilder::default();
             act(&mut story);
             assert_eq!(story.found(check).len(), 1, "case {nth}");
         }

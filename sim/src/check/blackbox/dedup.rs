@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::check::history_index::QueuePast;
+use crate::check::history_index::QueueHistory;
 use crate::check::report::Report;
 
 const CHECK: &str = "B3-dedup";
 
-pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
+pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
     let of_sends = queue
         .sends
         .iter()
@@ -41,11 +41,11 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::fixtures::Story;
-    use crate::check::history_index::Past;
+    use crate::check::fixtures::HistoryBuilder;
+    use crate::check::history_index::HistoryIndex;
     use crate::check::report::Report;
 
-    fn check(past: &Past<'_>, report: &mut Report) {
+    fn check(past: &HistoryIndex<'_>, report: &mut Report) {
         past.queues()
             .iter()
             .for_each(|queue| super::check(queue, report));
@@ -53,7 +53,7 @@ mod tests {
 
     #[test]
     fn detects_duplicate_messages_and_reused_positions() {
-        let mut story = Story::default();
+        let mut story = HistoryBuilder::default();
         story.published(1, 7, 1);
         story.published(1, 8, 2);
         story.delivered(5, 1, 1, 1, 7);

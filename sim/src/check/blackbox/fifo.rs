@@ -7,12 +7,12 @@
 use std::collections::BTreeSet;
 
 use super::tokens::Tokens;
-use crate::check::history_index::QueuePast;
+use crate::check::history_index::QueueHistory;
 use crate::check::report::Report;
 
 const CHECK: &str = "B4-first-in-first-out";
 
-pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
+pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
     if queue.keyed {
         return;
     }
@@ -24,7 +24,7 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
         .map(|delivery| delivery.position)
         .collect();
     let positions: Vec<u64> = positions.into_iter().collect();
-    let mut leased = Counts::new(positions.len());
+    let mut leased = FenwickTree::new(positions.len());
     let mut seen = BTreeSet::new();
     for delivery in deliveries {
         let place = positions.partition_point(|position| *position < delivery.position);
@@ -45,11 +45,11 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
 }
 
 /// A Fenwick tree: counts by index, with prefix sums in logarithmic time.
-struct Counts(Vec<u64>);
+struct FenwickTree(Vec<u64>);
 
-impl Counts {
+impl FenwickTree {
     fn new(places: usize) -> Self {
-        Counts(vec![0; places + 1])
+        FenwickTree(vec![0; places + 1])
     }
 
     fn add(&mut self, place: usize) {
@@ -73,11 +73,11 @@ impl Counts {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::fixtures::Story;
-    use crate::check::history_index::Past;
+    use crate::check::fixtures::HistoryBuilder;
+    use crate::check::history_index::HistoryIndex;
     use crate::check::report::Report;
 
-    fn check(past: &Past<'_>, report: &mut Report) {
+    fn check(past: &HistoryIndex<'_>, report: &mut Report) {
         past.queues()
             .iter()
             .for_each(|queue| super::check(queue, report));
@@ -85,7 +85,7 @@ mod tests {
 
     #[test]
     fn fifo_check_accepts_reordering_explained_by_unobserved_deliveries() {
-        let mut story = Story::default();
+        let mut story = HistoryBuilder::default();
         story.delivered(5, 3, 3, 1, 3); // 1 and 2 went to a consumer that crashed
         story.delivered(5, 1, 4, 1, 1);
         story.delivered(5, 4, 5, 1, 4);
@@ -95,7 +95,7 @@ mod tests {
 
     #[test]
     fn detects_out_of_order_first_delivery() {
-        let mut story = Story::default();
+        let mut story = HistoryBuilder::default();
         story.delivered(5, 1, 1, 1, 1);
         story.delivered(5, 3, 2, 1, 3);
         story.delivered(5, 2, 3, 1, 2);

@@ -6,33 +6,33 @@
 
 use std::collections::BTreeMap;
 
-use crate::check::history_index::{Delivery, Fate, QueuePast};
+use crate::check::history_index::{Delivery, Fate, QueueHistory};
 use crate::check::report::Report;
 use crate::history::{How, Who, key};
 
 const CHECK: &str = "B9-key-order";
 
 enum Seen {
-    Asked(u64),
-    Back(u64, u64),
+    AckRequested(u64),
+    Requeued(u64, u64),
     Delivered(usize),
     Detached(Who),
 }
 
-pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
+pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
     if !queue.keyed {
         return;
     }
-    let mut open = places(queue);
+    let mut open = positions_by_key(queue);
     // The positions delivered to each consumer, with their tokens.
     let mut handed: BTreeMap<Who, BTreeMap<u64, u64>> = BTreeMap::new();
     for (_, seen) in events(queue) {
         match seen {
-            Seen::Asked(position) => {
+            Seen::AckRequested(position) => {
                 open.values_mut()
                     .for_each(|places| places.retain(|at, _| *at != position));
             }
-            Seen::Back(position, token) => {
+            Seen::Requeued(position, token) => {
                 handed
                     .values_mut()
                     .for_each(|mine| mine.retain(|at, by| (*at, *by) != (position, token)));
@@ -44,12 +44,12 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
                 let earlier = open.get(&key(delivery.body)).and_then(|places| {
                     let waits = |(position, sent): &(&u64, &usize)| {
                         !mine.contains_key(position)
-                            && !went_with_its_queue(queue, **sent, delivery.event)
+                            && !may_be_deleted_between(queue, **sent, delivery.event)
                     };
                     places.range(..delivery.position).find(waits)
                 });
                 if let Some((earlier, _)) = earlier {
-                    overtakes(queue, delivery, *earlier, report);
+                    report_overtaking(queue, delivery, *earlier, report);
                 }
                 mine.insert(delivery.position, delivery.token);
             }
@@ -58,7 +58,7 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
 }
 
 /// For each key, the known positions of its messages and the index of the event that sent each.
-fn places(queue: &QueuePast<'_>) -> BTreeMap<u64, BTreeMap<u64, usize>> {
+fn positions_by_key(queue: &QueueHistory<'_>) -> BTreeMap<u64, BTreeMap<u64, usize>> {
     let delivered: BTreeMap<u64, u64> = queue
         .deliveries
         .iter()
@@ -77,15 +77,15 @@ fn places(queue: &QueuePast<'_>) -> BTreeMap<u64, BTreeMap<u64, usize>> {
 }
 
 /// The acks, requeues, deliveries and detaches, in history order.
-fn events(queue: &QueuePast<'_>) -> Vec<(usize, Seen)> {
+fn events(queue: &QueueHistory<'_>) -> Vec<(usize, Seen)> {
     let mut events: Vec<(usize, Seen)> = Vec::new();
     for settle in &queue.settles {
         match settle.how {
             How::Ack if settle.fate != Fate::Absent => {
-                events.push((settle.invoked, Seen::Asked(settle.position)));
+                events.push((settle.invoked, Seen::AckRequested(settle.position)));
             }
             How::Retry(_) | How::Release(_) if settle.fate == Fate::Happened => {
-                let back = |place| (place, Seen::Back(settle.position, settle.token));
+                let back = |place| (place, Seen::Requeued(settle.position, settle.token));
                 events.extend(settle.returned.map(back));
             }
             _ => {}
@@ -109,14 +109,19 @@ fn events(queue: &QueuePast<'_>) -> Vec<(usize, Seen)> {
 }
 
 /// Whether the queue may have been deleted between two events.
-fn went_with_its_queue(queue: &QueuePast<'_>, from: usize, to: usize) -> bool {
+fn may_be_deleted_between(queue: &QueueHistory<'_>, from: usize, to: usize) -> bool {
     queue
         .deletes
         .iter()
         .any(|(begun, over)| *begun < to && *over > from)
 }
 
-fn overtakes(queue: &QueuePast<'_>, delivery: &Delivery<'_>, earlier: u64, report: &mut Report) {
+fn report_overtaking(
+    queue: &QueueHistory<'_>,
+    delivery: &Delivery<'_>,
+    earlier: u64,
+    report: &mut Report,
+) {
     let what = format!(
         "{} {} (token {}) came to {:?} before {earlier} of the same key, which nobody had asked to have done",
         queue.name, delivery.position, delivery.token, delivery.who
@@ -126,20 +131,20 @@ fn overtakes(queue: &QueuePast<'_>, delivery: &Delivery<'_>, earlier: u64, repor
 
 #[cfg(test)]
 mod tests {
-    use crate::check::fixtures::Story;
-    use crate::check::history_index::Past;
+    use crate::check::fixtures::HistoryBuilder;
+    use crate::check::history_index::HistoryIndex;
     use crate::check::report::Report;
     use crate::history::{Answer, Call, How};
 
-    fn check(past: &Past<'_>, report: &mut Report) {
+    fn check(past: &HistoryIndex<'_>, report: &mut Report) {
         past.queues()
             .iter()
             .for_each(|queue| super::check(queue, report));
     }
 
     /// Bodies 1, 4 and 7 share a key, and 2 has another. A consumer holds 1.
-    fn story() -> Story {
-        let mut story = Story::of("keyed-1");
+    fn story() -> HistoryBuilder {
+        let mut story = HistoryBuilder::of("keyed-1");
         for (position, body) in [(1, 1), (2, 2), (3, 4), (4, 7)] {
             story.published(1, body, position);
         }

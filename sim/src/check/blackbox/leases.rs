@@ -7,13 +7,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::check::history_index::{Delivery, Fate, QueuePast};
+use crate::check::history_index::{Delivery, Fate, QueueHistory};
 use crate::check::report::Report;
 use crate::history::OpId;
 
 const CHECK: &str = "B6-one-holder";
 
-pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
+pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
     let mut leases = BTreeMap::new();
     let mut newest = BTreeMap::new();
     for delivery in &queue.deliveries {
@@ -37,8 +37,8 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
         }
         *newest = token.max(*newest);
     }
-    overlaps(queue, report);
-    grows(queue, report);
+    check_no_overlap(queue, report);
+    check_tokens_increase(queue, report);
 }
 
 /// The event at which a lease was first seen, and the last at which it was certainly valid.
@@ -47,7 +47,7 @@ struct Span {
     until: Option<(usize, OpId)>,
 }
 
-fn overlaps(queue: &QueuePast<'_>, report: &mut Report) {
+fn check_no_overlap(queue: &QueueHistory<'_>, report: &mut Report) {
     let mut spans: BTreeMap<(u64, u64), Span> = BTreeMap::new();
     for Delivery {
         position,
@@ -95,7 +95,7 @@ fn overlaps(queue: &QueuePast<'_>, report: &mut Report) {
     }
 }
 
-fn grows(queue: &QueuePast<'_>, report: &mut Report) {
+fn check_tokens_increase(queue: &QueueHistory<'_>, report: &mut Report) {
     // Use the first send: a message may be resent once it is known not to be stored.
     let sent: BTreeMap<u64, usize> = queue
         .sends
@@ -126,12 +126,12 @@ fn grows(queue: &QueuePast<'_>, report: &mut Report) {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::fixtures::Story;
-    use crate::check::history_index::Past;
+    use crate::check::fixtures::HistoryBuilder;
+    use crate::check::history_index::HistoryIndex;
     use crate::check::report::Report;
     use crate::history::{Answer, How};
 
-    fn check(past: &Past<'_>, report: &mut Report) {
+    fn check(past: &HistoryIndex<'_>, report: &mut Report) {
         past.queues()
             .iter()
             .for_each(|queue| super::check(queue, report));
@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn detects_a_lease_held_by_two_consumers() {
-        let mut story = Story::default();
+        let mut story = HistoryBuilder::default();
         story.delivered(5, 1, 1, 1, 7);
         story.delivered(5, 1, 1, 1, 7); // again, after its session was resumed
         story.delivered(6, 1, 2, 2, 7);
@@ -150,11 +150,11 @@ mod tests {
 
     #[test]
     fn detects_reused_and_decreasing_lease_tokens() {
-        let mut story = Story::default();
+        let mut story = HistoryBuilder::default();
         story.delivered(5, 1, 4, 1, 7);
         story.delivered(5, 2, 4, 1, 8);
         assert!(story.found(check)[0].contains("token 4"));
-        let mut story = Story::default();
+        let mut story = HistoryBuilder::default();
         story.delivered(5, 1, 4, 1, 7);
         story.delivered(5, 1, 3, 1, 7);
         assert!(story.found(check)[0].contains("token 3 after 4"));
@@ -163,7 +163,7 @@ mod tests {
     #[test]
     fn detects_overlapping_leases() {
         for (settled, found) in [(false, 0), (true, 1)] {
-            let mut story = Story::default();
+            let mut story = HistoryBuilder::default();
             story.delivered(5, 1, 1, 1, 7);
             story.delivered(5, 2, 2, 1, 8);
             story.delivered(6, 1, 3, 1, 7);
@@ -182,7 +182,7 @@ mod tests {
 
     #[test]
     fn detects_a_lower_lease_token_on_a_message_published_later() {
-        let mut story = Story::default();
+        let mut story = HistoryBuilder::default();
         story.published(1, 7, 1);
         let under_way = story.send(1, 8);
         story.delivered(5, 1, 4, 1, 7);

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use crate::check::history_index::{Fate, QueuePast};
+use crate::check::history_index::{Fate, QueueHistory};
 use crate::check::report::Report;
 use crate::history::How;
 
 const CHECK: &str = "B2-loss";
 
-pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
+pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
     let Some(drained) = queue.drained() else {
         return;
     };
@@ -61,12 +61,12 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::fixtures::Story;
-    use crate::check::history_index::Past;
+    use crate::check::fixtures::HistoryBuilder;
+    use crate::check::history_index::HistoryIndex;
     use crate::check::report::Report;
     use crate::history::{Answer, How};
 
-    fn check(past: &Past<'_>, report: &mut Report) {
+    fn check(past: &HistoryIndex<'_>, report: &mut Report) {
         past.queues()
             .iter()
             .for_each(|queue| super::check(queue, report));
@@ -74,7 +74,7 @@ mod tests {
 
     #[test]
     fn detects_a_lost_message_once_the_queue_is_drained() {
-        let mut story = Story::default();
+        let mut story = HistoryBuilder::default();
         story.published(1, 7, 1);
         story.published(1, 8, 2);
         story.delivered(5, 1, 1, 1, 7);
@@ -94,7 +94,7 @@ mod tests {
             (Answer::Unknown("…".into()), 0),
             (Answer::NotDone("…".into()), 1),
         ] {
-            let mut story = Story::default();
+            let mut story = HistoryBuilder::default();
             story.published(1, 7, 1);
             story.delivered(5, 1, 1, 1, 7);
             story.settled(5, 1, 1, How::Ack, answer);

@@ -38,12 +38,12 @@ mod settled;
 mod tokens;
 mod transactions;
 
-use super::history_index::Past;
+use super::history_index::HistoryIndex;
 use super::report::Report;
 use crate::history::is_followed;
 
 /// Runs all black-box checks on a complete history.
-pub(super) fn check(past: &Past<'_>, report: &mut Report) {
+pub(super) fn check(past: &HistoryIndex<'_>, report: &mut Report) {
     let queues = past.queues();
     let routed = routed::queues(past);
     routed::check(past, report);
@@ -69,12 +69,12 @@ pub(super) fn check(past: &Past<'_>, report: &mut Report) {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::fixtures::Story;
+    use crate::check::fixtures::HistoryBuilder;
     use crate::history::How;
 
     /// A valid history, which every check accepts.
-    pub(super) fn plain() -> Story {
-        let mut story = Story::default();
+    pub(super) fn valid_history() -> HistoryBuilder {
+        let mut story = HistoryBuilder::default();
         story.create(true);
         for body in 1..=3 {
             story.published(1, body, body);
@@ -94,12 +94,12 @@ mod tests {
 
     #[test]
     fn accepts_a_valid_history() {
-        assert_eq!(plain().found(super::check), Vec::<String>::new());
+        assert_eq!(valid_history().found(super::check), Vec::<String>::new());
     }
 
     /// A history whose queue is deleted while a message is leased, and then recreated.
-    fn made_again() -> Story {
-        let mut story = plain();
+    fn history_with_recreated_queue() -> HistoryBuilder {
+        let mut story = valid_history();
         story.published(1, 4, 4);
         story.published(1, 5, 5);
         story.delivered(5, 4, 6, 1, 4);
@@ -110,7 +110,7 @@ mod tests {
 
     #[test]
     fn accepts_a_recreated_queue_whose_positions_and_lease_tokens_keep_increasing() {
-        let mut story = made_again();
+        let mut story = history_with_recreated_queue();
         story.published(1, 6, 6);
         story.delivered(6, 6, 7, 1, 6);
         story.settled(
@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn detects_a_recreated_queue_that_reuses_positions_or_lease_tokens() {
-        let mut story = made_again();
+        let mut story = history_with_recreated_queue();
         story.published(1, 6, 1);
         let found = story.found(super::check);
         assert!(
@@ -143,7 +143,7 @@ mod tests {
             "{found:?}"
         );
 
-        let mut story = made_again();
+        let mut story = history_with_recreated_queue();
         story.published(1, 6, 6);
         story.delivered(6, 6, 1, 1, 6);
         let found = story.found(super::check);

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::parked::Parked;
-use crate::check::history_index::{Fate, QueuePast};
+use crate::check::history_index::{Fate, QueueHistory};
 use crate::check::report::Report;
 use crate::history::{How, Who};
 
@@ -41,7 +41,7 @@ impl Covered {
     }
 }
 
-pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
+pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
     if !queue.total {
         return;
     }
@@ -103,19 +103,19 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::fixtures::Story;
-    use crate::check::history_index::Past;
+    use crate::check::fixtures::HistoryBuilder;
+    use crate::check::history_index::HistoryIndex;
     use crate::check::report::Report;
     use crate::history::{Answer, Call};
 
-    fn check(past: &Past<'_>, report: &mut Report) {
+    fn check(past: &HistoryIndex<'_>, report: &mut Report) {
         past.queues()
             .iter()
             .for_each(|queue| super::check(queue, report));
     }
 
-    fn story(total: bool) -> Story {
-        let mut story = Story::default();
+    fn story(total: bool) -> HistoryBuilder {
+        let mut story = HistoryBuilder::default();
         story.create(total);
         story.delivered(5, 1, 1, 1, 1);
         story.delivered(5, 2, 2, 1, 2);

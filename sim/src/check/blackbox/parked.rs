@@ -9,14 +9,14 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use crate::check::history_index::QueuePast;
+use crate::check::history_index::QueueHistory;
 
 /// For each position, the token ranges during which it was parked: from its last lease before to its first lease after.
 pub(super) struct Parked(BTreeMap<u64, Vec<Range<u64>>>);
 
 impl Parked {
-    pub(super) fn of(queue: &QueuePast<'_>) -> Self {
-        let mut spells: BTreeMap<u64, Vec<Range<u64>>> = BTreeMap::new();
+    pub(super) fn of(queue: &QueueHistory<'_>) -> Self {
+        let mut intervals: BTreeMap<u64, Vec<Range<u64>>> = BTreeMap::new();
         for (seen, position) in &queue.parked {
             let redriven = queue
                 .redrives
@@ -38,25 +38,27 @@ impl Parked {
                 .filter(|row| row.event > redriven)
                 .map(|row| row.token)
                 .min();
-            spells
+            intervals
                 .entry(*position)
                 .or_default()
                 .push(last.unwrap_or(0)..next.unwrap_or(u64::MAX));
         }
-        Parked(spells)
+        Parked(intervals)
     }
 
     /// Whether a message may have been parked when another one was leased under this token.
     pub(super) fn at(&self, position: u64, token: u64) -> bool {
-        self.spells(position).any(|spell| spell.contains(&token))
+        self.intervals(position)
+            .any(|interval| interval.contains(&token))
     }
 
     /// Whether `token` is the message's first observed lease after a redrive.
     pub(super) fn ends_with(&self, position: u64, token: u64) -> bool {
-        self.spells(position).any(|spell| spell.end == token)
+        self.intervals(position)
+            .any(|interval| interval.end == token)
     }
 
-    fn spells(&self, position: u64) -> impl Iterator<Item = &Range<u64>> {
+    fn intervals(&self, position: u64) -> impl Iterator<Item = &Range<u64>> {
         self.0.get(&position).into_iter().flatten()
     }
 }

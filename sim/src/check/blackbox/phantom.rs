@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::check::history_index::QueuePast;
+use crate::check::history_index::QueueHistory;
 use crate::check::report::Report;
 
 const CHECK: &str = "B1-phantom";
 
-pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
+pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
     // Use a body's first send: it may be resent once it is known not to be stored.
     let sends: BTreeMap<u64, _> = queue
         .sends
@@ -40,11 +40,11 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::fixtures::Story;
-    use crate::check::history_index::Past;
+    use crate::check::fixtures::HistoryBuilder;
+    use crate::check::history_index::HistoryIndex;
     use crate::check::report::Report;
 
-    fn check(past: &Past<'_>, report: &mut Report) {
+    fn check(past: &HistoryIndex<'_>, report: &mut Report) {
         past.queues()
             .iter()
             .for_each(|queue| super::check(queue, report));
@@ -52,7 +52,7 @@ mod tests {
 
     #[test]
     fn detects_delivery_of_an_unpublished_message() {
-        let mut story = Story::default();
+        let mut story = HistoryBuilder::default();
         story.published(1, 7, 1);
         story.delivered(5, 1, 1, 1, 7);
         assert!(story.found(check).is_empty());
@@ -64,7 +64,7 @@ mod tests {
 
     #[test]
     fn detects_a_corrupt_body() {
-        let mut story = Story::default();
+        let mut story = HistoryBuilder::default();
         story.published(1, 7, 1);
         story.delivered(5, 1, 1, 1, 7);
         for bytes in [0, 15] {

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::check::history_index::{Fate, QueuePast, Send};
+use crate::check::history_index::{Fate, QueueHistory, Send};
 use crate::check::report::Report;
 
 const CHECK: &str = "B5-positions";
@@ -18,7 +18,7 @@ struct Placed<'a> {
     position: u64,
 }
 
-pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
+pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
     let delivered: BTreeMap<u64, u64> = queue
         .deliveries
         .iter()
@@ -40,13 +40,13 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
     }
     let mut placed: Vec<Placed<'_>> = placed.into_values().collect();
     placed.sort_by_key(|row| row.last.op);
-    gaps(queue, &placed, report);
-    in_session(queue, &placed, report);
-    in_time(queue, &placed, report);
+    check_no_gaps(queue, &placed, report);
+    check_session_order(queue, &placed, report);
+    check_real_time_order(queue, &placed, report);
 }
 
 /// Checks that each unobserved position can be explained by a send with an unknown outcome.
-fn gaps(queue: &QueuePast<'_>, placed: &[Placed<'_>], report: &mut Report) {
+fn check_no_gaps(queue: &QueueHistory<'_>, placed: &[Placed<'_>], report: &mut Report) {
     let mut seen: BTreeSet<u64> = placed.iter().map(|row| row.position).collect();
     seen.extend(queue.deliveries.iter().map(|delivery| delivery.position));
     let placed: BTreeSet<u64> = placed.iter().map(|row| row.last.body).collect();
@@ -78,7 +78,7 @@ fn gaps(queue: &QueuePast<'_>, placed: &[Placed<'_>], report: &mut Report) {
 }
 
 /// Checks that a session's messages are stored in send order, regardless of when the sends return.
-fn in_session(queue: &QueuePast<'_>, placed: &[Placed<'_>], report: &mut Report) {
+fn check_session_order(queue: &QueueHistory<'_>, placed: &[Placed<'_>], report: &mut Report) {
     let mut last: BTreeMap<_, (u64, &Send<'_>)> = BTreeMap::new();
     for Placed {
         last: send,
@@ -99,7 +99,7 @@ fn in_session(queue: &QueuePast<'_>, placed: &[Placed<'_>], report: &mut Report)
 }
 
 /// Checks that a send that starts after another returns gets a later position.
-fn in_time(queue: &QueuePast<'_>, placed: &[Placed<'_>], report: &mut Report) {
+fn check_real_time_order(queue: &QueueHistory<'_>, placed: &[Placed<'_>], report: &mut Report) {
     // Each return raises the highest known position, which every send that starts later must exceed.
     let mut events: Vec<(usize, bool, &Send<'_>, u64)> = Vec::new();
     for Placed {
@@ -130,12 +130,12 @@ fn in_time(queue: &QueuePast<'_>, placed: &[Placed<'_>], report: &mut Report) {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::fixtures::Story;
-    use crate::check::history_index::Past;
+    use crate::check::fixtures::HistoryBuilder;
+    use crate::check::history_index::HistoryIndex;
     use crate::check::report::Report;
     use crate::history::Answer;
 
-    fn check(past: &Past<'_>, report: &mut Report) {
+    fn check(past: &HistoryIndex<'_>, report: &mut Report) {
         past.queues()
             .iter()
             .for_each(|queue| super::check(queue, report));
@@ -143,7 +143,7 @@ mod tests {
 
     #[test]
     fn accepts_any_order_for_concurrent_sends_from_different_sessions() {
-        let mut story = Story::default();
+        let mut story = HistoryBuilder::default();
         let a = story.send(1, 7);
         let b = story.send(2, 8);
         let c = story.send(3, 9);
@@ -160,7 +160,7 @@ mod tests {
 
     #[test]
     fn detects_a_position_gap() {
-        let mut story = Story::default();
+        let mut story = HistoryBuilder::default();
         story.published(1, 7, 1);
         story.published(1, 8, 3);
         assert!(story.found(check)[0].contains("1 are missing, 2 first"));
@@ -170,12 +170,12 @@ mod tests {
 
     #[test]
     fn detects_positions_out_of_publish_order() {
-        let mut story = Story::default();
+        let mut story = HistoryBuilder::default();
         story.published(1, 7, 2);
         story.published(2, 8, 1);
         assert!(story.found(check)[0].contains("over before it began"));
 
-        let mut story = Story::default();
+        let mut story = HistoryBuilder::default();
         let a = story.send(1, 7);
         let b = story.send(1, 8);
         story.receipt(1, a, 2);
@@ -185,7 +185,7 @@ mod tests {
 
     #[test]
     fn resent_message_is_ordered_by_its_last_send() {
-        let mut story = Story::default();
+        let mut story = HistoryBuilder::default();
         for body in [7, 8] {
             let lost = story.send(1, body);
             story.answer(1, lost, Answer::Unknown("…".into()));

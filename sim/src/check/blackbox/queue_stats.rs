@@ -6,14 +6,14 @@ use std::ops::RangeInclusive;
 
 use quorate_client::QueueStat;
 
-use crate::check::history_index::{Fate, Op, QueuePast, queue_of};
+use crate::check::history_index::{Fate, Op, QueueHistory, queue_of};
 use crate::check::report::Report;
 use crate::history::How;
 
 const CHECK: &str = "B11-figures";
 
 /// Counts the elements of the sorted slice `places` that are below `end`.
-fn below(places: &[usize], end: usize) -> u64 {
+fn count_below(places: &[usize], end: usize) -> u64 {
     places.partition_point(|place| *place < end) as u64
 }
 
@@ -23,7 +23,7 @@ fn sorted(places: impl Iterator<Item = usize>) -> Vec<usize> {
     places
 }
 
-pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
+pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
     let received = queue
         .sends
         .iter()
@@ -51,16 +51,16 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
         let Some((returned, ..)) = op.returned else {
             continue;
         };
-        let stored = below(&stored_surely, op.invoked)..=below(&stored_maybe, returned);
-        let done = below(&done_surely, op.invoked)..=below(&done_maybe, returned);
+        let stored = count_below(&stored_surely, op.invoked)..=count_below(&stored_maybe, returned);
+        let done = count_below(&done_surely, op.invoked)..=count_below(&done_maybe, returned);
         let length =
             stored.start().saturating_sub(*done.end())..=stored.end().saturating_sub(*done.start());
-        judge(op, stat, stored, length, report);
+        check_stat(op, stat, stored, length, report);
     }
 }
 
 /// Compares one answer with the possible last positions and lengths.
-pub(super) fn judge(
+pub(super) fn check_stat(
     op: &Op<'_>,
     stat: &QueueStat,
     stored: RangeInclusive<u64>,
@@ -117,11 +117,11 @@ pub(super) fn judge(
 mod tests {
     use quorate_client::QueueStat;
 
-    use crate::check::fixtures::Story;
-    use crate::check::history_index::Past;
+    use crate::check::fixtures::HistoryBuilder;
+    use crate::check::history_index::HistoryIndex;
     use crate::check::report::Report;
 
-    fn check(past: &Past<'_>, report: &mut Report) {
+    fn check(past: &HistoryIndex<'_>, report: &mut Report) {
         past.queues()
             .iter()
             .for_each(|queue| super::check(queue, report));
@@ -137,8 +137,8 @@ mod tests {
         }
     }
 
-    fn story() -> Story {
-        let mut story = Story::default();
+    fn story() -> HistoryBuilder {
+        let mut story = HistoryBuilder::default();
         for body in 1..=3 {
             story.published(1, body, body);
         }

@@ -9,12 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_machine::limits::ENTRY_ROWS;
 
 use super::queue_stats;
-use crate::check::history_index::{Op, Past};
+use crate::check::history_index::{HistoryIndex, Op};
 use crate::check::report::Report;
 use crate::history::{Answer, Call};
 
 /// The names of the queues that were declared as exchange targets.
-pub(super) fn queues<'a>(past: &Past<'a>) -> BTreeSet<&'a str> {
+pub(super) fn queues<'a>(past: &HistoryIndex<'a>) -> BTreeSet<&'a str> {
     let declared = past.ops.values().filter_map(|op| match op.call {
         Call::DeclareQueue { queue } => Some(queue.as_str()),
         _ => None,
@@ -22,7 +22,7 @@ pub(super) fn queues<'a>(past: &Past<'a>) -> BTreeSet<&'a str> {
     declared.collect()
 }
 
-pub(super) fn check(past: &Past<'_>, report: &mut Report) {
+pub(super) fn check(past: &HistoryIndex<'_>, report: &mut Report) {
     let queues = queues(past);
     for queue in &queues {
         // The index of the event that confirmed each position.
@@ -51,7 +51,7 @@ pub(super) fn check(past: &Past<'_>, report: &mut Report) {
                         .map(|op| copies_max(op, queue, queues.len() as u64))
                         .sum();
                     // Any message may have expired.
-                    queue_stats::judge(op, stat, last..=most, 0..=stat.last_position, report);
+                    queue_stats::check_stat(op, stat, last..=most, 0..=stat.last_position, report);
                 }
                 _ => {}
             }
@@ -85,7 +85,7 @@ fn copies_max(op: &Op<'_>, queue: &str, queues: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::check::fixtures::Story;
+    use crate::check::fixtures::HistoryBuilder;
 
     fn publish() -> Call {
         Call::PublishVia {
@@ -94,8 +94,8 @@ mod tests {
         }
     }
 
-    fn confirmed(copies: &[(&str, u64)]) -> Story {
-        let mut story = Story::default();
+    fn confirmed(copies: &[(&str, u64)]) -> HistoryBuilder {
+        let mut story = HistoryBuilder::default();
         for (queue, position) in copies {
             story.did(
                 1,
@@ -113,7 +113,7 @@ mod tests {
         story
     }
 
-    fn accepted_last_positions(story: impl Fn() -> Story) -> Vec<u64> {
+    fn accepted_last_positions(story: impl Fn() -> HistoryBuilder) -> Vec<u64> {
         let is_accepted = |last: &u64| {
             let mut story = story();
             story.empty(*last);

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::check::history_index::{Fate, QueuePast, Settle};
+use crate::check::history_index::{Fate, QueueHistory, Settle};
 use crate::check::report::Report;
 use crate::history::How;
 
 const CHECK: &str = "B7-settled";
 
-pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
+pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
     let happened: Vec<&Settle> = queue
         .settles
         .iter()
@@ -50,12 +50,12 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
             report.safety("P4", CHECK, delivery.at, what);
         }
     }
-    stale(queue, &happened, &ended, report);
+    check_stale_settles(queue, &happened, &ended, report);
 }
 
 /// Checks that no settle succeeded with a token that was already known to be superseded or ended when the settle began.
-fn stale(
-    queue: &QueuePast<'_>,
+fn check_stale_settles(
+    queue: &QueueHistory<'_>,
     happened: &[&Settle],
     ended: &BTreeMap<(u64, u64), &Settle>,
     report: &mut Report,
@@ -113,19 +113,19 @@ fn stale(
 
 #[cfg(test)]
 mod tests {
-    use crate::check::fixtures::Story;
-    use crate::check::history_index::Past;
+    use crate::check::fixtures::HistoryBuilder;
+    use crate::check::history_index::HistoryIndex;
     use crate::check::report::Report;
     use crate::history::{Answer, How};
 
-    fn check(past: &Past<'_>, report: &mut Report) {
+    fn check(past: &HistoryIndex<'_>, report: &mut Report) {
         past.queues()
             .iter()
             .for_each(|queue| super::check(queue, report));
     }
 
-    fn story() -> Story {
-        let mut story = Story::default();
+    fn story() -> HistoryBuilder {
+        let mut story = HistoryBuilder::default();
         story.delivered(5, 1, 1, 1, 7);
         story.settled(5, 1, 1, How::Extend(None), Answer::Done);
         story.settled(5, 1, 1, How::Release(None), Answer::Done);

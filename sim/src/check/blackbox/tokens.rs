@@ -1,13 +1,13 @@
 //! Counts the deliveries that no client saw. The server numbers a subscription's deliveries from 1 with lease
 //! tokens, so each gap in the tokens that clients received is such a delivery.
 
-use crate::check::history_index::QueuePast;
+use crate::check::history_index::QueueHistory;
 
 /// The tokens of all deliveries, sorted and deduplicated.
 pub(super) struct Tokens(Vec<u64>);
 
 impl Tokens {
-    pub(super) fn of(queue: &QueuePast<'_>) -> Self {
+    pub(super) fn of(queue: &QueueHistory<'_>) -> Self {
         let mut tokens: Vec<u64> = queue
             .deliveries
             .iter()

@@ -6,16 +6,16 @@
 
 use std::collections::BTreeMap;
 
-use crate::check::history_index::{Delivery, Fate, Past, QueuePast, Transaction};
+use crate::check::history_index::{Delivery, Fate, HistoryIndex, QueueHistory, Transaction};
 use crate::check::report::Report;
 use crate::history::{Answer, How};
 
 const CHECK: &str = "B10-transactions";
 
 /// Queues by name, with their deliveries by body.
-type Queues<'q, 'a> = BTreeMap<&'q str, (&'q QueuePast<'a>, BTreeMap<u64, &'q Delivery<'a>>)>;
+type Queues<'q, 'a> = BTreeMap<&'q str, (&'q QueueHistory<'a>, BTreeMap<u64, &'q Delivery<'a>>)>;
 
-pub(super) fn check(past: &Past<'_>, queues: &[QueuePast<'_>], report: &mut Report) {
+pub(super) fn check(past: &HistoryIndex<'_>, queues: &[QueueHistory<'_>], report: &mut Report) {
     let mut known: Queues<'_, '_> = BTreeMap::new();
     for queue in queues {
         // Keep each message's first delivery.
@@ -28,17 +28,22 @@ pub(super) fn check(past: &Past<'_>, queues: &[QueuePast<'_>], report: &mut Repo
         known.insert(queue.name, (queue, bodies));
     }
     for transaction in past.transactions() {
-        let done = done(&transaction, &known);
-        let undone = undone(&transaction, &known);
-        if let (Some(done), Some(undone)) = (done, undone) {
-            let what = format!("transaction #{}: {done}, and {undone}", transaction.op.0);
+        let evidence_applied = evidence_applied(&transaction, &known);
+        let evidence_not_applied = evidence_not_applied(&transaction, &known);
+        if let (Some(evidence_applied), Some(evidence_not_applied)) =
+            (evidence_applied, evidence_not_applied)
+        {
+            let what = format!(
+                "transaction #{}: {evidence_applied}, and {evidence_not_applied}",
+                transaction.op.0
+            );
             report.safety("P6", CHECK, transaction.at, what);
         }
     }
 }
 
 /// Describes evidence that the transaction took effect, if there is any.
-fn done(transaction: &Transaction<'_>, known: &Queues<'_, '_>) -> Option<String> {
+fn evidence_applied(transaction: &Transaction<'_>, known: &Queues<'_, '_>) -> Option<String> {
     if transaction.fate == Fate::Happened {
         return Some("it was answered".into());
     }
@@ -59,7 +64,7 @@ fn first_delivered<'q, 'a>(
 }
 
 /// Describes evidence that all or part of the transaction did not take effect, if there is any.
-fn undone(transaction: &Transaction<'_>, known: &Queues<'_, '_>) -> Option<String> {
+fn evidence_not_applied(transaction: &Transaction<'_>, known: &Queues<'_, '_>) -> Option<String> {
     match transaction.answer {
         Some(answer @ (Answer::Refused(_) | Answer::NotDone(_))) => {
             return Some(format!("it was answered {answer:?}"));
@@ -130,12 +135,12 @@ fn not_published(transaction: &Transaction<'_>, known: &Queues<'_, '_>) -> Optio
 
 #[cfg(test)]
 mod tests {
-    use crate::check::fixtures::Story;
-    use crate::check::history_index::Past;
+    use crate::check::fixtures::HistoryBuilder;
+    use crate::check::history_index::HistoryIndex;
     use crate::check::report::Report;
     use crate::history::{Acked, Answer, Call, Sent};
 
-    fn check(past: &Past<'_>, report: &mut Report) {
+    fn check(past: &HistoryIndex<'_>, report: &mut Report) {
         super::check(past, &past.queues(), report);
     }
 
@@ -144,8 +149,8 @@ mod tests {
     }
 
     /// A history with one leased message, and a transaction that acknowledges it and publishes two more.
-    fn story(answer: Answer) -> Story {
-        let mut story = Story::default();
+    fn story(answer: Answer) -> HistoryBuilder {
+        let mut story = HistoryBuilder::default();
         story.published(1, 7, 1);
         story.delivered(5, 1, 1, 1, 7);
         let acks = vec![Acked {
@@ -197,7 +202,7 @@ mod tests {
 
     #[test]
     fn detects_a_partially_applied_transaction() {
-        type Act = fn(&mut Story);
+        type Act = fn(&mut HistoryBuilder);
         let cases: [(Answer, Act, &str); 6] = [
             (answered(&[2]), |_| {}, "its answer has the positions [2]"),
             (

@@ -16,14 +16,14 @@ use std::time::Duration;
 
 use quorate_client::QueueInfo;
 
-use super::history_index::{Delivery, Op, Past, queue_of};
+use super::history_index::{Delivery, HistoryIndex, Op, queue_of};
 use super::log::CommittedLog;
-use super::log_effects::Facts;
+use super::log_effects::LogEffects;
 use super::replay::Replay;
 use super::report::Report;
 use crate::history::{Answer, Call, What, Who};
 
-pub(super) use reads::Asked;
+pub(super) use reads::ServedRead;
 
 const CHECK: &str = "witness";
 const ORDER: &str = "real-time-order";
@@ -49,25 +49,25 @@ impl Checked {
 
 /// Matches client operations to committed log entries.
 pub(super) struct Witness<'a, 'r> {
-    past: &'a Past<'a>,
+    past: &'a HistoryIndex<'a>,
     log: &'a CommittedLog,
-    facts: &'a Facts,
+    facts: &'a LogEffects,
     report: &'r mut Report,
     /// For each operation, the latest witness among those that had completed when it began.
     floors: BTreeMap<crate::history::OpId, u64>,
     /// Reads to be compared with the model after an entry.
-    asked: Vec<Asked<'a>>,
+    asked: Vec<ServedRead<'a>>,
     consumers: BTreeMap<u64, Who>,
     checked: Checked,
 }
 
 /// Checks everything except the contents of reads, which it returns for comparison with the model.
 pub(super) fn check<'a>(
-    past: &'a Past<'a>,
+    past: &'a HistoryIndex<'a>,
     log: &'a CommittedLog,
-    facts: &'a Facts,
+    facts: &'a LogEffects,
     report: &mut Report,
-) -> (Vec<Asked<'a>>, Checked) {
+) -> (Vec<ServedRead<'a>>, Checked) {
     let mut witness = Witness {
         past,
         log,
@@ -87,7 +87,7 @@ pub(super) fn check<'a>(
 pub(super) fn compare_reads(
     log: &CommittedLog,
     replay: &Replay,
-    asked: Vec<Asked<'_>>,
+    asked: Vec<ServedRead<'_>>,
     report: &mut Report,
 ) {
     reads::compare(log, replay, asked, report);
@@ -174,7 +174,7 @@ impl<'a> Witness<'a, '_> {
             return None;
         }
         let namespace = &self.facts.namespace;
-        self.asked.push(Asked {
+        self.asked.push(ServedRead {
             namespace,
             index,
             op: op.id,

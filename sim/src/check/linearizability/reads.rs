@@ -32,7 +32,7 @@ const AGE_MS_MAX: u64 = 20_000;
 const PEEK_DEFAULT: usize = 20;
 
 /// A read, with the log index at which it was served.
-pub(in crate::check) struct Asked<'a> {
+pub(in crate::check) struct ServedRead<'a> {
     pub(super) namespace: &'a str,
     pub(super) index: u64,
     pub(super) op: OpId,
@@ -57,7 +57,7 @@ pub(super) fn applied_index(answer: &Answer) -> Option<u64> {
 pub(super) fn compare(
     log: &CommittedLog,
     replay: &Replay,
-    mut asked: Vec<Asked<'_>>,
+    mut asked: Vec<ServedRead<'_>>,
     report: &mut Report,
 ) {
     asked.sort_by_key(|asked| (asked.index, asked.op));
@@ -75,7 +75,7 @@ pub(super) fn compare(
             }
             next += 1;
         }
-        if let Err(problem) = same(&asked, &naive) {
+        if let Err(problem) = compare_read(&asked, &naive) {
             let what = format!(
                 "#{} {:?} after {}: {problem}",
                 asked.op.0, asked.call, asked.index
@@ -85,7 +85,7 @@ pub(super) fn compare(
     }
 }
 
-fn same(asked: &Asked<'_>, naive: &Naive) -> Result<(), String> {
+fn compare_read(asked: &ServedRead<'_>, naive: &Naive) -> Result<(), String> {
     let find = |name: &str| -> Result<(&Queue, &Sub), String> {
         let queue = naive
             .queues
@@ -282,12 +282,13 @@ fn same_message(given: &PeekedMessage, expected: &Peeked) -> Result<bool, String
         && given.with_key == expected.with_key
         && given.attempt == expected.attempt
         && given.published_at_ms == expected.published_at_ms
-        && (given.token, given.due_at_ms) == (told(expected.token), told(expected.due_at_ms))
+        && (given.token, given.due_at_ms)
+            == (non_zero(expected.token), non_zero(expected.due_at_ms))
         && given.consumer == expected.consumer
         && (&meta.id, &meta.key, &meta.subject) == (&stored.id, &stored.key, &stored.subject)
         && (&given.body, &given.content_type) == (&stored.body, &stored.content_type)
-        && (meta.delay, meta.ttl) == (told_ms(stored.delay_ms), told_ms(stored.ttl_ms))
-        && meta.deliver_at == told_ms(stored.deliver_at_ms).map(|since| UNIX_EPOCH + since)
+        && (meta.delay, meta.ttl) == (non_zero_ms(stored.delay_ms), non_zero_ms(stored.ttl_ms))
+        && meta.deliver_at == non_zero_ms(stored.deliver_at_ms).map(|since| UNIX_EPOCH + since)
         && u32::from(meta.priority) == stored.priority
         && failures.eq(expected
             .failures
@@ -302,12 +303,12 @@ fn same_message(given: &PeekedMessage, expected: &Peeked) -> Result<bool, String
 }
 
 /// Maps zero to `None`. Zero means unset, both in the state machine and on the wire.
-fn told<T: Default + PartialEq>(number: T) -> Option<T> {
+fn non_zero<T: Default + PartialEq>(number: T) -> Option<T> {
     (number != T::default()).then_some(number)
 }
 
-fn told_ms(ms: u64) -> Option<Duration> {
-    told(ms).map(Duration::from_millis)
+fn non_zero_ms(ms: u64) -> Option<Duration> {
+    non_zero(ms).map(Duration::from_millis)
 }
 
 /// Compares the default subscription's settings. Ignores its filter and forward rules, which the recorded settings lack.
@@ -318,11 +319,11 @@ pub(super) fn same_settings(given: &QueueInfo, expected: Option<&Settings>) -> b
         forward: Forward::default(),
         ..settings
     });
-    given == expected.map(as_told)
+    given == expected.map(to_client_settings)
 }
 
 /// Converts stored settings to the form that clients see.
-fn as_told(settings: &Settings) -> SubscriptionSettings {
+fn to_client_settings(settings: &Settings) -> SubscriptionSettings {
     let order = match settings.order() {
         command::Order::Total => DeliveryOrder::Total,
         command::Order::Key => DeliveryOrder::Key,
@@ -342,17 +343,17 @@ fn as_told(settings: &Settings) -> SubscriptionSettings {
     };
     SubscriptionSettings {
         order,
-        lease: told_ms(settings.lease_ms),
-        backoff: told_ms(settings.backoff_first_ms).zip(told_ms(settings.backoff_last_ms)),
+        lease: non_zero_ms(settings.lease_ms),
+        backoff: non_zero_ms(settings.backoff_first_ms).zip(non_zero_ms(settings.backoff_last_ms)),
         jitter_percent: settings
             .jitter_percent
             .and_then(|percent| u8::try_from(percent).ok()),
-        max_attempts: told(settings.max_attempts),
+        max_attempts: non_zero(settings.max_attempts),
         on_exhausted,
-        max_deaths: told(settings.max_deaths),
-        per_key_inflight: told(settings.per_key_inflight),
+        max_deaths: non_zero(settings.max_deaths),
+        per_key_inflight: non_zero(settings.per_key_inflight),
         auto_ack: settings.auto_ack,
-        max_lag: told(settings.max_lag),
+        max_lag: non_zero(settings.max_lag),
         on_lag,
         filter: None,
         forward: Forward::default(),

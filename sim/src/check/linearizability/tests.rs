@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use prost::Message as _;
 use quorate_client::{
-    CreatedQueue, DeliveryOrder as Told, MessageState, Meta, Peeked, PeekedMessage, QueueInfo,
-    QueueStat, SubscriptionSettings,
+    CreatedQueue, DeliveryOrder as ClientOrder, MessageState, Meta, Peeked, PeekedMessage,
+    QueueInfo, QueueStat, SubscriptionSettings,
 };
 use quorate_machine::command::{
     Attach, CloseProducer, CreateQueue, DeleteQueue, Op, OpenProducer, Order, Outcome as Settling,
@@ -15,8 +15,8 @@ use quorate_machine::command::{
 use quorate_machine::read;
 use quorate_machine::reply::{Outcome, Reply};
 
-use crate::check::fixtures::{BYTES, Story, Written, message};
-use crate::check::history_index::Past;
+use crate::check::fixtures::{BYTES, HistoryBuilder, LogBuilder, message};
+use crate::check::history_index::HistoryIndex;
 use crate::check::replay::Replay;
 use crate::check::report::Report;
 use crate::history::{Answer, Call, How, OpId, What};
@@ -25,18 +25,18 @@ const DEFAULT: &str = "default";
 const BACKOFF_MS: (u64, u64) = (40, 150);
 
 #[derive(Default)]
-struct Day {
-    story: Story,
-    written: Written,
+struct Scenario {
+    story: HistoryBuilder,
+    written: LogBuilder,
 }
 
-impl Day {
+impl Scenario {
     fn now(&self) -> Duration {
         Duration::from_millis(self.story.events.len() as u64)
     }
 
     /// Records a call, commits its entry, and records the response.
-    fn carry_out(
+    fn commit_call(
         &mut self,
         actor: u32,
         call: Call,
@@ -68,7 +68,7 @@ impl Day {
             body,
             bytes: BYTES,
         };
-        self.carry_out(1, call, Op::Publish(publish), |outcome| match outcome {
+        self.commit_call(1, call, Op::Publish(publish), |outcome| match outcome {
             Ok(Reply::Published { positions }) => Answer::Receipt {
                 position: positions[0].first_position,
                 duplicate: positions[0].duplicate,
@@ -97,7 +97,7 @@ impl Day {
             ranges: vec![range],
             reasons: Vec::new(),
         });
-        self.carry_out(5, call, op, |outcome| match outcome {
+        self.commit_call(5, call, op, |outcome| match outcome {
             Ok(Reply::Settled(settled)) if settled.refused.is_empty() => Answer::Done,
             Ok(Reply::Settled(_)) => Answer::Refused("STALE_LEASE".into()),
             other => panic!("{other:?}"),
@@ -156,7 +156,7 @@ impl Day {
     fn queue(&self, created_at_ms: u64) -> QueueInfo {
         let ms = Duration::from_millis;
         let settings = SubscriptionSettings {
-            order: Told::Total,
+            order: ClientOrder::Total,
             lease: Some(ms(300)),
             backoff: Some((ms(BACKOFF_MS.0), ms(BACKOFF_MS.1))),
             jitter_percent: Some(20),
@@ -194,7 +194,7 @@ impl Day {
             ..Default::default()
         };
         let queue = self.queue(1_000_001);
-        self.carry_out(0, call, Op::CreateQueue(op), |_| {
+        self.commit_call(0, call, Op::CreateQueue(op), |_| {
             let answer = CreatedQueue {
                 queue: queue.clone(),
                 created: true,
@@ -212,7 +212,7 @@ impl Day {
         let mut replay = Replay::default();
         replay.advance(&self.written.log, &mut report);
         assert_eq!(report.violations(), [], "the log itself is good");
-        let past = Past::of(&self.story.events);
+        let past = HistoryIndex::of(&self.story.events);
         let (asked, _) = super::check(
             &past,
             &self.written.log,
@@ -242,9 +242,9 @@ impl Day {
 
 /// Operations: 0 create, 1 open, 2 publish 1, 3 publish 2, 4 attach, 5 ack, 6 release, 7 stat, 8 peek, 9
 /// show, 10 list, 11 close, 12 delete.
-fn day() -> Day {
-    let mut day = Day::default();
-    day.create();
+fn scenario() -> Scenario {
+    let mut scenario = Scenario::default();
+    scenario.create();
     let open = OpenProducer {
         namespace: DEFAULT.into(),
         session: "s".into(),
@@ -255,11 +255,11 @@ fn day() -> Day {
         session: "s".into(),
         ttl_ms: 0,
     };
-    day.carry_out(1, call, Op::OpenProducer(open), |_| Answer::Opened {
+    scenario.commit_call(1, call, Op::OpenProducer(open), |_| Answer::Opened {
         last_seq: 0,
     });
-    day.publish(1, 1);
-    day.publish(2, 2);
+    scenario.publish(1, 1);
+    scenario.publish(2, 2);
     let attach = Attach {
         namespace: DEFAULT.into(),
         queue: "q".into(),
@@ -279,24 +279,24 @@ fn day() -> Day {
         credit: 2,
         session_timeout_ms: 0,
     };
-    day.carry_out(5, call, Op::Attach(attach), |_| Answer::Done);
-    day.deliver(1, 1, 1);
-    day.deliver(2, 2, 2);
-    day.settle(1, 1, How::Ack, Settling::Ack);
+    scenario.commit_call(5, call, Op::Attach(attach), |_| Answer::Done);
+    scenario.deliver(1, 1, 1);
+    scenario.deliver(2, 2, 2);
+    scenario.settle(1, 1, How::Ack, Settling::Ack);
     let credit = quorate_machine::command::Credit {
         consumer: 1,
         generation: 1,
         credit: 0,
         away: 0,
     };
-    let at = day.now();
-    day.written.entry(at, vec![Op::Credit(credit)]);
-    day.settle(2, 2, How::Release(None), Settling::Release);
-    let stat = day.stat();
-    let peek = day.peek();
-    let shown = day.queue(1_000_001);
-    day.story.stat(stat);
-    day.story.did(
+    let at = scenario.now();
+    scenario.written.entry(at, vec![Op::Credit(credit)]);
+    scenario.settle(2, 2, How::Release(None), Settling::Release);
+    let stat = scenario.stat();
+    let peek = scenario.peek();
+    let shown = scenario.queue(1_000_001);
+    scenario.story.stat(stat);
+    scenario.story.did(
         9,
         Call::Peek {
             queue: "q".into(),
@@ -310,18 +310,19 @@ fn day() -> Day {
         stat: Some(stat),
         ..shown.clone()
     };
-    day.story.did(
+    scenario.story.did(
         9,
         Call::ShowQueue { queue: "q".into() },
         Answer::Shown(Box::new(show)),
     );
-    day.story
+    scenario
+        .story
         .did(9, Call::ListQueues, Answer::Listed(vec![shown]));
     let close = Op::CloseProducer(CloseProducer {
         producer: 1,
         epoch: 1,
     });
-    day.carry_out(
+    scenario.commit_call(
         1,
         Call::CloseProducer {
             session: "s".into(),
@@ -334,13 +335,13 @@ fn day() -> Day {
         name: "q".into(),
     };
     let call = Call::DeleteQueue { queue: "q".into() };
-    day.carry_out(0, call, Op::DeleteQueue(delete), |_| Answer::Done);
-    day
+    scenario.commit_call(0, call, Op::DeleteQueue(delete), |_| Answer::Done);
+    scenario
 }
 
 #[test]
 fn accepts_a_valid_history() {
-    assert_eq!(day().violations(), Vec::<String>::new());
+    assert_eq!(scenario().violations(), Vec::<String>::new());
 }
 
 #[test]
@@ -383,9 +384,9 @@ fn detects_a_response_that_contradicts_the_log() {
         (10, |answer| *answer = Answer::Listed(Vec::new())),
     ];
     for (op, change) in cases {
-        let mut day = day();
-        change(day.answer_of(op));
-        let found = day.violations();
+        let mut scenario = scenario();
+        change(scenario.answer_of(op));
+        let found = scenario.violations();
         assert!(
             !found.is_empty() && found[0].contains(&format!("#{op}")),
             "#{op}: {found:?}"
@@ -396,19 +397,19 @@ fn detects_a_response_that_contradicts_the_log() {
 #[test]
 fn unknown_outcomes_are_not_violations() {
     for op in [0, 1, 2, 5, 6, 11, 12] {
-        let mut day = day();
-        *day.answer_of(op) = Answer::Unknown("…".into());
-        assert_eq!(day.violations(), Vec::<String>::new(), "#{op}");
+        let mut scenario = scenario();
+        *scenario.answer_of(op) = Answer::Unknown("…".into());
+        assert_eq!(scenario.violations(), Vec::<String>::new(), "#{op}");
     }
 }
 
 #[test]
 fn detects_a_stale_read() {
-    let mut day = day();
-    if let Answer::Stat(stat) = day.answer_of(7) {
+    let mut scenario = scenario();
+    if let Answer::Stat(stat) = scenario.answer_of(7) {
         stat.applied_index -= 1; // the state before the completed release
     }
-    let found = day.violations();
+    let found = scenario.violations();
     assert!(
         found.iter().any(|found| found.contains("[read-order]")),
         "{found:?}"
@@ -417,12 +418,12 @@ fn detects_a_stale_read() {
 
 #[test]
 fn detects_a_read_that_misses_a_committed_write_whose_response_was_lost() {
-    let mut day = day();
-    *day.answer_of(6) = Answer::Unknown("…".into());
-    if let Answer::Stat(stat) = day.answer_of(7) {
+    let mut scenario = scenario();
+    *scenario.answer_of(6) = Answer::Unknown("…".into());
+    if let Answer::Stat(stat) = scenario.answer_of(7) {
         stat.applied_index -= 1;
     }
-    let found = day.violations();
+    let found = scenario.violations();
     assert!(
         found.iter().any(|found| found.contains("[read-barrier]")),
         "{found:?}"
@@ -435,20 +436,20 @@ fn detects_a_read_that_misses_a_committed_write_whose_response_was_lost() {
 
 #[test]
 fn detects_a_write_that_no_client_requested() {
-    let mut day = day();
-    day.story.events.retain(|event| {
+    let mut scenario = scenario();
+    scenario.story.events.retain(|event| {
         !matches!(
             event.what,
             What::Invoke(OpId(2), _) | What::Return(OpId(2), _)
         )
     });
-    assert!(day.violations()[0].contains("nobody sent body 1"));
+    assert!(scenario.violations()[0].contains("nobody sent body 1"));
 }
 
 #[test]
 fn detects_an_entry_committed_before_its_request() {
-    let mut day = day();
-    for event in &mut day.story.events {
+    let mut scenario = scenario();
+    for event in &mut scenario.story.events {
         if matches!(
             event.what,
             What::Invoke(OpId(3), _) | What::Return(OpId(3), _)
@@ -456,22 +457,22 @@ fn detects_an_entry_committed_before_its_request() {
             event.at += Duration::from_secs(1);
         }
     }
-    assert!(day.violations()[0].contains("at another time"));
+    assert!(scenario.violations()[0].contains("at another time"));
 }
 
 #[test]
 fn detects_a_message_stored_twice() {
-    let mut day = day();
-    day.create();
-    day.publish_again();
-    let found = day.violations();
+    let mut scenario = scenario();
+    scenario.create();
+    scenario.publish_again();
+    let found = scenario.violations();
     assert!(
         found.iter().any(|found| found.contains("[once]")),
         "{found:?}"
     );
 }
 
-impl Day {
+impl Scenario {
     /// Publishes the same message in another session, so that the state machine cannot deduplicate it.
     fn publish_again(&mut self) {
         let (lengths, messages) = Publish::pack(&[message(1).encode_to_vec()]);
@@ -488,17 +489,20 @@ impl Day {
 
 #[test]
 fn detects_a_delivery_missing_from_the_log() {
-    type Change = fn(&mut Day);
+    type Change = fn(&mut Scenario);
     let cases: [(Change, &str); 4] = [
-        (|day| day.deliver(2, 9, 2), "the log has []"),
-        (|day| day.deliver(1, 2, 1), "the log has [Leased"),
-        (|day| day.deliver(2, 2, 1), "the log has [Leased"),
-        (|day| day.story.delivered(6, 2, 2, 1, 2), "came to"),
+        (|scenario| scenario.deliver(2, 9, 2), "the log has []"),
+        (|scenario| scenario.deliver(1, 2, 1), "the log has [Leased"),
+        (|scenario| scenario.deliver(2, 2, 1), "the log has [Leased"),
+        (
+            |scenario| scenario.story.delivered(6, 2, 2, 1, 2),
+            "came to",
+        ),
     ];
     for (change, expected) in cases {
-        let mut day = day();
-        change(&mut day);
-        let found = day.violations();
+        let mut scenario = scenario();
+        change(&mut scenario);
+        let found = scenario.violations();
         assert!(found.len() == 1 && found[0].contains(expected), "{found:?}");
     }
 }
@@ -506,9 +510,9 @@ fn detects_a_delivery_missing_from_the_log() {
 #[test]
 fn enforces_real_time_order() {
     // An operation that began after another completed gets an earlier log entry. The timestamps are consistent, but the order is not.
-    let mut day = Day::default();
-    day.create();
-    let late = day.story.invoke(
+    let mut scenario = Scenario::default();
+    scenario.create();
+    let late = scenario.story.invoke(
         2,
         Call::CreateQueue {
             queue: "r".into(),
@@ -524,32 +528,34 @@ fn enforces_real_time_order() {
         backoff_last_ms: BACKOFF_MS.1,
         ..Default::default()
     };
-    let at = day.now();
+    let at = scenario.now();
     let op = CreateQueue {
         namespace: DEFAULT.into(),
         name: "r".into(),
         settings,
         ..Default::default()
     };
-    day.written.entry(at, vec![Op::CreateQueue(op)]);
+    scenario.written.entry(at, vec![Op::CreateQueue(op)]);
     let stat = QueueStat {
-        applied_index: day.index() + 1,
-        ..day.stat()
+        applied_index: scenario.index() + 1,
+        ..scenario.stat()
     };
-    day.written
+    scenario
+        .written
         .entry(at, vec![Op::Tick(quorate_machine::command::Tick {})]);
-    let mut queue = day.queue(1_000_000 + at.as_millis() as u64);
+    let mut queue = scenario.queue(1_000_000 + at.as_millis() as u64);
     queue.name = "r".into();
     if let Some(settings) = &mut queue.default_subscription {
-        settings.order = Told::None;
+        settings.order = ClientOrder::None;
     }
     let created = CreatedQueue {
         queue,
         created: true,
     };
-    day.story
+    scenario
+        .story
         .answer(2, late, Answer::Created(Box::new(created)));
-    assert_eq!(day.violations(), Vec::<String>::new());
+    assert_eq!(scenario.violations(), Vec::<String>::new());
 
     // Insert a read of a later state that completed before the call began.
     let call = Call::Stat { queue: "q".into() };
@@ -565,12 +571,12 @@ fn enforces_real_time_order() {
             what: What::Return(OpId(50), Answer::Stat(stat)),
         },
     ];
-    let events = &mut day.story.events;
+    let events = &mut scenario.story.events;
     let place = events
         .iter()
         .position(|event| matches!(event.what, What::Invoke(id, _) if id == late));
     events.splice(place.unwrap_or(0)..place.unwrap_or(0), read);
-    let found = day.violations();
+    let found = scenario.violations();
     assert!(
         found
             .iter()

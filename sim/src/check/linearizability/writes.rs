@@ -8,7 +8,7 @@ use quorate_machine::command::{Order, Outcome as Settling, Settings};
 use quorate_machine::reply::{Refusal, Reply};
 
 use super::{CHECK, ORDER, Witness};
-use crate::check::history_index::{Fate, Op, fate_of_send, fate_of_settle};
+use crate::check::history_index::{Fate, Op, send_outcome, settle_outcome};
 use crate::check::log_effects::{Done, Settled, Transacted, reason};
 use crate::history::{Answer, Call, How};
 
@@ -23,7 +23,7 @@ impl<'a> Witness<'a, '_> {
     pub(super) fn write(&mut self, op: &Op<'a>, at: Duration, answer: &Answer) -> Option<u64> {
         let candidates = self.candidates(op, answer)?;
         self.checked.writes += 1;
-        self.pick(op, at, answer, &candidates)
+        self.pick_witness(op, at, answer, &candidates)
     }
 
     fn candidates(&self, op: &Op<'_>, answer: &Answer) -> Option<Vec<Candidate>> {
@@ -51,14 +51,14 @@ impl<'a> Witness<'a, '_> {
                 Answer::Done | Answer::Refused(_),
             ) => {
                 let refused = match answer {
-                    Answer::Refused(reason) if is_of_lease(reason) => Some(reason.as_str()),
+                    Answer::Refused(reason) if is_lease_error(reason) => Some(reason.as_str()),
                     Answer::Refused(_) => return None,
                     _ => None,
                 };
                 let rows = facts.settles.get(&(queue.clone(), *position, *token));
                 rows.map_or(&[][..], Vec::as_slice)
                     .iter()
-                    .filter(|row| is_as_asked(row, wire_of(*how)))
+                    .filter(|row| matches_settle(row, to_wire(*how)))
                     .map(|row| {
                         (
                             row.index,
@@ -80,8 +80,8 @@ impl<'a> Witness<'a, '_> {
                 let rows = facts.creates.get(queue).map_or(&[][..], Vec::as_slice);
                 let of_it = rows
                     .iter()
-                    .filter(|row| asked_for(&row.command.settings) == meant);
-                let rows = of_it.map(|row| (row.index, created(row, answer)));
+                    .filter(|row| requested_settings(&row.command.settings) == meant);
+                let rows = of_it.map(|row| (row.index, matches_create(row, answer)));
                 match answer {
                     Answer::Created(_) => rows.collect(),
                     Answer::Refused(reason) if reason == "QUEUE_EXISTS" => rows.collect(),
@@ -90,31 +90,31 @@ impl<'a> Witness<'a, '_> {
             }
             // A retried delete succeeds even if the queue no longer exists.
             (Call::DeleteQueue { queue }, Answer::Done) => {
-                plain(&facts.deletes, queue, |outcome| {
+                candidates_for(&facts.deletes, queue, |outcome| {
                     matches!(outcome, Ok(_) | Err(Refusal::UnknownQueue(_)))
                 })
             }
-            (Call::OpenProducer { session, .. }, Answer::Opened { last_seq }) => plain(
+            (Call::OpenProducer { session, .. }, Answer::Opened { last_seq }) => candidates_for(
                 &facts.opens,
                 session,
                 |outcome| matches!(outcome, Ok(Reply::ProducerOpened(opened)) if opened.last_seq == *last_seq),
             ),
             // A session also counts as closed if it has expired or been fenced, or if it cannot be resumed. A client whose close response was lost finds out by trying to resume.
             (Call::CloseProducer { session }, Answer::Done) => {
-                let mut candidates = plain(&facts.closes, session, |outcome| {
+                let mut candidates = candidates_for(&facts.closes, session, |outcome| {
                     matches!(
                         outcome,
                         Ok(_) | Err(Refusal::UnknownProducer | Refusal::ProducerFenced { .. })
                     )
                 });
-                candidates.extend(plain(&facts.opens, session, |outcome| {
+                candidates.extend(candidates_for(&facts.opens, session, |outcome| {
                     *outcome == Err(Refusal::UnknownProducer)
                 }));
                 candidates.sort_unstable();
                 candidates
             }
             (Call::Attach { queue, .. }, Answer::Done) => {
-                plain(&facts.attaches, queue, Result::is_ok)
+                candidates_for(&facts.attaches, queue, Result::is_ok)
             }
             _ => return None,
         })
@@ -147,7 +147,7 @@ impl<'a> Witness<'a, '_> {
     }
 
     /// Picks the earliest entry that was applied during the operation, matches its response, and follows every operation that completed before it began.
-    fn pick(
+    fn pick_witness(
         &mut self,
         op: &Op<'_>,
         at: Duration,
@@ -190,14 +190,14 @@ impl<'a> Witness<'a, '_> {
 
     /// Checks the reverse direction: each effect in the log was requested, happened once, and was not reported to the client as failed.
     pub(super) fn log_follows_history(&mut self) {
-        self.publishes_once();
-        self.publishes_asked();
-        self.settles_absent();
-        self.transactions();
+        self.check_published_once();
+        self.check_publishes_requested();
+        self.check_failed_settles();
+        self.check_transactions();
     }
 
     /// Checks that each transaction in the log was requested, took effect at most once, and was not reported as rejected.
-    fn transactions(&mut self) {
+    fn check_transactions(&mut self) {
         let mut asked = BTreeMap::new();
         for op in self.past.ops.values() {
             if let Call::Transact { number, .. } = op.call {
@@ -234,7 +234,7 @@ impl<'a> Witness<'a, '_> {
         }
     }
 
-    fn publishes_once(&mut self) {
+    fn check_published_once(&mut self) {
         for (body, rows) in &self.facts.publishes {
             let fresh: Vec<_> = rows
                 .iter()
@@ -266,7 +266,7 @@ impl<'a> Witness<'a, '_> {
         }
     }
 
-    fn publishes_asked(&mut self) {
+    fn check_publishes_requested(&mut self) {
         // A body may be resent once it is known not to be stored, so it must be absent only if every attempt failed.
         let mut asked = BTreeMap::new();
         for op in self.past.ops.values() {
@@ -280,7 +280,7 @@ impl<'a> Witness<'a, '_> {
                 let slot = asked
                     .entry(*body)
                     .or_insert((op, session, queue, *bytes, true));
-                slot.4 &= fate_of_send(op.returned.map(|(_, _, answer)| answer)) == Fate::Absent;
+                slot.4 &= send_outcome(op.returned.map(|(_, _, answer)| answer)) == Fate::Absent;
             }
         }
         for (body, rows) in &self.facts.publishes {
@@ -302,7 +302,7 @@ impl<'a> Witness<'a, '_> {
                 .map_or((None, op.invoked_at), |(_, at, answer)| (Some(answer), at));
             let stored = rows.iter().find(|row| row.outcome.is_ok());
             if *absent
-                && !(self.past.deleted.contains(queue.as_str()) && is_of_another_life(answer))
+                && !(self.past.deleted.contains(queue.as_str()) && is_deleted_queue_error(answer))
                 && let Some(row) = stored
             {
                 let what = format!(
@@ -315,7 +315,7 @@ impl<'a> Witness<'a, '_> {
     }
 
     /// Checks that a settle reported as failed had no effect, unless another call requested the same.
-    fn settles_absent(&mut self) {
+    fn check_failed_settles(&mut self) {
         let mut asked: BTreeMap<_, (bool, &Op<'_>)> = BTreeMap::new();
         for op in self.past.ops.values() {
             let Call::Settle {
@@ -327,8 +327,8 @@ impl<'a> Witness<'a, '_> {
             else {
                 continue;
             };
-            let absent = fate_of_settle(op.returned.map(|(_, _, answer)| answer)) == Fate::Absent;
-            let key = (queue.clone(), *position, *token, wire_of(*how));
+            let absent = settle_outcome(op.returned.map(|(_, _, answer)| answer)) == Fate::Absent;
+            let key = (queue.clone(), *position, *token, to_wire(*how));
             let slot = asked.entry(key).or_insert((true, op));
             slot.0 &= absent;
         }
@@ -337,7 +337,7 @@ impl<'a> Witness<'a, '_> {
             let done = rows
                 .into_iter()
                 .flatten()
-                .find(|row| is_as_asked(row, how) && row.refusal == Some(None));
+                .find(|row| matches_settle(row, how) && row.refusal == Some(None));
             if let (true, Some(row), Some((_, at, answer))) = (absent, done, op.returned) {
                 let what = format!(
                     "#{} {:?} was answered {answer:?}, and is entry {}",
@@ -349,17 +349,17 @@ impl<'a> Witness<'a, '_> {
     }
 }
 
-fn is_of_lease(reason: &str) -> bool {
+fn is_lease_error(reason: &str) -> bool {
     ["STALE_LEASE", "NEVER_LEASED"].contains(&reason)
 }
 
 /// Whether a retried publish was rejected because its queue was deleted or recreated. An earlier attempt's outcome is then unknown.
-fn is_of_another_life(answer: Option<&Answer>) -> bool {
+fn is_deleted_queue_error(answer: Option<&Answer>) -> bool {
     let reasons = ["UNKNOWN_QUEUE", "INVALID"];
     matches!(answer, Some(Answer::Refused(reason)) if reasons.contains(&reason.as_str()))
 }
 
-fn plain(
+fn candidates_for(
     rows: &BTreeMap<String, Vec<Done<()>>>,
     key: &str,
     fits: impl Fn(&quorate_machine::reply::Outcome) -> bool,
@@ -380,7 +380,7 @@ struct WireSettle {
 }
 
 /// The outcome and delay that the client sends. On the wire, zero means the subscription's default. For a default extension, the client sends what it believes the default to be, so that it knows when the lease ends.
-fn wire_of(how: How) -> WireSettle {
+fn to_wire(how: How) -> WireSettle {
     let delay = |given: Option<u64>| given.map_or(0, |ms| ms.max(1));
     let (outcome, delay_ms) = match how {
         How::Ack => (Settling::Ack, Some(0)),
@@ -394,17 +394,17 @@ fn wire_of(how: How) -> WireSettle {
     }
 }
 
-fn is_as_asked(row: &Settled, asked: WireSettle) -> bool {
+fn matches_settle(row: &Settled, asked: WireSettle) -> bool {
     let WireSettle { outcome, delay_ms } = asked;
     row.outcome == outcome && delay_ms.is_none_or(|delay_ms| row.delay_ms == delay_ms)
 }
 
-fn asked_for(settings: &Settings) -> (bool, u64, (u64, u64)) {
+fn requested_settings(settings: &Settings) -> (bool, u64, (u64, u64)) {
     let backoff = (settings.backoff_first_ms, settings.backoff_last_ms);
     (settings.order() == Order::Total, settings.lease_ms, backoff)
 }
 
-fn created(row: &Done<quorate_machine::command::CreateQueue>, answer: &Answer) -> bool {
+fn matches_create(row: &Done<quorate_machine::command::CreateQueue>, answer: &Answer) -> bool {
     match (&row.outcome, answer) {
         (
             Ok(Reply::QueueCreated {

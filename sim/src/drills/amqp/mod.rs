@@ -208,7 +208,7 @@ async fn relay(gateway: &Gateway, progress: &Progress) -> Outcome {
 
 fn check(stage: &mut Stage, confirmed: &BTreeSet<u64>) -> Outcome {
     for queue in [OUT, DEAD] {
-        let stored = stage.ask("read a queue", move |client| async move {
+        let stored = stage.operator_call("read a queue", move |client| async move {
             bodies(&client, queue).await
         })?;
         let stored: Vec<u64> = stored.into_iter().map(|mut body| body.get_u64()).collect();
@@ -228,7 +228,7 @@ fn check(stage: &mut Stage, confirmed: &BTreeSet<u64>) -> Outcome {
             ));
         }
     }
-    let left = stage.ask("count what is left", async |client| {
+    let left = stage.operator_call("count what is left", async |client| {
         client.queues().stat(IN, "").await
     })?;
     if left.length + left.parked == 0 {

@@ -32,7 +32,7 @@ pub(super) fn message(number: u64) -> Message<Bytes> {
 }
 
 pub(super) fn declare(stage: &mut Stage) -> Outcome {
-    stage.ask("create the watcher", async |root| {
+    stage.operator_call("create the watcher", async |root| {
         let token = Some(("known".into(), token_of(WATCHER)));
         root.users()
             .create(
@@ -46,7 +46,7 @@ pub(super) fn declare(stage: &mut Stage) -> Outcome {
             .await
     })?;
     let host = Rc::clone(&stage.world.clients[OPERATOR]);
-    stage.ask("declare the routes by key", move |root| {
+    stage.operator_call("declare the routes by key", move |root| {
         let watcher = host
             .connect_with(ms(5000), Seeded::new(host.rng()), WATCHER)
             .expect("valid settings");
@@ -80,7 +80,7 @@ pub(super) fn declare(stage: &mut Stage) -> Outcome {
 }
 
 pub(super) fn set_granted(stage: &mut Stage, is_granted: bool) -> Outcome {
-    stage.ask("change the watcher's grant", move |root| async move {
+    stage.operator_call("change the watcher's grant", move |root| async move {
         let users = root.users();
         users.grant(WATCHER, grant()).await?;
         if is_granted {
@@ -98,7 +98,7 @@ pub(super) fn finish(stage: &mut Stage, confirmed: &BTreeSet<u64>) -> Outcome {
         .partition(|number| number.is_multiple_of(2));
     check(stage, EVEN, &even)?;
     set_granted(stage, true)?;
-    stage.ask("bind the odd key", async |root| {
+    stage.operator_call("bind the odd key", async |root| {
         root.topology()
             .bind(Binding::new("amq.topic", ODD, ODD))
             .await

@@ -6,7 +6,7 @@ use super::limited;
 use crate::disk::Loss;
 use crate::drills::harness::{NODES, Outcome, Stage};
 use crate::drills::kafka::peer::{Peer, Producer};
-use crate::drills::kafka::{ask, told};
+use crate::drills::kafka::{describe_error, operator_call};
 use crate::drills::orders::bodies;
 use crate::world::{ROOT, token_of};
 
@@ -28,7 +28,7 @@ pub(super) fn listen(stage: &mut Stage) -> Outcome {
 }
 
 pub(super) fn declare(stage: &mut Stage) -> Outcome<Producer> {
-    stage.ask("create the queues for Kafka", async |root| {
+    stage.operator_call("create the queues for Kafka", async |root| {
         root.queues()
             .create(TARGET, limited(2, OnFull::Reject))
             .await?;
@@ -52,24 +52,25 @@ pub(super) fn declare(stage: &mut Stage) -> Outcome<Producer> {
             .await
             .map(drop)
     })?;
-    ask(stage, "get a producer id", async |peer| {
-        as_root(peer).init(None).await.map_err(told)
+    operator_call(stage, "get a producer id", async |peer| {
+        as_root(peer).init(None).await.map_err(describe_error)
     })
 }
 
 /// Writes the producer's next number. It retries until that is confirmed.
 pub(super) fn produce(stage: &mut Stage, by: Producer, number: u64) -> Outcome {
-    ask(stage, "produce", move |peer| async move {
+    operator_call(stage, "produce", move |peer| async move {
         as_root(peer)
             .produce((SOURCE, 0), by, number as i32, number)
             .await
-            .map_err(told)
+            .map_err(describe_error)
     })
 }
 
 /// Each number below `end` must have arrived once, in order.
 pub(super) fn check(stage: &mut Stage, end: u64) -> Outcome {
-    let stored = stage.ask("read a queue", async |client| bodies(&client, TARGET).await)?;
+    let stored =
+        stage.operator_call("read a queue", async |client| bodies(&client, TARGET).await)?;
     if stored
         .iter()
         .cloned()

@@ -41,7 +41,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     let ledger = prepare(stage)?;
     let producer = kafka::declare(stage)?;
     let owner_leaves = stage.rng.below(ROUNDS / 2);
-    stage.ask("delete a target", async |client| {
+    stage.operator_call("delete a target", async |client| {
         match client.queues().delete(FORWARDED).await {
             Err(error) if error.reason() == Some(&Reason::UnknownQueue) => Ok(()),
             deleted => deleted,
@@ -53,7 +53,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
         confirmed.extend(publish(stage, &next)?);
         kafka::produce(stage, producer, round)?;
         if round == owner_leaves {
-            stage.ask("delete the topology's owner", async |client| {
+            stage.operator_call("delete the topology's owner", async |client| {
                 match client.users().delete(GUEST).await {
                     Err(error) if error.reason() == Some(&Reason::UnknownUser) => Ok(()),
                     deleted => deleted,
@@ -121,13 +121,13 @@ fn prepare(stage: &mut Stage) -> Outcome<Rc<one_shot::Ledger>> {
             token: Some(("known".into(), token_of(name))),
             grants: vec![grant],
         };
-        stage.ask("create a user", move |client| {
+        stage.operator_call("create a user", move |client| {
             let user = user.clone();
             async move { client.users().create(name, user).await }
         })?;
     }
     let host = Rc::clone(&stage.world.clients[OPERATOR]);
-    stage.ask("declare the topology", move |root| {
+    stage.operator_call("declare the topology", move |root| {
         declare(
             root,
             host.connect_with(ms(5000), Seeded::new(host.rng()), GUEST)
@@ -135,7 +135,7 @@ fn prepare(stage: &mut Stage) -> Outcome<Rc<one_shot::Ledger>> {
         )
     })?;
     by_key::declare(stage)?;
-    stage.ask("create the queue for requests", one_shot::declare)?;
+    stage.operator_call("create the queue for requests", one_shot::declare)?;
     let ledger = Rc::<one_shot::Ledger>::default();
     let books = Rc::clone(&stage.books);
     let own = Rc::clone(&ledger);
@@ -217,7 +217,7 @@ async fn declare(root: Client, owner: Client) -> Result<(), Error> {
 fn publish(stage: &mut Stage, next: &Rc<Cell<u64>>) -> Outcome<Range<u64>> {
     let next = Rc::clone(next);
     let count = stage.rng.between(1, 5);
-    stage.ask("publish", move |client| {
+    stage.operator_call("publish", move |client| {
         let first = next.replace(next.get() + count);
         async move {
             let mut transaction = client.transaction();
@@ -246,7 +246,7 @@ fn publish(stage: &mut Stage, next: &Rc<Cell<u64>>) -> Outcome<Range<u64>> {
 
 /// Creates the queue if it is missing.
 fn set_limit(stage: &mut Stage, queue: &'static str, limit: u64) -> Outcome {
-    stage.ask("set a limit", move |client| async move {
+    stage.operator_call("set a limit", move |client| async move {
         let settings = limited(limit, OnFull::Reject);
         client
             .topology()
@@ -266,7 +266,7 @@ fn set_limit(stage: &mut Stage, queue: &'static str, limit: u64) -> Outcome {
 }
 
 fn set_bound(stage: &mut Stage, is_bound: bool) -> Outcome {
-    stage.ask("change a binding", move |client| async move {
+    stage.operator_call("change a binding", move |client| async move {
         let topology = client.topology();
         if is_bound {
             topology.bind(gate()).await
@@ -278,7 +278,7 @@ fn set_bound(stage: &mut Stage, is_bound: bool) -> Outcome {
 
 /// The queue must hold each confirmed message, in order, and no message twice.
 fn check(stage: &mut Stage, queue: &'static str, confirmed: &BTreeSet<u64>) -> Outcome {
-    let stored = stage.ask("read a queue", move |client| async move {
+    let stored = stage.operator_call("read a queue", move |client| async move {
         bodies(&client, queue).await
     })?;
     let stored: Vec<u64> = stored.into_iter().map(|mut body| body.get_u64()).collect();

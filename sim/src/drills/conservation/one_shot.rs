@@ -93,7 +93,7 @@ impl Ledger {
                 .await
                 .ok()
         });
-        self.saw(
+        self.record_position(
             number,
             done.await?
                 .published
@@ -135,7 +135,7 @@ impl Ledger {
             let number = response.get_u64();
             let first_position = response.get_u64();
             let first_token = response.get_u64();
-            self.saw(number, first_position);
+            self.record_position(number, first_position);
             if !acknowledges {
                 continue;
             }
@@ -164,7 +164,7 @@ impl Ledger {
         Some(())
     }
 
-    fn saw(&self, number: u64, position: u64) {
+    fn record_position(&self, number: u64, position: u64) {
         self.positions
             .borrow_mut()
             .entry(number)
@@ -178,7 +178,7 @@ impl Ledger {
 
     /// Call a while after [`Self::close`].
     pub(super) fn check(&self, stage: &mut Stage) -> Outcome {
-        let peeked = stage.ask("peek at the requests", async |client| {
+        let peeked = stage.operator_call("peek at the requests", async |client| {
             client
                 .queues()
                 .peek(
@@ -193,7 +193,7 @@ impl Ledger {
         let mut stored = BTreeSet::new();
         for one in peeked.messages {
             let number = one.body.clone().get_u64();
-            self.saw(number, one.position);
+            self.record_position(number, one.position);
             stored.insert(number);
         }
         let confirmed = self.confirmed.borrow();

@@ -18,7 +18,7 @@ use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::{AlterConfigsRequest, CreateTopicsRequest};
 
 use super::harness::{LOAD, NODES, OPERATOR, Outcome, Shape, Stage, ms};
-use super::shards::{SLOW, loss, separate, settle};
+use super::shards::{SLOW, loss, set_partitioned, settle};
 use crate::disk::Loss;
 use crate::plan::Profile;
 use crate::seed::Rng;
@@ -109,19 +109,19 @@ impl History {
     }
 }
 
-pub(super) fn told(code: Code) -> String {
+pub(super) fn describe_error(code: Code) -> String {
     format!("a Kafka request failed with {code:?}")
 }
 
 /// Runs a Kafka client on the operator's host.
-pub(super) fn ask<T: 'static, F: Future<Output = Outcome<T>> + 'static>(
+pub(super) fn operator_call<T: 'static, F: Future<Output = Outcome<T>> + 'static>(
     stage: &mut Stage,
     what: &str,
     work: impl Fn(Peer) -> F + Clone + 'static,
 ) -> Outcome<T> {
     let host = Rc::clone(&stage.world.clients[OPERATOR]);
     let nodes = stage.world.nodes.len();
-    stage.ask(what, move |_| {
+    stage.operator_call(what, move |_| {
         let mut peer = Peer::new(&host);
         peer.nodes = nodes;
         let done = Box::pin(work(peer));
@@ -131,8 +131,11 @@ pub(super) fn ask<T: 'static, F: Future<Output = Outcome<T>> + 'static>(
 
 pub(super) fn run(stage: &mut Stage) -> Outcome {
     set_up(stage, 3)?;
-    let first = ask(stage, "join the group", async |mut peer| {
-        Member::default().join(&mut peer).await.map_err(told)
+    let first = operator_call(stage, "join the group", async |mut peer| {
+        Member::default()
+            .join(&mut peer)
+            .await
+            .map_err(describe_error)
     })?;
     let history = start_load(stage);
     let compacts_from = stage.rng.below(3);
@@ -144,9 +147,9 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
             1 => stage.fail_power_within(node, 40),
             _ => {
                 let others = Vec::from_iter(NODES.filter(|other| *other != node));
-                separate(stage, &[node], &others, true);
+                set_partitioned(stage, &[node], &others, true);
                 stage.wait(ms(2500))?;
-                separate(stage, &[node], &others, false);
+                set_partitioned(stage, &[node], &others, false);
             }
         }
         if round == compacts_from {
@@ -175,7 +178,7 @@ fn set_up(stage: &mut Stage, shards: u32) -> Outcome {
         stage.world.nodes[node].has_kafka.set(true);
         stage.world.crash(node, Loss::Nothing);
     }
-    stage.ask("add shards", move |client| async move {
+    stage.operator_call("add shards", move |client| async move {
         client
             .with_timeout(SLOW)
             .namespaces()
@@ -183,7 +186,7 @@ fn set_up(stage: &mut Stage, shards: u32) -> Outcome {
             .await
     })?;
     settle(stage)?;
-    ask(stage, "create the topics", async |mut peer| {
+    operator_call(stage, "create the topics", async |mut peer| {
         for name in [EVENTS, PLAIN.0, COMPACTED.0] {
             let one = CreatableTopic::default()
                 .with_name(topic(name))
@@ -192,7 +195,7 @@ fn set_up(stage: &mut Stage, shards: u32) -> Outcome {
                 CreateTopicsRequest::default().with_topics(vec![one.with_replication_factor(-1)]);
             match peer.call(&request, 5, |it| it.topics[0].error_code).await {
                 Ok(_) | Err(Code::TopicAlreadyExists) => {}
-                Err(code) => return Err(told(code)),
+                Err(code) => return Err(describe_error(code)),
             }
         }
         Ok(())
@@ -200,7 +203,7 @@ fn set_up(stage: &mut Stage, shards: u32) -> Outcome {
 }
 
 fn start_compaction(stage: &mut Stage) -> Outcome {
-    ask(stage, "start compaction", async |mut peer| {
+    operator_call(stage, "start compaction", async |mut peer| {
         let config = |(name, value): (&'static str, &'static str)| {
             AlterableConfig::default()
                 .with_name(name.into())
@@ -219,7 +222,7 @@ fn start_compaction(stage: &mut Stage) -> Outcome {
         peer.call(&request, 2, |it| it.responses[0].error_code)
             .await
             .map(drop)
-            .map_err(told)
+            .map_err(describe_error)
     })
 }
 
@@ -227,9 +230,12 @@ fn start_compaction(stage: &mut Stage) -> Outcome {
 fn trim(stage: &mut Stage, history: &History) -> Outcome {
     let offset = history.plain.get() / 2;
     history.trimmed.set(offset);
-    let trim =
-        move |mut peer: Peer| async move { peer.trim(PLAIN, offset as i64).await.map_err(told) };
-    ask(stage, "delete records", trim).map(drop)
+    let trim = move |mut peer: Peer| async move {
+        peer.trim(PLAIN, offset as i64)
+            .await
+            .map_err(describe_error)
+    };
+    operator_call(stage, "delete records", trim).map(drop)
 }
 
 fn start_load(stage: &mut Stage) -> Rc<History> {
@@ -264,19 +270,24 @@ fn start_load(stage: &mut Stage) -> Rc<History> {
                 history,
                 nth,
             };
-            let transact = async |nth| report(writer(nth).run(choose).await.map_err(told));
+            let transact =
+                async |nth| report(writer(nth).run(choose).await.map_err(describe_error));
             let write = async {
                 report(
-                    writer::write_plainly(&mut Peer::new(&host), history)
+                    writer::write_idempotently(&mut Peer::new(&host), history)
                         .await
-                        .map_err(told),
+                        .map_err(describe_error),
                 )
             };
             let read = async { report(follow(Peer::new(&host), history).await) };
             Box::pin(join3(join_all((0..WRITERS).map(transact)), write, read)).await;
             // The last record of the compacted key is an aborted one.
             let mut last = [true, false].into_iter();
-            report(Box::pin(writer(0).run(|| last.next())).await.map_err(told));
+            report(
+                Box::pin(writer(0).run(|| last.next()))
+                    .await
+                    .map_err(describe_error),
+            );
             history.has_ended.set(true);
         }
     });
@@ -290,7 +301,7 @@ async fn follow(mut peer: Peer, history: &History) -> Outcome {
         let mut numbers = Vec::new();
         peer.fetch(PLACES[1], &mut offset, &mut numbers)
             .await
-            .map_err(told)?;
+            .map_err(describe_error)?;
         history.check_visible(&numbers)?;
     }
     Ok(())
@@ -298,17 +309,17 @@ async fn follow(mut peer: Peer, history: &History) -> Outcome {
 
 /// The group has survived the faults without a rebalance, and an earlier generation cannot commit.
 fn check_group(stage: &mut Stage, first: Member) -> Outcome {
-    ask(stage, "check the group", move |mut peer| {
+    operator_call(stage, "check the group", move |mut peer| {
         let first = first.clone();
         async move {
-            first.heartbeat(&mut peer).await.map_err(told)?;
+            first.heartbeat(&mut peer).await.map_err(describe_error)?;
             first
                 .join(&mut peer)
                 .await
-                .map_err(told)?
+                .map_err(describe_error)?
                 .commit(&mut peer, 2)
                 .await
-                .map_err(told)?;
+                .map_err(describe_error)?;
             match (
                 first.commit(&mut peer, 1).await,
                 group::committed(&mut peer, group::GROUP).await,
@@ -323,29 +334,30 @@ fn check_group(stage: &mut Stage, first: Member) -> Outcome {
 /// Checks that each transaction is in all partitions and offsets, or in none. With `is_whole`, also checks that nothing confirmed is lost.
 fn check(stage: &mut Stage, history: &Rc<History>, is_whole: bool) -> Outcome {
     stage.wait(ms(500))?;
-    let (logs, (start, plain), offsets) = ask(stage, "read everything", async |mut peer| {
-        let mut logs = Vec::new();
-        let mut offsets = Vec::new();
-        for place in PLACES {
-            logs.push(peer.read_all(place, 0).await.map_err(told)?);
-        }
-        for nth in 0..WRITERS {
-            offsets.push(
-                group::committed(&mut peer, &writer::name(nth))
-                    .await
-                    .map_err(told)?,
-            );
-        }
-        let start = peer.trim(PLAIN, 0).await.map_err(told)?;
-        Ok((
-            logs,
-            (
-                start as u64,
-                peer.read_all(PLAIN, start).await.map_err(told)?,
-            ),
-            offsets,
-        ))
-    })?;
+    let (logs, (start, plain), offsets) =
+        operator_call(stage, "read everything", async |mut peer| {
+            let mut logs = Vec::new();
+            let mut offsets = Vec::new();
+            for place in PLACES {
+                logs.push(peer.read_all(place, 0).await.map_err(describe_error)?);
+            }
+            for nth in 0..WRITERS {
+                offsets.push(
+                    group::committed(&mut peer, &writer::name(nth))
+                        .await
+                        .map_err(describe_error)?,
+                );
+            }
+            let start = peer.trim(PLAIN, 0).await.map_err(describe_error)?;
+            Ok((
+                logs,
+                (
+                    start as u64,
+                    peer.read_all(PLAIN, start).await.map_err(describe_error)?,
+                ),
+                offsets,
+            ))
+        })?;
     logs.iter().try_for_each(|log| history.check_visible(log))?;
     let found = BTreeSet::from_iter(logs[0].iter().copied());
     let last_of = |nth| {

@@ -9,10 +9,10 @@ use kafka_protocol::messages::TransactionalId;
 
 use super::group::{self, Member};
 use super::peer::{Peer, Place, Producer};
-use super::{EVENTS, ask, set_up, told};
+use super::{EVENTS, describe_error, operator_call, set_up};
 use crate::disk::Loss;
 use crate::drills::harness::{NODES, Outcome, Stage, ms};
-use crate::drills::shards::catalogue::{gather, pause};
+use crate::drills::shards::catalogue::{move_to_data_nodes, pause};
 use crate::drills::shards::loss::recover_from;
 
 const PLACE: Place = (EVENTS, 1);
@@ -24,14 +24,14 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     stage.kept_down.clear();
     set_up(stage, 2)?;
     pause(stage, true)?;
-    gather(stage, stage.world.catalogue().shard_of("default@1"))?;
+    move_to_data_nodes(stage, stage.world.catalogue().shard_of("default@1"))?;
 
-    let producer = ask(stage, "begin", async |mut peer| {
-        begin(&mut peer, 1).await.map_err(told)
+    let producer = operator_call(stage, "begin", async |mut peer| {
+        begin(&mut peer, 1).await.map_err(describe_error)
     })?;
     let others = stop_one_of(stage, DATA_NODES)?;
-    ask(stage, "commit", move |mut peer| async move {
-        peer.end(id(), producer, true).await.map_err(told)
+    operator_call(stage, "commit", move |mut peer| async move {
+        peer.end(id(), producer, true).await.map_err(describe_error)
     })?;
     write(stage, PLACE, 2)?;
     recover_from(stage, &others)?;
@@ -44,8 +44,8 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     commit(stage, 0)?;
     let others = stop_one_of(stage, NODES)?;
     commit(stage, 1)?;
-    ask(stage, "begin again", async |mut peer| {
-        begin(&mut peer, 4).await.map_err(told)
+    operator_call(stage, "begin again", async |mut peer| {
+        begin(&mut peer, 4).await.map_err(describe_error)
     })?;
     recover_from(stage, &others)?;
     write(stage, PLACE, 5)?;
@@ -54,27 +54,30 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
 }
 
 fn commit(stage: &mut Stage, offset: i64) -> Outcome {
-    ask(stage, "commit an offset", move |mut peer| async move {
+    operator_call(stage, "commit an offset", move |mut peer| async move {
         Member::outside()
             .commit(&mut peer, offset)
             .await
-            .map_err(told)
+            .map_err(describe_error)
     })
 }
 
 /// The recovery has brought back the older commit. Once that is out of range, a client would skip to the end.
 fn check_restored_commit(stage: &mut Stage) -> Outcome {
     write(stage, READ_BY_GROUP, 7)?;
-    let unread = ask(stage, "resume the group", async |mut peer| {
-        let start = peer.trim(READ_BY_GROUP, 1).await.map_err(told)?;
+    let unread = operator_call(stage, "resume the group", async |mut peer| {
+        let start = peer.trim(READ_BY_GROUP, 1).await.map_err(describe_error)?;
         match group::committed(&mut peer, group::GROUP)
             .await
-            .map_err(told)?
+            .map_err(describe_error)?
         {
             offset if offset < start => {
                 Err(format!("the commit {offset} is below the start {start}"))
             }
-            offset => peer.read_all(READ_BY_GROUP, offset).await.map_err(told),
+            offset => peer
+                .read_all(READ_BY_GROUP, offset)
+                .await
+                .map_err(describe_error),
         }
     })?;
     if unread == [7] {
@@ -107,16 +110,19 @@ async fn begin(peer: &mut Peer, number: u64) -> Result<Producer, Code> {
 }
 
 fn write(stage: &mut Stage, place: Place, number: u64) -> Outcome {
-    ask(stage, "write a record", move |mut peer| async move {
-        let producer = peer.init(None).await.map_err(told)?;
-        peer.produce(place, producer, 0, number).await.map_err(told)
+    operator_call(stage, "write a record", move |mut peer| async move {
+        let producer = peer.init(None).await.map_err(describe_error)?;
+        peer.produce(place, producer, 0, number)
+            .await
+            .map_err(describe_error)
     })
 }
 
 fn expect(stage: &mut Stage, offset: i64, expected: &[u64]) -> Outcome {
-    let read =
-        move |mut peer: Peer| async move { peer.read_all(PLACE, offset).await.map_err(told) };
-    match ask(stage, "no transaction is open", read)? {
+    let read = move |mut peer: Peer| async move {
+        peer.read_all(PLACE, offset).await.map_err(describe_error)
+    };
+    match operator_call(stage, "no transaction is open", read)? {
         found if found == expected => Ok(()),
         found => Err(format!(
             "from offset {offset}, the partition has {found:?} instead of {expected:?}"

@@ -19,7 +19,7 @@ pub(super) fn name(writer: usize) -> String {
 }
 
 /// Writes 0, 1, 2 and so on while the history is open.
-pub(super) async fn write_plainly(peer: &mut Peer, history: &History) -> Result<(), Code> {
+pub(super) async fn write_idempotently(peer: &mut Peer, history: &History) -> Result<(), Code> {
     let producer = peer.init(None).await?;
     while !history.is_closed.get() {
         let next = history.plain.get();

@@ -21,11 +21,11 @@ const BURST: u32 = 10;
 const BURST_EVERY: Duration = ms(20);
 
 pub(super) fn run(stage: &mut Stage) -> Outcome {
-    stage.ask("fill the queues", fill)?;
+    stage.operator_call("fill the queues", fill)?;
     for abuse in Abuse::ALL {
         let leader = stage.leader()?;
         let host = Rc::clone(&stage.world.clients[OPERATOR]);
-        let published = stage.ask("publish beside a hostile client", move |client| {
+        let published = stage.operator_call("publish beside a hostile client", move |client| {
             let host = Rc::clone(&host);
             async move {
                 // An error is a result too: it must not be retried.

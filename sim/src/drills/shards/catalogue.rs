@@ -10,7 +10,8 @@ use quorate_client::{Error, Grant, NewUser, Reason};
 use quorate_machine::Versions;
 
 use super::{
-    SLOW, add_tenant, audit, hosts, layout, place, replica, secure, separate, settle, unless, work,
+    SLOW, add_tenant, audit, create_admin, hosts, ignore_reason, layout, place, replica,
+    set_partitioned, settle, work,
 };
 use crate::disk::Loss;
 use crate::drills::harness::{LOAD, OPERATOR, Outcome, Shape, Stage, ms};
@@ -36,11 +37,11 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     })?;
     let shard = add_tenant(stage)?.shard;
     check_zones(stage)?;
-    secure(stage)?;
+    create_admin(stage)?;
     pause(stage, true)?;
     founder_loses_its_disk(stage, shard)?;
     move_to_a_node_that_is_down(stage, shard)?;
-    gather(stage, shard)?;
+    move_to_data_nodes(stage, shard)?;
     new_namespace_on_slow_disks(stage)?;
     revoke_while_cut_off(stage)?;
     leader_with_an_old_catalogue(stage, shard)?;
@@ -54,7 +55,7 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
 }
 
 pub(in crate::drills) fn pause(stage: &mut Stage, is_paused: bool) -> Outcome {
-    stage.ask("set balancing", move |client| async move {
+    stage.operator_call("set balancing", move |client| async move {
         client.cluster().set_balancing_paused(is_paused).await
     })
 }
@@ -79,7 +80,7 @@ fn check_zones(stage: &Stage) -> Outcome {
 
 fn start_move(stage: &mut Stage, shard: u32, from: usize, to: usize) -> Outcome {
     let [from, to] = [from, to].map(|node| stage.world.nodes[node].name());
-    stage.ask("move a replica", move |client| {
+    stage.operator_call("move a replica", move |client| {
         let from = from.clone();
         let to = to.clone();
         async move { client.cluster().move_shard(shard, &from, &to).await }
@@ -87,7 +88,7 @@ fn start_move(stage: &mut Stage, shard: u32, from: usize, to: usize) -> Outcome 
 }
 
 /// Moves all replicas of a shard to the data nodes.
-pub(in crate::drills) fn gather(stage: &mut Stage, shard: u32) -> Outcome {
+pub(in crate::drills) fn move_to_data_nodes(stage: &mut Stage, shard: u32) -> Outcome {
     loop {
         let now = hosts(stage, shard);
         let from = now.iter().find(|node| !DATA_NODES.contains(node));
@@ -123,12 +124,12 @@ fn move_to_a_node_that_is_down(stage: &mut Stage, shard: u32) -> Outcome {
 
 /// A namespace must exist once its creation is confirmed, even if its shard is slow to copy the catalogue.
 fn new_namespace_on_slow_disks(stage: &mut Stage) -> Outcome {
-    let shard = stage.ask("place a namespace", async |client| {
+    let shard = stage.operator_call("place a namespace", async |client| {
         place(&client, "trial").await
     })?;
-    gather(stage, shard)?;
-    stage.ask("delete it", async |client| {
-        unless(
+    move_to_data_nodes(stage, shard)?;
+    stage.operator_call("delete it", async |client| {
+        ignore_reason(
             Reason::UnknownNamespace,
             client.with_timeout(SLOW).namespaces().delete("trial").await,
         )
@@ -138,7 +139,7 @@ fn new_namespace_on_slow_disks(stage: &mut Stage) -> Outcome {
     };
     let before =
         DATA_NODES.map(|node| std::mem::replace(&mut *stage.world.nodes[node].speed.lock(), slow));
-    let found = stage.ask("place it again, and use it", async |client| {
+    let found = stage.operator_call("place it again, and use it", async |client| {
         match place(&client, "trial").await {
             Err(error) if error.reason() == Some(&Reason::UnknownNamespace) => Ok(None),
             placed => placed.map(Some),
@@ -159,16 +160,16 @@ fn new_namespace_on_slow_disks(stage: &mut Stage) -> Outcome {
 
 /// A revocation is confirmed only when the token fails in every shard.
 fn revoke_while_cut_off(stage: &mut Stage) -> Outcome {
-    stage.ask("create a user", async |client| {
+    stage.operator_call("create a user", async |client| {
         let user = NewUser {
             password: None,
             token: Some(("known".into(), token_of(GUEST))),
             grants: vec![Grant::admin()],
         };
-        unless(Reason::UserExists, client.users().create(GUEST, user).await)
+        ignore_reason(Reason::UserExists, client.users().create(GUEST, user).await)
     })?;
-    separate(stage, &MEMBERS, &DATA_NODES, true);
-    let lagging = stage.ask("revoke", async |client| {
+    set_partitioned(stage, &MEMBERS, &DATA_NODES, true);
+    let lagging = stage.operator_call("revoke", async |client| {
         match client
             .with_timeout(SLOW)
             .users()
@@ -182,9 +183,9 @@ fn revoke_while_cut_off(stage: &mut Stage) -> Outcome {
     if !lagging {
         return Err("a revocation was confirmed while a shard was cut off".into());
     }
-    separate(stage, &MEMBERS, &DATA_NODES, false);
-    stage.ask("revoke again", async |client| {
-        unless(
+    set_partitioned(stage, &MEMBERS, &DATA_NODES, false);
+    stage.operator_call("revoke again", async |client| {
+        ignore_reason(
             Reason::UnknownUser,
             client
                 .with_timeout(SLOW)
@@ -194,7 +195,7 @@ fn revoke_while_cut_off(stage: &mut Stage) -> Outcome {
         )
     })?;
     let host = Rc::clone(&stage.world.clients[OPERATOR]);
-    let is_refused = stage.ask("use the revoked token", move |_| {
+    let is_refused = stage.operator_call("use the revoked token", move |_| {
         let guest = host.connect_with(ms(5000), Seeded::new(host.rng()), GUEST);
         async move {
             match guest?.in_namespace("shop").queues().list().await {
@@ -212,7 +213,7 @@ fn revoke_while_cut_off(stage: &mut Stage) -> Outcome {
 
 fn leader_with_an_old_catalogue(stage: &mut Stage, shard: u32) -> Outcome {
     let lead = |stage: &mut Stage, node| {
-        stage.ask_about(
+        stage.operator_call_for(
             node,
             "transfer the leadership",
             move |client, name| async move {
@@ -225,17 +226,17 @@ fn leader_with_an_old_catalogue(stage: &mut Stage, shard: u32) -> Outcome {
         )
     };
     lead(stage, 3)?;
-    separate(stage, &MEMBERS, &[5], true);
-    stage.ask("delete a user", async |client| {
-        unless(
+    set_partitioned(stage, &MEMBERS, &[5], true);
+    stage.operator_call("delete a user", async |client| {
+        ignore_reason(
             Reason::UnknownUser,
             client.with_timeout(SLOW).users().delete(GUEST).await,
         )
-        .or_else(|e| unless(Reason::ShardsLagging, Err::<(), Error>(e)))
+        .or_else(|e| ignore_reason(Reason::ShardsLagging, Err::<(), Error>(e)))
     })?;
     lead(stage, 5)?;
     work(stage)?;
-    separate(stage, &MEMBERS, &[5], false);
+    set_partitioned(stage, &MEMBERS, &[5], false);
     Ok(())
 }
 
@@ -259,7 +260,7 @@ fn upgrade(stage: &mut Stage) -> Outcome {
         stage.world.nodes[node].install(NEXT);
         stage.stop(node)?;
         settle(stage)?;
-        let is_raised = stage.ask("finalize", async |client| {
+        let is_raised = stage.operator_call("finalize", async |client| {
             match client.cluster().raise_version(Some(NEXT.writes)).await {
                 Err(error) if error.reason() == Some(&Reason::VersionNotRead) => Ok(false),
                 raised => raised.map(|_| true),

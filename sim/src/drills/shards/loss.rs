@@ -4,9 +4,11 @@
 use quorate_client::{Error, Reason};
 use quorate_machine::Versions;
 
-use super::{Invariants, SLOW, Tenant, add_tenant, audit, hosts, layout, secure, settle, work};
+use super::{
+    Invariants, SLOW, Tenant, add_tenant, audit, create_admin, hosts, layout, settle, work,
+};
 use crate::drills::harness::{Outcome, Shape, Stage, ms};
-use crate::drills::orders::Books;
+use crate::drills::orders::OrderLedger;
 use crate::drills::restore;
 
 pub(in crate::drills) const SHAPE: Shape = Shape {
@@ -17,7 +19,7 @@ pub(in crate::drills) const SHAPE: Shape = Shape {
 
 pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     stage.kept_down.clear();
-    secure(stage)?;
+    create_admin(stage)?;
     add_tenant(stage)?;
     add_tenant(stage)?;
     settle(stage)?;
@@ -60,7 +62,7 @@ pub(in crate::drills) fn recover_from(stage: &mut Stage, lost: &[usize]) -> Outc
     }
     stage.kept_down.retain(|node| lost.contains(node));
     for shard in shards {
-        stage.ask("recover a shard", move |client| async move {
+        stage.operator_call("recover a shard", move |client| async move {
             let cluster = client.with_timeout(SLOW).cluster().shard(shard);
             let all = cluster.survivors().await?;
             let voters: Vec<_> = all.iter().filter(|one| one.voter).collect();
@@ -91,10 +93,10 @@ pub(in crate::drills) fn recover_from(stage: &mut Stage, lost: &[usize]) -> Outc
 }
 
 /// A backup of all shards, with the orders that each tenant had published and settled before it.
-pub(in crate::drills) struct Backup(restore::Kept, Vec<(u64, u64)>);
+pub(in crate::drills) struct Backup(restore::SavedBackup, Vec<(u64, u64)>);
 
 pub(in crate::drills) fn back_up(stage: &mut Stage) -> Outcome<Backup> {
-    let counts = |books: &Books| (books.published.get(), books.settled.get());
+    let counts = |books: &OrderLedger| (books.published.get(), books.settled.get());
     let before: Vec<_> = stage
         .tenants
         .iter()

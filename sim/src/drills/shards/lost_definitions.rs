@@ -3,9 +3,9 @@
 
 use quorate_client::{Error, Message, QueueSettings, Start, SubscriptionSettings};
 
-use super::catalogue::{gather, pause};
+use super::catalogue::{move_to_data_nodes, pause};
 use super::loss::recover_from;
-use super::{SLOW, audit, layout, secure, settle};
+use super::{SLOW, audit, create_admin, layout, settle};
 use crate::disk::Loss;
 use crate::drills::harness::{Outcome, Stage, ms};
 
@@ -14,8 +14,8 @@ const LATE: &str = "late";
 
 pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     stage.kept_down.clear();
-    secure(stage)?;
-    stage.ask("create the queue", async |client| {
+    create_admin(stage)?;
+    stage.operator_call("create the queue", async |client| {
         let sub = SubscriptionSettings::default();
         let queue = QueueSettings::default();
         client
@@ -31,7 +31,7 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
         .last()
         .ok_or("the queue has no data shard")?
         .id;
-    gather(stage, shard)?;
+    move_to_data_nodes(stage, shard)?;
 
     // The survivor must not miss orders too.
     stage.books.is_closed.set(true);
@@ -39,7 +39,7 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     let survivor = stage.any_node();
     stage.kept_down.insert(survivor);
     stage.world.crash(survivor, Loss::Nothing);
-    stage.ask("subscribe and publish", async |client| {
+    stage.operator_call("subscribe and publish", async |client| {
         client
             .subscriptions(QUEUE)
             .create(LATE, &SubscriptionSettings::default(), Start::Latest)
@@ -57,10 +57,10 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
         &Vec::from_iter((0..3).filter(|node| *node != survivor)),
     )?;
 
-    stage.ask("change the queue", async |client| {
+    stage.operator_call("change the queue", async |client| {
         client.subscriptions(QUEUE).pause("default").await
     })?;
-    stage.ask("the subscription is back", async |client| {
+    stage.operator_call("the subscription is back", async |client| {
         let stat = client.queues().stat(QUEUE, LATE).await?;
         (stat.length > 0)
             .then_some(())

@@ -16,7 +16,7 @@ use quorate_machine::command::{Layout, ShardEntry};
 use quorate_node::shards::Shard;
 
 use super::harness::{Outcome, Stage, ms};
-use super::orders::{self, Books};
+use super::orders::{self, OrderLedger};
 use crate::world::{ROOT, token_of};
 
 pub(super) use crate::check::Invariants;
@@ -26,7 +26,7 @@ pub(super) use crate::check::Invariants;
 pub(super) struct Tenant {
     pub name: &'static str,
     pub shard: u32,
-    pub books: Rc<Books>,
+    pub books: Rc<OrderLedger>,
 }
 
 const NAMES: [&str; 3] = ["shop", "bank", "mail"];
@@ -34,14 +34,14 @@ const NAMES: [&str; 3] = ["shop", "bank", "mail"];
 pub(super) const SLOW: Duration = ms(20_000);
 
 /// Creates the administrator whose token all clients use.
-fn secure(stage: &mut Stage) -> Outcome {
-    stage.ask("create the first user", async |client| {
+fn create_admin(stage: &mut Stage) -> Outcome {
+    stage.operator_call("create the first user", async |client| {
         let user = NewUser {
             password: None,
             token: Some(("known".into(), token_of(ROOT))),
             grants: vec![Grant::admin()],
         };
-        unless(
+        ignore_reason(
             Reason::UserExists,
             client.with_timeout(SLOW).users().create(ROOT, user).await,
         )
@@ -49,7 +49,7 @@ fn secure(stage: &mut Stage) -> Outcome {
 }
 
 /// Treats an error with this reason as success, since an earlier attempt caused it.
-fn unless<T>(reason: Reason, result: Result<T, Error>) -> Result<(), Error> {
+fn ignore_reason<T>(reason: Reason, result: Result<T, Error>) -> Result<(), Error> {
     match result {
         Err(error) if error.reason() != Some(&reason) => Err(error),
         _ => Ok(()),
@@ -58,7 +58,7 @@ fn unless<T>(reason: Reason, result: Result<T, Error>) -> Result<(), Error> {
 
 async fn place(client: &Client, name: &str) -> Result<u32, Error> {
     let namespaces = client.with_timeout(SLOW).namespaces();
-    unless(
+    ignore_reason(
         Reason::NamespaceExists,
         namespaces
             .create_partitioned(name, Quotas::default(), 1)
@@ -70,10 +70,10 @@ async fn place(client: &Client, name: &str) -> Result<u32, Error> {
 /// Creates the next namespace, and starts its workload.
 fn add_tenant(stage: &mut Stage) -> Outcome<Tenant> {
     let name = NAMES[stage.tenants.len()];
-    let shard = stage.ask("place a namespace", move |client| async move {
+    let shard = stage.operator_call("place a namespace", move |client| async move {
         place(&client, name).await
     })?;
-    stage.ask("create its queues", move |client| {
+    stage.operator_call("create its queues", move |client| {
         orders::open(client.in_namespace(name))
     })?;
     let tenant = Tenant {
@@ -165,7 +165,7 @@ pub(super) fn settle(stage: &mut Stage) -> Outcome {
         .nodes
         .iter()
         .for_each(|node| node.medium().borrow_mut().trouble.failure = None);
-    stage.ask("the cluster is balanced", async |client| {
+    stage.operator_call("the cluster is balanced", async |client| {
         let layout = client.cluster().layout().await?;
         let is_calm = layout
             .shards
@@ -186,7 +186,7 @@ fn audit(stage: &mut Stage) -> Outcome {
     settle(stage)?;
     for Tenant { name, books, .. } in stage.tenants.clone() {
         books.is_closed.set(true);
-        stage.ask("balance the books", move |client| {
+        stage.operator_call("balance the books", move |client| {
             let books = Rc::clone(&books);
             async move {
                 books
@@ -198,7 +198,7 @@ fn audit(stage: &mut Stage) -> Outcome {
         })?;
     }
     for ShardEntry { id: shard, .. } in layout(stage).shards {
-        stage.ask("scrub", move |client| async move {
+        stage.operator_call("scrub", move |client| async move {
             for member in client
                 .cluster()
                 .shard(shard)
@@ -234,7 +234,7 @@ fn audit(stage: &mut Stage) -> Outcome {
 }
 
 /// Cuts or mends all links between two groups of nodes.
-pub(super) fn separate(stage: &mut Stage, some: &[usize], others: &[usize], is_cut: bool) {
+pub(super) fn set_partitioned(stage: &mut Stage, some: &[usize], others: &[usize], is_cut: bool) {
     let world = &mut stage.world;
     for (from, to) in some.iter().flat_map(|one| {
         others

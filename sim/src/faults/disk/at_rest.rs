@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use super::{Site, any_replica, flip, parts, paths};
+use super::{FaultContext, any_replica, flip, parts, paths};
 use crate::disk::{Bytes, Image, Loss};
-use crate::faults::Work;
+use crate::faults::Injector;
 use crate::plan::{Damage, Victim};
 use crate::seed::Rng;
 
@@ -26,14 +26,14 @@ impl AtRest {
         }
     }
 
-    fn spoil(&self, image: &mut Image, replica: &Path, rng: &mut Rng) {
+    fn corrupt(&self, image: &mut Image, replica: &Path, rng: &mut Rng) {
         for path in paths(replica, self.victim, |path| image.files.contains_key(path)) {
-            image.damage(&path, |file| spoil(&path, file, self.damage, rng));
+            image.damage(&path, |file| corrupt(&path, file, self.damage, rng));
         }
     }
 }
 
-fn spoil(path: &Path, file: &mut Bytes, damage: Damage, rng: &mut Rng) {
+fn corrupt(path: &Path, file: &mut Bytes, damage: Damage, rng: &mut Rng) {
     let parts = parts(path, &file.bytes);
     match damage {
         Damage::Flip(bits) => {
@@ -64,8 +64,8 @@ fn parts_len(parts: &[std::ops::Range<usize>], start: usize) -> usize {
         .map_or(0, |part| part.len())
 }
 
-impl Work for AtRest {
-    fn begin(&mut self, site: &mut Site<'_>) -> String {
+impl Injector for AtRest {
+    fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
         site.ledger.keep_down(self.node);
         site.world.crash(self.node, self.loss);
         let name = site.world.nodes[self.node].name();
@@ -75,12 +75,12 @@ impl Work for AtRest {
         )
     }
 
-    fn end(&mut self, site: &mut Site<'_>) {
+    fn end(&mut self, site: &mut FaultContext<'_>) {
         // Another fault may have started it.
         site.world.crash(self.node, self.loss);
         site.ledger.damage(self.node);
         let replica = any_replica(site, self.node);
-        site.world.nodes[self.node].with_image(|image| self.spoil(image, &replica, site.rng));
-        site.ledger.let_up(site.world, self.node);
+        site.world.nodes[self.node].with_image(|image| self.corrupt(image, &replica, site.rng));
+        site.ledger.allow_restart(site.world, self.node);
     }
 }

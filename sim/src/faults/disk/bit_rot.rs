@@ -1,8 +1,8 @@
 //! Flips bits in a running node's files, both on disk and in the page cache. In LMDB files it changes only
 //! stored values, because a corrupt B-tree could crash the simulator.
 
-use super::{Site, any_replica, flip, parts, paths};
-use crate::faults::Work;
+use super::{FaultContext, any_replica, flip, parts, paths};
+use crate::faults::Injector;
 use crate::plan::Victim;
 
 /// Bit flips in a running node's files.
@@ -18,8 +18,8 @@ impl Rot {
     }
 }
 
-impl Work for Rot {
-    fn begin(&mut self, site: &mut Site<'_>) -> String {
+impl Injector for Rot {
+    fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
         site.ledger.damage(self.node);
         let replica = any_replica(site, self.node);
         let node = &site.world.nodes[self.node];
@@ -44,5 +44,5 @@ impl Work for Rot {
         format!("{} bits in {:?} of {}", self.bits, self.victim, node.name())
     }
 
-    fn end(&mut self, _site: &mut Site<'_>) {}
+    fn end(&mut self, _site: &mut FaultContext<'_>) {}
 }

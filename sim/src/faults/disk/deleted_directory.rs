@@ -1,9 +1,9 @@
 //! Deletes a running node's data directory. The node must detect this and exit. It then rejoins as a new
 //! member with an empty disk.
 
-use super::Site;
+use super::FaultContext;
 use crate::disk::Image;
-use crate::faults::Work;
+use crate::faults::Injector;
 
 /// Deletion of a running node's data directory.
 pub(in crate::faults) struct Gone {
@@ -16,17 +16,17 @@ impl Gone {
     }
 }
 
-impl Work for Gone {
-    fn begin(&mut self, site: &mut Site<'_>) -> String {
+impl Injector for Gone {
+    fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
         let node = &site.world.nodes[self.node];
         site.ledger.damage(self.node);
         if node.with_image(|image| *image = Image::default()).is_some() {
             return format!("{}, which is down", node.name());
         }
         node.remove_files();
-        site.ledger.must_end(self.node, node.lives());
+        site.ledger.require_exit(self.node, node.lives());
         node.name()
     }
 
-    fn end(&mut self, _site: &mut Site<'_>) {}
+    fn end(&mut self, _site: &mut FaultContext<'_>) {}
 }

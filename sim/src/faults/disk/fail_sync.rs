@@ -1,22 +1,22 @@
 //! Makes an fsync fail, after which the node must exit. The unsynced data stays readable until the next power
 //! failure discards it.
 
-use super::Site;
-use crate::faults::Work;
-use crate::plan::Whom;
+use super::FaultContext;
+use crate::faults::Injector;
+use crate::plan::Target;
 
 /// A failed fsync.
 pub(in crate::faults) struct FailSync {
-    whom: Whom,
+    whom: Target,
     node: usize,
 }
 
 impl FailSync {
-    pub(in crate::faults) fn new(whom: Whom) -> Self {
+    pub(in crate::faults) fn new(whom: Target) -> Self {
         FailSync { whom, node: 0 }
     }
 
-    fn set(&self, site: &Site<'_>, fails: bool) {
+    fn set(&self, site: &FaultContext<'_>, fails: bool) {
         site.world.nodes[self.node]
             .medium()
             .borrow_mut()
@@ -25,15 +25,15 @@ impl FailSync {
     }
 }
 
-impl Work for FailSync {
-    fn begin(&mut self, site: &mut Site<'_>) -> String {
+impl Injector for FailSync {
+    fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
         self.node = site.find(self.whom);
-        site.ledger.excuse(self.node);
+        site.ledger.allow_exit(self.node);
         self.set(site, true);
         site.world.nodes[self.node].name()
     }
 
-    fn end(&mut self, site: &mut Site<'_>) {
+    fn end(&mut self, site: &mut FaultContext<'_>) {
         self.set(site, false);
     }
 }

@@ -1,40 +1,40 @@
 //! Fills a disk so that files cannot grow. Stored data must stay intact, and the node must resume once space
 //! is available. It may refuse to start while the disk is full.
 
-use super::Site;
-use crate::faults::Work;
-use crate::plan::Whom;
+use super::FaultContext;
+use crate::faults::Injector;
+use crate::plan::Target;
 
 /// A disk on which files cannot grow.
 pub(in crate::faults) struct Full {
-    whom: Whom,
+    whom: Target,
     node: usize,
 }
 
 impl Full {
-    pub(in crate::faults) fn new(whom: Whom) -> Self {
+    pub(in crate::faults) fn new(whom: Target) -> Self {
         Full { whom, node: 0 }
     }
 
-    fn set(&self, site: &Site<'_>, full: bool) {
+    fn set(&self, site: &FaultContext<'_>, full: bool) {
         site.world.nodes[self.node].space.set_full(full);
     }
 }
 
-impl Work for Full {
-    fn begin(&mut self, site: &mut Site<'_>) -> String {
+impl Injector for Full {
+    fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
         self.node = site.find(self.whom);
         site.world.nodes[self.node].name()
     }
 
-    fn tick(&mut self, site: &mut Site<'_>) {
-        site.ledger.excuse_start(self.node);
+    fn tick(&mut self, site: &mut FaultContext<'_>) {
+        site.ledger.allow_exit_at_start(self.node);
         self.set(site, true);
     }
 
-    fn end(&mut self, site: &mut Site<'_>) {
+    fn end(&mut self, site: &mut FaultContext<'_>) {
         // It may have started since the last tick.
-        site.ledger.excuse_start(self.node);
+        site.ledger.allow_exit_at_start(self.node);
         self.set(site, false);
     }
 }

@@ -1,29 +1,29 @@
 //! Blocks a running node's disk I/O, possibly for minutes. Pending operations then complete normally.
 
-use super::Site;
-use crate::faults::Work;
-use crate::plan::Whom;
+use super::FaultContext;
+use crate::faults::Injector;
+use crate::plan::Target;
 
 /// A temporarily unresponsive disk.
 pub(in crate::faults) struct Hang {
-    whom: Whom,
+    whom: Target,
     node: usize,
 }
 
 impl Hang {
-    pub(in crate::faults) fn new(whom: Whom) -> Self {
+    pub(in crate::faults) fn new(whom: Target) -> Self {
         Hang { whom, node: 0 }
     }
 }
 
-impl Work for Hang {
-    fn begin(&mut self, site: &mut Site<'_>) -> String {
+impl Injector for Hang {
+    fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
         self.node = site.find(self.whom);
         site.world.nodes[self.node].stall_disk(true);
         site.world.nodes[self.node].name()
     }
 
-    fn end(&mut self, site: &mut Site<'_>) {
+    fn end(&mut self, site: &mut FaultContext<'_>) {
         site.world.nodes[self.node].stall_disk(false);
     }
 }

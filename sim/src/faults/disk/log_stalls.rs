@@ -2,20 +2,20 @@
 //! tests that a node never persists the effects of an entry before the entry itself is durable in its own
 //! log.
 
-use super::Site;
+use super::FaultContext;
 use crate::disk::Loss;
-use crate::faults::Work;
-use crate::plan::Whom;
+use crate::faults::Injector;
+use crate::plan::Target;
 
 /// A stalled log device, followed by a power failure.
 pub(in crate::faults) struct LogStalls {
-    whom: Whom,
+    whom: Target,
     loss: Loss,
     node: usize,
 }
 
 impl LogStalls {
-    pub(in crate::faults) fn new(whom: Whom, loss: Loss) -> Self {
+    pub(in crate::faults) fn new(whom: Target, loss: Loss) -> Self {
         LogStalls {
             whom,
             loss,
@@ -24,17 +24,17 @@ impl LogStalls {
     }
 }
 
-impl Work for LogStalls {
-    fn begin(&mut self, site: &mut Site<'_>) -> String {
+impl Injector for LogStalls {
+    fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
         self.node = site.find(self.whom);
         site.world.nodes[self.node].stall_log(true);
         site.world.nodes[self.node].name()
     }
 
-    fn end(&mut self, site: &mut Site<'_>) {
+    fn end(&mut self, site: &mut FaultContext<'_>) {
         site.ledger.keep_down(self.node);
         site.world.crash(self.node, self.loss);
         site.world.nodes[self.node].stall_log(false);
-        site.ledger.let_up(site.world, self.node);
+        site.ledger.allow_restart(site.world, self.node);
     }
 }

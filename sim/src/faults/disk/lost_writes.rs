@@ -1,9 +1,9 @@
 //! Makes a disk acknowledge writes but drop or misdirect them. The page cache hides the damage until the next
 //! power failure.
 
-use super::Site;
+use super::FaultContext;
 use crate::disk::Loss;
-use crate::faults::Work;
+use crate::faults::Injector;
 
 /// Lost or misdirected writes.
 pub(in crate::faults) struct Lies {
@@ -21,7 +21,7 @@ impl Lies {
         }
     }
 
-    fn set(&self, site: &Site<'_>, lost: u32, misdirected: u32) {
+    fn set(&self, site: &FaultContext<'_>, lost: u32, misdirected: u32) {
         let medium = site.world.nodes[self.node].medium();
         let trouble = &mut medium.borrow_mut().trouble;
         trouble.lose_writes = lost;
@@ -29,8 +29,8 @@ impl Lies {
     }
 }
 
-impl Work for Lies {
-    fn begin(&mut self, site: &mut Site<'_>) -> String {
+impl Injector for Lies {
+    fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
         site.ledger.damage(self.node);
         self.set(site, self.lost, self.misdirected);
         let name = site.world.nodes[self.node].name();
@@ -40,10 +40,10 @@ impl Work for Lies {
         )
     }
 
-    fn end(&mut self, site: &mut Site<'_>) {
+    fn end(&mut self, site: &mut FaultContext<'_>) {
         self.set(site, 0, 0);
         site.ledger.keep_down(self.node);
         site.world.crash(self.node, Loss::Unsynced);
-        site.ledger.let_up(site.world, self.node);
+        site.ledger.allow_restart(site.world, self.node);
     }
 }

@@ -2,8 +2,8 @@
 //! fail. Running nodes must stay up, lose no data and resume once space is available. A stopped node may
 //! refuse to start until then.
 
-use super::Site;
-use crate::faults::Work;
+use super::FaultContext;
+use crate::faults::Injector;
 
 /// Low free space on all disks.
 pub(in crate::faults) struct Scarce {
@@ -16,8 +16,8 @@ impl Scarce {
     }
 }
 
-impl Work for Scarce {
-    fn begin(&mut self, site: &mut Site<'_>) -> String {
+impl Injector for Scarce {
+    fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
         for (node, left) in site.world.nodes.iter().zip(&self.left) {
             node.space.leave(*left);
         }
@@ -27,11 +27,11 @@ impl Work for Scarce {
         )
     }
 
-    fn tick(&mut self, site: &mut Site<'_>) {
-        (0..self.left.len()).for_each(|node| site.ledger.excuse_start(node));
+    fn tick(&mut self, site: &mut FaultContext<'_>) {
+        (0..self.left.len()).for_each(|node| site.ledger.allow_exit_at_start(node));
     }
 
-    fn end(&mut self, site: &mut Site<'_>) {
+    fn end(&mut self, site: &mut FaultContext<'_>) {
         // Some may have started since the last tick.
         self.tick(site);
         site.world

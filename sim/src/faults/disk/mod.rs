@@ -27,7 +27,7 @@ pub(super) use wipe::Lost;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use super::Site;
+use super::FaultContext;
 use crate::disk::pages;
 use crate::plan::Victim;
 use crate::seed::Rng;
@@ -41,7 +41,7 @@ const GENERATIONS_MAX: u64 = 4096;
 const SEGMENTS_MAX: u64 = 4096;
 
 /// The directory of one of a node's replicas, below its data directory.
-fn any_replica(site: &mut Site<'_>, node: usize) -> PathBuf {
+fn any_replica(site: &mut FaultContext<'_>, node: usize) -> PathBuf {
     let shard = site.any_shard();
     let is_held = site.world.hosts_of(shard).contains(&node);
     quorate_storage::shard_dirs::path(Path::new(""), if is_held { shard } else { 0 })

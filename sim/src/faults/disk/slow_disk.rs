@@ -1,19 +1,19 @@
 //! Adds latency to one node's disk operations.
 
-use super::Site;
-use crate::faults::Work;
-use crate::plan::Whom;
+use super::FaultContext;
+use crate::faults::Injector;
+use crate::plan::Target;
 use crate::world::{DiskSpeed, Latency};
 
 /// Increased disk latency on one node.
 pub(in crate::faults) struct SlowDisk {
-    whom: Whom,
+    whom: Target,
     latency: Latency,
     node: usize,
 }
 
 impl SlowDisk {
-    pub(in crate::faults) fn new(whom: Whom, latency: Latency) -> Self {
+    pub(in crate::faults) fn new(whom: Target, latency: Latency) -> Self {
         SlowDisk {
             whom,
             latency,
@@ -22,8 +22,8 @@ impl SlowDisk {
     }
 }
 
-impl Work for SlowDisk {
-    fn begin(&mut self, site: &mut Site<'_>) -> String {
+impl Injector for SlowDisk {
+    fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
         self.node = site.find(self.whom);
         let node = &site.world.nodes[self.node];
         *node.speed.lock() = DiskSpeed {
@@ -37,7 +37,7 @@ impl Work for SlowDisk {
         )
     }
 
-    fn end(&mut self, site: &mut Site<'_>) {
+    fn end(&mut self, site: &mut FaultContext<'_>) {
         *site.world.nodes[self.node].speed.lock() = site.normal_speed();
     }
 }

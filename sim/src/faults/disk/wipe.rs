@@ -6,9 +6,9 @@
 
 use std::time::Duration;
 
-use super::Site;
+use super::FaultContext;
 use crate::disk::{Image, Loss};
-use crate::faults::Work;
+use crate::faults::Injector;
 use crate::faults::network::{cut, mend};
 
 /// Replacement of a node's disk with an empty one.
@@ -39,7 +39,7 @@ impl Lost {
         }
     }
 
-    fn lose(&mut self, site: &mut Site<'_>) {
+    fn lose(&mut self, site: &mut FaultContext<'_>) {
         self.is_lost = true;
         mend(site, &self.cuts);
         for node in std::iter::once(self.node).chain(self.down.iter().copied()) {
@@ -48,12 +48,12 @@ impl Lost {
         }
         site.ledger.damage(self.node);
         site.world.nodes[self.node].with_image(|image| *image = Image::default());
-        site.ledger.let_up(site.world, self.node);
+        site.ledger.allow_restart(site.world, self.node);
     }
 }
 
-impl Work for Lost {
-    fn begin(&mut self, site: &mut Site<'_>) -> String {
+impl Injector for Lost {
+    fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
         self.since = site.elapsed();
         let mut others: Vec<usize> = (0..site.world.nodes.len())
             .filter(|node| *node != self.node)
@@ -80,18 +80,18 @@ impl Work for Lost {
         )
     }
 
-    fn tick(&mut self, site: &mut Site<'_>) {
+    fn tick(&mut self, site: &mut FaultContext<'_>) {
         if !self.is_lost && site.elapsed() >= self.since + self.behind {
             self.lose(site);
         }
     }
 
-    fn end(&mut self, site: &mut Site<'_>) {
+    fn end(&mut self, site: &mut FaultContext<'_>) {
         if !self.is_lost {
             self.lose(site);
         }
         for node in std::mem::take(&mut self.down) {
-            site.ledger.let_up(site.world, node);
+            site.ledger.allow_restart(site.world, node);
         }
     }
 }

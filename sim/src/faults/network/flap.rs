@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::shape::cuts;
-use super::{Site, cut, mend};
-use crate::faults::Work;
+use super::{FaultContext, cut, mend};
+use crate::faults::Injector;
 use crate::plan::Shape;
 
 /// An intermittent partition.
@@ -27,12 +27,12 @@ impl Flap {
     }
 }
 
-impl Work for Flap {
-    fn begin(&mut self, _site: &mut Site<'_>) -> String {
+impl Injector for Flap {
+    fn begin(&mut self, _site: &mut FaultContext<'_>) -> String {
         format!("{:?} every {} ms", self.shape, self.every.as_millis())
     }
 
-    fn tick(&mut self, site: &mut Site<'_>) {
+    fn tick(&mut self, site: &mut FaultContext<'_>) {
         if site.elapsed() < self.next {
             return;
         }
@@ -45,7 +45,7 @@ impl Work for Flap {
         }
     }
 
-    fn end(&mut self, site: &mut Site<'_>) {
+    fn end(&mut self, site: &mut FaultContext<'_>) {
         mend(site, &self.cuts);
     }
 }

@@ -1,18 +1,18 @@
 //! Holds back network messages and then delivers them in a burst, even if their senders have timed out by
 //! then.
 
-use super::{Site, pairs, pairs_of};
-use crate::faults::Work;
-use crate::plan::Whom;
+use super::{FaultContext, pairs, pairs_of};
+use crate::faults::Injector;
+use crate::plan::Target;
 
 /// Delayed delivery of all messages on some links.
 pub(in crate::faults) struct Hold {
-    whom: Option<Whom>,
+    whom: Option<Target>,
     pairs: Vec<(usize, usize)>,
 }
 
 impl Hold {
-    pub(in crate::faults) fn new(whom: Option<Whom>) -> Self {
+    pub(in crate::faults) fn new(whom: Option<Target>) -> Self {
         Hold {
             whom,
             pairs: Vec::new(),
@@ -20,8 +20,8 @@ impl Hold {
     }
 }
 
-impl Work for Hold {
-    fn begin(&mut self, site: &mut Site<'_>) -> String {
+impl Injector for Hold {
+    fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
         let host = self.whom.map(|whom| site.find(whom));
         self.pairs = host.map_or_else(|| pairs(site), |host| pairs_of(site, host));
         for (a, b) in &self.pairs {
@@ -33,7 +33,7 @@ impl Work for Hold {
         )
     }
 
-    fn end(&mut self, site: &mut Site<'_>) {
+    fn end(&mut self, site: &mut FaultContext<'_>) {
         for (a, b) in &self.pairs {
             site.world.net.release(&mut site.world.sim, *a, *b);
         }

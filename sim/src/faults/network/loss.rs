@@ -1,7 +1,7 @@
 //! Drops network messages at random.
 
-use super::{Site, pairs};
-use crate::faults::Work;
+use super::{FaultContext, pairs};
+use crate::faults::Injector;
 
 /// Random message loss.
 pub(in crate::faults) struct Loss {
@@ -13,7 +13,7 @@ impl Loss {
         Loss { per_million }
     }
 
-    fn set(&self, site: &mut Site<'_>, rate: Option<u32>) {
+    fn set(&self, site: &mut FaultContext<'_>, rate: Option<u32>) {
         for pair in pairs(site) {
             site.world
                 .net
@@ -22,13 +22,13 @@ impl Loss {
     }
 }
 
-impl Work for Loss {
-    fn begin(&mut self, site: &mut Site<'_>) -> String {
+impl Injector for Loss {
+    fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
         self.set(site, Some(self.per_million));
         format!("{} of a million messages", self.per_million)
     }
 
-    fn end(&mut self, site: &mut Site<'_>) {
+    fn end(&mut self, site: &mut FaultContext<'_>) {
         self.set(site, None);
     }
 }

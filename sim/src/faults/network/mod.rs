@@ -15,10 +15,10 @@ pub(super) use partition::Partition;
 pub(super) use slow::Slow;
 pub(super) use uneven_latency::Spread;
 
-use super::Site;
+use super::FaultContext;
 
 /// All pairs of hosts, each once.
-fn pairs(site: &Site<'_>) -> Vec<(usize, usize)> {
+fn pairs(site: &FaultContext<'_>) -> Vec<(usize, usize)> {
     let hosts = site.world.net.hosts();
     (0..hosts)
         .flat_map(|a| (a + 1..hosts).map(move |b| (a, b)))
@@ -26,20 +26,20 @@ fn pairs(site: &Site<'_>) -> Vec<(usize, usize)> {
 }
 
 /// The links of one host.
-fn pairs_of(site: &Site<'_>, host: usize) -> Vec<(usize, usize)> {
+fn pairs_of(site: &FaultContext<'_>, host: usize) -> Vec<(usize, usize)> {
     (0..site.world.net.hosts())
         .filter(|other| *other != host)
         .map(|other| (host, other))
         .collect()
 }
 
-pub(super) fn cut(site: &mut Site<'_>, cuts: &[(usize, usize)]) {
+pub(super) fn cut(site: &mut FaultContext<'_>, cuts: &[(usize, usize)]) {
     for (from, to) in cuts {
         site.world.net.cut(&mut site.world.sim, *from, *to);
     }
 }
 
-pub(super) fn mend(site: &mut Site<'_>, cuts: &[(usize, usize)]) {
+pub(super) fn mend(site: &mut FaultContext<'_>, cuts: &[(usize, usize)]) {
     for (from, to) in cuts {
         site.world.net.mend(&mut site.world.sim, *from, *to);
     }

@@ -1,8 +1,8 @@
 //! Partitions the network by cutting links between hosts.
 
 use super::shape::cuts;
-use super::{Site, cut, mend};
-use crate::faults::Work;
+use super::{FaultContext, cut, mend};
+use crate::faults::Injector;
 use crate::plan::Shape;
 
 /// A network partition.
@@ -20,15 +20,15 @@ impl Partition {
     }
 }
 
-impl Work for Partition {
-    fn begin(&mut self, site: &mut Site<'_>) -> String {
-        let said;
-        (self.cuts, said) = cuts(&self.shape, site);
+impl Injector for Partition {
+    fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
+        let description;
+        (self.cuts, description) = cuts(&self.shape, site);
         cut(site, &self.cuts);
-        said
+        description
     }
 
-    fn end(&mut self, site: &mut Site<'_>) {
+    fn end(&mut self, site: &mut FaultContext<'_>) {
         mend(site, &self.cuts);
     }
 }

@@ -1,8 +1,8 @@
 //! Computes which network links to cut for each kind of partition, such as an isolated node or a one-way
 //! failure.
 
-use super::{Site, pairs_of};
-use crate::plan::{Shape, Whom};
+use super::{FaultContext, pairs_of};
+use crate::plan::{Shape, Target};
 
 type Cuts = Vec<(usize, usize)>;
 
@@ -26,11 +26,11 @@ pub(super) fn ring(nodes: usize) -> Cuts {
 }
 
 /// Returns the directed links to cut, and a description.
-pub(super) fn cuts(shape: &Shape, site: &mut Site<'_>) -> (Cuts, String) {
+pub(super) fn cuts(shape: &Shape, site: &mut FaultContext<'_>) -> (Cuts, String) {
     let nodes = site.world.net.nodes();
     let hosts = site.world.net.hosts();
     let mut who = None;
-    let mut find = |site: &mut Site<'_>, whom: Whom| *who.insert(site.find(whom));
+    let mut find = |site: &mut FaultContext<'_>, whom: Target| *who.insert(site.find(whom));
     let cuts = match shape {
         Shape::Halves(half) => {
             let mut cuts = among_nodes(nodes, |a, b| half.contains(&a) != half.contains(&b));

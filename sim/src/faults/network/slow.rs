@@ -1,19 +1,19 @@
 //! Adds latency to all network links of one host.
 
-use super::{Site, pairs_of};
-use crate::faults::Work;
-use crate::plan::Whom;
+use super::{FaultContext, pairs_of};
+use crate::faults::Injector;
+use crate::plan::Target;
 use crate::world::Latency;
 
 /// Increased network latency for one host.
 pub(in crate::faults) struct Slow {
-    whom: Whom,
+    whom: Target,
     latency: Latency,
     pairs: Vec<(usize, usize)>,
 }
 
 impl Slow {
-    pub(in crate::faults) fn new(whom: Whom, latency: Latency) -> Self {
+    pub(in crate::faults) fn new(whom: Target, latency: Latency) -> Self {
         Slow {
             whom,
             latency,
@@ -22,8 +22,8 @@ impl Slow {
     }
 }
 
-impl Work for Slow {
-    fn begin(&mut self, site: &mut Site<'_>) -> String {
+impl Injector for Slow {
+    fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
         let host = site.find(self.whom);
         self.pairs = pairs_of(site, host);
         for pair in &self.pairs {
@@ -39,7 +39,7 @@ impl Work for Slow {
         )
     }
 
-    fn end(&mut self, site: &mut Site<'_>) {
+    fn end(&mut self, site: &mut FaultContext<'_>) {
         for pair in &self.pairs {
             site.world
                 .net

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::{Site, pairs};
-use crate::faults::Work;
+use super::{FaultContext, pairs};
+use crate::faults::Injector;
 
 /// A different latency on each link.
 pub(in crate::faults) struct Spread {
@@ -16,8 +16,8 @@ impl Spread {
     }
 }
 
-impl Work for Spread {
-    fn begin(&mut self, site: &mut Site<'_>) -> String {
+impl Injector for Spread {
+    fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
         let greatest = self.greatest.as_millis() as u64;
         for pair in pairs(site) {
             let least = site.rng.below(greatest + 1);
@@ -32,7 +32,7 @@ impl Work for Spread {
         format!("up to {:?}", self.greatest)
     }
 
-    fn end(&mut self, site: &mut Site<'_>) {
+    fn end(&mut self, site: &mut FaultContext<'_>) {
         for pair in pairs(site) {
             site.world
                 .net

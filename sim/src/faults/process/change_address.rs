@@ -1,21 +1,21 @@
 //! Restarts nodes with new network addresses. Only the moved nodes are given the new address list; the others
 //! must learn it from their peers.
 
-use super::Site;
+use super::FaultContext;
 use crate::disk::Loss;
-use crate::faults::{Work, has_formed};
-use crate::plan::Whom;
+use crate::faults::{Injector, has_formed};
+use crate::plan::Target;
 
 /// A change of node addresses.
 pub(in crate::faults) struct Move {
     /// `None` moves all nodes at once.
-    whom: Option<Whom>,
+    whom: Option<Target>,
     loss: Loss,
     nodes: Vec<usize>,
 }
 
 impl Move {
-    pub(in crate::faults) fn new(whom: Option<Whom>, loss: Loss) -> Self {
+    pub(in crate::faults) fn new(whom: Option<Target>, loss: Loss) -> Self {
         Move {
             whom,
             loss,
@@ -24,8 +24,8 @@ impl Move {
     }
 }
 
-impl Work for Move {
-    fn begin(&mut self, site: &mut Site<'_>) -> String {
+impl Injector for Move {
+    fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
         // Until the cluster has formed, nodes know each other only from the address list, so all must restart with the new one.
         self.nodes = match self.whom.filter(|_| has_formed(site.world)) {
             Some(whom) => vec![site.find(whom)],
@@ -44,9 +44,9 @@ impl Work for Move {
         format!("{}, losing {:?}", names.join(", "), self.loss)
     }
 
-    fn end(&mut self, site: &mut Site<'_>) {
+    fn end(&mut self, site: &mut FaultContext<'_>) {
         self.nodes
             .iter()
-            .for_each(|node| site.ledger.let_up(site.world, *node));
+            .for_each(|node| site.ledger.allow_restart(site.world, *node));
     }
 }

@@ -1,13 +1,13 @@
 //! Kills a node or cuts its power at a random disk operation, and restarts it later.
 
-use super::{Site, fail_at};
+use super::{FaultContext, fail_at};
 use crate::disk::Loss;
-use crate::faults::Work;
-use crate::plan::Whom;
+use crate::faults::Injector;
+use crate::plan::Target;
 
 /// A process crash or power failure on one node.
 pub(in crate::faults) struct Crash {
-    whom: Whom,
+    whom: Target,
     /// The disk operation at which to crash. 0 means between two ticks.
     ops: u64,
     after: bool,
@@ -16,7 +16,7 @@ pub(in crate::faults) struct Crash {
 }
 
 impl Crash {
-    pub(in crate::faults) fn new(whom: Whom, ops: u64, after: bool, loss: Loss) -> Self {
+    pub(in crate::faults) fn new(whom: Target, ops: u64, after: bool, loss: Loss) -> Self {
         Crash {
             whom,
             ops,
@@ -27,8 +27,8 @@ impl Crash {
     }
 }
 
-impl Work for Crash {
-    fn begin(&mut self, site: &mut Site<'_>) -> String {
+impl Injector for Crash {
+    fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
         self.node = site.find(self.whom);
         site.ledger.keep_down(self.node);
         if self.ops == 0 && self.loss != Loss::Torn {
@@ -51,9 +51,9 @@ impl Work for Crash {
         )
     }
 
-    fn end(&mut self, site: &mut Site<'_>) {
+    fn end(&mut self, site: &mut FaultContext<'_>) {
         // An idle node may not have reached that disk operation.
         site.world.crash(self.node, self.loss);
-        site.ledger.let_up(site.world, self.node);
+        site.ledger.allow_restart(site.world, self.node);
     }
 }

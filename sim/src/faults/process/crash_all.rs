@@ -1,8 +1,8 @@
 //! Cuts the power to all nodes, each at a different, randomly chosen point in its disk I/O.
 
-use super::{Site, fail_at};
+use super::{FaultContext, fail_at};
 use crate::disk::Loss;
-use crate::faults::Work;
+use crate::faults::Injector;
 
 /// A power failure on all nodes.
 pub(in crate::faults) struct CrashAll {
@@ -16,8 +16,8 @@ impl CrashAll {
     }
 }
 
-impl Work for CrashAll {
-    fn begin(&mut self, site: &mut Site<'_>) -> String {
+impl Injector for CrashAll {
+    fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
         for node in 0..site.world.nodes.len() {
             site.ledger.keep_down(node);
             let ops = site.rng.below(self.ops_max);
@@ -30,9 +30,9 @@ impl Work for CrashAll {
         )
     }
 
-    fn end(&mut self, site: &mut Site<'_>) {
+    fn end(&mut self, site: &mut FaultContext<'_>) {
         let nodes = site.world.nodes.len();
         (0..nodes).for_each(|node| site.world.crash(node, self.loss));
-        (0..nodes).for_each(|node| site.ledger.let_up(site.world, node));
+        (0..nodes).for_each(|node| site.ledger.allow_restart(site.world, node));
     }
 }

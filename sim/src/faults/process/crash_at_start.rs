@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use super::{Site, fail_at};
+use super::{FaultContext, fail_at};
 use crate::disk::Loss;
-use crate::faults::Work;
-use crate::plan::Whom;
+use crate::faults::Injector;
+use crate::plan::Target;
 
 /// Repeated crashes during startup.
 pub(in crate::faults) struct CrashAtStart {
-    whom: Whom,
+    whom: Target,
     ops_max: u64,
     loss: Loss,
     node: usize,
@@ -17,7 +17,7 @@ pub(in crate::faults) struct CrashAtStart {
 }
 
 impl CrashAtStart {
-    pub(in crate::faults) fn new(whom: Whom, ops_max: u64, loss: Loss) -> Self {
+    pub(in crate::faults) fn new(whom: Target, ops_max: u64, loss: Loss) -> Self {
         CrashAtStart {
             whom,
             ops_max,
@@ -28,8 +28,8 @@ impl CrashAtStart {
     }
 }
 
-impl Work for CrashAtStart {
-    fn begin(&mut self, site: &mut Site<'_>) -> String {
+impl Injector for CrashAtStart {
+    fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
         self.node = site.find(self.whom);
         site.ledger.keep_down(self.node);
         site.world.crash(self.node, self.loss);
@@ -40,7 +40,7 @@ impl Work for CrashAtStart {
         )
     }
 
-    fn tick(&mut self, site: &mut Site<'_>) {
+    fn tick(&mut self, site: &mut FaultContext<'_>) {
         if site.elapsed() < self.next || site.world.nodes[self.node].is_up() {
             return;
         }
@@ -51,8 +51,8 @@ impl Work for CrashAtStart {
         fail_at(site, self.node, ops, after, self.loss);
     }
 
-    fn end(&mut self, site: &mut Site<'_>) {
+    fn end(&mut self, site: &mut FaultContext<'_>) {
         site.world.crash(self.node, self.loss);
-        site.ledger.let_up(site.world, self.node);
+        site.ledger.allow_restart(site.world, self.node);
     }
 }

@@ -3,14 +3,14 @@
 
 use std::time::Duration;
 
-use super::{Site, fail_at};
+use super::{FaultContext, fail_at};
 use crate::disk::Loss;
-use crate::faults::Work;
-use crate::plan::Whom;
+use crate::faults::Injector;
+use crate::plan::Target;
 
 /// Repeated crashes around a snapshot installation.
 pub(in crate::faults) struct CrashInstalling {
-    whom: Whom,
+    whom: Target,
     away: Duration,
     ops_max: u64,
     loss: Loss,
@@ -20,7 +20,7 @@ pub(in crate::faults) struct CrashInstalling {
 }
 
 impl CrashInstalling {
-    pub(in crate::faults) fn new(whom: Whom, away: Duration, ops_max: u64, loss: Loss) -> Self {
+    pub(in crate::faults) fn new(whom: Target, away: Duration, ops_max: u64, loss: Loss) -> Self {
         CrashInstalling {
             whom,
             away,
@@ -33,7 +33,7 @@ impl CrashInstalling {
     }
 
     /// Whether the node is receiving a snapshot.
-    fn is_installing(&self, site: &Site<'_>) -> bool {
+    fn is_installing(&self, site: &FaultContext<'_>) -> bool {
         let root = site.world.nodes[self.node].medium().borrow().root.clone();
         let arriving = |name: std::ffi::OsString| {
             let name = name.to_string_lossy().into_owned();
@@ -46,8 +46,8 @@ impl CrashInstalling {
     }
 }
 
-impl Work for CrashInstalling {
-    fn begin(&mut self, site: &mut Site<'_>) -> String {
+impl Injector for CrashInstalling {
+    fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
         self.node = site.find(self.whom);
         self.next = site.elapsed() + self.away;
         site.ledger.keep_down(self.node);
@@ -60,7 +60,7 @@ impl Work for CrashInstalling {
         )
     }
 
-    fn tick(&mut self, site: &mut Site<'_>) {
+    fn tick(&mut self, site: &mut FaultContext<'_>) {
         if !site.world.nodes[self.node].is_up() {
             if site.elapsed() >= self.next {
                 self.next = site.elapsed() + Duration::from_millis(site.rng.magnitude(1, 500));
@@ -75,8 +75,8 @@ impl Work for CrashInstalling {
         }
     }
 
-    fn end(&mut self, site: &mut Site<'_>) {
+    fn end(&mut self, site: &mut FaultContext<'_>) {
         site.world.crash(self.node, self.loss);
-        site.ledger.let_up(site.world, self.node);
+        site.ledger.allow_restart(site.world, self.node);
     }
 }

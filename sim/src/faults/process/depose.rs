@@ -3,11 +3,11 @@
 //! A firewall cuts the leader off from its peers, while clients can still reach it. The peers are restarted,
 //! so that they elect a new leader without waiting for the old one to time out.
 
-use super::Site;
+use super::FaultContext;
 use crate::disk::Loss;
-use crate::faults::Work;
+use crate::faults::Injector;
 use crate::faults::network::{cut, mend};
-use crate::plan::Whom;
+use crate::plan::Target;
 
 /// Replacement of a leader that clients can still reach.
 pub(in crate::faults) struct Depose {
@@ -23,16 +23,16 @@ impl Depose {
         }
     }
 
-    fn reject(&self, site: &mut Site<'_>, rejected: bool) {
+    fn reject(&self, site: &mut FaultContext<'_>, rejected: bool) {
         for (from, to) in &self.cuts {
             site.world.net.reject(*from, *to, rejected);
         }
     }
 }
 
-impl Work for Depose {
-    fn begin(&mut self, site: &mut Site<'_>) -> String {
-        let leader = site.find(Whom::Leader);
+impl Injector for Depose {
+    fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
+        let leader = site.find(Target::Leader);
         let others: Vec<usize> = (0..site.world.nodes.len())
             .filter(|node| *node != leader)
             .collect();
@@ -45,7 +45,7 @@ impl Work for Depose {
         for node in others {
             site.ledger.keep_down(node);
             site.world.crash(node, self.loss);
-            site.ledger.let_up(site.world, node);
+            site.ledger.allow_restart(site.world, node);
         }
         format!(
             "{} is cut off, and the others restart",
@@ -53,7 +53,7 @@ impl Work for Depose {
         )
     }
 
-    fn end(&mut self, site: &mut Site<'_>) {
+    fn end(&mut self, site: &mut FaultContext<'_>) {
         self.reject(site, false);
         mend(site, &self.cuts);
     }

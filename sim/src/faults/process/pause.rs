@@ -3,30 +3,30 @@
 //! Unlike with SIGSTOP, the timers keep running, so the node may step down or start an election while paused.
 //! Messages that it sends during the pause are delivered when it resumes.
 
-use super::Site;
-use crate::faults::Work;
-use crate::plan::Whom;
+use super::FaultContext;
+use crate::faults::Injector;
+use crate::plan::Target;
 
 /// A temporary pause of a node.
 pub(in crate::faults) struct Pause {
-    whom: Whom,
+    whom: Target,
     node: usize,
 }
 
 impl Pause {
-    pub(in crate::faults) fn new(whom: Whom) -> Self {
+    pub(in crate::faults) fn new(whom: Target) -> Self {
         Pause { whom, node: 0 }
     }
 
-    fn others(&self, site: &Site<'_>) -> Vec<usize> {
+    fn others(&self, site: &FaultContext<'_>) -> Vec<usize> {
         (0..site.world.net.hosts())
             .filter(|other| *other != self.node)
             .collect()
     }
 }
 
-impl Work for Pause {
-    fn begin(&mut self, site: &mut Site<'_>) -> String {
+impl Injector for Pause {
+    fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
         self.node = site.find(self.whom);
         for other in self.others(site) {
             site.world.net.hold(&mut site.world.sim, self.node, other);
@@ -35,7 +35,7 @@ impl Work for Pause {
         site.world.nodes[self.node].name()
     }
 
-    fn end(&mut self, site: &mut Site<'_>) {
+    fn end(&mut self, site: &mut FaultContext<'_>) {
         site.world.nodes[self.node].pause(false);
         for other in self.others(site) {
             site.world

@@ -2,8 +2,8 @@
 //!
 //! Unlike with SIGSTOP, the timers of its connections keep running.
 
-use super::Site;
-use crate::faults::Work;
+use super::FaultContext;
+use crate::faults::Injector;
 
 /// A temporary pause of a client.
 pub(in crate::faults) struct PauseClient {
@@ -18,15 +18,15 @@ impl PauseClient {
     }
 
     /// Its links to the nodes; clients do not talk with each other.
-    fn links(&self, site: &Site<'_>) -> impl Iterator<Item = (usize, usize)> + use<> {
+    fn links(&self, site: &FaultContext<'_>) -> impl Iterator<Item = (usize, usize)> + use<> {
         let nodes = site.world.net.nodes();
         let client = self.client;
         (0..nodes).map(move |node| (node, nodes + client))
     }
 }
 
-impl Work for PauseClient {
-    fn begin(&mut self, site: &mut Site<'_>) -> String {
+impl Injector for PauseClient {
+    fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
         self.client = (self.nth % site.world.clients.len().max(1) as u64) as usize;
         for (node, client) in self.links(site) {
             site.world.net.hold(&mut site.world.sim, node, client);
@@ -36,7 +36,7 @@ impl Work for PauseClient {
         client.name()
     }
 
-    fn end(&mut self, site: &mut Site<'_>) {
+    fn end(&mut self, site: &mut FaultContext<'_>) {
         site.world.clients[self.client].pause(false);
         for (node, client) in self.links(site) {
             site.world.net.release(&mut site.world.sim, node, client);

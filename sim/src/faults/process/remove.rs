@@ -3,25 +3,25 @@
 
 use std::time::Duration;
 
-use super::Site;
+use super::FaultContext;
 use crate::disk::Loss;
-use crate::faults::{Work, leader};
-use crate::plan::Whom;
+use crate::faults::{Injector, leader};
+use crate::plan::Target;
 use crate::world::Order;
 
 /// How often to repeat the request, since the leader may have crashed or rejected it.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_EVERY: Duration = Duration::from_secs(1);
 
 /// Removal of a cluster member.
 pub(in crate::faults) struct Remove {
-    whom: Whom,
+    whom: Target,
     dead: Option<Loss>,
     node: usize,
     next: Duration,
 }
 
 impl Remove {
-    pub(in crate::faults) fn new(whom: Whom, dead: Option<Loss>) -> Self {
+    pub(in crate::faults) fn new(whom: Target, dead: Option<Loss>) -> Self {
         Remove {
             whom,
             dead,
@@ -31,8 +31,8 @@ impl Remove {
     }
 }
 
-impl Work for Remove {
-    fn begin(&mut self, site: &mut Site<'_>) -> String {
+impl Injector for Remove {
+    fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
         self.node = site.find(self.whom);
         site.ledger.may_be_removed(self.node);
         if let Some(loss) = self.dead {
@@ -42,21 +42,21 @@ impl Work for Remove {
         site.world.nodes[self.node].name()
     }
 
-    fn tick(&mut self, site: &mut Site<'_>) {
+    fn tick(&mut self, site: &mut FaultContext<'_>) {
         if site.elapsed() < self.next {
             return;
         }
         let Some(leader) = leader(site.world) else {
             return;
         };
-        self.next = site.elapsed() + AGAIN;
+        self.next = site.elapsed() + RETRY_EVERY;
         let name = site.world.nodes[self.node].name();
         site.world.nodes[leader].order(Order::Remove(name));
     }
 
-    fn end(&mut self, site: &mut Site<'_>) {
+    fn end(&mut self, site: &mut FaultContext<'_>) {
         if self.dead.is_some() {
-            site.ledger.let_up(site.world, self.node);
+            site.ledger.allow_restart(site.world, self.node);
         }
     }
 }

@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use super::Site;
-use crate::faults::{Work, leader};
+use super::FaultContext;
+use crate::faults::{Injector, leader};
 use crate::world::{NEXT, Order};
 
 /// How often to repeat the request, since the leader may have crashed or rejected it.
-const AGAIN: Duration = Duration::from_millis(500);
+const RETRY_EVERY: Duration = Duration::from_millis(500);
 
 /// A rolling restart or upgrade.
 pub(in crate::faults) struct Rolling {
@@ -44,27 +44,27 @@ impl Rolling {
     }
 
     /// Lets a stopped node restart, with the next version if this is an upgrade.
-    fn bring_back(&self, site: &mut Site<'_>, node: usize) {
+    fn bring_back(&self, site: &mut FaultContext<'_>, node: usize) {
         if self.upgrade && !site.world.nodes[node].is_up() {
             site.world.nodes[node].install(NEXT);
         }
-        site.ledger.let_up(site.world, node);
+        site.ledger.allow_restart(site.world, node);
     }
 
-    fn raise(&mut self, site: &mut Site<'_>) {
+    fn raise(&mut self, site: &mut FaultContext<'_>) {
         if !self.upgrade || site.elapsed() < self.next_raise {
             return;
         }
         let Some(leader) = leader(site.world) else {
             return;
         };
-        self.next_raise = site.elapsed() + AGAIN;
+        self.next_raise = site.elapsed() + RETRY_EVERY;
         site.world.nodes[leader].order(Order::Raise);
     }
 }
 
-impl Work for Rolling {
-    fn begin(&mut self, site: &mut Site<'_>) -> String {
+impl Injector for Rolling {
+    fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
         self.waiting = (0..site.world.nodes.len()).collect();
         site.rng.shuffle(&mut self.waiting);
         let order: Vec<String> = self
@@ -80,7 +80,7 @@ impl Work for Rolling {
         )
     }
 
-    fn tick(&mut self, site: &mut Site<'_>) {
+    fn tick(&mut self, site: &mut FaultContext<'_>) {
         self.raise(site);
         if let Some(node) = self.stopping {
             if !site.world.nodes[node].is_up() {
@@ -97,7 +97,7 @@ impl Work for Rolling {
         }
     }
 
-    fn end(&mut self, site: &mut Site<'_>) {
+    fn end(&mut self, site: &mut FaultContext<'_>) {
         // It may still be shutting down. The supervisor then restarts it later.
         if let Some(node) = self.stopping.take() {
             self.bring_back(site, node);

@@ -120,8 +120,11 @@ async fn use_scratch(cx: &Cx, rng: &mut Rng, name: &str) {
 async fn send(cx: &Cx, rng: &mut Rng, open: &Open, plan: &ProducerPlan) {
     let outbox: Rc<RefCell<Outbox>> = Rc::default(); // these messages are never resent
     for _ in 0..rng.between(plan.burst.0, plan.burst.1) {
-        let letter = publish::sample(cx, rng, plan.bytes);
-        if publish::call(cx, open, letter, &outbox).await.is_err() {
+        let sent_message = publish::sample(cx, rng, plan.bytes);
+        if publish::call(cx, open, sent_message, &outbox)
+            .await
+            .is_err()
+        {
             return;
         }
     }

@@ -18,7 +18,7 @@ use crate::workload::operations::{
     Consumer, Delivery, create_subscription, move_parked, read, reschedule, simple, unpark,
     update_queue, update_subscription,
 };
-use crate::workload::plan::EverythingPlan;
+use crate::workload::plan::AllFeaturesPlan;
 use crate::workload::site::Site;
 
 const WAIT: Duration = Duration::from_millis(200);
@@ -28,11 +28,11 @@ const KEYS: [&str; 3] = ["", "red", "green"];
 const DEAD: &str = "model-dead";
 
 /// Whether a queue is one of this actor's.
-pub(super) fn is_everything(queue: &str) -> bool {
+pub(super) fn is_model_queue(queue: &str) -> bool {
     queue.starts_with("model-")
 }
 
-pub(super) async fn run(cx: Cx, plan: EverythingPlan, mut rng: Rng) {
+pub(super) async fn run(cx: Cx, plan: AllFeaturesPlan, mut rng: Rng) {
     let mut producer = None;
     // Create this queue first, since the others forward to it.
     let queues = cx.client.queues();
@@ -55,18 +55,18 @@ pub(super) async fn run(cx: Cx, plan: EverythingPlan, mut rng: Rng) {
             0 | 1 => drop(create(&cx, &mut rng, queue, other).await),
             2 if rng.percent(20) => drop(simple::delete_queue(&cx, queue).await),
             2..=4 => {
-                let name = some_sub(&mut rng);
+                let name = random_sub(&mut rng);
                 let settings = settings(&mut rng, other);
                 drop(create_subscription::call(&cx, queue, name, &settings).await);
             }
             5 => inspect(&cx, &mut rng, queue).await,
             6 => {
                 let lease_ms = rng.magnitude(100, 5000);
-                drop(update_subscription::call(&cx, queue, some_sub(&mut rng), lease_ms).await);
+                drop(update_subscription::call(&cx, queue, random_sub(&mut rng), lease_ms).await);
             }
-            7 => drop(simple::delete_subscription(&cx, queue, some_sub(&mut rng)).await),
-            8 | 9 => drop(simple::pause(&cx, queue, some_sub(&mut rng), rng.percent(30)).await),
-            10 => drop(simple::seek(&cx, queue, some_sub(&mut rng)).await),
+            7 => drop(simple::delete_subscription(&cx, queue, random_sub(&mut rng)).await),
+            8 | 9 => drop(simple::pause(&cx, queue, random_sub(&mut rng), rng.percent(30)).await),
+            10 => drop(simple::seek(&cx, queue, random_sub(&mut rng)).await),
             11 => {
                 let ttl_ms = if rng.percent(50) {
                     0
@@ -83,21 +83,27 @@ pub(super) async fn run(cx: Cx, plan: EverythingPlan, mut rng: Rng) {
                     true => Which::Id(id(&mut rng)),
                     false => Which::At(rng.between(1, 60)),
                 };
-                drop(reschedule::call(&anywhere(&cx, &mut rng), queue, message, in_ms).await);
+                drop(
+                    reschedule::call(&at_any_partition(&cx, &mut rng), queue, message, in_ms).await,
+                );
             }
             16 => {
                 let to = if rng.percent(30) { queue } else { other };
                 let which = which(&mut rng);
                 let patience = Duration::from_millis(rng.magnitude(5, 5000));
-                drop(move_parked::call(&cx, queue, some_sub(&mut rng), to, which, patience).await);
+                drop(
+                    move_parked::call(&cx, queue, random_sub(&mut rng), to, which, patience).await,
+                );
             }
             17..=19 => {
                 let which = which(&mut rng);
                 let redrive = rng.percent(70);
-                drop(unpark::call(&cx, queue, some_sub(&mut rng), &which, redrive, 0).await);
+                drop(unpark::call(&cx, queue, random_sub(&mut rng), &which, redrive, 0).await);
             }
-            20 | 21 => transacting::look(&anywhere(&cx, &mut rng), &mut rng).await,
-            22..=25 => transacting::run(&anywhere(&cx, &mut rng), &mut rng, queue, &[]).await,
+            20 | 21 => transacting::read_kv(&at_any_partition(&cx, &mut rng), &mut rng).await,
+            22..=25 => {
+                transacting::run(&at_any_partition(&cx, &mut rng), &mut rng, queue, &[]).await
+            }
             26..=32 => publish(&cx, &mut rng, &plan.queue, &mut producer).await,
             _ => work(&cx, &mut rng, queue).await,
         }
@@ -111,21 +117,21 @@ async fn inspect(cx: &Cx, rng: &mut Rng, queue: &str) {
         0 => drop(simple::list_subscriptions(cx, queue).await),
         1 => drop(simple::list_producers(cx).await),
         2 => {
-            let name = some_sub(rng);
+            let name = random_sub(rng);
             drop(simple::explain(cx, queue, name).await);
             drop(simple::list_consumers(cx, queue, name).await);
         }
         _ => {
             let position = rng.between(1, 40);
             let count = rng.between(0, 20);
-            let there = anywhere(cx, rng);
+            let there = at_any_partition(cx, rng);
             drop(read::call(&there, queue, position, count).await);
             drop(simple::trace(&there, queue, position).await);
         }
     }
 }
 
-fn some_sub(rng: &mut Rng) -> &'static str {
+fn random_sub(rng: &mut Rng) -> &'static str {
     SUBS[rng.below(SUBS.len() as u64) as usize]
 }
 
@@ -174,11 +180,12 @@ async fn create(cx: &Cx, rng: &mut Rng, queue: &str, other: &str) -> Result<(), 
         settings,
         default_subscription,
     };
-    cx.create_spread(queue, any_count(cx, rng), new).await
+    cx.create_spread(queue, random_partition_count(cx, rng), new)
+        .await
 }
 
 /// Draws a partition count; 1 means unpartitioned.
-fn any_count(cx: &Cx, rng: &mut Rng) -> u32 {
+fn random_partition_count(cx: &Cx, rng: &mut Rng) -> u32 {
     match cx.shared.plan.layout.partitions {
         0 => 1,
         most => rng.between(1, most.into()) as u32,
@@ -186,10 +193,10 @@ fn any_count(cx: &Cx, rng: &mut Rng) -> u32 {
 }
 
 /// The actor, bound to any partition if the layout has some.
-fn anywhere(cx: &Cx, rng: &mut Rng) -> Cx {
+fn at_any_partition(cx: &Cx, rng: &mut Rng) -> Cx {
     match cx.shared.plan.layout.partitions {
         0 => cx.clone(),
-        _ => cx.at(cx.site.at(any_count(cx, rng) - 1)),
+        _ => cx.at(cx.site.at(random_partition_count(cx, rng) - 1)),
     }
 }
 
@@ -340,7 +347,7 @@ async fn work(cx: &Cx, rng: &mut Rng, queue: &str) {
         .client
         .raw_queue(queue)
         .consumer()
-        .subscription(some_sub(rng))
+        .subscription(random_sub(rng))
         .credit(rng.between(1, 12) as u32)
         .session_timeout(Duration::from_millis(rng.magnitude(1000, 8000)))
         .attach();

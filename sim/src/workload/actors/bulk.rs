@@ -15,7 +15,7 @@ use crate::interpose;
 use crate::seed::Rng;
 use crate::workload::context::Cx;
 use crate::workload::operations::{simple, transact, unpark};
-use crate::workload::plan::CrowdPlan;
+use crate::workload::plan::BulkPlan;
 
 /// Used only by this actor. The end of a run deletes it, like those of [`super::all_features`].
 const QUEUE: &str = "model-crowd";
@@ -23,23 +23,23 @@ const QUEUE: &str = "model-crowd";
 const DEAD: &str = "model-crowd-dead";
 const WAIT: Duration = Duration::from_millis(300);
 /// Just under 64 KiB, the limit for a header with its name and for a KV value.
-const LONG: usize = 60 << 10;
+const LARGE_BYTES: usize = 60 << 10;
 /// The number of keys for large values. They are reused so that the state does not grow during a run.
-const PLACES: u64 = 8;
+const LARGE_KEYS: u64 = 8;
 
-pub(super) async fn run(cx: Cx, plan: CrowdPlan, mut rng: Rng) {
+pub(super) async fn run(cx: Cx, plan: BulkPlan, mut rng: Rng) {
     while !cx.stopping() {
         cx.think(&mut rng, plan.every_ms).await;
         if rng.percent(plan.long_percent) {
-            long(&cx, &plan, &mut rng).await;
+            large_requests(&cx, &plan, &mut rng).await;
         } else {
-            crowd(&cx, &plan, &mut rng).await;
+            bulk_operation(&cx, &plan, &mut rng).await;
         }
     }
 }
 
 /// Fills the queue, and then makes all messages fall due, expire, or be purged, skipped, deleted or unparked together.
-async fn crowd(cx: &Cx, plan: &CrowdPlan, rng: &mut Rng) {
+async fn bulk_operation(cx: &Cx, plan: &BulkPlan, rng: &mut Rng) {
     let order = *rng.pick(&[DeliveryOrder::None, DeliveryOrder::Key]);
     let dead = rng.percent(50).then(|| DEAD.to_owned());
     let settings = SubscriptionSettings {
@@ -103,7 +103,7 @@ async fn create(cx: &Cx, settings: SubscriptionSettings) {
 /// Publishes with a random batch size, since a message costs more alone in a batch than among many.
 async fn publish(
     cx: &Cx,
-    plan: &CrowdPlan,
+    plan: &BulkPlan,
     rng: &mut Rng,
     keyed: bool,
     common: impl Fn(Message<Bytes>) -> Message<Bytes>,
@@ -134,7 +134,7 @@ async fn publish(
 }
 
 /// Receives messages until none arrives in time, and parks most of them.
-async fn take(cx: &Cx, plan: &CrowdPlan, rng: &mut Rng) {
+async fn take(cx: &Cx, plan: &BulkPlan, rng: &mut Rng) {
     let attaching = cx
         .client
         .raw_queue(QUEUE)
@@ -155,15 +155,18 @@ async fn take(cx: &Cx, plan: &CrowdPlan, rng: &mut Rng) {
 }
 
 /// Sends large requests concurrently: messages with headers, and transactions with values, close to the size limit.
-async fn long(cx: &Cx, plan: &CrowdPlan, rng: &mut Rng) {
+async fn large_requests(cx: &Cx, plan: &BulkPlan, rng: &mut Rng) {
     create(cx, SubscriptionSettings::default()).await;
-    let value = Bytes::from(vec![b'v'; LONG]);
+    let value = Bytes::from(vec![b'v'; LARGE_BYTES]);
     let transactions = (0..rng.between(1, plan.long_max)).map(|nth| {
         let parts = rng.between(1, plan.long_max);
         let queue = cx.client.raw_queue(QUEUE);
         let transaction = (0..parts).fold(cx.client.transaction(), |transaction, part| {
             match part % 2 {
-                0 => transaction.put(&format!("long/{}", (nth + part) % PLACES), value.clone()),
+                0 => transaction.put(
+                    &format!("long/{}", (nth + part) % LARGE_KEYS),
+                    value.clone(),
+                ),
                 _ => transaction.publish(
                     &queue,
                     Message::new(Bytes::from_static(b"long")).header("h", value.clone()),

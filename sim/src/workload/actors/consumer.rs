@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use super::consumer_batch::Handful;
-use super::{Without, fill, next};
+use super::consumer_batch::BatchProcessor;
+use super::{NoDelivery, fill, next};
 use crate::history::Answer;
 use crate::seed::Rng;
-use crate::workload::context::{Cx, LOOK};
+use crate::workload::context::{Cx, STOP_CHECK_INTERVAL};
 use crate::workload::operations::{Consumer, attach, create_queue, credit, simple};
 use crate::workload::plan::{ConsumerPlan, QueuePlan};
 
 /// How the consumer ends a session.
-enum Left {
+enum SessionEnd {
     /// Detaches or abandons the session, as the plan decides.
     ByPlan,
     /// Abandons it, because the state of its leases is unknown or the session has ended.
@@ -23,7 +23,7 @@ pub(super) async fn run(cx: Cx, plan: ConsumerPlan, mut rng: Rng) {
     while !cx.stopping() {
         if let Some(mut consumer) = begin(&cx, &queue, &plan, &mut rng).await {
             let left = session(&cx, &queue, &plan, &mut rng, &mut consumer).await;
-            if matches!(left, Left::ByPlan) && !rng.percent(plan.abandon_percent) {
+            if matches!(left, SessionEnd::ByPlan) && !rng.percent(plan.abandon_percent) {
                 let _ = simple::detach(&cx, &queue.name, consumer).await; // the history records the result
             }
         }
@@ -54,17 +54,17 @@ async fn session(
     plan: &ConsumerPlan,
     rng: &mut Rng,
     consumer: &mut Consumer,
-) -> Left {
+) -> SessionEnd {
     let mut stay = rng.between(plan.stay.0, plan.stay.1);
     let mut kept = Vec::new();
     while stay > 0 && !cx.stopping() {
-        let mut hand = match next(cx, &queue.name, consumer, LOOK).await {
+        let mut hand = match next(cx, &queue.name, consumer, STOP_CHECK_INTERVAL).await {
             Ok(delivery) => vec![delivery],
-            Err(Without::Nothing) => {
+            Err(NoDelivery::Nothing) => {
                 cx.think(rng, (0, 0)).await;
                 continue;
             }
-            Err(Without::Over) => return Left::AtOnce,
+            Err(NoDelivery::Over) => return SessionEnd::AtOnce,
         };
         stay -= 1;
         fill(
@@ -75,7 +75,7 @@ async fn session(
             rng.between(1, plan.hand) as usize,
         );
         cx.think(rng, plan.think_ms).await;
-        let mut handful = Handful {
+        let mut processor = BatchProcessor {
             cx,
             queue,
             mix: plan.mix,
@@ -83,14 +83,14 @@ async fn session(
             consumer,
             kept: &mut kept,
         };
-        if !handful.work(hand).await {
-            return Left::AtOnce;
+        if !processor.work(hand).await {
+            return SessionEnd::AtOnce;
         }
         if rng.percent(plan.credit_percent) {
             change_credit(cx, &queue.name, plan, rng, consumer).await;
         }
     }
-    Left::ByPlan
+    SessionEnd::ByPlan
 }
 
 /// Changes the credit. A credit of zero stops deliveries, so it is undone after a while.

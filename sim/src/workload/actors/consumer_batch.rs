@@ -21,7 +21,7 @@ const KEPT_MAX: usize = 32;
 
 /// What the consumer does with a delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fate {
+enum Action {
     Ack,
     Retry,
     Release,
@@ -31,7 +31,7 @@ enum Fate {
 }
 
 /// Processes one batch of deliveries for a consumer.
-pub(super) struct Handful<'a> {
+pub(super) struct BatchProcessor<'a> {
     pub(super) cx: &'a Cx,
     pub(super) queue: &'a QueuePlan,
     pub(super) mix: Mix,
@@ -41,13 +41,13 @@ pub(super) struct Handful<'a> {
     pub(super) kept: &'a mut Vec<Delivery>,
 }
 
-impl Handful<'_> {
+impl BatchProcessor<'_> {
     /// Processes a batch. Returns `false` if the session must be abandoned to preserve the queue's order.
     pub(super) async fn work(&mut self, mut hand: Vec<Delivery>) -> bool {
         if self.queue.total {
             return match self.rng.below(2) {
-                0 => self.in_order(hand).await,
-                _ => self.later_in_order(hand).await,
+                0 => self.settle_in_order(hand).await,
+                _ => self.settle_batched_in_order(hand).await,
             };
         }
         if self.rng.percent(40) {
@@ -56,16 +56,16 @@ impl Handful<'_> {
         match self.rng.below(5) {
             0 | 1 => {
                 for delivery in hand {
-                    self.one(delivery).await;
+                    self.settle_one(delivery).await;
                 }
             }
             2 | 3 => self.later(hand).await,
-            _ => self.together(hand).await,
+            _ => self.ack_concurrently(hand).await,
         }
         true
     }
 
-    fn fate(&mut self, delivery: &Delivery) -> Fate {
+    fn action(&mut self, delivery: &Delivery) -> Action {
         let Mix {
             retry,
             release,
@@ -74,27 +74,27 @@ impl Handful<'_> {
             never,
         } = self.mix;
         let shares = [
-            (retry, Fate::Retry),
-            (release, Fate::Release),
-            (extend, Fate::Extend),
-            (late, Fate::Late),
-            (never, Fate::Never),
+            (retry, Action::Retry),
+            (release, Action::Release),
+            (extend, Action::Extend),
+            (late, Action::Late),
+            (never, Action::Never),
         ];
         let mut drawn = self.rng.below(100);
-        for (share, fate) in shares {
+        for (share, action) in shares {
             if drawn < share {
-                let too_long = fate == Fate::Late && delivery.lease_left() > LATE_MAX;
-                return if too_long { Fate::Ack } else { fate };
+                let too_long = action == Action::Late && delivery.lease_left() > LATE_MAX;
+                return if too_long { Action::Ack } else { action };
             }
             drawn -= share;
         }
-        Fate::Ack
+        Action::Ack
     }
 
     /// Settles one delivery at a time, and stops at the first unknown outcome.
-    async fn in_order(&mut self, hand: Vec<Delivery>) -> bool {
+    async fn settle_in_order(&mut self, hand: Vec<Delivery>) -> bool {
         for delivery in hand {
-            match self.one(delivery).await {
+            match self.settle_one(delivery).await {
                 Some(answer) if is_certain(&answer) => {}
                 _ => return false,
             }
@@ -103,95 +103,95 @@ impl Handful<'_> {
     }
 
     /// Batches the leading acks, then settles the remaining deliveries one at a time.
-    async fn later_in_order(&mut self, hand: Vec<Delivery>) -> bool {
-        let mut laters = Vec::new();
+    async fn settle_batched_in_order(&mut self, hand: Vec<Delivery>) -> bool {
+        let mut batched = Vec::new();
         let mut rest = hand.into_iter();
         let mut other = None;
         for delivery in rest.by_ref() {
-            match self.fate(&delivery) {
-                Fate::Ack => laters.push(ack::later(self.cx, &self.queue.name, delivery)),
-                fate => {
-                    other = Some((delivery, fate));
+            match self.action(&delivery) {
+                Action::Ack => batched.push(ack::later(self.cx, &self.queue.name, delivery)),
+                action => {
+                    other = Some((delivery, action));
                     break;
                 }
             }
         }
-        if !settled(self.cx, self.consumer, laters).await {
+        if !settled(self.cx, self.consumer, batched).await {
             return false;
         }
-        if let Some((delivery, fate)) = other {
-            match self.carry_out(delivery, fate).await {
+        if let Some((delivery, action)) = other {
+            match self.perform(delivery, action).await {
                 Some(answer) if is_certain(&answer) => {}
                 _ => return false,
             }
         }
-        self.in_order(rest.collect()).await
+        self.settle_in_order(rest.collect()).await
     }
 
     /// Settles in a batch, so that the client sends ranges.
     async fn later(&mut self, hand: Vec<Delivery>) {
-        let mut laters = Vec::new();
+        let mut batched = Vec::new();
         let mut others = Vec::new();
         let queue = &self.queue.name;
         for delivery in hand {
-            match self.fate(&delivery) {
-                Fate::Ack => laters.push(ack::later(self.cx, queue, delivery)),
-                Fate::Retry => {
+            match self.action(&delivery) {
+                Action::Ack => batched.push(ack::later(self.cx, queue, delivery)),
+                Action::Retry => {
                     let after_ms = retry::sample(self.rng);
-                    laters.push(retry::later(self.cx, queue, delivery, after_ms));
+                    batched.push(retry::later(self.cx, queue, delivery, after_ms));
                 }
-                Fate::Release => {
+                Action::Release => {
                     let after_ms = release::sample(self.rng);
-                    laters.push(release::later(self.cx, queue, delivery, after_ms));
+                    batched.push(release::later(self.cx, queue, delivery, after_ms));
                 }
-                fate => others.push((delivery, fate)),
+                action => others.push((delivery, action)),
             }
         }
-        settled(self.cx, self.consumer, laters).await;
-        for (delivery, fate) in others {
-            self.carry_out(delivery, fate).await;
+        settled(self.cx, self.consumer, batched).await;
+        for (delivery, action) in others {
+            self.perform(delivery, action).await;
         }
     }
 
     /// Acknowledges all deliveries concurrently, as separate workers would.
-    async fn together(&mut self, hand: Vec<Delivery>) {
+    async fn ack_concurrently(&mut self, hand: Vec<Delivery>) {
         let workers = hand
             .into_iter()
             .map(|delivery| ack::call(self.cx, &self.queue.name, delivery));
         join_all(workers).await;
     }
 
-    async fn one(&mut self, delivery: Delivery) -> Option<Answer> {
-        let fate = self.fate(&delivery);
-        self.carry_out(delivery, fate).await
+    async fn settle_one(&mut self, delivery: Delivery) -> Option<Answer> {
+        let action = self.action(&delivery);
+        self.perform(delivery, action).await
     }
 
     /// Performs the action. Returns the response to the call that ended the lease, if any.
-    async fn carry_out(&mut self, delivery: Delivery, fate: Fate) -> Option<Answer> {
+    async fn perform(&mut self, delivery: Delivery, action: Action) -> Option<Answer> {
         let cx = self.cx;
         let queue = &self.queue.name;
-        match fate {
-            Fate::Ack => Some(ack::call(cx, queue, delivery).await),
-            Fate::Retry => {
+        match action {
+            Action::Ack => Some(ack::call(cx, queue, delivery).await),
+            Action::Retry => {
                 let after_ms = retry::sample(self.rng);
                 Some(retry::call(cx, queue, delivery, after_ms).await)
             }
-            Fate::Release => {
+            Action::Release => {
                 let after_ms = release::sample(self.rng);
                 Some(release::call(cx, queue, delivery, after_ms).await)
             }
-            Fate::Extend => {
+            Action::Extend => {
                 let by_ms = extend::sample(self.rng);
                 extend::call(cx, queue, &delivery, by_ms).await;
                 cx.think(self.rng, (0, 300)).await;
                 Some(ack::call(cx, queue, delivery).await)
             }
-            Fate::Late => {
+            Action::Late => {
                 let more = Duration::from_millis(self.rng.between(1, 1000));
                 cx.pause(delivery.lease_left() + more).await;
                 Some(ack::call(cx, queue, delivery).await)
             }
-            Fate::Never => {
+            Action::Never => {
                 if self.kept.len() < KEPT_MAX && self.rng.percent(50) {
                     self.kept.push(delivery);
                 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use futures::future::join_all;
 use quorate_client::{MessageState, Peek, Selector};
 
-use super::all_features::is_everything;
-use super::{Without, fill, next};
+use super::all_features::is_model_queue;
+use super::{NoDelivery, fill, next};
 use crate::workload::context::Cx;
 use crate::workload::flows;
 use crate::workload::operations::{ack, attach, peek, simple, unpark};
@@ -16,7 +16,7 @@ use crate::workload::site::Site;
 
 const CREDIT: u32 = 200;
 const SESSION_TIMEOUT_MS: u64 = 10_000;
-const HANDFUL: usize = 100;
+const BATCH_MAX: usize = 100;
 const WAIT: Duration = Duration::from_millis(500);
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -45,9 +45,9 @@ async fn empty_site(cx: Cx) {
             let names = queues.into_iter().map(|queue| queue.name).filter(is_here);
             // Delete these queues instead of draining them, since their messages may be delayed, parked or paused.
             let (others, names): (Vec<String>, Vec<String>) =
-                names.partition(|name| is_everything(name));
+                names.partition(|name| is_model_queue(name));
             join_all(others.iter().map(|name| simple::delete_queue(&cx, name))).await;
-            join_all(names.iter().map(|name| empty(&cx, name))).await;
+            join_all(names.iter().map(|name| drain_queue(&cx, name))).await;
             if all_empty(&cx, &names).await {
                 return;
             }
@@ -57,7 +57,7 @@ async fn empty_site(cx: Cx) {
 }
 
 /// Acknowledges messages until the queue is empty or the session must be restarted. Messages that other consumers still hold arrive when their leases expire.
-async fn empty(cx: &Cx, queue: &str) {
+async fn drain_queue(cx: &Cx, queue: &str) {
     let Ok(mut consumer) = attach::call(cx, queue, CREDIT, SESSION_TIMEOUT_MS).await else {
         return;
     };
@@ -65,23 +65,23 @@ async fn empty(cx: &Cx, queue: &str) {
         match next(cx, queue, &mut consumer, WAIT).await {
             Ok(delivery) => {
                 let mut hand = vec![delivery];
-                fill(cx, queue, &mut consumer, &mut hand, HANDFUL);
-                let laters = hand
+                fill(cx, queue, &mut consumer, &mut hand, BATCH_MAX);
+                let batched = hand
                     .into_iter()
                     .map(|delivery| ack::later(cx, queue, delivery))
                     .collect();
-                if !settled(cx, &consumer, laters).await {
+                if !settled(cx, &consumer, batched).await {
                     return;
                 }
             }
-            Err(Without::Nothing) => match simple::stat(cx, queue).await {
+            Err(NoDelivery::Nothing) => match simple::stat(cx, queue).await {
                 Ok(stat) if stat.length + stat.unseen == 0 => break,
                 // Too many consumers in a row crashed while holding these, and nothing else redrives them.
                 Ok(stat) if stat.parked > 0 => redrive(cx, queue).await,
                 Ok(_) => {}
                 Err(_) => return,
             },
-            Err(Without::Over) => return,
+            Err(NoDelivery::Over) => return,
         }
     }
     let _ = simple::detach(cx, queue, consumer).await; // the history records the result
@@ -91,7 +91,7 @@ async fn empty(cx: &Cx, queue: &str) {
 async fn redrive(cx: &Cx, queue: &str) {
     let parked = Peek {
         state: Some(MessageState::Parked),
-        count: HANDFUL as u32,
+        count: BATCH_MAX as u32,
         ..Peek::default()
     };
     let Ok(peeked) = peek::call(cx, queue, parked).await else {

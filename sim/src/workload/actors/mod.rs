@@ -26,7 +26,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::body;
-use super::context::{Cx, LOOK};
+use super::context::{Cx, STOP_CHECK_INTERVAL};
 use super::operations::{Consumer, Delivery};
 use super::outbox::Outbox;
 use super::plan::Role;
@@ -45,9 +45,9 @@ pub(crate) fn live(
         Role::Consumer(plan) => Box::pin(consumer::run(cx, plan, rng)),
         Role::Reader(plan) => Box::pin(reader::run(cx, plan, rng)),
         Role::Admin(plan) => Box::pin(admin::run(cx, plan, rng)),
-        Role::Everything(plan) => Box::pin(all_features::run(cx, plan, rng)),
-        Role::Again(plan) => Box::pin(recreate_queue::run(cx, plan, rng)),
-        Role::Crowd(plan) => Box::pin(bulk::run(cx, plan, rng)),
+        Role::AllFeatures(plan) => Box::pin(all_features::run(cx, plan, rng)),
+        Role::Recreate(plan) => Box::pin(recreate_queue::run(cx, plan, rng)),
+        Role::Bulk(plan) => Box::pin(bulk::run(cx, plan, rng)),
         Role::Users(plan) => Box::pin(users::run(cx, plan, rng)),
         Role::Scheduling(plan) => Box::pin(scheduling::run(cx, plan, rng)),
         Role::Routing(every_ms) => Box::pin(routing::run(cx, every_ms, rng)),
@@ -57,7 +57,7 @@ pub(crate) fn live(
 }
 
 /// Why waiting for a delivery returned none.
-enum Without {
+enum NoDelivery {
     /// The wait timed out, or the session had a transient error.
     Nothing,
     /// The session is over.
@@ -70,14 +70,14 @@ async fn next(
     queue: &str,
     consumer: &mut Consumer,
     wait: Duration,
-) -> Result<Delivery, Without> {
+) -> Result<Delivery, NoDelivery> {
     match tokio::time::timeout(wait, consumer.next()).await {
         Ok(Some(Ok(delivery))) => {
             saw(cx, queue, &delivery);
             Ok(delivery)
         }
-        Ok(None) => Err(Without::Over),
-        Err(_) | Ok(Some(Err(_))) => Err(Without::Nothing),
+        Ok(None) => Err(NoDelivery::Over),
+        Err(_) | Ok(Some(Err(_))) => Err(NoDelivery::Nothing),
     }
 }
 

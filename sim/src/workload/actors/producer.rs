@@ -13,18 +13,18 @@ use crate::seed::Rng;
 use crate::workload::context::Cx;
 use crate::workload::operations::open_producer::Open;
 use crate::workload::operations::{create_queue, open_producer, publish, simple};
-use crate::workload::outbox::{Letter, Outbox, Told};
+use crate::workload::outbox::{Outbox, Reopened, SentMessage};
 use crate::workload::plan::{ProducerPlan, QueuePlan, TTL_LONG_MS};
 
 /// How many times to reopen the session to resolve unconfirmed messages once the workload stops.
-const LAST_TRIES: u32 = 10;
+const FINAL_ATTEMPTS: u32 = 10;
 
 /// Why the producer left a session.
-enum Left {
+enum SessionEnd {
     /// The producer failed.
     Failed,
     /// The plan calls for reopening the session.
-    Anew,
+    Reopen,
     /// The workload is stopping.
     Over,
 }
@@ -56,7 +56,7 @@ pub(super) async fn run(cx: Cx, plan: ProducerPlan, outbox: Rc<RefCell<Outbox>>,
     let mut last_tries = 0;
     loop {
         if producer.cx.stopping() {
-            if !producer.has_open() || last_tries == LAST_TRIES {
+            if !producer.has_open() || last_tries == FINAL_ATTEMPTS {
                 return;
             }
             last_tries += 1;
@@ -78,7 +78,7 @@ impl Producer {
     }
 
     /// Opens the session, and also returns the messages to resend.
-    async fn open(&mut self) -> Option<(Open, Vec<Letter>)> {
+    async fn open(&mut self) -> Option<(Open, Vec<SentMessage>)> {
         if !self.created {
             create_queue::call(&self.cx, &self.queue).await.ok()?;
             self.created = true;
@@ -91,10 +91,11 @@ impl Producer {
             .ok()?;
         let told = self.outbox.borrow_mut().opened(open.producer.last_seq());
         let again = match told {
-            Told::Resolved { stored, again } => {
+            Reopened::Resolved { stored, again } => {
                 if !stored.is_empty() || !again.is_empty() {
-                    let bodies =
-                        |letters: &[Letter]| letters.iter().map(|l| l.body).collect::<Vec<_>>();
+                    let bodies = |messages: &[SentMessage]| {
+                        messages.iter().map(|l| l.body).collect::<Vec<_>>()
+                    };
                     let stored = bodies(&stored);
                     let again = bodies(&again);
                     self.note(format!(
@@ -103,7 +104,7 @@ impl Producer {
                 }
                 again
             }
-            Told::Foreign => {
+            Reopened::Foreign => {
                 self.note("last_seq is not that of the session that was left".into());
                 Vec::new()
             }
@@ -116,47 +117,47 @@ impl Producer {
     }
 
     /// Publishes until an error, a planned reopen or the end of the workload.
-    async fn work(&mut self, open: &Open, again: Vec<Letter>) -> Left {
-        for letter in again {
-            if publish::call(&self.cx, open, letter, &self.outbox)
+    async fn work(&mut self, open: &Open, again: Vec<SentMessage>) -> SessionEnd {
+        for sent_message in again {
+            if publish::call(&self.cx, open, sent_message, &self.outbox)
                 .await
                 .is_err()
             {
-                return Left::Failed;
+                return SessionEnd::Failed;
             }
         }
         loop {
             let burst = self.rng.between(self.plan.burst.0, self.plan.burst.1);
             for _ in 0..burst {
                 if self.cx.stopping() {
-                    return Left::Over;
+                    return SessionEnd::Over;
                 }
-                let letter = publish::sample(&self.cx, &mut self.rng, self.plan.bytes);
-                if publish::call(&self.cx, open, letter, &self.outbox)
+                let sent_message = publish::sample(&self.cx, &mut self.rng, self.plan.bytes);
+                if publish::call(&self.cx, open, sent_message, &self.outbox)
                     .await
                     .is_err()
                 {
-                    return Left::Failed;
+                    return SessionEnd::Failed;
                 }
             }
             if self.rng.percent(self.plan.flush_percent)
                 && self.cx.bounded(open.producer.flush()).await.is_err()
             {
-                return Left::Failed;
+                return SessionEnd::Failed;
             }
             if self.rng.percent(self.plan.reopen_percent) {
-                return Left::Anew;
+                return SessionEnd::Reopen;
             }
             self.cx.think(&mut self.rng, self.plan.every_ms).await;
         }
     }
 
-    async fn leave(&mut self, open: Open, left: Left) {
+    async fn leave(&mut self, open: Open, left: SessionEnd) {
         match left {
-            Left::Failed => drop(open),
-            Left::Anew if self.rng.percent(50) => drop(open), // abandons the sends in flight
-            Left::Anew => self.close(open).await,
-            Left::Over => {
+            SessionEnd::Failed => drop(open),
+            SessionEnd::Reopen if self.rng.percent(50) => drop(open), // abandons the sends in flight
+            SessionEnd::Reopen => self.close(open).await,
+            SessionEnd::Over => {
                 let flushed = self.cx.bounded(open.producer.flush()).await.is_ok();
                 if flushed && self.rng.percent(50) {
                     self.close(open).await;

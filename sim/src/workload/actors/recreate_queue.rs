@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::{Without, fill, next};
+use super::{NoDelivery, fill, next};
 use crate::history::Answer;
 use crate::seed::Rng;
 use crate::workload::context::Cx;
@@ -16,13 +16,13 @@ use crate::workload::operations::{
     simple, transact,
 };
 use crate::workload::outbox::Outbox;
-use crate::workload::plan::{AgainPlan, ProducerPlan, QueuePlan, TTL_LONG_MS};
+use crate::workload::plan::{ProducerPlan, QueuePlan, RecreatePlan, TTL_LONG_MS};
 
 /// The queues that are deleted and recreated.
-const MADE_AGAIN: [&str; 2] = ["again-1", "keyed-1"];
+const RECREATED: [&str; 2] = ["again-1", "keyed-1"];
 /// A queue that is never deleted, so the messages that transactions publish to it survive.
-const LASTING: &str = "again-out";
-const ALL: [&str; 4] = [MADE_AGAIN[0], MADE_AGAIN[1], LASTING, LASTING];
+const PERMANENT: &str = "again-out";
+const ALL: [&str; 4] = [RECREATED[0], RECREATED[1], PERMANENT, PERMANENT];
 /// A key that is never written, so requiring a nonzero version always fails.
 const NEVER_WRITTEN: &str = "again/never";
 
@@ -34,18 +34,18 @@ const SESSION_TIMEOUT_MS: u64 = 3000;
 
 /// An actor's open sessions and held deliveries, with their queue names.
 #[derive(Default)]
-struct Own {
+struct Sessions {
     producers: Vec<Open>,
     consumer: Option<(&'static str, Consumer)>,
     hand: Vec<(&'static str, Delivery)>,
 }
 
-pub(super) async fn run(cx: Cx, plan: AgainPlan, mut rng: Rng) {
-    let mut own = Own::default();
+pub(super) async fn run(cx: Cx, plan: RecreatePlan, mut rng: Rng) {
+    let mut own = Sessions::default();
     while !cx.stopping() {
         let queue = *rng.pick(&ALL);
         if rng.percent(plan.delete_percent) {
-            make_again(&cx, &mut rng).await;
+            recreate(&cx, &mut rng).await;
         }
         match rng.below(10) {
             0..=3 => send(&cx, &mut rng, queue, &mut own).await,
@@ -71,8 +71,8 @@ async fn create(cx: &Cx, name: &str) {
 }
 
 /// Deletes a queue. It is recreated at once, or later by a client that finds it missing.
-async fn make_again(cx: &Cx, rng: &mut Rng) {
-    let queue = *rng.pick(&MADE_AGAIN);
+async fn recreate(cx: &Cx, rng: &mut Rng) {
+    let queue = *rng.pick(&RECREATED);
     let _ = simple::delete_queue(cx, queue).await; // the history records the result
     if rng.percent(60) {
         create(cx, queue).await;
@@ -80,7 +80,7 @@ async fn make_again(cx: &Cx, rng: &mut Rng) {
 }
 
 /// Publishes a few messages. The producer session outlives deletions of its queue.
-async fn send(cx: &Cx, rng: &mut Rng, queue: &'static str, own: &mut Own) {
+async fn send(cx: &Cx, rng: &mut Rng, queue: &'static str, own: &mut Sessions) {
     if !own.producers.iter().any(|open| open.queue == queue) {
         let Some(open) = open(cx, queue).await else {
             return;
@@ -91,8 +91,8 @@ async fn send(cx: &Cx, rng: &mut Rng, queue: &'static str, own: &mut Own) {
     let mut failed = None;
     if let Some(open) = own.producers.iter().find(|open| open.queue == queue) {
         for _ in 0..rng.between(1, 5) {
-            let letter = publish::sample(cx, rng, (16, 100));
-            failed = publish::call(cx, open, letter, &outbox).await.err();
+            let sent_message = publish::sample(cx, rng, (16, 100));
+            failed = publish::call(cx, open, sent_message, &outbox).await.err();
         }
     }
     if failed.is_some() || rng.percent(10) {
@@ -125,7 +125,7 @@ async fn open(cx: &Cx, queue: &str) -> Option<Open> {
 }
 
 /// Takes a few messages, and settles some of them.
-async fn take(cx: &Cx, rng: &mut Rng, queue: &'static str, keep: usize, own: &mut Own) {
+async fn take(cx: &Cx, rng: &mut Rng, queue: &'static str, keep: usize, own: &mut Sessions) {
     if own.consumer.is_none() {
         match attach::call(cx, queue, CREDIT, SESSION_TIMEOUT_MS).await {
             Ok(consumer) => own.consumer = Some((queue, consumer)),
@@ -139,8 +139,8 @@ async fn take(cx: &Cx, rng: &mut Rng, queue: &'static str, keep: usize, own: &mu
     let queue = *queue;
     let mut got = match next(cx, queue, consumer, WAIT).await {
         Ok(delivery) => vec![delivery],
-        Err(Without::Nothing) => Vec::new(),
-        Err(Without::Over) => {
+        Err(NoDelivery::Nothing) => Vec::new(),
+        Err(NoDelivery::Over) => {
             own.consumer = None;
             return;
         }
@@ -171,7 +171,7 @@ async fn settle_one(cx: &Cx, rng: &mut Rng, queue: &str, delivery: Delivery) {
 }
 
 /// Settles one of the deliveries that it has been holding.
-async fn settle(cx: &Cx, rng: &mut Rng, own: &mut Own) {
+async fn settle(cx: &Cx, rng: &mut Rng, own: &mut Sessions) {
     if !own.hand.is_empty() {
         let at = rng.below(own.hand.len() as u64) as usize;
         let (queue, delivery) = own.hand.swap_remove(at);
@@ -180,7 +180,7 @@ async fn settle(cx: &Cx, rng: &mut Rng, own: &mut Own) {
 }
 
 /// Runs a workflow step: acknowledges some held deliveries and publishes messages in one transaction. It sometimes has a precondition that must fail, or targets a missing queue.
-async fn step(cx: &Cx, rng: &mut Rng, own: &mut Own) {
+async fn step(cx: &Cx, rng: &mut Rng, own: &mut Sessions) {
     let some = rng.below(own.hand.len() as u64 + 1).min(3) as usize;
     let hand: Vec<(&'static str, Delivery)> = own.hand.drain(..some).collect();
     let mut queues = Vec::new();
@@ -203,7 +203,7 @@ async fn step(cx: &Cx, rng: &mut Rng, own: &mut Own) {
 }
 
 /// Detaches or abandons the consumer session.
-async fn leave(cx: &Cx, rng: &mut Rng, own: &mut Own) {
+async fn leave(cx: &Cx, rng: &mut Rng, own: &mut Sessions) {
     if let Some((queue, consumer)) = own.consumer.take()
         && rng.percent(60)
     {

@@ -78,7 +78,7 @@ pub(super) async fn run(cx: &Cx, rng: &mut Rng, queue: &str, hand: &[Delivery]) 
 }
 
 /// Lists, awaits or reads the shared keys.
-pub(super) async fn look(cx: &Cx, rng: &mut Rng) {
+pub(super) async fn read_kv(cx: &Cx, rng: &mut Rng) {
     let key = *rng.pick(&SHARED);
     match rng.below(4) {
         0 => drop(simple::list_kv(cx, "shared/").await),

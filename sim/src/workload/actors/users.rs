@@ -17,9 +17,9 @@ use crate::world::{GUEST, ROOT};
 const QUEUE: &str = "model-guest";
 const TAPPED: &str = "model-tapped";
 const COPIES: &str = "model-tap-copies";
-/// A namespace that only this actor uses. `QUEUE_THERE` is its queue.
+/// A namespace that only this actor uses. `SHOP_QUEUE` is its queue.
 const SHOP: &str = "shop";
-const QUEUE_THERE: &str = "shop-guest";
+const SHOP_QUEUE: &str = "shop-guest";
 
 const PERMISSIONS: [Permission; 5] = [
     Permission::Publish,
@@ -41,9 +41,9 @@ pub(super) async fn run(cx: Cx, plan: UsersPlan, mut rng: Rng) {
         match rng.below(32) {
             // Once the first user exists, the cluster requires a token.
             0 | 1 => drop(simple::create_user(&cx, ROOT, vec![Grant::admin()]).await),
-            2 | 3 => drop(simple::create_user(&cx, GUEST, vec![some_grant(&cx, &mut rng)]).await),
+            2 | 3 => drop(simple::create_user(&cx, GUEST, vec![random_grant(&cx, &mut rng)]).await),
             4..=9 => {
-                let grant = some_grant(&cx, &mut rng);
+                let grant = random_grant(&cx, &mut rng);
                 let gives = rng.percent(65);
                 drop(update_user::call(&cx, GUEST, grant, gives).await);
             }
@@ -66,9 +66,9 @@ pub(super) async fn run(cx: Cx, plan: UsersPlan, mut rng: Rng) {
             13 => drop(simple::list_users(&cx).await),
             14 => drop(simple::who_am_i(&guest).await),
             15 => drop(simple::can(&cx, GUEST, QUEUE).await),
-            16 => drop(simple::create_namespace(&cx, SHOP, some_quotas(&mut rng)).await),
-            17 => drop(simple::update_namespace(&cx, SHOP, some_quotas(&mut rng)).await),
-            18 => drop(empty(&cx).await),
+            16 => drop(simple::create_namespace(&cx, SHOP, random_quotas(&mut rng)).await),
+            17 => drop(simple::update_namespace(&cx, SHOP, random_quotas(&mut rng)).await),
+            18 => drop(delete_shop(&cx).await),
             19 => drop(simple::list_namespaces(&guest).await),
             20 => drop(simple::show_namespace(&guest, SHOP).await),
             21..=25 => {
@@ -76,7 +76,7 @@ pub(super) async fn run(cx: Cx, plan: UsersPlan, mut rng: Rng) {
                     client: guest.client.in_namespace(SHOP),
                     ..guest.clone()
                 };
-                drop(work(&there, QUEUE_THERE, &mut rng).await);
+                drop(work(&there, SHOP_QUEUE, &mut rng).await);
             }
             31 => drop(tap(&cx, &guest, &mut rng).await),
             _ => drop(work(&guest, QUEUE, &mut rng).await),
@@ -85,7 +85,7 @@ pub(super) async fn run(cx: Cx, plan: UsersPlan, mut rng: Rng) {
     }
 }
 
-fn some_grant(cx: &Cx, rng: &mut Rng) -> Grant {
+fn random_grant(cx: &Cx, rng: &mut Rng) -> Grant {
     let pattern = rng.pick(&[QUEUE, "*", "model-*", "other"]).to_string();
     let namespace = rng
         .pick(&[cx.site.namespace, cx.site.namespace, SHOP, "*"])
@@ -96,7 +96,7 @@ fn some_grant(cx: &Cx, rng: &mut Rng) -> Grant {
     }
 }
 
-fn some_quotas(rng: &mut Rng) -> Quotas {
+fn random_quotas(rng: &mut Rng) -> Quotas {
     let messages_per_second = if rng.percent(30) {
         rng.magnitude(1, 1000)
     } else {
@@ -113,13 +113,13 @@ fn some_quotas(rng: &mut Rng) -> Quotas {
 }
 
 /// Deletes the namespace's queue, and then the namespace.
-async fn empty(cx: &Cx) -> Result<(), Answer> {
+async fn delete_shop(cx: &Cx) -> Result<(), Answer> {
     let there = cx.client.in_namespace(SHOP);
     let gone = cx
         .manage(
-            QUEUE_THERE,
+            SHOP_QUEUE,
             "delete_queue",
-            there.queues().delete(QUEUE_THERE),
+            there.queues().delete(SHOP_QUEUE),
         )
         .await;
     simple::delete_namespace(cx, SHOP).await.and(gone)
@@ -204,7 +204,7 @@ async fn work(guest: &Cx, queue: &str, rng: &mut Rng) -> Result<(), Answer> {
             let work = async {
                 let mut consumer = guest.client.raw_queue(queue).consumer().attach().await?;
                 if let Ok(Some(Ok(delivery))) =
-                    tokio::time::timeout(super::LOOK, consumer.next()).await
+                    tokio::time::timeout(super::STOP_CHECK_INTERVAL, consumer.next()).await
                 {
                     delivery.ack().await?;
                 }

@@ -136,7 +136,7 @@ pub(crate) struct Pages {
     pub(crate) local_joins: Option<u32>,
     /// The partitions that are losing data.
     losing: BTreeSet<u32>,
-    judged_for_progress: u64,
+    checked_for_progress: u64,
 }
 
 /// A shared handle to the workflow records. It has a lock because handlers run in their own tasks.
@@ -348,7 +348,7 @@ impl Pages {
         &self.violations
     }
 
-    fn is_owed(&self, item: &Item) -> bool {
+    fn must_finish(&self, item: &Item) -> bool {
         let has_started = item.outcome.is_committed() || !item.inputs.is_empty();
         let can_finish = match item.kind {
             Kind::Wait { is_long: true } => item.signal.is_some_and(Outcome::is_committed),
@@ -374,7 +374,7 @@ impl Pages {
             .enumerate()
             .take_while(|(_, item)| item.began < before)
         {
-            if item.output.is_none() && self.is_owed(item) {
+            if item.output.is_none() && self.must_finish(item) {
                 first.entry(item.check("flow-lost")).or_insert(number);
             }
         }
@@ -403,7 +403,7 @@ impl Pages {
         impaired: &BTreeSet<u32>,
     ) -> Vec<Violation> {
         let healthy = self.healthy(period, impaired);
-        self.judged_for_progress = healthy.len() as u64;
+        self.checked_for_progress = healthy.len() as u64;
         let first = |state: &str, is_late: fn(&Item) -> bool| {
             let late = Vec::from_iter(
                 healthy
@@ -450,7 +450,7 @@ impl Pages {
 
     /// The number of items that each check examined.
     pub(crate) fn by_check(&self) -> Counts {
-        let mut counts = Counts::from([("flow-progress".to_owned(), self.judged_for_progress)]);
+        let mut counts = Counts::from([("flow-progress".to_owned(), self.checked_for_progress)]);
         counts.extend(["flow-once", "fan-in", "signal"].map(|check| (check.to_owned(), 0)));
         for item in self
             .items

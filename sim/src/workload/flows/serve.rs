@@ -8,7 +8,7 @@ use tokio::time::{sleep, timeout};
 
 use super::book::{Book, Kind};
 use super::{EXTRAS, JOURNAL, LEDGER, Note, ORDERS, PARTS, RESULTS, SESSION_TIMEOUT, submit};
-use crate::workload::context::{Cx, LOOK};
+use crate::workload::context::{Cx, STOP_CHECK_INTERVAL};
 
 /// The clients' default.
 const WORKER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -65,7 +65,7 @@ async fn work(client: &Client, book: &Book, queue: &str) {
             .run(|job: Job<Note>| std::future::ready(handle(&job, book)))
             .await;
         tracing::debug!(target: "history", "the worker of {} ends: {ended:?}", queue.name());
-        sleep(LOOK).await;
+        sleep(STOP_CHECK_INTERVAL).await;
     }
 }
 
@@ -118,7 +118,7 @@ impl Sink<'_> {
             if self.is_wanted() {
                 Box::pin(self.session()).await;
             }
-            sleep(LOOK).await;
+            sleep(STOP_CHECK_INTERVAL).await;
         }
     }
 
@@ -160,7 +160,7 @@ impl Sink<'_> {
             return;
         };
         while self.is_wanted() {
-            match timeout(LOOK, consumer.next()).await {
+            match timeout(STOP_CHECK_INTERVAL, consumer.next()).await {
                 Ok(Some(Ok(delivery))) => {
                     let item = delivery.value.item;
                     self.book.open().delivered(&delivery);

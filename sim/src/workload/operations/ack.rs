@@ -4,7 +4,7 @@
 use super::Delivery;
 use crate::history::{Answer, How};
 use crate::workload::context::Cx;
-use crate::workload::settle::{Later, settle};
+use crate::workload::settle::{BatchedSettle, settle};
 
 /// Acknowledges a delivery and waits for the response.
 pub(crate) async fn call(cx: &Cx, queue: &str, delivery: Delivery) -> Answer {
@@ -14,8 +14,8 @@ pub(crate) async fn call(cx: &Cx, queue: &str, delivery: Delivery) -> Answer {
 }
 
 /// Queues the acknowledgement to be sent in a batch.
-pub(crate) fn later(cx: &Cx, queue: &str, delivery: Delivery) -> Later {
-    let later = Later::new(cx, queue, &delivery, How::Ack);
+pub(crate) fn later(cx: &Cx, queue: &str, delivery: Delivery) -> BatchedSettle {
+    let later = BatchedSettle::new(cx, queue, &delivery, How::Ack);
     delivery.ack_later();
     later
 }

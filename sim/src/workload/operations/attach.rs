@@ -8,7 +8,7 @@ use crate::history::{Answer, Call};
 use crate::workload::context::Cx;
 
 /// Gives some consumers a byte credit so small that it limits them before the message credit does.
-fn few_bytes(credit: u32) -> u64 {
+fn byte_credit(credit: u32) -> u64 {
     if credit.is_multiple_of(3) {
         u64::from(credit) * 20
     } else {
@@ -33,7 +33,7 @@ pub(crate) async fn call(
         .raw_queue(queue)
         .consumer()
         .credit(credit)
-        .credit_bytes(few_bytes(credit))
+        .credit_bytes(byte_credit(credit))
         .session_timeout(Duration::from_millis(session_timeout_ms))
         .name(format!("op{}", op.0))
         .attach();

@@ -9,12 +9,12 @@ use crate::history::{Answer, Call};
 use crate::seed::Rng;
 use crate::workload::body;
 use crate::workload::context::Cx;
-use crate::workload::outbox::{Fate, Letter, Outbox};
+use crate::workload::outbox::{Fate, Outbox, SentMessage};
 
 /// A new message, with a body of a length between two bounds.
-pub(crate) fn sample(cx: &Cx, rng: &mut Rng, bytes: (u64, u64)) -> Letter {
+pub(crate) fn sample(cx: &Cx, rng: &mut Rng, bytes: (u64, u64)) -> SentMessage {
     let bytes = rng.magnitude(bytes.0, bytes.1) as usize;
-    Letter {
+    SentMessage {
         body: cx.shared.next_body(),
         bytes: bytes.max(body::BYTES_MIN),
     }
@@ -24,10 +24,10 @@ pub(crate) fn sample(cx: &Cx, rng: &mut Rng, bytes: (u64, u64)) -> Letter {
 pub(crate) async fn call(
     cx: &Cx,
     open: &Open,
-    letter: Letter,
+    sent_message: SentMessage,
     outbox: &Rc<RefCell<Outbox>>,
 ) -> Result<(), Answer> {
-    let Letter { body, bytes } = letter;
+    let SentMessage { body, bytes } = sent_message;
     let session = open.producer.session().to_owned();
     let op = cx.invoke(Call::Publish {
         session,
@@ -35,7 +35,7 @@ pub(crate) async fn call(
         body,
         bytes,
     });
-    let place = outbox.borrow_mut().push(letter);
+    let place = outbox.borrow_mut().push(sent_message);
     let mut message = body::message(&open.queue, body, bytes);
     message.meta.set_partition(cx.site.partition);
     let pending = match cx.bounded(open.producer.send(message)).await {

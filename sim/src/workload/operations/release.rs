@@ -10,7 +10,7 @@ use super::Delivery;
 use crate::history::{Answer, How};
 use crate::seed::Rng;
 use crate::workload::context::Cx;
-use crate::workload::settle::{Later, settle};
+use crate::workload::settle::{BatchedSettle, settle};
 
 /// Releases a delivery, optionally with a delay, and waits for the response.
 pub(crate) async fn call(
@@ -33,8 +33,13 @@ pub(crate) async fn call(
 }
 
 /// Queues the release to be sent in a batch.
-pub(crate) fn later(cx: &Cx, queue: &str, delivery: Delivery, after_ms: Option<u64>) -> Later {
-    let later = Later::new(cx, queue, &delivery, How::Release(after_ms));
+pub(crate) fn later(
+    cx: &Cx,
+    queue: &str,
+    delivery: Delivery,
+    after_ms: Option<u64>,
+) -> BatchedSettle {
+    let later = BatchedSettle::new(cx, queue, &delivery, How::Release(after_ms));
     delivery.settle_later(outcome(after_ms));
     later
 }

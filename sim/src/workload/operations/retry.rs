@@ -9,7 +9,7 @@ use super::Delivery;
 use crate::history::{Answer, How};
 use crate::seed::Rng;
 use crate::workload::context::Cx;
-use crate::workload::settle::{Later, settle};
+use crate::workload::settle::{BatchedSettle, settle};
 
 /// Draws a delay in milliseconds, or `None` for the subscription's backoff.
 pub(crate) fn sample(rng: &mut Rng) -> Option<u64> {
@@ -30,8 +30,13 @@ pub(crate) async fn call(
 }
 
 /// Queues the retry to be sent in a batch.
-pub(crate) fn later(cx: &Cx, queue: &str, delivery: Delivery, after_ms: Option<u64>) -> Later {
-    let later = Later::new(cx, queue, &delivery, How::Retry(after_ms));
+pub(crate) fn later(
+    cx: &Cx,
+    queue: &str,
+    delivery: Delivery,
+    after_ms: Option<u64>,
+) -> BatchedSettle {
+    let later = BatchedSettle::new(cx, queue, &delivery, How::Retry(after_ms));
     delivery.settle_later(outcome(after_ms));
     later
 }
