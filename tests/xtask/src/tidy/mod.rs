@@ -4,6 +4,7 @@
 mod client_api;
 mod client_layers;
 mod dependencies;
+mod layout;
 mod node_layers;
 mod released;
 mod rpcs;

@@ -1,4 +1,4 @@
-//! Rules on determinism, size and simulation hooks. A failure says what to do.
+//! Rules on determinism and simulation hooks. A failure says what to do.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -6,10 +6,6 @@ use std::fs;
 use super::dependencies::{dependencies, members};
 use super::sources::{Source, assert_none, has_word, sources, uses};
 use crate::run::root;
-
-const FILE_LINES_MAX: usize = 500;
-const FUNCTION_LINES_MAX: usize = 70;
-const COMMENT_COLUMNS_MAX: usize = 110;
 
 #[test]
 fn state_machine_uses_only_deterministic_apis() {
@@ -357,104 +353,6 @@ fn wire_types_are_confined_to_conversion_modules() {
 }
 
 #[test]
-fn files_stay_small() {
-    let long = sources()
-        .into_iter()
-        .map(|s| (s.text.lines().count(), s.path));
-    let long = long
-        .filter(|(lines, _)| *lines >= FILE_LINES_MAX)
-        .map(|(lines, path)| format!("{path}: {lines} lines"));
-    assert_none(
-        &long.collect::<Vec<_>>(),
-        "split it by responsibility: a file has fewer than 500 lines",
-    );
-}
-
-/// rustfmt leaves comments as they are.
-#[test]
-fn comment_lines_are_at_most_110_columns() {
-    let is_wide = |line: &&str| {
-        let comment = line.trim_start().starts_with("//") || line.contains(" // ");
-        comment && line.chars().count() > COMMENT_COLUMNS_MAX
-    };
-    let mut wide = Vec::new();
-    for source in sources() {
-        for (index, line) in source
-            .text
-            .lines()
-            .enumerate()
-            .filter(|(_, line)| is_wide(line))
-        {
-            wide.push(format!(
-                "{}:{}: {} columns",
-                source.path,
-                index + 1,
-                line.chars().count()
-            ));
-        }
-    }
-    assert_none(&wide, "break it: a line of comment has at most 110 columns");
-}
-
-#[test]
-fn functions_stay_small() {
-    let mut long = Vec::new();
-    for source in sources().iter().filter(|source| !source.is_test()) {
-        for (name, line, length) in functions(source.product()) {
-            if length > FUNCTION_LINES_MAX {
-                long.push(format!("{}:{line}: {name} has {length} lines", source.path));
-            }
-        }
-    }
-    assert_none(&long, "split it: a function has at most 70 lines");
-}
-
-/// Name, first line and length of every function with a body, in code that rustfmt has formatted: it closes a
-/// function with a brace at the indentation of its first line.
-fn functions(text: &str) -> Vec<(String, usize, usize)> {
-    let lines: Vec<&str> = text.lines().collect();
-    let mut found = Vec::new();
-    for (index, line) in lines.iter().enumerate() {
-        let Some(name) = function_name(line) else {
-            continue;
-        };
-        let indent = &line[..line.len() - line.trim_start().len()];
-        let ends = |l: &&str| {
-            l.strip_prefix(indent).is_some_and(|rest| {
-                rest.starts_with('}') || rest.starts_with(')') && rest.ends_with(';')
-            })
-        };
-        let one_line = line.ends_with(';') || line.ends_with('}');
-        let length = if one_line {
-            1
-        } else {
-            lines[index..]
-                .iter()
-                .position(ends)
-                .map_or(1, |end| end + 1)
-        };
-        found.push((name.to_owned(), index + 1, length));
-    }
-    found
-}
-
-fn function_name(line: &str) -> Option<&str> {
-    let (before, after) = line.split_once("fn ")?;
-    let words = [
-        "pub",
-        "pub(crate)",
-        "pub(super)",
-        "const",
-        "async",
-        "unsafe",
-        "extern",
-        "\"C\"",
-    ];
-    let is_function = before.split_whitespace().all(|word| words.contains(&word));
-    is_function.then(|| after.split(['(', '<']).next().unwrap_or_default())
-}
-
-#[test]
 fn no_unfinished_work_markers_remain() {
     let words = ["todo!", "unimplemented!", "dbg!"].map(|word| format!("{word}("));
     let marks = ["FIX", "TO", "XX"]
@@ -513,20 +411,6 @@ fn the_architecture_page_names_files_that_exist() {
 
 #[test]
 fn tidy_rules_detect_violations() {
-    let long = format!(
-        "fn long() {{\n{}}}\n",
-        "    x();\n".repeat(FUNCTION_LINES_MAX)
-    );
-    assert_eq!(
-        functions(&long),
-        [("long".to_owned(), 1, FUNCTION_LINES_MAX + 2)]
-    );
-    let short = "    pub async fn a(\n        b: u8,\n    ) -> u8 {\n        b\n    }\n    fn c();\n    fn d() {}\n";
-    let lengths: Vec<usize> = functions(short)
-        .into_iter()
-        .map(|(_, _, length)| length)
-        .collect();
-    assert_eq!(lengths, [5, 1, 1]);
     assert!(has_word("let x = rand::random();", "rand::") && !has_word("operand::x", "rand::"));
     assert!(
         !uses(&["SystemTime::now"], &[]).is_empty(),
