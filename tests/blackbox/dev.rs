@@ -1,10 +1,13 @@
-//! `quorate dev --listen`, and how a build identifies itself.
+//! Tests `quorate dev`, and how a build identifies itself.
 
 use std::net::TcpStream;
 
+use rustix::process::Signal;
+use serde_json::json;
+
 use crate::harness::curl::Curl;
 use crate::harness::network::{Network, address};
-use crate::harness::{Command, Dev, ports, s, until};
+use crate::harness::{Command, Dev, Running, ports, s, until};
 
 fn curl(url: &str) -> String {
     Command::of("curl", "", &["-sSf", "--noproxy", "*", url])
@@ -243,4 +246,97 @@ fn secure_dev_server_tells_the_user_about_its_admin_token_file() {
         &[&["dev", "--nodes", "1", "--port-base", "0"], &flags[..]].concat(),
     );
     again.run().fails(1, &["already has users", "admin.token"]);
+}
+
+#[test]
+fn ephemeral_dev_cluster_runs_three_nodes_and_cleans_up() {
+    let scratch = tempfile::tempdir().expect("a temporary directory");
+    let dev = Dev::start(3, &["--ephemeral"], scratch.path());
+    assert_eq!(dev.endpoints.split(',').count(), 3, "{}", dev.endpoints);
+    dev.quorate(&["queue", "create", "q"]).ok();
+    dev.quorate(&["publish", "q", "hello"]).ok();
+    assert_eq!(
+        dev.quorate(&["receive", "q", "--count", "1", "--body"])
+            .ok()
+            .stdout,
+        "hello\n"
+    );
+    assert_eq!(
+        dev.quorate(&["cluster", "status", "-o", "json"])
+            .ok()
+            .lines()
+            .len(),
+        3
+    );
+    let left = || {
+        std::fs::read_dir(scratch.path())
+            .expect("a directory")
+            .count()
+    };
+    assert_eq!(left(), 1, "its data is there while it runs");
+    dev.interrupt().ok();
+    assert_eq!(left(), 0, "and gone when it has ended");
+}
+
+/// Who asks for any ports gets them, however many ask at the same time; and the data is found under others.
+#[test]
+fn concurrent_dev_clusters_choose_distinct_ports() {
+    let scratch = tempfile::tempdir().expect("a temporary directory");
+    let start = |dir: &str| {
+        let args = ["dev", "--port-base", "0", "--data-dir", dir];
+        Command::new("", &args)
+            .current_dir(scratch.path())
+            .timeout(s(600))
+            .start()
+    };
+    let ready = |running: &Running| {
+        let said = until("the ready line of dev", s(60), || {
+            let said = running.said();
+            said.contains("health and metrics at 127.0.0.1:")
+                .then_some(said)
+        });
+        said.lines()
+            .next()
+            .and_then(|line| line.strip_prefix("ready "))
+            .expect("the endpoints")
+            .to_owned()
+    };
+    let both = [start("a"), start("b")];
+    let endpoints = [ready(&both[0]), ready(&both[1])];
+    for (endpoints, queue) in endpoints.iter().zip(["first", "second"]) {
+        assert_eq!(endpoints.split(',').count(), 3, "{endpoints}");
+        Command::new(endpoints, &["queue", "create", queue])
+            .run()
+            .ok();
+    }
+    for running in both {
+        running.signal(Signal::INT);
+        running.wait().ok();
+    }
+    let again = start("a");
+    let listed = Command::new(&ready(&again), &["queue", "list", "-o", "json"])
+        .run()
+        .ok()
+        .lines();
+    assert_eq!(listed.len(), 1);
+    assert_eq!(listed[0]["name"], json!("first"));
+}
+
+#[test]
+fn dev_cluster_keeps_data_across_restarts() {
+    let scratch = tempfile::tempdir().expect("a temporary directory");
+    let data = scratch.path().join("data");
+    let flags = ["--data-dir", data.to_str().expect("a path in UTF-8")];
+    let dev = Dev::start(1, &flags, scratch.path());
+    dev.quorate(&["queue", "create", "q"]).ok();
+    dev.quorate(&["publish", "q", "kept"]).ok();
+    dev.interrupt().ok();
+    let dev = Dev::start(1, &flags, scratch.path());
+    assert_eq!(
+        dev.quorate(&["receive", "q", "--count", "1", "--body"])
+            .ok()
+            .stdout,
+        "kept\n"
+    );
+    dev.interrupt().ok();
 }

@@ -3,7 +3,9 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use quorate_client::{Client, Error, Grant, NewUser, Permission, QueueSettings, Quotas, Reason};
+use quorate_client::{
+    Client, Error, Grant, NewUser, Permission, Producer, QueueSettings, Quotas, Raw, Reason,
+};
 
 use crate::harness::{Cluster, runtime, s};
 
@@ -32,6 +34,27 @@ async fn create(client: &Client, queue: &str) -> Result<(), Error> {
         .create(queue, QueueSettings::default())
         .await
         .map(drop)
+}
+
+/// Publishes 1,000 messages under a quota of 200 per second.
+async fn assert_publishing_is_throttled(producer: &Producer<Bytes, Raw>) {
+    let begun = Instant::now();
+    let mut pending = Vec::new();
+    for _ in 0..100 {
+        for _ in 0..10 {
+            pending.push(producer.send(Bytes::from_static(b"x")).await.expect("sent"));
+        }
+        producer.flush().await.expect("confirmed");
+    }
+    for one in pending {
+        one.await.expect("stored");
+    }
+    let took = begun.elapsed();
+    // A lower bound only: a slow machine cannot break it.
+    assert!(
+        took > s(3),
+        "1000 at 200 a second, after a second that was not used: {took:?}"
+    );
 }
 
 #[test]
@@ -69,23 +92,7 @@ fn namespace_is_isolated_and_limited_by_quotas() {
             .open()
             .await
             .expect("a producer");
-        let begun = Instant::now();
-        let mut pending = Vec::new();
-        for _ in 0..100 {
-            for _ in 0..10 {
-                pending.push(producer.send(Bytes::from_static(b"x")).await.expect("sent"));
-            }
-            producer.flush().await.expect("confirmed");
-        }
-        for one in pending {
-            one.await.expect("stored");
-        }
-        let took = begun.elapsed();
-        // A lower bound only: a slow machine cannot break it.
-        assert!(
-            took > s(3),
-            "1000 at 200 a second, after a second that was not used: {took:?}"
-        );
+        assert_publishing_is_throttled(&producer).await;
         let length = async |client: &Client| {
             client
                 .queues()

@@ -345,8 +345,8 @@ fn snoozed_message_is_redelivered_without_incrementing_its_attempt_count() {
         .fails(2, &["--reason"]);
 }
 
-#[test]
-fn queue_copy_matches_its_source_without_duplicates() {
+/// A cluster with four varied messages in the queue `from`, and an empty queue `to`.
+fn cluster_with_copy_source() -> Cluster {
     let cluster = Cluster::start(1, &[]);
     cluster
         .quorate(&[
@@ -386,6 +386,12 @@ fn queue_copy_matches_its_source_without_duplicates() {
     cluster
         .quorate(&["publish", "from", "later", "--delay", "1h"])
         .ok();
+    cluster
+}
+
+#[test]
+fn queue_copy_matches_its_source_without_duplicates() {
+    let cluster = cluster_with_copy_source();
     let copy = |flags: &[&str]| {
         cluster
             .quorate(&[&["copy", "from", "to"], flags].concat())

@@ -118,6 +118,7 @@ fn of_cluster() -> Vec<Call> {
     ]
 }
 
+#[allow(clippy::too_many_lines)] // a table of cases
 fn of_messages() -> Vec<Call> {
     let attach = v1::Attach {
         queue: "q".into(),
@@ -227,6 +228,7 @@ fn of_messages() -> Vec<Call> {
     ]
 }
 
+#[allow(clippy::too_many_lines)] // a table of cases
 fn of_queues() -> Vec<Call> {
     let q = || "q".to_owned();
     vec![

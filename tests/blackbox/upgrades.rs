@@ -259,6 +259,33 @@ fn dead_letters_of_format_version_5_survive_an_upgrade_under_load() {
     load.judge(&cluster);
 }
 
+/// An old client can publish to the partitioned queue `wide`, but cannot consume or inspect it.
+fn check_old_client_on_partitioned_queue(
+    cluster: &Cluster,
+    old_client: impl Fn(&str) -> crate::harness::Command,
+    root: &str,
+) {
+    use crate::shards::run;
+
+    // The released client knows no partitions, so partition 0 relays its messages.
+    for key in ["a", "b", "c", "d", "e", "f"] {
+        old_client(&format!("publish wide {key} --key {key} {root}"))
+            .run()
+            .ok();
+        let home = quorate_client::partition_of(key.as_bytes(), 4);
+        let received = run(
+            cluster,
+            &format!("receive wide --count 1 --body --partition {home} {root}"),
+        );
+        assert_eq!(received.ok().stdout, format!("{key}\n"));
+    }
+    for line in ["receive wide --count 1", "stat wide"] {
+        old_client(&format!("{line} {root}"))
+            .run()
+            .fails(1, &["CLIENT_TOO_OLD"]);
+    }
+}
+
 #[test]
 #[ignore = "full tier: builds a release"]
 fn cluster_of_format_version_5_gains_shards_while_its_clients_keep_working() {
@@ -340,23 +367,7 @@ fn cluster_of_format_version_5_gains_shards_while_its_clients_keep_working() {
             .len(),
         3
     );
-    // The released client knows no partitions, so partition 0 relays its messages.
-    for key in ["a", "b", "c", "d", "e", "f"] {
-        old_client(&format!("publish wide {key} --key {key} {root}"))
-            .run()
-            .ok();
-        let home = quorate_client::partition_of(key.as_bytes(), 4);
-        let received = run(
-            &cluster,
-            &format!("receive wide --count 1 --body --partition {home} {root}"),
-        );
-        assert_eq!(received.ok().stdout, format!("{key}\n"));
-    }
-    for line in ["receive wide --count 1", "stat wide"] {
-        old_client(&format!("{line} {root}"))
-            .run()
-            .fails(1, &["CLIENT_TOO_OLD"]);
-    }
+    check_old_client_on_partitioned_queue(&cluster, old_client, &root);
     let received = old_client(&format!("receive backlog --count 5000 --body {root}"))
         .timeout(s(120))
         .run()

@@ -76,7 +76,8 @@ async fn counts(client: &Client) -> (u64, u64) {
     (stat.length, in_transit)
 }
 
-async fn until_counts(client: &Client, wanted: (u64, u64)) {
+async fn until_counts(client: &Client, length: u64, in_transit: u64) {
+    let wanted = (length, in_transit);
     let reached = async {
         while counts(client).await != wanted {
             tokio::time::sleep(s(1) / 20).await;
@@ -114,7 +115,7 @@ fn publish_to_a_full_partition_waits_for_space_without_delaying_other_partitions
         assert_eq!(counts(&client.partition(1)).await, (1, 0));
 
         let waiting = tokio::spawn(publish(client.clone(), 1, 11));
-        until_counts(&client, (1, 1)).await;
+        until_counts(&client, 1, 1).await;
         let impatient = publish(client.with_timeout(s(5)), 1, 12).await;
         assert!(
             matches!(impatient, Err(Error::Unknown { .. })),
@@ -123,7 +124,7 @@ fn publish_to_a_full_partition_waits_for_space_without_delaying_other_partitions
         publish(client.clone(), 2, 20)
             .await
             .expect("another partition has room");
-        until_counts(&client, (2, 2)).await;
+        until_counts(&client, 2, 2).await;
         assert!(!waiting.is_finished(), "it was answered before it arrived");
         assert_refused(
             publish(client.partition(1), 1, 13).await,
@@ -136,7 +137,7 @@ fn publish_to_a_full_partition_waits_for_space_without_delaying_other_partitions
             assert_eq!(take(&mut consumer).await, value);
         }
         waiting.await.expect("no panic").expect("it has arrived");
-        until_counts(&client, (1, 0)).await;
+        until_counts(&client, 1, 0).await;
     });
 }
 
@@ -516,7 +517,7 @@ fn running_worker_and_producer_use_newly_added_partitions() {
                     .expect("a worker");
                 assert!(expected.remove(&one), "{one:?} of {count} partitions");
             }
-            until_counts(&client, (0, 0)).await;
+            until_counts(&client, 0, 0).await;
         }
         worker.stop().await.expect("an orderly end");
     });
