@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::harness::{Cluster, Command, s, until};
 
-/// Waits until every member is reached where it is now.
+/// Waits until every node reports the current client address of every member.
 fn until_known(cluster: &Cluster) {
     let places = |addr: &str, key: &str| {
         let status = Command::new(
@@ -41,7 +41,7 @@ fn members_change_address_one_by_one_and_all_at_once() {
     cluster.quorate(&["queue", "create", "q"]).ok();
     cluster.quorate(&["publish", "q", "one"]).ok();
 
-    // It still has the list with its old address, and so have the others.
+    // The moved node's bootstrap list still has its old address, as do the other nodes' lists.
     let moved = cluster.leader();
     assert_eq!(cluster.node(moved).stop(), 0);
     cluster.node(moved).relocate();
@@ -50,7 +50,7 @@ fn members_change_address_one_by_one_and_all_at_once() {
     cluster.converge();
     cluster.quorate(&["publish", "q", "two"]).ok();
 
-    // Nobody is where anybody else knows it. One of them is enough to find the others.
+    // All nodes move at once, so every stored address is stale. One seed is enough to find the rest.
     (0..3).for_each(|node| assert_eq!(cluster.node(node).stop(), 0));
     (0..3).for_each(|node| cluster.node(node).relocate());
     let meeting_place = vec!["--join".to_owned(), cluster.nodes()[1].peer_addr.clone()];
@@ -63,7 +63,7 @@ fn members_change_address_one_by_one_and_all_at_once() {
     cluster.quorate(&["publish", "q", "three"]).ok();
     cluster.converge();
 
-    // From now on the addresses stand in the membership.
+    // The new addresses are now stored in the membership, so no flags are needed.
     cluster.kill_all();
     (0..3).for_each(|node| cluster.node(node).set_flags(Vec::new()));
     (0..3).for_each(|node| cluster.node(node).start());
@@ -74,7 +74,7 @@ fn members_change_address_one_by_one_and_all_at_once() {
     assert_eq!(received.stdout, "one\ntwo\nthree\n");
 }
 
-/// The address for clients can change alone, as that of a load balancer does.
+/// The client address can change on its own, for example when a load balancer is replaced.
 #[test]
 fn new_client_address_is_advertised_after_restart() {
     let mut cluster = Cluster::start(3, &[]);

@@ -23,7 +23,7 @@ fn dir_of(cluster: &Cluster, index: usize) -> String {
     cluster.nodes()[index].data_dir.display().to_string()
 }
 
-/// A queue `ballast` of about so many MB.
+/// Creates the queue `ballast` and fills it with about `megabytes` MB.
 pub fn ballast(cluster: &Cluster, megabytes: usize) {
     cluster
         .quorate(&["queue", "create", "ballast", "--compression", "none"])
@@ -37,7 +37,7 @@ pub fn ballast(cluster: &Cluster, megabytes: usize) {
         .ok();
 }
 
-/// Publishes 1, 2, 3 … to two queues, each number in one transaction, and notes the last with a receipt.
+/// Publishes 1, 2, 3 … to two queues, one transaction per number, and records the last confirmed number.
 async fn count(client: Client, acknowledged: Arc<AtomicU64>) -> Result<(), Error> {
     let [left, right] = ["left", "right"].map(|name| client.raw_queue(name));
     for n in 1.. {
@@ -53,7 +53,7 @@ async fn count(client: Client, acknowledged: Arc<AtomicU64>) -> Result<(), Error
     Ok(())
 }
 
-/// A new position, token and version of a key.
+/// Allocates and returns a new message position, lease token and key version.
 fn numbers(cluster: &Cluster) -> [u64; 3] {
     cluster.quorate(&["publish", "fenced", "m"]).ok();
     let got = cluster.json(&["receive", "fenced", "--count", "1"]);
@@ -95,7 +95,7 @@ fn backup_taken_under_load_restores_a_consistent_state() {
     reach(reach(0) + 10);
     load.abort();
 
-    // No backup knows of the numbers that the clusters in between have given out.
+    // The backups predate these numbers, but a restored cluster must not reuse them.
     let mut given = numbers(&cluster);
     for (first, file) in [(1, &file), (0, &newer), (0, &file)] {
         cluster.destroy();
@@ -316,7 +316,7 @@ fn new_cluster_starts_from_a_scheduled_s3_backup() {
     }
     cluster.start_all();
     assert_eq!(cluster.stat("ballast", "length"), 90);
-    // The setting stays, and the founder loses its disk: it joins, and makes no second cluster.
+    // The first node loses its disk with `--restore-from` still set. It must rejoin instead of creating a second cluster.
     cluster.kill(0);
     fs::remove_dir_all(dir_of(&cluster, 0)).expect("it is removed");
     cluster.quorate(&["publish", "ballast", "later"]).ok();
@@ -371,7 +371,7 @@ fn a_scheduled_backup_that_fails_is_counted_and_tried_again() {
         .ok();
 }
 
-/// Backups outlive programs. `tests/blackbox/golden/` keeps one of each version: none is ever written again.
+/// Old backups must stay readable. `tests/blackbox/golden/` has one per format version, and they are never regenerated.
 #[test]
 fn backup_in_format_version_1_can_be_restored() {
     let mut cluster = Cluster::prepare(1, &[]);

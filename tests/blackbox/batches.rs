@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 
 use crate::harness::{Cluster, runtime, s, until};
 
-/// For each call of the handler the messages, with their attempts.
+/// The (value, attempt) pairs passed to each handler call.
 type Calls = Arc<Mutex<Vec<Vec<(u64, u32)>>>>;
 
 async fn with_numbers(
@@ -37,7 +37,7 @@ async fn with_numbers(
     transaction.commit().await.expect("all at once");
 }
 
-/// Those at fault fail, and nobody with them. In an order nothing overtakes them.
+/// Only the bad message is charged a failed attempt. In an ordered queue, nothing overtakes it.
 #[test]
 fn failed_batch_is_retried_one_message_at_a_time() {
     let cluster = Cluster::start(1, &[]);
@@ -105,7 +105,7 @@ fn failed_batch_is_retried_one_message_at_a_time() {
     });
 }
 
-/// What a batch comes to is one step: all of it is acknowledged with what is published.
+/// The whole batch is acknowledged atomically with the messages that its handler publishes.
 #[test]
 fn a_batch_is_committed_in_one_transaction() {
     let cluster = Cluster::start(1, &[]);

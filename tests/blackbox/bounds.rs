@@ -23,11 +23,11 @@ use crate::harness::{Cluster, QUORATE, runtime, s, until};
 
 pub const MIB: u64 = 1024 * 1024;
 const BODY: usize = 16 * 1024;
-/// Twice as much as either side may take.
+/// Twice the memory bound for the client or the server.
 const BACKLOG: u64 = 160 * MIB;
 const BOUND: u64 = 80 * MIB;
 
-/// What a process holds in memory of its own, in bytes; mapped files are the system's cache.
+/// A process's resident anonymous memory in bytes. Mapped files are excluded, since they are page cache.
 pub fn anonymous(pid: u32) -> u64 {
     memory(pid, "RssAnon:")
 }
@@ -80,11 +80,11 @@ async fn fill(client: &Client, queue: &str, auto_ack: bool) {
     producer.close().await.expect("all of it is stored");
 }
 
-/// The command, writing to a pipe that nobody reads.
+/// A `receive` command whose output pipe is never read.
 struct Stuck(Child);
 
 impl Stuck {
-    /// Its credit allows for a tenth of the backlog.
+    /// Starts the command with enough credit for a tenth of the backlog.
     fn start(cluster: &Cluster, queue: &str) -> Self {
         let mut command = Command::new(QUORATE);
         command.args(["receive", queue, "--follow", "--body", "--credit", "1024"]);
@@ -102,14 +102,14 @@ impl Drop for Stuck {
     }
 }
 
-/// Waits until the first of the backlog are handed out.
+/// Waits until delivery of the backlog has begun.
 fn handing_out(cluster: &Cluster, queue: &str) {
     until("the first to be handed out", s(30), || {
         (cluster.stat(queue, "ready") < BACKLOG / BODY as u64).then_some(())
     });
 }
 
-/// Waits until a figure has not changed for a second: nothing moves any more.
+/// Waits until `figure` has not changed for a second.
 fn stands_still(what: &str, figure: impl Fn() -> u64) {
     let mut last = (figure(), 0);
     until(what, s(60), || {
@@ -156,13 +156,12 @@ fn stalled_consumer_uses_bounded_client_and_server_memory() {
     }
 }
 
-/// A client that asks for everything and never reads its connection.
+/// The client grants credit for the whole backlog and never reads its connection.
 #[test]
 fn client_that_never_reads_its_connection_uses_bounded_server_memory() {
     let cluster = Cluster::start(1, &[]);
     let client = cluster.client(s(60));
     let runtime = runtime();
-    // It asks for all of it at once.
     for (queue, auto_ack) in [("leased", false), ("automatic", true)] {
         runtime.block_on(fill(&client, queue, auto_ack));
         let node = cluster.nodes()[0].pid();
@@ -201,10 +200,10 @@ fn client_that_never_reads_its_connection_uses_bounded_server_memory() {
 }
 
 const LARGE: usize = 8 * MIB as usize;
-/// Together four times the budget for large responses.
+/// Enough readers to request four times the budget for large responses.
 const READERS: usize = 48;
 
-/// A node with one large message, its memory, and a request to follow the queue from there.
+/// Starts a node with one large message. Also returns its memory use, a client, and a request that follows the queue.
 fn one_large_message(
     runtime: &Runtime,
     compression: Compression,
@@ -439,7 +438,7 @@ fn idle_commit_streams_do_not_keep_the_memory_of_a_large_request() {
     });
 }
 
-/// Its stream keeps a buffer as large as its largest request.
+/// A reflection stream keeps a buffer as large as its largest request.
 #[test]
 fn reflection_refuses_large_requests() {
     const PATH: &str = "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo";

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::harness::network::{self, CLIENTS, Link, Network};
 use crate::harness::{Cluster, Load, Node, QUORATE, SmallVolume, s, until};
 
-/// How long a pause, a full disk or a bad link lasts: longer than an election, and than a lease.
+/// How long a pause, a full disk or a bad link lasts. It exceeds both an election and a lease.
 const LASTS: Duration = s(4);
 /// The log is short, so that a node that was away may need a snapshot.
 const FLAGS: [&str; 5] = [
@@ -19,10 +19,10 @@ const FLAGS: [&str; 5] = [
     "4MiB",
 ];
 
-/// A name, and what is done to the cluster and a victim. All is well again when it returns.
+/// A fault's name and a function that injects it into a victim node. The function heals the fault before it returns.
 type Fault<'a> = (&'a str, &'a dyn Fn(&mut Cluster, usize));
 
-/// In every other pass over the faults the victim is the leader. Prints the gaps.
+/// Injects the faults in turn, targeting the leader on every other pass. Checks the history and prints the publish gaps.
 fn suffer(cluster: &mut Cluster, load: Load, faults: &[Fault<'_>]) {
     let rounds =
         std::env::var("CHAOS_ROUNDS").map_or(faults.len(), |text| text.parse().expect("a number"));
@@ -30,7 +30,7 @@ fn suffer(cluster: &mut Cluster, load: Load, faults: &[Fault<'_>]) {
     for round in 0..rounds {
         let kind = round % faults.len();
         let leads = (round / faults.len()).is_multiple_of(2);
-        // The term depends on how the elections so far went, which is chance enough.
+        // The term varies with past elections, which is random enough to pick a follower.
         let leader = cluster.leader();
         let victim = if leads {
             leader
@@ -83,7 +83,7 @@ fn guarantees_hold_under_process_and_disk_faults() {
     let mut cluster = Cluster::prepare(3, &FLAGS);
     (0..3).for_each(|node| cluster.node(node).data_dir = volumes[node].path().join("data"));
     cluster.start_all();
-    // Each node moves between two hosts. Clients know both, as they would know a name.
+    // Each node moves between two IP addresses. Clients are given both, in place of a DNS name.
     let elsewhere = |addr: &str| match addr.contains("127.0.0.1") {
         true => addr.replace("127.0.0.1", "127.0.0.2"),
         false => addr.replace("127.0.0.2", "127.0.0.1"),

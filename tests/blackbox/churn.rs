@@ -5,14 +5,13 @@ use std::os::unix::fs::MetadataExt as _;
 
 use crate::harness::Cluster;
 
-/// Rounds until the files have the size that the load needs.
+/// The number of warm-up rounds in which the files grow to their steady size.
 const WARM: usize = 4;
-/// Rounds at least; there are more until what passed is twice the log, however slow the machine.
+/// The minimum number of rounds. A slow machine runs more, until the traffic is twice the log's size.
 const ROUNDS: usize = 12;
 const MIB: u64 = 1 << 20;
 
-/// Some hundred thousand messages are published and acknowledged; the log uses its segments again, and
-/// the state its pages.
+/// Publishes and acknowledges a few hundred thousand messages. The log must reuse its segments, and the state database its pages.
 #[test]
 #[ignore = "full tier: slow"]
 fn disk_usage_stops_growing_under_steady_publishing_and_consuming() {
@@ -20,7 +19,7 @@ fn disk_usage_stops_growing_under_steady_publishing_and_consuming() {
     let dir = &cluster.nodes()[0].data_dir;
     let used = |part: &str| {
         let files = fs::read_dir(dir.join(part)).expect("a part of the data directory");
-        // What the disk gave, whatever the length says. A file may go meanwhile.
+        // Count allocated blocks, not file lengths. A file may be deleted during the scan.
         files
             .filter_map(|file| Some(file.ok()?.metadata().ok()?.blocks() * 512))
             .sum::<u64>()
@@ -38,7 +37,7 @@ fn disk_usage_stops_growing_under_steady_publishing_and_consuming() {
             "--size",
             "1KiB",
         ];
-        // How much gathers between two looks at the log depends on the rate, so that stays.
+        // The rate is fixed because it determines how much the log grows between two checks of its size.
         let time = ["--seconds", "1", "--warmup", "0s", "--rate", "8000"];
         let report = cluster.json(&[&["bench", "pipeline"], &load[..], &time].concat());
         assert_eq!(report["verified"], true, "{report}");

@@ -10,8 +10,7 @@ use serde_json::json;
 
 use crate::harness::{Cluster, Command, QUORATE, Terminal, runtime, s, until};
 
-/// A consumer that was killed is handed nothing, although its session goes on for a while: nobody would work
-/// on it, and with short leases all of it would fail again and again.
+/// A killed consumer's session lingers, but must get no deliveries. Nothing would process them, and with short leases they would fail repeatedly.
 #[test]
 fn killed_consumer_is_assigned_no_more_messages() {
     let cluster = Cluster::start(1, &[]);
@@ -24,7 +23,7 @@ fn killed_consumer_is_assigned_no_more_messages() {
             (cluster.stat(order, "consumers") == 1).then_some(())
         });
         consumer.kill();
-        let mut keys = (0..).map(|key| format!("k{key}")); // one would be held back behind the first
+        let mut keys = (0..).map(|key| format!("k{key}")); // one key would block behind its first message
         let mut publish = || {
             drop(
                 cluster
@@ -32,7 +31,7 @@ fn killed_consumer_is_assigned_no_more_messages() {
                     .ok(),
             )
         };
-        // The node learns of it by the end of the connection, at once.
+        // The node notices immediately, because the connection closes.
         until("the end of its credit", s(8), || {
             publish();
             let leased = cluster.stat(order, "leased");
@@ -58,7 +57,7 @@ fn killed_consumer_is_assigned_no_more_messages() {
     }
 }
 
-/// Of a file with a wrong line, everything before it is stored, and nothing behind it.
+/// All lines before the rejected one are stored, and none after it.
 #[test]
 fn publish_stops_at_a_rejected_line() {
     let cluster = Cluster::start(1, &[]);
@@ -105,7 +104,7 @@ fn publish_stops_at_a_rejected_line() {
     assert_eq!(cluster.stat("q", "length"), 1999);
 }
 
-/// What a program has not read yet is not handed to another, however long it takes.
+/// Messages waiting in the pipe are not redelivered, however slow the reader is.
 #[test]
 fn receive_command_piped_to_a_slow_reader_prints_each_message_once() {
     let cluster = Cluster::start(1, &[]);
@@ -135,7 +134,7 @@ fn receive_command_piped_to_a_slow_reader_prints_each_message_once() {
     assert_eq!(cluster.stat("q", "length"), 0);
 }
 
-/// Whoever only looks holds what it sees, and gives it back.
+/// `--no-ack` keeps extending its leases, and releases them on exit.
 #[tokio::test]
 async fn receive_command_with_no_ack_holds_its_leases_until_exit() {
     let cluster = TestCluster::start().await;
@@ -167,8 +166,7 @@ async fn receive_command_with_no_ack_holds_its_leases_until_exit() {
     assert_eq!(peek()["state"], "ready");
 }
 
-/// Numbers that would be rounded, subjects that no pattern means, times and durations that can be read in two
-/// ways: all are refused with what to write instead.
+/// Ids that would be rounded, subjects that no pattern matches, and ambiguous times and durations are rejected with a suggested fix.
 #[test]
 fn ambiguous_ids_subjects_times_and_durations_are_rejected() {
     let cluster = Cluster::start(1, &[]);
@@ -221,7 +219,7 @@ fn ambiguous_ids_subjects_times_and_durations_are_rejected() {
     assert!(due.to_string().contains("2035-12-24T17:00:00"), "{due}");
 }
 
-/// Headers may come several times, and all of them are there.
+/// A header name may be repeated, and every value is kept.
 #[test]
 fn repeated_headers_are_all_shown() {
     let cluster = Cluster::start(1, &[]);
@@ -237,7 +235,7 @@ fn repeated_headers_are_all_shown() {
     );
 }
 
-/// Nobody looks at an empty terminal for half a minute.
+/// The user should not face a blank terminal until the timeout expires.
 #[test]
 fn command_warns_early_when_no_node_responds() {
     let alone = Command::new("http://127.0.0.1:1", &["queue", "list", "--timeout", "10s"]).start();
@@ -250,7 +248,7 @@ fn command_warns_early_when_no_node_responds() {
     alone.wait().fails(4, &["no leader found within 10 s"]);
 }
 
-/// A name of any length is refused at once, with no more than its beginning, whatever it is to name.
+/// An overlong name of any kind is rejected immediately, and the error quotes only its beginning.
 #[test]
 fn long_names_are_rejected_immediately_and_truncated_in_the_error() {
     let cluster = Cluster::start(1, &[]);
@@ -279,7 +277,7 @@ fn long_names_are_rejected_immediately_and_truncated_in_the_error() {
     }
 }
 
-/// A time to live of zero is refused, or means never: nothing that was taken with it goes.
+/// A TTL of zero is either rejected or means "never", so data accepted with it must not expire.
 #[tokio::test]
 async fn zero_ttl_never_causes_data_to_expire() {
     let cluster = TestCluster::start().await;
@@ -295,7 +293,7 @@ async fn zero_ttl_never_causes_data_to_expire() {
     assert_eq!(quorate(&["kv", "get", "k"]).code == 0, is_written);
 }
 
-/// Times have one limit, whichever way they are given: who is beyond it meant another unit.
+/// Delays and absolute times share one limit. A value beyond it probably uses the wrong unit.
 #[test]
 fn delivery_time_too_far_in_the_future_is_rejected() {
     let cluster = Cluster::start(1, &[]);
@@ -337,7 +335,7 @@ fn delivery_time_too_far_in_the_future_is_rejected() {
     });
 }
 
-/// What lies with a consumer that is frozen goes to another, and has not failed.
+/// A frozen consumer's messages go to another consumer without counting as a failed attempt.
 #[test]
 fn messages_of_a_frozen_consumer_are_reassigned() {
     let cluster = Cluster::start(1, &[]);

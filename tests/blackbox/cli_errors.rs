@@ -15,7 +15,7 @@ fn with_queues() -> Cluster {
     cluster
 }
 
-/// What was said, without standard output.
+/// The command's standard error.
 fn told(output: &Output) -> &str {
     output.stderr.as_str()
 }
@@ -84,7 +84,7 @@ fn misspelt_name_gets_suggestions() {
     );
 }
 
-/// Many are like it: the three likest.
+/// If many names are similar, the closest three are suggested.
 #[test]
 fn at_most_three_names_are_suggested() {
     let cluster = Cluster::start(1, &[]);
@@ -116,8 +116,7 @@ fn misspelt_subcommands_options_and_values_get_suggestions() {
     }
 }
 
-/// With `-o json` a program reads why: one object on standard error, nothing on standard output, the same
-/// exit codes.
+/// With `-o json`, an error is one object on standard error. Standard output stays empty and the exit codes are unchanged.
 #[test]
 fn errors_are_json_when_json_output_is_requested() {
     let cluster = with_queues();
@@ -192,7 +191,7 @@ fn an_unreachable_cluster_is_reported_without_suggestions() {
     failed.fails(4, &["no leader", "what to do:"]);
 }
 
-/// What is wrong, why, and what to do: nobody is left with a bare fact.
+/// Every error must say what is wrong, why, and what to do about it.
 #[test]
 fn every_user_error_suggests_an_action() {
     let cluster = with_queues();
@@ -216,7 +215,7 @@ fn every_user_error_suggests_an_action() {
         };
         let args: Vec<String> = args.iter().map(place).collect();
         let args: Vec<&str> = args.iter().map(String::as_str).collect();
-        // Some of them make a data directory.
+        // Some of the commands create a data directory.
         cluster
             .command(&args)
             .current_dir(cluster.dir())
@@ -225,9 +224,9 @@ fn every_user_error_suggests_an_action() {
     }
 }
 
-/// Words, exit code, and what has to be told.
+/// The arguments, the expected exit code, and the text that the error must contain.
 const MISTAKES: &[(&[&str], i32, &[&str])] = &[
-    // Where the cluster is.
+    // Connection options.
     (
         &["stat", "q", "--endpoint", "NOBODY", "--timeout", "300ms"],
         4,
@@ -281,7 +280,7 @@ const MISTAKES: &[(&[&str], i32, &[&str])] = &[
             "quorate namespace list",
         ],
     ),
-    // Words of other brokers.
+    // Terms from other brokers.
     (
         &["queue", "declare", "x"],
         2,

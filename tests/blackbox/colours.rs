@@ -4,7 +4,7 @@ use std::path::Path;
 
 use crate::harness::{Cluster, Terminal, s};
 
-/// What a command writes to a terminal with these variables.
+/// Returns what a command writes to a terminal, given these environment variables.
 fn shown(endpoints: &str, args: &[&str], env: &[(&str, &str)]) -> String {
     Terminal::start(endpoints, args, 40, env).end(s(20)).1
 }
@@ -19,7 +19,7 @@ fn colours_are_used_only_on_supporting_terminals() {
         (&["cluster", "status"][..], "\x1b[1m"),       // a table
         (&["stat", "nowhere"], "\x1b[1;31merror:"),    // an error
         (&["help"], "\x1b["),                          // clap's own help
-        (&["queue", "create", "--help"], "\x1b["),     // and that of a verb, with examples
+        (&["queue", "create", "--help"], "\x1b["),     // a subcommand's help, with examples
         (&["stat"], "\x1b["),                          // clap's own errors
         (&["publish", "q", "--file", &file], "\x1b["), // a progress bar
     ] {
@@ -45,7 +45,7 @@ fn colours_are_used_only_on_supporting_terminals() {
     }
 }
 
-/// A watch moves the cursor, which is for the same terminals as colours.
+/// Watch mode moves the cursor only on terminals that also get colours.
 #[test]
 fn watch_mode_prints_no_escape_codes_when_colours_are_disabled() {
     let cluster = Cluster::start(1, &[]);

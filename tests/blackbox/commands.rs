@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::harness::{Cluster, s, until};
 
-/// The keys of an object, which are part of the interface.
+/// Asserts the exact keys of a JSON object, which are part of the CLI's interface.
 #[track_caller]
 fn assert_keys(value: &Value, keys: &[&str]) {
     let found: BTreeSet<&str> = value
@@ -164,8 +164,7 @@ fn queues_are_created_listed_shown_and_deleted() {
     );
 }
 
-/// A queue of the same name is a new queue: nothing of the old one shows in it, and no position is used
-/// again.
+/// A recreated queue has none of the old queue's messages and reuses none of its positions.
 #[test]
 fn a_deleted_queue_leaves_nothing_behind() {
     let cluster = Cluster::start(1, &[]);
@@ -408,7 +407,7 @@ fn receive_command_prints_and_acks_the_requested_number_of_messages() {
     );
 }
 
-/// Like `tail -f`: goes on until it is asked to stop, and what it has printed is done.
+/// Like `tail -f`, it runs until it is interrupted. Every printed message is acknowledged.
 #[test]
 fn receive_with_the_follow_flag_runs_until_sigint_and_acks_what_it_printed() {
     let cluster = Cluster::start(1, &[]);
@@ -666,7 +665,7 @@ fn bench_command_reports_verified_results_and_deletes_its_queues() {
     );
 }
 
-/// Flags, variables and a file give the settings of a node, and it says which applied.
+/// Settings come from flags, environment variables and a file. `--print-config` shows the source of each.
 #[test]
 fn serve_prints_where_its_settings_come_from() {
     let cluster = Cluster::prepare(1, &[]);
@@ -711,7 +710,7 @@ fn serve_prints_where_its_settings_come_from() {
         .fails(2, &["colour", "not a setting"]);
 }
 
-/// Messages grow older where nothing else happens, too.
+/// The age must advance even when the cluster is idle.
 #[test]
 fn oldest_message_age_increases_on_an_idle_queue() {
     let cluster = Cluster::start(1, &[]);

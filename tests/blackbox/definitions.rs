@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::harness::{Cluster, Output};
 
-/// Every setting, each other than its default.
+/// Commands that give every setting a non-default value.
 const SETUP: [&str; 9] = [
     "namespace create shop --max-queues 9 --max-bytes 1GiB",
     "queue create no --namespace shop --priorities --ttl 90s --trace 1MiB --auto-ack",
@@ -30,7 +30,7 @@ fn import(cluster: &Cluster, text: &str, more: &[&str]) -> Output {
         .run()
 }
 
-/// The settings as other verbs show them.
+/// The settings as the `list` commands show them.
 fn shown(cluster: &Cluster) -> Vec<Value> {
     let lists = [
         "namespace list",
@@ -86,7 +86,7 @@ fn import_validates_the_whole_file_before_applying_changes() {
         &[],
     )
     .fails(1, &["cannot be changed"]);
-    // A default that is written out is no change.
+    // Spelling out a default value is not a change.
     let changed = import(
         &cluster,
         &file("q: { ttl: 120m, subscriptions: { default: { lease: 30s } } }"),

@@ -278,7 +278,7 @@ fn ephemeral_dev_cluster_runs_three_nodes_and_cleans_up() {
     assert_eq!(left(), 0, "and gone when it has ended");
 }
 
-/// Who asks for any ports gets them, however many ask at the same time; and the data is found under others.
+/// Concurrent clusters with `--port-base 0` get distinct ports, and keep their data when the ports change.
 #[test]
 fn concurrent_dev_clusters_choose_distinct_ports() {
     let scratch = tempfile::tempdir().expect("a temporary directory");

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::harness::{Cluster, Node, identity, orders, s, until};
 
-/// The node is stopped; runs it with these flags in place of its own, in vain.
+/// Starts a stopped node and asserts that it exits with code 1 and prints every string in `expected`.
 fn refuses(cluster: &mut Cluster, index: usize, told: &[&str]) {
     let refused = cluster.node(index).start_in_vain();
     refused.fails(1, told);
@@ -61,8 +61,7 @@ fn a_log_of_another_cluster_is_refused() {
     assert_eq!(cluster.stat("q", "length"), 1, "nothing was touched");
 }
 
-/// A whole directory of another cluster, under the right name: its node is no member, and does not become
-/// one.
+/// A node started on another cluster's data directory is not admitted, even if its name matches.
 #[test]
 fn node_with_another_clusters_directory_cannot_join() {
     let mut other = Cluster::start(3, &[]);
@@ -230,13 +229,13 @@ fn invalid_bootstrap_list_is_rejected() {
     );
 }
 
-/// `MDB_MAP_FULL` and its like: the publish is refused, the node lives, and goes on when there is room again.
+/// When the database is full (`MDB_MAP_FULL`), publishes are rejected. The node stays up and recovers once space is freed.
 #[test]
 fn full_state_database_rejects_publishes_without_crashing() {
     fill_and_drain(&orders::file(20_000));
 }
 
-/// The same with bodies that take two pages of the state when the log can keep them no longer.
+/// As above, with bodies that each take two state pages once they are moved out of the log.
 #[test]
 fn state_database_full_of_large_bodies_can_be_drained() {
     fill_and_drain(&format!("{}\n", "b".repeat(4_100)).repeat(5_000));

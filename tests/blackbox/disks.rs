@@ -9,7 +9,7 @@ use crate::harness::{Cluster, SmallVolume, Stall, s, until};
 
 const MIB: u64 = 1 << 20;
 
-/// Removes a directory that somebody still writes to.
+/// Removes a directory that is still being written to.
 fn remove(dir: &std::path::Path) {
     until("the directory to be gone", s(10), || {
         let _ = fs::remove_dir_all(dir);
@@ -17,8 +17,7 @@ fn remove(dir: &std::path::Path) {
     });
 }
 
-/// P1, P8: nothing is acknowledged into files that nobody will find again; another leads within seconds, and
-/// the node comes back as a new member.
+/// P1, P8: no write to deleted files is acknowledged. Another node takes over within seconds, and this one rejoins as a new member.
 #[test]
 fn node_exits_with_a_distinct_code_when_its_directory_is_removed() {
     let mut cluster = Cluster::start(3, &[]);
@@ -43,7 +42,7 @@ fn node_exits_with_a_distinct_code_when_its_directory_is_removed() {
     assert_eq!(received.stdout, "before\nafter\n");
 }
 
-/// The same when another directory has taken its name.
+/// The node also exits if another directory appears at the same path.
 #[test]
 fn node_exits_when_its_directory_is_replaced() {
     let mut cluster = Cluster::start(1, &[]);
@@ -63,7 +62,7 @@ fn node_exits_when_its_directory_is_replaced() {
     cluster.quorate(&["queue", "list"]).ok();
 }
 
-/// The first message fails for a reason. Returns what is known of it then.
+/// Fails the first message with `reason`, and returns its `peek` output.
 fn fail(cluster: &Cluster, reason: &str) -> String {
     cluster
         .quorate(&[
@@ -76,8 +75,7 @@ fn fail(cluster: &Cluster, reason: &str) -> String {
         .stdout
 }
 
-/// P11: a small disk is never written full by clients: they are refused with the figures, what makes room
-/// goes on, and then they are not refused any more.
+/// P11: clients can never fill a small disk. They get an error with the free space and the reserve, operations that free space still work, and publishing then resumes.
 #[test]
 #[ignore = "full tier: needs root"]
 fn nearly_full_disk_causes_publishes_to_be_rejected_until_space_is_freed() {
@@ -92,8 +90,7 @@ fn nearly_full_disk_causes_publishes_to_be_rejected_until_space_is_freed() {
     let lines = cluster.file("lines", format!("{}\n", "b".repeat(8_000)).repeat(500));
     let mut tries = 0;
     for round in 0..3 {
-        // The log drops what was purged only when room is short, so a first refusal may pass. That room is
-        // filled up, too.
+        // The log drops purged data only when space runs low, so the first rejection may be temporary. Keep publishing to fill that space too.
         let [publish, create] = until(
             "8 MB stored, and then refusals of a publish and a new queue",
             s(120),
@@ -135,8 +132,7 @@ fn nearly_full_disk_causes_publishes_to_be_rejected_until_space_is_freed() {
     }
 }
 
-/// P11, P14: somebody else fills the disk to the last byte. Nobody ends, nothing is lost, SIGTERM works, and
-/// all goes on when there is room.
+/// P11, P14: another process fills the disk completely. No node exits, no data is lost, SIGTERM works, and the cluster resumes once space is freed.
 #[test]
 #[ignore = "full tier: needs root"]
 fn nodes_survive_their_disk_being_filled_by_another_process() {
@@ -210,7 +206,7 @@ fn node_works_but_warns_when_its_log_is_on_tmpfs_without_direct_io() {
     );
 }
 
-/// P12: what a disk does not take stays with whoever sends it.
+/// P12: writes that a disk cannot accept stay with the sender.
 #[test]
 fn memory_stays_bounded_when_a_disk_hangs_under_load() {
     let stall = Stall::build();
@@ -228,7 +224,7 @@ fn memory_stays_bounded_when_a_disk_hangs_under_load() {
             cluster.follower()
         };
         let name = cluster.nodes()[hung].name.clone();
-        // Without a rate a fast machine writes more than a small disk has.
+        // Without a rate limit, a fast machine would fill a small disk.
         let load = [
             "--rate",
             "1000",
@@ -269,7 +265,7 @@ fn memory_stays_bounded_when_a_disk_hangs_under_load() {
     }
 }
 
-/// P14: SIGTERM ends a node in bounded time, whatever its disk does.
+/// P14: SIGTERM stops a node in bounded time, even if its disk hangs.
 #[test]
 fn node_with_a_hung_disk_can_be_stopped() {
     let stall = Stall::build();
@@ -287,7 +283,7 @@ fn node_with_a_hung_disk_can_be_stopped() {
     cluster.node(0).hang_up();
     assert!(cluster.node(0).is_running(), "SIGHUP never ends it");
     assert_eq!(cluster.node(0).stop(), 6);
-    // And while it starts.
+    // The same holds during startup.
     cluster.node(0).start();
     std::thread::sleep(s(3));
     assert!([0, 6].contains(&cluster.node(0).stop()));
@@ -310,7 +306,7 @@ fn node_waiting_for_peers_can_be_stopped() {
     assert_eq!(cluster.node(0).stop(), 0);
 }
 
-/// P14: creating is covered by the quota, so that what was created can be deleted again.
+/// P14: creating a queue counts against the quota, so there is always space left to delete it.
 #[test]
 fn deleting_queues_frees_space_in_a_full_state_database() {
     let mut cluster = Cluster::start(1, &["--map-bytes-max", "16MiB", "--log-bytes-max", "1MiB"]);
@@ -347,7 +343,7 @@ fn deleting_queues_frees_space_in_a_full_state_database() {
             )
             .await;
             for error in deleted.into_iter().filter_map(Result::err) {
-                // A slow attempt is repeated, and then finds the queue gone.
+                // A slow attempt is retried, and the retry finds the queue already deleted.
                 let quorate_client::Error::Unknown { cause } = error else {
                     panic!("{error}")
                 };
@@ -366,7 +362,7 @@ fn deleting_queues_frees_space_in_a_full_state_database() {
     assert_eq!(cluster.node(0).stop(), 0);
 }
 
-/// Nonsense is refused at the start, with the flag.
+/// Invalid values are rejected at startup.
 #[test]
 fn error_for_an_out_of_range_storage_setting_names_the_flag() {
     let mut cluster = Cluster::prepare(1, &[]);

@@ -10,8 +10,7 @@ use crate::harness::pages::{bin, blocks, fenced};
 use crate::harness::root;
 use crate::harness::{Cluster, Command, Running, ports, s, until};
 
-/// All of whose commands are run as they stand there: by `features.rs`, `guide.rs`, `tls.rs`, `http_api/`,
-/// `tests/chaos/`, the simulator's `explore.rs` and this file.
+/// Pages whose commands are all run verbatim by `features.rs`, `guide.rs`, `tls.rs`, `http_api/`, `tests/chaos/`, the simulator's `explore.rs` or this file.
 const WHOLE: [&str; 12] = [
     "docs/chaos.md",
     "docs/http.md",
@@ -26,8 +25,7 @@ const WHOLE: [&str; 12] = [
     "docs/members.md",
     "docs/security.md",
 ];
-/// Commands that begin like this are run by `readme.rs` and by the simulator's `sim/tests/suite/commands.rs`.
-/// Those of Kubernetes are compared with the chart by `tests/chart/suite/pages.rs`.
+/// Prefixes of the commands that `readme.rs` and the simulator's `sim/tests/suite/commands.rs` run. `tests/chart/suite/pages.rs` checks the Kubernetes commands against the chart.
 const BEGINNINGS: [&str; 11] = [
     "quorate chaos --seeds 20 --worker 'python worker.py' -- python check.py", // as in docs/chaos.md
     "curl http://localhost:7402/v1/",
@@ -41,8 +39,7 @@ const BEGINNINGS: [&str; 11] = [
     "cargo run --manifest-path sim/Cargo.toml --example payment -- ",
     "cargo run --manifest-path sim/Cargo.toml --example saga -- ",
 ];
-/// These take from half an hour to hours, or other brokers: they are run by hand. What they run has to be
-/// there.
+/// Commands that are run manually because they take half an hour or more, or need other brokers. The file paired with each must exist.
 const BY_HAND: [(&str, &str); 5] = [
     ("bench/all.sh --runs 2", "bench/all.sh"),
     (
@@ -67,7 +64,7 @@ fn page(name: &str) -> String {
     fs::read_to_string(root().join(name)).unwrap_or_else(|error| panic!("{name}: {error}"))
 }
 
-/// The README and the pages.
+/// The paths of the README and of the top-level pages in `docs/`.
 fn names() -> Vec<String> {
     let entries = fs::read_dir(root().join("docs")).expect("docs");
     let files = entries.map(|entry| {
@@ -116,7 +113,7 @@ fn every_documented_command_has_a_test() {
     }
 }
 
-/// What the runbooks say to type is understood, whatever the cluster then says to it.
+/// Every runbook command must parse, although the cluster may reject it.
 #[test]
 fn runbook_commands_parse() {
     let cluster = Cluster::start(3, &[]);
@@ -166,7 +163,7 @@ fn documented_partition_commands_create_a_queue_and_add_partitions() {
     assert_eq!(shown["partitions"], 18, "{shown}");
 }
 
-/// A number as the page writes it.
+/// Formats a number with thousands separators, as the docs do.
 fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let thousands = digits.as_bytes().rchunks(3).rev();
@@ -180,7 +177,7 @@ fn grouped(number: u64) -> String {
     }
 }
 
-/// What the page says of messages and names.
+/// The expected table rows for limits on messages and names.
 fn limits_of_messages() -> Vec<String> {
     use quorate_machine::limits as l;
     let n = |number: usize| grouped(number as u64);
@@ -246,7 +243,7 @@ fn limits_of_messages() -> Vec<String> {
     ]
 }
 
-/// What it says of what there may be, and of commands.
+/// The expected table rows for limits on commands and resource counts.
 fn limits_of_commands() -> Vec<String> {
     use quorate_machine::limits as l;
     let n = |number: usize| grouped(number as u64);
@@ -300,7 +297,7 @@ fn limits_of_commands() -> Vec<String> {
     ]
 }
 
-/// The limits of the page are those of the machine, and of the codec.
+/// The documented limits must match the constants in the state machine and the codec.
 #[test]
 fn documented_protocol_limits_match_the_code() {
     use quorate_machine::limits as l;
@@ -321,7 +318,7 @@ fn documented_protocol_limits_match_the_code() {
     assert!(wrong.is_empty(), "not on the page: {wrong:#?}");
 }
 
-/// Files appear where the page says, and errors read as it says.
+/// Files are installed at the documented paths, and errors match the documented text.
 #[test]
 fn cli_docs_match_the_binary() {
     let cluster = Cluster::start(1, &[]);
@@ -337,7 +334,7 @@ fn cli_docs_match_the_binary() {
     );
     let all = blocks(&text);
     assert_eq!(all.len(), 1, "one block of commands");
-    // Who has no `man` cannot show a page, but get it.
+    // Without `man`, generate the page but do not display it.
     let has_man = Command::of("sh", "", &["-c", "command -v man"]).run().code == 0;
     let commands = if has_man {
         all[0].commands.clone()
@@ -376,7 +373,7 @@ fn cli_docs_match_the_binary() {
     );
 }
 
-/// The hosts are this one, with ports that are free, and each node has its own directory.
+/// The documented hosts are mapped to free loopback ports, and each node gets its own directory.
 #[test]
 fn documented_membership_commands_work() {
     let scratch = tempfile::tempdir().expect("a temporary directory");
@@ -426,7 +423,7 @@ fn documented_membership_commands_work() {
         roles.retain(|line| line["role"] == "leader" || line["role"] == "follower");
         roles.len()
     };
-    // The other two of the list are started like the first, each under its own name.
+    // Start the other two bootstrap nodes like the first, each under its own name.
     let others = (2..=3).map(|node| {
         let own = first.replace("--name n1", &format!("--name n{node}"));
         own.replace("-addr host1", &format!("-addr host{node}"))
@@ -456,7 +453,7 @@ fn documented_membership_commands_work() {
     until("the fourth to be gone", s(30), || {
         (roles() == 3).then_some(())
     });
-    // The second is left.
+    // Only the second node survives.
     let _second = nodes.remove(1);
     nodes.into_iter().for_each(|node| {
         node.signal(Signal::KILL);

@@ -12,15 +12,15 @@ use crate::harness::{Command, Dev, Postgres};
 
 const LINES_MAX: usize = 80;
 
-/// A program, and what it says about itself.
+/// An example program.
 pub struct Example {
-    /// How cargo calls it.
+    /// The name to pass to `cargo run --example`.
     pub name: String,
     /// Its source.
     pub source: String,
 }
 
-/// What is in the directory, in the order of the names.
+/// All examples, sorted by name.
 pub fn all() -> Vec<Example> {
     let files = fs::read_dir(root().join("client/examples")).expect("a directory of examples");
     let mut paths: Vec<PathBuf> = files.map(|file| file.expect("an entry").path()).collect();
@@ -76,7 +76,7 @@ pub fn built(name: &str) -> PathBuf {
     })
 }
 
-/// The same, unless it is missing or older than its sources.
+/// The example's binary, unless it is missing or older than its sources.
 fn current(name: &str) -> Option<PathBuf> {
     let tests = std::env::current_exe().expect("a test has a path");
     let examples = tests
@@ -88,7 +88,7 @@ fn current(name: &str) -> Option<PathBuf> {
     let made_of = examples.join(format!("{name}.d"));
     let changed = |path: &Path| fs::metadata(path).and_then(|found| found.modified());
     let built = changed(&program).unwrap_or(SystemTime::UNIX_EPOCH);
-    // As cargo wrote it down: the program, a colon, and the sources of all members that are in it.
+    // Cargo's dep-info format: the binary, a colon, then the sources of all workspace crates in it.
     let sources = fs::read_to_string(made_of)
         .unwrap_or_default()
         .replace("\\ ", "\0");
@@ -104,7 +104,7 @@ fn current(name: &str) -> Option<PathBuf> {
 }
 
 impl Example {
-    /// The comment that it begins with.
+    /// The example's leading `//!` comment.
     fn head(&self) -> String {
         let lines = self
             .source
@@ -116,7 +116,7 @@ impl Example {
             .join("\n")
     }
 
-    /// What it has to print, after the line that says how to run it.
+    /// The documented output, which follows the line that says how to run the example.
     fn prints(&self) -> Option<Vec<String>> {
         let call = format!("`cargo run -p quorate-client --example {}", self.name);
         let head = self.head();
@@ -206,8 +206,7 @@ fn outbox_example_prints_its_documented_output_on_every_run() {
     database.stop();
 }
 
-/// P4, in the user's own database: the row has the write of who held the lease, and not the later one of who
-/// had lost it.
+/// P4 in the user's own database: the row keeps the current lease holder's write and rejects the former holder's later one.
 #[test]
 fn fencing_token_rejects_a_late_database_write() {
     let program = built("fencing");

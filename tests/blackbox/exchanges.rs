@@ -15,7 +15,7 @@ const WIDE: &str = r#"it's a/b,c:"é"\ $x"#;
 #[test]
 fn queue_name_with_special_characters_is_escaped_wherever_it_is_embedded() {
     let cluster = Cluster::start(1, &[]);
-    // Its name is a part of the wide one.
+    // This queue's name is a prefix of the other's.
     cluster.quorate(&["queue", "create", "it's a/b"]).ok();
     cluster
         .quorate(&["queue", "create", WIDE, "--forward", "parked=it's a/b"])

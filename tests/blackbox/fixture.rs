@@ -12,7 +12,7 @@ use quorate_client::{
 
 use crate::harness::s;
 
-/// Takes away whatever queues, schedules and keys there are.
+/// Deletes all queues, schedules and keys.
 pub async fn clear(client: &Client) {
     for queue in client.queues().list().await.expect("the queues") {
         client
@@ -40,7 +40,7 @@ pub async fn clear(client: &Client) {
     }
 }
 
-/// The namespaces of these examples, but for those that they create.
+/// Resets the namespaces that `examples` use, leaving out any that they create themselves.
 pub async fn namespaces(client: &Client, examples: &str) {
     for name in ["shop", "trial"] {
         if client.namespaces().show(name).await.is_ok() {
@@ -60,12 +60,7 @@ pub async fn namespaces(client: &Client, examples: &str) {
     }
 }
 
-/// Makes the scene anew; in a cluster that had it before, positions and tokens go on. `orders` keeps the
-/// order of keys, has the subscriptions `default`, `billing` and `audit`, and stores: 1 and 2 of the key
-/// anna, 3 of bert, 4 to 6 without a key, 7 and 8 that are due in an hour. 1 is parked in `default` and
-/// `billing`. `payments`,
-/// `shipping` and `dead` are plain and empty. The keys `order/1` and `order/2` are there,
-/// and the schedule `nightly`, which publishes to `orders` at the new year.
+/// Recreates the fixture. If the cluster already had it, positions and tokens continue from their old values. `orders` is key-ordered and has the subscriptions `default`, `billing` and `audit`. It holds messages 1 and 2 with the key `anna`, 3 with `bert`, 4 to 6 without a key, and 7 and 8 due in an hour. Message 1 is parked in `default` and `billing`. `payments`, `shipping` and `dead` are plain, empty queues. There are also the keys `order/1` and `order/2`, and the schedule `nightly`, which publishes to `orders` on 1 January.
 pub async fn set(client: &Client) {
     clear(client).await;
     let default_subscription = SubscriptionSettings {
@@ -132,8 +127,7 @@ pub async fn set(client: &Client) {
         .expect("a schedule");
 }
 
-/// The people of the examples, but for whom and what these make themselves: an administrator `ada` and a user
-/// `shop`, with files of their tokens, and one with a password.
+/// Creates the administrator `ada`, the user `shop`, their token files and a password file. Skips whatever `examples` create themselves.
 pub async fn people(endpoints: &str, dir: &Path, examples: &str) {
     let client = |token: &str| {
         let builder = Client::builder()
@@ -213,7 +207,7 @@ async fn publish(client: &Client) {
         if number >= 6 {
             message = message.delay(s(3600));
         }
-        // One after the other: in a new cluster the positions are those of the numbers.
+        // Publish one at a time, so that in a new cluster each position equals the order number.
         producer
             .send(message)
             .await
@@ -221,7 +215,7 @@ async fn publish(client: &Client) {
             .await
             .expect("a receipt");
     }
-    // The session stays: `producers` has something to show.
+    // Leave the session open, so that `producers` has something to show.
     drop(producer);
 }
 
@@ -233,8 +227,7 @@ async fn park_first(client: &Client, subscription: &str) {
     consumer.detach().await.expect("the session ends");
 }
 
-/// A consumer that holds the first message for `audit`, in a new cluster under token 1, until both are
-/// dropped.
+/// Leases the first message of `audit` until both results are dropped. Requires a new cluster, where the token is 1.
 pub async fn hold(client: &Client) -> (Consumer<Bytes, Raw>, Delivery<Bytes>) {
     let mut consumer = attach(client, "audit").await;
     let delivery = consumer.next().await.expect("no end").expect("a delivery");

@@ -12,14 +12,14 @@ use serde_json::{Value, json};
 use crate::harness::root;
 use crate::harness::{Cluster, Command, Running, python, runtime, s, until};
 
-/// The Python of an environment with what `requirements.txt` names. The first test that asks makes it.
+/// The Python interpreter of a virtual environment with `requirements.txt` installed. It is created on first use.
 fn python() -> PathBuf {
     static PYTHON: LazyLock<PathBuf> =
         LazyLock::new(|| python::installed("tests/foreign/requirements.txt", "foreign-python"));
     PYTHON.clone()
 }
 
-/// The program, at work.
+/// The running Python client.
 struct Foreign {
     running: Running,
 }
@@ -44,7 +44,7 @@ impl Foreign {
         }
     }
 
-    /// What it says of a step; waits for it.
+    /// Waits for the client's JSON report of `step` and returns it.
     #[track_caller]
     fn step(&mut self, step: &str) -> Value {
         let told = until(&format!("the foreign client says {step:?}"), s(60), || {
@@ -61,7 +61,7 @@ impl Foreign {
     }
 }
 
-/// Everything that a queue stores, by position.
+/// All message bodies in a queue, by position.
 fn stored(cluster: &Cluster, queue: &str) -> BTreeMap<u64, String> {
     let client = cluster.client(s(30));
     runtime().block_on(async {
@@ -80,7 +80,7 @@ fn stored(cluster: &Cluster, queue: &str) -> BTreeMap<u64, String> {
     })
 }
 
-/// Receipts as the program tells them: sequence number, position, whether it was there already.
+/// Parses the client's receipts into a map from sequence number to (position, is duplicate).
 fn receipts(told: &Value) -> BTreeMap<u64, (u64, bool)> {
     let receipts = told.as_object().expect("receipts").iter();
     let one = |(seq, receipt): (&String, &Value)| {
@@ -105,7 +105,7 @@ fn generated_python_client_fails_over_from_a_frozen_leader() {
     run_while(|cluster, leader| cluster.node(leader).freeze());
 }
 
-/// Everything that the program does, and at last this to the leader.
+/// Runs the whole scenario, and injects `fault` into the leader during the last step.
 fn run_while(happens: impl FnOnce(&mut Cluster, usize)) {
     let mut cluster = Cluster::start(3, &[]);
     let leader = cluster.leader();
@@ -239,7 +239,7 @@ fn check_transact(told: &Value, cluster: &Cluster) {
     );
 }
 
-/// Nothing is lost, nothing is twice, and each position has what was sent, though a leader died.
+/// Checks that the leader failure lost and duplicated nothing, and that each position holds the message sent.
 fn check_stream(done: &Value, cluster: &Cluster) {
     let sent = done["sent"].as_u64().expect("a figure");
     assert!(
@@ -293,7 +293,7 @@ fn check_stream(done: &Value, cluster: &Cluster) {
     );
 }
 
-/// Transactions that were repeated for want of an answer happened once.
+/// Checks that transactions retried after a lost response were applied exactly once.
 fn check_steps(done: &Value, cluster: &Cluster) {
     let steps = done["steps"].as_u64().expect("a figure");
     assert!(
@@ -315,12 +315,12 @@ fn check_steps(done: &Value, cluster: &Cluster) {
     );
 }
 
-/// What the client follows.
+/// The protocol page that the client is based on.
 fn page() -> String {
     fs::read_to_string(root().join("docs/protocol.md")).expect("docs/protocol.md")
 }
 
-/// The files of a directory that end like this.
+/// The contents of the files in `dir` whose names end with `end`.
 fn texts(dir: &str, end: &str) -> Vec<String> {
     let files = fs::read_dir(root().join(dir)).expect("a directory");
     let paths = files.map(|entry| entry.expect("an entry").path());

@@ -43,7 +43,7 @@ fn reason(status: &Status) -> String {
         .map_or_else(|| status.to_string(), |info| info.reason)
 }
 
-/// Reaches one port, like a tunnel, until it is opened.
+/// A connector that can reach only one port until its flag is set.
 struct Tunnel(u16, Arc<AtomicBool>);
 
 impl Connector for Tunnel {
@@ -68,7 +68,7 @@ pub fn only(node: &Node, is_open: &Arc<AtomicBool>) -> ClientBuilder {
         .connector(Tunnel(port, is_open.clone()))
 }
 
-/// A consumer of `q` without the client crate, after its first delivery.
+/// Attaches a raw gRPC consumer to `q` and waits for its first delivery.
 async fn consumer(node: &Node) -> Streaming<v1::ReceiveResponse> {
     let attach = v1::Attach {
         queue: "q".into(),
@@ -214,7 +214,7 @@ fn client_sends_requests_through_a_follower_until_it_can_reach_the_leader_direct
                 assert!(forwarded(&cluster.nodes()[follower]) >= 3);
                 cluster.kill(leader);
             }
-            // Longer than the windows of the link.
+            // Some bodies exceed the flow-control windows of the forwarding link.
             let body = Bytes::from(vec![number; if number % 5 == 0 { 3 << 20 } else { 1 }]);
             let pending = producer.send(body.clone()).await.expect("sent");
             pending.await.expect("stored");

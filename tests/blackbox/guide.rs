@@ -9,16 +9,16 @@ use crate::harness::pages::{Block, Fenced, bin, blocks, fenced};
 use crate::harness::root;
 
 const PAGE: &str = "docs/guide.md";
-/// Pages that are read beside the guide, on the same cluster.
+/// Pages whose commands share one cluster.
 const OTHERS: [&str; 4] = [
     "docs/from-rabbitmq.md",
     "docs/from-kafka.md",
     "docs/from-sqs.md",
     "docs/recipes.md",
 ];
-/// What runs in the first terminal.
+/// The commands that start the guide's cluster.
 const SERVER: &str = "cargo build\ntarget/debug/quorate dev";
-/// How the guide calls an example.
+/// The command prefix with which the guide runs an example.
 const CALL: &str = "cargo run -q -p quorate-client --example ";
 
 fn read(name: &str) -> String {
@@ -41,7 +41,7 @@ fn the_guide_runs_as_written() {
     run(vec![(PAGE, blocks)]);
 }
 
-/// One after the other, as somebody reads them who leaves the cluster running.
+/// The pages run in sequence on one cluster, as they would for a reader who leaves it running.
 #[test]
 fn recipes_and_migration_guides_run_as_written() {
     let pages = OTHERS.map(|name| (name, blocks(&read(name))));
@@ -55,8 +55,7 @@ fn recipes_and_migration_guides_run_as_written() {
     run(pages.into());
 }
 
-/// Two things are different from what the pages say: `dev` takes ports that are free and keeps nothing, and
-/// the examples are those that are built.
+/// Runs the pages' commands with two changes: `dev` is ephemeral and uses free ports, and the examples are prebuilt.
 fn run(mut pages: Vec<(&str, Vec<Block>)>) {
     for block in pages.iter_mut().flat_map(|(_, blocks)| blocks) {
         for call in block
@@ -88,7 +87,7 @@ fn run(mut pages: Vec<(&str, Vec<Block>)>) {
     assert!(wrong.is_empty(), "{}", wrong.join("\n\n"));
 }
 
-/// Lines without what stands before and after them; empty ones do not count.
+/// The trimmed, non-empty lines of `text`.
 fn lines(text: &str) -> Vec<&str> {
     text.lines()
         .map(str::trim)
@@ -140,7 +139,7 @@ fn rust_snippets_in_the_docs_match_the_examples() {
     }
 }
 
-/// A block of another kind would be looked at by nobody.
+/// No test would check a block in any other language.
 #[test]
 fn every_code_block_in_the_docs_is_tagged_with_a_known_language() {
     let kinds = ["rust", "sh", "text", "toml"];

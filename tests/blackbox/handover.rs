@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use crate::forwarding::only;
 use crate::harness::{Cluster, runtime, s, until};
 
-/// Always has a settle in flight. Ends only by a panic.
+/// Keeps a settle request in flight at all times. Returns only by panicking.
 async fn settle_for_ever(client: Client, settled: Arc<AtomicU64>) {
     let queue = client.queue::<u32>("q");
     client

@@ -9,12 +9,11 @@ use crate::fixture;
 use crate::harness::{Cluster, Command, Page, QUORATE, Running, pages, ports, runtime, s, until};
 use crate::shards::with_shard_on;
 
-/// What fits on the narrowest terminal that people use.
+/// The narrowest terminal in common use.
 const WIDTH: usize = 80;
-/// How long something that only ends with Ctrl-C runs if it says nothing.
+/// How many polls to wait before interrupting a command that prints nothing and never exits.
 const QUIET_LOOKS: u32 = 100;
-/// Pages whose examples name positions or tokens. Those of a queue's name are never used again, so they need
-/// a cluster in which the scene was never set.
+/// Pages whose examples mention specific positions or tokens. A recreated queue never reuses these, so each page needs a new cluster.
 const NAME_POSITIONS: [&str; 6] = [
     "quorate parked move",
     "quorate transact",
@@ -23,13 +22,13 @@ const NAME_POSITIONS: [&str; 6] = [
     "quorate delayed reschedule",
     "quorate sub seek",
 ];
-/// What needs a cluster that has lost most of its members.
+/// This page needs a cluster that has lost its majority.
 const RECOVERS: &str = "quorate cluster recover apply";
 const MOVES: &str = "quorate shard move";
 const REFOUNDS: &str = "quorate shard refound";
-/// Its load would time out beside the shards and the stopped node that other examples leave behind.
+/// This benchmark would time out next to the shards and the stopped node that other examples leave behind.
 const LOADS: &str = "quorate bench pipeline";
-/// What asks every member, and so comes before the examples whose member is gone afterwards.
+/// These commands query every member, so they run before the examples that remove one.
 const ASKS_ALL: [&str; 5] = [
     "quorate debug",
     "quorate cluster version",
@@ -94,12 +93,12 @@ fn every_help_page_has_examples_and_lists_command_options_before_global_options(
     }
 }
 
-/// The examples are about the scene; those of a page find it as nobody has touched it.
+/// The examples refer to the fixture, which is reset for each page.
 #[test]
 #[ignore = "full tier: slow"]
 fn every_help_example_runs() {
     let mut pages = pages();
-    // Versions count from 1 in a new cluster, which one example shows; and a member that is removed is gone.
+    // One example relies on key versions starting at 1, so it runs first. Removing a member runs last.
     let turn = |page: &Page| match page.name().as_str() {
         "quorate kv delete" => 0,
         name if ASKS_ALL.iter().any(|verb| name.starts_with(verb)) => 1,
@@ -136,13 +135,13 @@ fn cluster_for(page: &Page) -> Cluster {
     }
 }
 
-/// From the first user on a cluster is closed to the others' examples.
+/// Creating the first user turns on authentication, which would break the other pages' examples.
 fn is_about_users(page: &str) -> bool {
     let verb = page.split(' ').nth(1);
     verb.is_some_and(|verb| ["user", "token", "grant", "whoami", "can", "login"].contains(&verb))
 }
 
-/// Where examples run: a cluster, a directory, and a path with `quorate`.
+/// The environment for the examples: a cluster, a home directory, and a `PATH` with `quorate`.
 struct Stage {
     cluster: Cluster,
     dir: PathBuf,
@@ -185,7 +184,7 @@ impl Stage {
         Self { cluster, dir, path }
     }
 
-    /// Runs the examples of a page, one after the other. Returns what went wrong.
+    /// Runs a page's examples in order and returns the failures.
     fn run(&mut self, page: &Page) -> Vec<String> {
         if page.name() == RECOVERS {
             [0, 2]
@@ -267,7 +266,7 @@ impl Stage {
             .iter()
             .any(|flag| line.contains(flag));
         let endless = follows || serves && !line.contains("--print-config");
-        // Signals are for the command and not for its shell.
+        // `exec` makes signals reach the command instead of its shell.
         let script = if endless {
             format!("exec {line}")
         } else {
@@ -295,7 +294,7 @@ impl Stage {
         }
     }
 
-    /// What listens takes ports that are free, and joins this cluster; the rest is as it stands there.
+    /// Rewrites a server command to listen on free ports and to join this cluster.
     fn on_free_ports(&self, line: &str) -> String {
         let line = line.replace(
             "--join 127.0.0.1:7401",
@@ -312,7 +311,7 @@ impl Stage {
             let free = ports::free().to_string();
             line = line.replace(&format!("127.0.0.1:{port}"), &format!("127.0.0.1:{free}"));
             if port == "7401" && line.contains("--bootstrap") && !line.contains("--peer-addr") {
-                line += &format!(" --peer-addr 127.0.0.1:{free}"); // the default is where others may listen
+                line += &format!(" --peer-addr 127.0.0.1:{free}"); // the default port may be in use
             }
         }
         line
@@ -323,7 +322,7 @@ fn free_addr() -> String {
     format!("127.0.0.1:{}", ports::free())
 }
 
-/// A server has to say that it is ready; what waits for messages may have none to show.
+/// Interrupts a server once it is ready. Any other command is interrupted once it prints something or has been quiet for a while.
 fn interrupt_when_it_speaks(running: &Running, serves: bool) {
     let mut looks = 0;
     until("something to interrupt", s(60), || {

@@ -11,14 +11,12 @@ use crate::bounds::{MIB, anonymous};
 use crate::harness::wire::request;
 use crate::harness::{Cluster, runtime, s, until};
 
-/// Half-sent messages hold at most 128 MiB of a node, beside what lies unread on connections and what was
-/// there before.
+/// Partial requests may use 128 MiB. The rest allows for unread connection buffers and other overhead.
 const HALF_SENT_BOUND: u64 = 200 * MIB;
-/// Of these the last byte never comes.
+/// The size of a large request whose last byte is never sent.
 pub const LONG: usize = 16 * 1024 * 1024;
 
-/// Asks for a transaction of so many bytes, sends all but the last of them, and waits for what is said to
-/// that.
+/// Sends all but the last byte of a `length`-byte transaction request, and returns the error message.
 pub async fn half_send(mut channel: Channel, length: usize) -> String {
     let piece = Bytes::from(vec![0; 64 * 1024]);
     let mut header = vec![0];
@@ -68,7 +66,7 @@ fn half_sent_requests_use_bounded_memory_and_do_not_block_other_clients() {
         assert!(peak < HALF_SENT_BOUND, "the node took {} MiB", peak / MIB);
         let mut refused = 0;
         for call in calls {
-            // Those that found room have a minute and more to go on; the others have been refused by now.
+            // Calls that were granted memory have over a minute left. The others have been rejected by now.
             if call.is_finished() {
                 let says = call.await.expect("no panic");
                 assert!(says.contains("partially%20received"), "{says}");
@@ -105,7 +103,7 @@ fn silent_connections_are_closed_and_do_not_lock_out_clients() {
     });
     cluster.quorate(&["publish", "q", "1"]).ok();
     assert_eq!(cluster.leader(), leader, "the leader leads on");
-    // Also those that had a place are closed, since they did not say what they want.
+    // Even the admitted connections are closed, because they never sent a request.
     for stream in &mut idle {
         stream.set_read_timeout(Some(s(60))).expect("a timeout");
         let read = stream.read(&mut [0; 1]);

@@ -15,7 +15,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::harness::{Cluster, Command, runtime, s};
 
-/// A key, and the set that tells it to others.
+/// Generates a key pair and the JWK set that publishes its public key.
 fn keys(id: &str) -> (KeyPair, Value) {
     let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).expect("a key");
     let (x, y) = pair.der_bytes()[1..].split_at(32);
@@ -24,7 +24,7 @@ fn keys(id: &str) -> (KeyPair, Value) {
     (pair, json!({ "keys": [told] }))
 }
 
-/// Answers whoever asks over HTTPS with what `text` says then.
+/// Serves the current value of `text` over HTTPS.
 async fn tell(listener: tokio::net::TcpListener, acceptor: Acceptor, text: Arc<Mutex<String>>) {
     loop {
         let (socket, _) = listener.accept().await.expect("a connection");
@@ -45,7 +45,7 @@ async fn tell(listener: tokio::net::TcpListener, acceptor: Acceptor, text: Arc<M
             "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{text}",
             text.len()
         );
-        let _ = stream.write_all(answer.as_bytes()).await; // whoever is gone asks again
+        let _ = stream.write_all(answer.as_bytes()).await; // a disconnected client will retry
         let _ = stream.flush().await;
     }
 }
@@ -201,7 +201,7 @@ fn jwt_authenticates_the_user_named_in_its_subject_claim() {
             (user.name.as_str(), by),
             ("ada", Proof::Token("sso".into()))
         );
-        // Its grants are those of the cluster: ben has one.
+        // Permissions come from the grants stored in the cluster. `ben` gets one.
         let ben = NewUser {
             grants: vec![Grant::queue("b", [Permission::Manage])],
             ..NewUser::default()

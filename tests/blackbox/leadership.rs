@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use crate::harness::{Cluster, runtime, s, until};
 
-/// What `/readyz` finds wrong with a node.
+/// The checks that `/readyz` reports as failing.
 fn failing(cluster: &Cluster, index: usize) -> Vec<String> {
     let (status, body) = cluster.nodes()[index].get("/readyz");
     let body: Value = serde_json::from_str(&body).expect("JSON");
@@ -31,7 +31,7 @@ fn leadership_transfers_to_the_requested_node() {
     let told = cluster.quorate(&["cluster", "transfer-leader", &to]).ok();
     assert_eq!(told.stdout.trim(), format!("{to} is the leader"));
     assert_eq!(name(cluster.leader()), to);
-    cluster.quorate(&["cluster", "transfer-leader", &to]).ok(); // it does already
+    cluster.quorate(&["cluster", "transfer-leader", &to]).ok(); // already the leader
     let other = cluster.json(&["cluster", "transfer-leader"])["leader"].clone();
     assert_eq!(Value::from(name(cluster.leader())), other);
     assert_ne!(other, Value::from(to));
@@ -40,8 +40,7 @@ fn leadership_transfers_to_the_requested_node() {
         .fails(1, &["UNKNOWN_MEMBER", "n9"]);
 }
 
-/// A node that is drained lets others lead and says that it is not ready. Where all are, one leads all the
-/// same.
+/// A drained node gives up leadership and reports that it is not ready. If all nodes are drained, one still leads.
 #[test]
 fn drained_node_leads_only_if_no_other_node_can() {
     let mut cluster = Cluster::start(3, &[]);
@@ -73,7 +72,7 @@ fn drained_node_leads_only_if_no_other_node_can() {
     }
 }
 
-/// A node that hears nobody is not ready within a few election timeouts, and is alive all the time.
+/// An isolated node becomes unready within a few election timeouts, but stays live.
 #[test]
 fn node_without_a_majority_is_live_but_not_ready() {
     let mut cluster = Cluster::start(3, &[]);
@@ -118,8 +117,7 @@ fn node_without_a_majority_is_live_but_not_ready() {
     }
 }
 
-/// One node after the other is stopped and started, each when the one before is ready, as a rolling update
-/// does: who publishes meanwhile sees no error. The simulator's `failover` drill bounds the pause.
+/// Restarts each node once the previous one is ready, as a rolling update does. A concurrent producer must see no error. The simulator's `failover` drill bounds the pause.
 #[test]
 fn rolling_restart_causes_no_client_errors() {
     let mut cluster = Cluster::start(3, &[]);
@@ -156,8 +154,7 @@ fn rolling_restart_causes_no_client_errors() {
     assert_eq!(cluster.stat("q", "length"), count);
 }
 
-/// All pods of a set have the same settings: whoever is not among the first members joins them. Before their
-/// pods go, the highest ones leave.
+/// All pods of a stateful set share their settings, so pods that are not in the bootstrap list join instead. The highest ordinals leave the cluster before their pods are deleted.
 #[test]
 fn cluster_formed_from_identical_pods_shrinks_by_removing_the_highest_ordinals() {
     let mut cluster = Cluster::prepare(0, &[]);
@@ -227,7 +224,7 @@ fn cluster_formed_from_identical_pods_shrinks_by_removing_the_highest_ordinals()
     );
 }
 
-/// SIGHUP reads the levels of the log again.
+/// SIGHUP reloads the log levels.
 #[test]
 fn log_level_can_change_at_runtime() {
     let mut cluster = Cluster::prepare(1, &[]);

@@ -27,7 +27,7 @@ async fn channel(address: &str) -> Channel {
     endpoint.connect().await.expect("a connection")
 }
 
-/// What a refusal names as its reason; empty if it names none.
+/// The reason code of a rejection, or an empty string if it has none.
 fn reason(refused: &tonic::Status) -> String {
     refused
         .get_details_error_info()
@@ -35,7 +35,7 @@ fn reason(refused: &tonic::Status) -> String {
         .unwrap_or_default()
 }
 
-/// Bytes on the disk below a directory: files may have holes.
+/// The disk space allocated under a directory, which excludes holes in sparse files.
 fn on_disk(path: &Path) -> u64 {
     let entries = std::fs::read_dir(path).expect("a directory");
     let of = |entry: std::io::Result<std::fs::DirEntry>| {
@@ -43,7 +43,7 @@ fn on_disk(path: &Path) -> u64 {
         match entry.metadata() {
             Ok(data) if data.is_dir() => on_disk(&entry.path()),
             Ok(data) => data.blocks() * 512,
-            Err(_) => 0, // it went away meanwhile
+            Err(_) => 0, // deleted during the scan
         }
     };
     entries.map(of).sum()
@@ -63,8 +63,7 @@ fn anonymous(pid: u32) -> u64 {
         * 1024
 }
 
-/// A full queue and a producer that sends on regardless, always with a gap behind what was refused: 10,000
-/// messages of 3 KiB, 30 MB.
+/// A producer keeps sending to a full queue: 10,000 messages of 3 KiB, or 30 MB. Each rejection leaves a sequence gap for the batches behind it.
 #[test]
 fn publishes_rejected_before_proposal_do_not_grow_the_raft_log() {
     let cluster = Cluster::start(3, &[]);
@@ -79,7 +78,7 @@ fn publishes_rejected_before_proposal_do_not_grow_the_raft_log() {
         .map(|node| node.data_dir.clone())
         .collect();
     let mut before: Vec<u64> = Vec::new();
-    // The first flush makes files longer, ahead of what is in them.
+    // The first flush preallocates file space, so wait for the sizes to settle.
     until("the files are as long as they are at rest", s(60), || {
         std::thread::sleep(s(3));
         let now: Vec<u64> = dirs.iter().map(|dir| on_disk(dir)).collect();
@@ -102,8 +101,7 @@ fn publishes_rejected_before_proposal_do_not_grow_the_raft_log() {
     assert_eq!(cluster.stat("q", "length"), 1);
 }
 
-/// Publishes the first message again and again, each time with so many behind it. Returns how many were
-/// refused as full, and as a gap.
+/// Sends batches 1 to `batches`, `times` times over. Returns the counts of `QUEUE_FULL` and `SEQUENCE_GAP` rejections.
 async fn publish_in_vain(address: &str, times: u64, batches: u64) -> (u64, u64) {
     let (requests, stream) = mpsc::channel(64);
     let open = wire::OpenProducer {
@@ -158,14 +156,14 @@ async fn publish_in_vain(address: &str, times: u64, batches: u64) -> (u64, u64) 
     (full, gaps)
 }
 
-/// A transaction as it is on the wire, of so many empty settles.
+/// The wire format of a transaction that has only empty settles.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Empty {
     #[prost(message, repeated, tag = "7")]
     settle: Vec<()>,
 }
 
-/// 17 MiB of empty settles would be half a GiB, on each node.
+/// Once decoded, 17 MiB of empty settles would take half a GiB on each node.
 #[test]
 fn request_with_millions_of_empty_repeated_fields_is_rejected_before_decoding() {
     let cluster = Cluster::start(3, &[]);
@@ -217,7 +215,7 @@ fn request_with_millions_of_empty_repeated_fields_is_rejected_before_decoding() 
     );
 }
 
-/// Names of any length are refused at once, by every node, and no more than the beginning of them comes back.
+/// Every node rejects an overlong name immediately, and the error quotes only its beginning.
 #[test]
 fn invalid_requests_never_reach_the_log() {
     let cluster = Cluster::start(3, &[]);
@@ -249,7 +247,7 @@ fn invalid_requests_never_reach_the_log() {
                 .await
                 .expect_err("too long");
             assert_eq!(refused.code(), Code::InvalidArgument, "{refused:?}");
-            // Each of these reasons is another, and compared with all before it: that took minutes.
+            // Each reason is distinct, so comparing it with all earlier ones could take minutes.
             let lease = |at: usize| {
                 let range = wire::SettleRange {
                     count: 1,
@@ -281,7 +279,7 @@ fn invalid_requests_never_reach_the_log() {
     );
 }
 
-/// Nodes in this process, which take no message between each other that is longer than `bytes`.
+/// Starts three in-process nodes whose peer messages are limited to `bytes`.
 async fn start_with_short_messages(dir: &Path, bytes: usize) -> Vec<Node> {
     let base = ports::free_row(30);
     let bootstrap = |at: u16| {
@@ -307,7 +305,7 @@ async fn start_with_short_messages(dir: &Path, bytes: usize) -> Vec<Node> {
         .expect("three nodes")
 }
 
-/// An entry that no follower can take ends its leader loudly; the others go on without it.
+/// A leader stops with an error if an entry is too large to replicate. The others continue without that entry.
 #[test]
 fn leader_exits_on_an_entry_too_large_for_its_followers() {
     let scratch = tempfile::tempdir().expect("a temporary directory");

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::harness::{Cluster, runtime, s, until};
 
-/// P14: it has a command, says what it cost, and the cluster gets new members.
+/// P14: a command recovers the cluster, the possible data loss is reported, and new members can join.
 #[test]
 fn surviving_node_recovers_the_cluster_and_accepts_new_members() {
     let mut cluster = Cluster::start(3, &[]);
@@ -55,7 +55,7 @@ fn surviving_node_recovers_the_cluster_and_accepts_new_members() {
         "{audit}"
     );
 
-    // With their old data the others are told that they are no members; without it they join.
+    // The lost nodes are rejected if they return with their old data. They can join with an empty directory.
     for index in lost {
         cluster.node(index).start();
         cluster
@@ -77,7 +77,7 @@ fn surviving_node_recovers_the_cluster_and_accepts_new_members() {
     cluster.converge();
 }
 
-/// P14: whoever published what is lost is not left in the belief that it is there.
+/// P14: a producer must learn that its confirmed messages were lost.
 #[test]
 fn producer_gets_an_error_when_forced_recovery_loses_its_confirmed_messages() {
     let mut cluster = Cluster::start(3, &[]);

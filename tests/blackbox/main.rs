@@ -3,8 +3,7 @@
 //! Tests wait for a condition with a deadline, and assert no latency or rate. A test marked `ignore` runs in
 //! `cargo xtask full`, except for the measurements, whose names begin with `how_`.
 
-// These tests stand outside the nodes: nothing replays them, so the real clock and real threads are theirs to
-// use.
+// These tests run outside the nodes and are never replayed, so they may use the real clock and real threads.
 #![allow(clippy::disallowed_methods)]
 
 mod address_changes;

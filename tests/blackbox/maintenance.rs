@@ -8,7 +8,7 @@ use std::time::Instant;
 use crate::backups::ballast;
 use crate::harness::{Cluster, runtime, s, until};
 
-/// The files in those directories of a node whose names begin like this.
+/// The files in the subdirectories of `dir` whose names start with `part`.
 fn files(dir: &Path, part: &str) -> Vec<PathBuf> {
     let list = |dir: &Path| fs::read_dir(dir).into_iter().flatten().flatten();
     let parts = list(dir).filter(|entry| entry.file_name().to_string_lossy().starts_with(part));
@@ -18,7 +18,7 @@ fn files(dir: &Path, part: &str) -> Vec<PathBuf> {
         .collect()
 }
 
-/// MB that the state of each node takes of its disk.
+/// The disk space that each node's state uses, in MiB.
 fn taken(cluster: &Cluster) -> Vec<u64> {
     let bytes = |path: PathBuf| path.metadata().map_or(0, |meta| meta.blocks() * 512);
     cluster
@@ -47,7 +47,7 @@ fn wait_for_all(cluster: &Cluster, figure: &str, holds: impl Fn(u64) -> bool) {
     });
 }
 
-/// Leaves 12 MB of free pages in each state, and a message.
+/// Publishes one message, and leaves 12 MB of free pages in each node's state.
 fn wear(cluster: &Cluster) {
     cluster.quorate(&["queue", "create", "q"]).ok();
     cluster.quorate(&["publish", "q", "kept"]).ok();
@@ -193,7 +193,7 @@ fn scrub_stops_blocking_compaction_once_its_client_gives_up() {
     });
 }
 
-/// Changes a bit wherever the first MB of a file has these bytes.
+/// Flips a bit in every occurrence of `bytes` in the first MiB of each matching file.
 fn flip(dir: &Path, part: &str, bytes: &[u8]) {
     let mut found = 0;
     for path in files(dir, part) {
@@ -282,7 +282,7 @@ fn offline_inspection_reads_past_corruption() {
 fn new_member_receiving_a_throttled_snapshot_does_not_report_a_lost_quorum() {
     let mut cluster = Cluster::start(1, &["--snapshot-rate", "1MiB"]);
     ballast(&cluster, 6);
-    // A restored node has no log that a new member could follow.
+    // A restored node has no log to replay, so a new member needs a snapshot.
     let file = cluster.path("backup");
     let dir = cluster.nodes()[0].data_dir.display().to_string();
     cluster.quorate(&["cluster", "backup", &file]).ok();
@@ -294,7 +294,7 @@ fn new_member_receiving_a_throttled_snapshot_does_not_report_a_lost_quorum() {
     let new = cluster.add("n2");
     let began = Instant::now();
     cluster.restart(new);
-    // It knows no members before the snapshot is there, which is no lost quorum.
+    // The node knows no members until the snapshot arrives, which must not look like a lost quorum.
     let endpoint = format!("http://{}", cluster.nodes()[new].client_addr);
     assert_eq!(
         cluster

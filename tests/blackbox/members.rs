@@ -30,7 +30,7 @@ fn until_members(cluster: &Cluster, expected: &[(&str, u64)]) {
     );
 }
 
-/// P8 and rule 6: ids are given out once; a node that was removed is told, and nothing is lost on the way.
+/// P8: member ids are never reused, a removed node learns of its removal, and no data is lost.
 #[test]
 fn removed_leader_rejoins_with_a_new_node_id_after_its_data_is_wiped() {
     let mut cluster = Cluster::start(3, &[]);
@@ -63,7 +63,7 @@ fn removed_leader_rejoins_with_a_new_node_id_after_its_data_is_wiped() {
     cluster.quorate(&["publish", "q", "two"]).ok();
     cluster.converge();
 
-    // Its data is of no use any more: started again, it is told again.
+    // With its old data, the node is rejected again after a restart.
     let mut removed = removed;
     removed.start();
     removed
@@ -83,7 +83,7 @@ fn removed_leader_rejoins_with_a_new_node_id_after_its_data_is_wiped() {
     assert_eq!(received.stdout, "one\ntwo\n");
 }
 
-/// P11: what would stop the cluster, or means nobody, is refused.
+/// P11: a removal is rejected if it would stop the cluster or names an unknown member.
 #[test]
 fn a_removal_that_would_cost_the_quorum_is_refused() {
     let mut cluster = Cluster::start(3, &[]);
@@ -111,14 +111,14 @@ fn a_removal_that_would_cost_the_quorum_is_refused() {
     assert_eq!(cluster.status().len(), 2);
     cluster.quorate(&["queue", "create", "q"]).ok();
 
-    drop(cluster); // the turn is its
+    drop(cluster);
     let alone = Cluster::start(1, &[]);
     alone
         .quorate(&["cluster", "remove", "n1"])
         .fails(1, &["QUORUM_AT_RISK", "only voting member"]);
 }
 
-/// A name belongs to one node: whoever else comes with it is refused while that one is there.
+/// A name is unique: another node cannot join under it while its owner is running.
 #[test]
 fn duplicate_node_name_is_rejected() {
     let cluster = Cluster::start(3, &[]);
@@ -141,8 +141,7 @@ fn duplicate_node_name_is_rejected() {
     hidden.start_in_vain().fails(2, &["peer-addr", "wildcard"]);
 }
 
-/// A pod that is to go starts its container again, and that must not come back. A pod that was created
-/// afterwards is wanted, whatever its volume has.
+/// A removed pod restarts its container, which must not rejoin. A pod created after the removal may rejoin, whatever is on its volume.
 #[test]
 fn removed_member_can_rejoin_only_after_its_pod_is_recreated() {
     let mut cluster = Cluster::start(3, &[]);

@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use crate::harness::root;
 use crate::harness::{Cluster, s, until};
 
-/// The series of a page with their figures.
+/// The values on a metrics page, by series.
 fn series(page: &str) -> BTreeMap<String, f64> {
     let lines = page.lines().filter(|line| !line.starts_with('#'));
     let read = |line: &str| {
@@ -17,7 +17,7 @@ fn series(page: &str) -> BTreeMap<String, f64> {
     lines.map(read).collect()
 }
 
-/// The names in a page, as its descriptions have them.
+/// The metric names declared by a page's `# TYPE` lines.
 fn described(page: &str) -> BTreeSet<String> {
     let types = page.lines().filter_map(|line| line.strip_prefix("# TYPE "));
     let name = |of: &str| {
@@ -111,7 +111,7 @@ fn every_node_exports_the_documented_metrics() {
         figure(r#"quorate_refused_batches_total{reason="QUEUE_FULL"}"#),
         1.0
     );
-    // The purge, and the command's question whether only a partition lacks the queue.
+    // One for the purge, and one for the command's follow-up check whether only a partition lacks the queue.
     assert_eq!(
         figure(r#"quorate_refused_calls_total{reason="UNKNOWN_QUEUE"}"#),
         2.0
@@ -170,7 +170,7 @@ fn elections_and_changes_of_the_leader_are_counted() {
     });
 }
 
-/// Whoever has many queues does not pay for the series of all.
+/// The number of series is capped, so that many queues do not make scrapes expensive.
 #[test]
 fn subscriptions_with_the_largest_backlogs_get_metric_series() {
     let cluster = Cluster::start(1, &["--metrics-subscriptions-max", "2"]);
@@ -199,7 +199,7 @@ fn subscriptions_with_the_largest_backlogs_get_metric_series() {
     assert_eq!(others, [2.0, 1.0, 0.0]);
 }
 
-/// Once there are users, strangers see how the node is, and no queue.
+/// Once users exist, anonymous callers see node metrics but no queue metrics.
 #[test]
 fn queue_metrics_respect_permissions() {
     let cluster = Cluster::start(1, &[]);
@@ -233,7 +233,7 @@ fn queue_metrics_respect_permissions() {
     let watcher =
         as_admin(&["user", "create", "prometheus", "--token", "t"]).json()["token"].clone();
     as_admin(&["grant", "add", "prometheus", "peek", "open"]);
-    // One that is over, and one that was taken back, are as wrong as one that never was.
+    // Expired and revoked tokens are rejected like unknown ones.
     let token = |name: &str, ttl: &str| {
         let made = as_admin(&["token", "create", "prometheus", name, "--ttl", ttl]).json()["token"]
             .clone();

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use crate::harness::Cluster;
 
-/// Order by keys, where a message that fails twice parks its key. Those of `anna` fail, at the first.
+/// Creates a key-ordered queue in which one failure parks the key, and fails the first message of `anna`.
 fn failed(cluster: &Cluster) {
     let create = [
         "queue",
@@ -65,7 +65,7 @@ fn receive(cluster: &Cluster, queue: &str) -> String {
         .stdout
 }
 
-/// What failed is elsewhere, with its history, and what it held up goes on in its order.
+/// The moved message carries its failure history, and the messages that it blocked are delivered in order.
 #[test]
 fn moving_a_parked_message_records_its_origin_and_unblocks_the_source_queue() {
     let cluster = Cluster::start(1, &[]);
@@ -109,7 +109,7 @@ fn moving_a_parked_message_records_its_origin_and_unblocks_the_source_queue() {
     assert_eq!(bodies(&receive(&cluster, "orders")), ["b1", "a2", "a3"]);
 }
 
-/// A body that was wrong is right, and the message is in the queue once.
+/// The corrected message replaces the original instead of duplicating it.
 #[test]
 fn edited_parked_message_is_republished_at_the_end_of_its_queue() {
     let cluster = Cluster::start(1, &[]);

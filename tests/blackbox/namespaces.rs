@@ -85,7 +85,7 @@ fn namespace_is_isolated_and_limited_by_quotas() {
             reason(create(&client.in_namespace("bank"), "q").await),
             Some(Reason::UnknownNamespace)
         );
-        // A quota slows producers down, and loses nothing.
+        // The rate quota throttles producers without losing messages.
         let producer = shop
             .raw_queue("q")
             .producer()
@@ -102,7 +102,7 @@ fn namespace_is_isolated_and_limited_by_quotas() {
                 .length
         };
         assert_eq!((length(&client).await, length(&shop).await), (0, 1000));
-        // Streams on the connection of the first are free, those on another are one connection too many.
+        // More streams on the same connection are allowed, but a second connection exceeds the quota.
         let other = Client::builder()
             .endpoints(cluster.endpoints().split(','))
             .namespace("shop")
@@ -124,7 +124,7 @@ fn namespace_is_isolated_and_limited_by_quotas() {
             .ack()
             .await
             .expect("held");
-        // Bytes, those of the KV among them.
+        // The byte quota, which also counts KV data.
         let pending = producer
             .send(Bytes::from(vec![7; 999_000]))
             .await
@@ -202,7 +202,7 @@ fn user_of_one_namespace_cannot_see_others() {
         create(&ben.in_namespace("shop"), "q")
             .await
             .expect("it may");
-        // The same whether there is such a namespace or not.
+        // The error is the same whether or not the namespace exists.
         for other in ["default", "bank", "none"] {
             assert_eq!(
                 reason(create(&ben.in_namespace(other), "q").await),
@@ -221,7 +221,7 @@ fn user_of_one_namespace_cannot_see_others() {
     });
 }
 
-/// A user who asks for more than it may waits, and others do not.
+/// A user who exceeds the rate limit is delayed instead of rejected.
 #[test]
 fn per_user_rate_and_connection_limits_are_enforced() {
     let cluster = Cluster::start(

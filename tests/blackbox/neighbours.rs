@@ -16,7 +16,7 @@ use crate::harness::frames::{CONTINUATION, DATA, END_HEADERS, HEADERS, connect, 
 use crate::harness::{Cluster, runtime};
 use crate::hostile::{LONG, half_send};
 
-/// What somebody does to the client port at an address until it is over.
+/// A client that misbehaves against the given client address until the flag is set.
 type Deed = fn(&str, &AtomicBool);
 
 const DEEDS: [(&str, Deed); 6] = [
@@ -27,10 +27,10 @@ const DEEDS: [(&str, Deed); 6] = [
     ("long messages that are not taken", untaken),
     ("messages that do not end", unfinished),
 ];
-/// What a node may take beside each of them.
+/// The most memory that a node may use during any of the attacks.
 const MEMORY_MAX: u64 = 400 * MIB;
 
-/// Ends a deed, also when the test fails beside it.
+/// Stops an attack on drop, even if the test fails.
 struct Ends<'a>(&'a AtomicBool);
 
 impl Drop for Ends<'_> {
@@ -39,7 +39,7 @@ impl Drop for Ends<'_> {
     }
 }
 
-/// Between two steps of a deed: its own work is not to slow the node.
+/// The pause between an attack's steps, so that its own CPU use does not slow the node.
 const STEP: Duration = Duration::from_millis(10);
 
 fn goes_on(over: &AtomicBool) -> bool {
@@ -94,7 +94,7 @@ fn long_headers(address: &str, over: &AtomicBool) {
         ));
     }
     while goes_on(over) {
-        // It is refused before it is over.
+        // The node rejects the headers before they are complete.
         let _ = connect(address).and_then(|mut connection| connection.write_all(&frames));
     }
 }
@@ -128,7 +128,7 @@ fn untaken(address: &str, over: &AtomicBool) {
     );
 }
 
-/// Makes calls in turn, a thousand in all, and takes no answer.
+/// Makes 1,000 calls, cycling through `requests`, and never reads a response.
 fn ask_and_leave(address: &str, over: &AtomicBool, requests: &[(&str, Vec<u8>)]) {
     let mut calls = Vec::new();
     for (stream, (path, request)) in (1..100).step_by(2).zip(requests.iter().cycle()) {
@@ -167,7 +167,7 @@ fn cluster() -> Cluster {
     cluster
 }
 
-/// Messages a second of somebody who publishes with these flags.
+/// The publish rate in messages per second, measured by `bench publish` with these flags.
 fn rate(cluster: &Cluster, flags: &[&str]) -> f64 {
     let bench = ["bench", "publish", "--warmup", "500ms"];
     cluster.json(&[&bench, flags].concat())["msgs_per_second"]
@@ -175,7 +175,7 @@ fn rate(cluster: &Cluster, flags: &[&str]) -> f64 {
         .expect("a rate")
 }
 
-/// The same beside a deed, which must not take much memory.
+/// Measures the publish rate during an attack, and asserts that the nodes' memory stays bounded.
 fn rate_beside(cluster: &Cluster, deed: Deed, flags: &[&str]) -> f64 {
     let address = &cluster.nodes()[cluster.leader()].client_addr;
     let over = AtomicBool::new(false);
@@ -205,10 +205,10 @@ fn hostile_client_cannot_exhaust_node_memory_or_lock_out_a_publisher() {
     }
 }
 
-/// As fast as it goes.
+/// Flags for a short run without a rate limit.
 const SHORT: &[&str] = &["--seconds", "2"];
 
-/// Publishes as fast as it goes, with and without each. For a quiet machine.
+/// Compares the maximum publish rate with and without each attack. Run it on an idle machine.
 #[test]
 #[ignore = "measures"]
 fn how_much_a_hostile_client_slows_a_loaded_node() {

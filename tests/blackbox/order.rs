@@ -10,12 +10,11 @@ use serde_json::Value;
 use crate::harness::{Cluster, Running, orders, s, until};
 use crate::sessions::{body, peek_all, publish_until_killed};
 
-/// How far the queue must have grown before the next leader is killed: far enough that the window is full,
-/// and near enough that three kills fit into the input.
+/// How many messages to publish between leader kills: enough to fill the window, but few enough that three kills fit into the input.
 const STEP: u64 = 2_000;
 const KILLS: u64 = 3;
 
-/// P1, P2, P5: what goes in through three leaders' deaths comes out byte for byte.
+/// P1, P2, P5: a file published across three leader crashes is received byte for byte.
 #[test]
 fn published_file_is_intact_after_three_failovers() {
     let mut cluster = Cluster::start(3, &[]);
@@ -55,25 +54,15 @@ fn published_file_is_intact_after_three_failovers() {
     cluster.converge();
 }
 
-/// P3, P4: two consumers of a totally ordered queue, one of which dies; the order of first acknowledgements
-/// is the order of the input.
+/// P3, P4: with two consumers on a totally ordered queue, messages are first acknowledged in input order even if one consumer dies.
 ///
-/// What is checked is stronger than what can be seen of single acknowledgements. A line that `receive` prints
-/// carries the token of its lease, and tokens grow with every lease of the subscription, so the lines of both
-/// processes, sorted by token, are the leases in the order in which the replicated machine gave them. From
-/// this follows all:
+/// Acknowledgements cannot be observed directly, so the test checks something stronger. Each line that `receive` prints has its lease token, and a subscription's tokens always increase. Sorting both consumers' lines by token therefore gives the order in which the state machine granted the leases. The checks are:
 ///
-/// * each process prints the leases it gets in their order, and acknowledges what it has printed, in the
-///   order in which it printed it: its file must be sorted by token;
-/// * no lease is held by two (P4): no token is in both files;
-/// * the first leases of the messages, in the order of their tokens, are positions 1, 2, 3, …: no message was
-///   shown to anybody before an earlier one;
-/// * the last leases of the messages, in the order of their tokens, are positions 1, 2, 3, …, too. Only the
-///   last lease of a message can have been acknowledged, since a lease is given again only when the one
-///   before it has ended, and whoever holds several acknowledges them in order. So no message was done before
-///   an earlier one (P3): had a message been leased again after a later one was done, its last token would be
-///   the greater;
-/// * what the survivor repeats, the dead one had printed and not acknowledged: not more than its credit.
+/// * Each file is sorted by token, because a consumer prints and acknowledges its leases in order.
+/// * No token appears in both files, so no lease had two holders (P4).
+/// * The messages' first leases, sorted by token, have positions 1, 2, 3, …. So no message was delivered before an earlier one.
+/// * The same holds for their last leases. Only a message's last lease can have been acknowledged, because a new lease requires the previous one to have ended, and a consumer acknowledges in order. So no message was done before an earlier one (P3): a message leased again after a later one was done would have the greater last token.
+/// * The survivor repeats only what the dead consumer printed but did not acknowledge, which its credit limits.
 #[test]
 fn total_order_is_preserved_when_one_of_two_consumers_dies() {
     let mut cluster = Cluster::start(3, &[]);
@@ -113,7 +102,7 @@ fn total_order_is_preserved_when_one_of_two_consumers_dies() {
     cluster.converge();
 }
 
-/// P1, P2: all processes killed at once; whatever had a receipt is there, where the receipt says.
+/// P1, P2: after all nodes are killed at once, every confirmed message is at the position in its receipt.
 #[test]
 fn confirmed_publishes_survive_killing_all_nodes() {
     let mut cluster = Cluster::start(3, &[]);
@@ -150,7 +139,7 @@ fn confirmed_publishes_survive_killing_all_nodes() {
             let found = all.get(*position as usize - 1).map(|(_, text)| text);
             assert_eq!(found, Some(text), "P1: what was confirmed at {position}");
         }
-        // One producer handed them in one after the other: what is stored is what was sent, up to some point.
+        // A single producer sent the messages in order, so the stored ones must be a prefix of those sent.
         let sent = (1..).map(|number| body(round, number));
         let of_round: Vec<&String> = all[stored..].iter().map(|(_, text)| text).collect();
         assert!(
@@ -163,9 +152,7 @@ fn confirmed_publishes_survive_killing_all_nodes() {
         stored = all.len();
         assert_eq!(cluster.stat("orders", "length"), stored as u64);
         assert_eq!(cluster.stat("orders", "last_position"), stored as u64);
-        // A leader may have sent what it had not stored itself. If it led on in its old term after its death,
-        // other entries would get the same index and term, and the nodes' states would part: it has to be
-        // elected again.
+        // A leader may have replicated entries that it had not stored itself. If it resumed its old term after a crash, different entries would get the same index and term, and the replicas would diverge. So it must be elected again.
         let status = cluster.converge();
         assert!(
             status.iter().all(|replica| replica.term > term),
@@ -175,10 +162,7 @@ fn confirmed_publishes_survive_killing_all_nodes() {
     }
 }
 
-/// Publishes the file with `publish --file` and kills the leader three times while it runs, with a full
-/// window on the way. Once there is a next leader, the publisher is stopped for as long as the dead node
-/// needs to come back, so that all deaths fall into one run however fast the machine is. `paused` is called
-/// meanwhile.
+/// Runs `publish --file` and kills the leader three times, each with a full window in flight. After each election the publisher is paused while the dead node restarts, so that all kills fall within one run however fast the machine is. `paused` is called during each pause.
 fn publish_through_kills(
     cluster: &mut Cluster,
     input: &str,
@@ -207,7 +191,7 @@ fn publish_through_kills(
     publisher.wait().ok().json()
 }
 
-/// Waits until so many messages have been published in all.
+/// Waits until the queue's last position reaches `target`.
 fn wait_for_growth(cluster: &Cluster, target: u64) {
     let what = format!("position {target}");
     until(&what, s(120), || {
@@ -215,8 +199,7 @@ fn wait_for_growth(cluster: &Cluster, target: u64) {
     });
 }
 
-/// Waits until half of what has been published so far is done. Returns which of the files the active consumer
-/// writes.
+/// Waits until half of the messages published so far are done. Returns the index of the active consumer's file.
 fn half_way(cluster: &Cluster, files: &[impl AsRef<Path>]) -> usize {
     until("half of it to be done", s(120), || {
         let stat = cluster.json(&["stat", "orders"]);
@@ -232,7 +215,7 @@ fn half_way(cluster: &Cluster, files: &[impl AsRef<Path>]) -> usize {
         .expect("one of them is the longest")
 }
 
-/// A lease, as a line of `receive -o json` tells it.
+/// A lease, parsed from a line of `receive -o json`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Lease {
     token: u64,
@@ -240,8 +223,7 @@ struct Lease {
     body: String,
 }
 
-/// Every whole line of a file, in the order of the file. A process that is killed may leave part of a line,
-/// which it has not acknowledged.
+/// The leases in a file's complete lines, in order. A killed process may leave a partial line, which it has not acknowledged.
 fn printed(file: &Path) -> Vec<Lease> {
     let text = fs::read_to_string(file).expect("the output is text");
     let whole = &text[..text.rfind('\n').map_or(0, |end| end + 1)];
@@ -312,7 +294,7 @@ fn assert_leases(files: &[Vec<Lease>; 2], text: &str) {
     );
 }
 
-/// Like `assert_eq`, and says where they part instead of printing both.
+/// Like `assert_eq!`, but reports only the first differing line.
 fn assert_same_lines(found: &str, expected: &str) {
     if found == expected {
         return;

@@ -3,7 +3,7 @@
 use crate::examples::built;
 use crate::harness::{Command, Dev, Postgres, s, until};
 
-/// Killed between the two: its messages are in the queue, and their rows are in the outbox.
+/// The relay is killed after it publishes its messages but before it deletes their rows.
 #[test]
 #[ignore = "full tier: needs PostgreSQL"]
 fn outbox_relay_killed_before_deleting_its_rows_publishes_no_duplicates() {
@@ -27,11 +27,11 @@ fn outbox_relay_killed_before_deleting_its_rows_publishes_no_duplicates() {
         bodies.sort();
         bodies
     };
-    relay().run().ok(); // makes the tables
+    relay().run().ok(); // creates the tables
     assert_eq!(received("2"), [r#""garden""#, r#""sea view""#]);
 
     database.sql("INSERT INTO outbox (body) VALUES ('attic'), ('cellar')");
-    // A row that is locked can be read, and not be deleted.
+    // Locked rows can be read but not deleted.
     let lock = database
         .psql("BEGIN; SELECT id FROM outbox FOR UPDATE; SELECT pg_sleep(600)")
         .start();

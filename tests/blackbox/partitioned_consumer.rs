@@ -18,7 +18,7 @@ const MESSAGES: u64 = 40;
 
 type Consumer = quorate_client::Consumer<Bytes, Raw>;
 
-/// Passes on what comes, for as long as it is not stopped.
+/// Copies bytes from `from` to `to`, pausing while `stopped` is set.
 async fn pass(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, mut stopped: watch::Receiver<bool>) {
     let mut chunk = vec![0; 16 * 1024];
     while let Ok(count @ 1..) = from.read(&mut chunk).await {
@@ -30,7 +30,7 @@ async fn pass(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, mut stopped: watc
     }
 }
 
-/// Stands between a client and a node. Returns where it listens.
+/// Starts a pausable TCP proxy for a node and returns its address.
 async fn proxy(node: String, stopped: watch::Receiver<bool>) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address");
@@ -57,7 +57,7 @@ async fn attach(client: &Client, queue: &str) -> Consumer {
     consumer.attach().await.expect("a session")
 }
 
-/// Takes what there is until `end`. When each was handed out first, by its position, with its token.
+/// Receives messages until `end`, pausing for `each` after each one. Returns the time and token of each position's first delivery.
 async fn take(
     consumer: &mut Consumer,
     end: Instant,
@@ -80,8 +80,7 @@ async fn take(
     taken
 }
 
-/// What was leased to a consumer that nothing reaches any more goes to another when the leases are over. The
-/// first one has most of it in its buffer, and hands out none of that from then on.
+/// A disconnected consumer's messages go to another consumer once their leases expire. The first consumer still has most of them buffered, and must no longer yield them.
 #[test]
 fn disconnected_consumer_stops_yielding_buffered_messages_once_their_leases_expire() {
     let cluster = Cluster::start(1, &[]);
@@ -129,8 +128,7 @@ fn disconnected_consumer_stops_yielding_buffered_messages_once_their_leases_expi
                 take(&mut cut_off, end, LEASE / 12),
                 take(&mut other, end, Duration::ZERO)
             );
-            // The first leases have the first tokens. Who finds the node by another way gets new ones, and
-            // may hand those out.
+            // The original leases have the lowest tokens. If the client reaches the node by another route, it gets new leases, which it may yield.
             let first: BTreeMap<u64, (Instant, u64)> = late
                 .into_iter()
                 .filter(|(_, (_, token))| *token <= MESSAGES)
@@ -161,7 +159,7 @@ fn disconnected_consumer_stops_yielding_buffered_messages_once_their_leases_expi
                 cut_off.lost_count() > 0,
                 "{order:?}: what was over is counted"
             );
-            // In order `total` the one that is cut off stays the active one until its session ends.
+            // With `total` order, the disconnected consumer stays the active one until its session ends.
             assert!(
                 order == DeliveryOrder::Total || !theirs.is_empty(),
                 "they came to the other"

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::harness::{Cluster, s, until};
 
-/// What `receive` prints of a subscription, without what is said of a message's place there.
+/// The messages that `receive` prints for a subscription, without position, publish time, attempt and token.
 fn said(cluster: &Cluster, queue: &str, subscription: &str) -> Vec<Value> {
     let receive = [
         "receive",
@@ -62,7 +62,7 @@ fn output_of_one_queue_can_be_piped_into_another() {
         stored.stdout, "stored at position 2\n",
         "all of it is one message, line ends and all"
     );
-    // Nothing at all is a message, too.
+    // An empty input is also a message.
     cluster
         .command(&["publish", "from", "--file", "-", "--format", "whole"])
         .run()
@@ -91,7 +91,7 @@ fn output_of_one_queue_can_be_piped_into_another() {
     }
     assert_eq!(said(&cluster, "to", "default"), expected);
 
-    // What `read` and `parked list` print is taken, too.
+    // The output of `read` and `parked list` is accepted too.
     cluster.quorate(&["publish", "from", "bad"]).ok();
     cluster
         .quorate(&[
@@ -119,7 +119,7 @@ fn output_of_one_queue_can_be_piped_into_another() {
     assert_eq!(bodies, ["bad", "bad"]);
 }
 
-/// What is behind a line that is no message is not stored, whether it was read or not.
+/// Nothing after an invalid line is stored, even if it was already read.
 #[test]
 fn publish_stops_at_a_rejected_line() {
     let cluster = Cluster::start(1, &[]);
@@ -253,7 +253,7 @@ fn stored_messages_can_be_read_by_time_position_key_and_id() {
         .fails(2, &["--from"]);
 }
 
-/// One asks, one answers, and exit code 3 says that nobody did.
+/// `request` prints the reply, or exits with code 3 if none arrives.
 #[test]
 fn request_command_receives_its_reply() {
     let cluster = Cluster::start(3, &[]);
@@ -305,7 +305,7 @@ fn request_command_receives_its_reply() {
     until("the question has expired", s(10), || {
         (cluster.stat("q", "length") == 0).then_some(())
     });
-    // Whoever does not wait for an answer has the message acknowledged all the same.
+    // `--reply` also acknowledges a message that expects no reply.
     cluster.quorate(&["publish", "q", "no question"]).ok();
     cluster
         .quorate(&["receive", "q", "--count", "1", "--reply", "1"])
@@ -420,7 +420,7 @@ fn queue_copy_matches_its_source_without_duplicates() {
         copy(&[]),
         "1 message copied; resumed after position 4, where an earlier run ended\n"
     );
-    // What has another key has its own progress; what the other queue has under an id is not stored again.
+    // Each key filter tracks its own progress. Ids that the target already has are not stored again.
     cluster
         .quorate(&["publish", "to", "other", "--id", "i"])
         .ok();
@@ -441,7 +441,7 @@ fn queue_copy_matches_its_source_without_duplicates() {
         "0 messages copied\n"
     );
 
-    // A queue that was made anew has no copies.
+    // Recreating the target resets the progress.
     cluster.quorate(&["queue", "delete", "to"]).ok();
     cluster.quorate(&["queue", "create", "to"]).ok();
     assert_eq!(copy(&[]), "5 messages copied\n");
@@ -460,7 +460,7 @@ fn queue_copy_matches_its_source_without_duplicates() {
         .fails(1, &["UNKNOWN_QUEUE"]);
 }
 
-/// Runs are killed half way, and interrupted: all of them together copy each message once, in its order.
+/// One run is killed and one is interrupted. Together with the final run, they copy each message once and in order.
 #[test]
 fn interrupted_copy_resumes() {
     let cluster = Cluster::start(3, &[]);
@@ -519,7 +519,7 @@ fn interrupted_copy_resumes() {
     assert!(bodies == lines, "each once, in order");
 }
 
-/// Whichever of two runs comes second at a message is told, and stores nothing.
+/// Of two concurrent runs, the one that reaches a message second fails and stores nothing.
 #[test]
 fn running_a_copy_twice_creates_no_duplicates() {
     let cluster = Cluster::start(1, &[]);

@@ -9,7 +9,7 @@ use quorate_client::{Pending, Producer, Raw};
 use crate::harness::{Cluster, Output, runtime, s};
 use crate::sessions::peek_all;
 
-/// How two of three nodes go away, and come back.
+/// How two of the three nodes fail.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Away {
     /// SIGSTOP: their connections stay open and silent.
@@ -28,13 +28,13 @@ fn no_publish_is_confirmed_while_both_followers_are_dead() {
     lose_the_majority(Away::Dead, true);
 }
 
-/// The leader is among the two: nobody leads at all.
+/// The leader is one of the two, so the cluster has no leader.
 #[test]
 fn no_publish_is_confirmed_while_the_leader_and_a_follower_are_dead() {
     lose_the_majority(Away::Dead, false);
 }
 
-/// P1, P5, P8, P11: see the name of each test.
+/// P1, P5, P8, P11: takes down two of three nodes, checks that no publish is confirmed, and brings them back.
 fn lose_the_majority(away: Away, leader_stays: bool) {
     let mut cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
@@ -118,7 +118,7 @@ fn come_back(cluster: &mut Cluster, index: usize, away: Away) {
     }
 }
 
-/// The command fails within its time and says that there is no majority.
+/// Asserts that a publish fails within its timeout and reports the lost majority.
 fn publish_in_vain(cluster: &Cluster) -> Output {
     let refused = cluster
         .command(&["publish", "q", "in vain", "--timeout", "3s"])
@@ -142,8 +142,7 @@ fn publish_in_vain(cluster: &Cluster) -> Output {
     refused
 }
 
-/// Everything confirmed is where its receipt says, once; the command that gave up has stored its message at
-/// most once.
+/// Asserts that every confirmed message is stored once at its receipt's position, and the failed command's message at most once.
 fn assert_stored(all: &[(u64, String)], confirmed: &BTreeMap<String, u64>) {
     let mut in_vain = 0;
     for (index, (position, text)) in all.iter().enumerate() {

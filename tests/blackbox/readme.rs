@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use crate::harness::root;
 use crate::harness::{Command, Dev, QUORATE, s};
 
-/// How the README calls the command.
+/// The prefix with which the README runs `quorate`.
 const CALL: &str = "cargo run -- ";
-/// What runs in the first terminal.
+/// The command that starts the README's cluster.
 const SERVER: &str = "cargo run -- dev";
 
-/// The lines of all `sh` blocks, in their order.
+/// The lines of all `sh` blocks, in order.
 fn shell_lines() -> Vec<String> {
     let readme = fs::read_to_string(root().join("README.md"))
         .expect("a README.md at the root of the workspace");
@@ -28,8 +28,7 @@ fn shell_lines() -> Vec<String> {
     lines
 }
 
-/// The one thing that is different from what the README says: `dev` takes ports that are free and keeps
-/// nothing.
+/// The only difference from the README is that `dev` is ephemeral and uses free ports.
 #[test]
 fn the_quick_start_runs_as_written() {
     let lines = shell_lines();
@@ -88,7 +87,7 @@ fn run(line: &str, endpoints: &str, dir: &Path) {
         .ok();
 }
 
-/// Every promise has a line of its own.
+/// Each guarantee has its own table row.
 #[test]
 fn guarantees_page_lists_every_guarantee() {
     let page = fs::read_to_string(root().join("docs/guarantees.md")).expect("the page");

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::harness::{Cluster, orders, s, until};
 
-/// P10: a follower that was away past the purge point gets a snapshot, and its state is then the same.
+/// P10: a follower that is behind the purged log gets a snapshot and ends up with the same state.
 #[test]
 fn follower_behind_the_purged_log_catches_up_by_snapshot() {
     let mut cluster = Cluster::start(3, &["--log-bytes-max", "1MiB"]);
@@ -19,7 +19,7 @@ fn follower_behind_the_purged_log_catches_up_by_snapshot() {
     let seen = cluster.replica(away).last;
     assert_eq!(cluster.node(away).stop(), 0, "SIGTERM is an orderly end");
 
-    // What is still in a queue keeps its part of the log, up to a point: the rest has to outweigh it.
+    // Queued messages pin their log segments up to a limit, so send enough other traffic to exceed it.
     let more = cluster.file("more.jsonl", orders::file(500));
     cluster
         .quorate(&["publish", "orders", "--file", &more])
@@ -57,7 +57,7 @@ fn follower_behind_the_purged_log_catches_up_by_snapshot() {
         "its log begins after a snapshot, and not at {purged}: it had seen {seen}"
     );
 
-    // It is as good as the others: with one of them gone, it is the majority that everything needs.
+    // The node is a full member again: with another node down, every write depends on it.
     let leader = cluster.leader();
     let other = (0..3)
         .find(|index| ![leader, away].contains(index))
@@ -79,8 +79,7 @@ fn follower_behind_the_purged_log_catches_up_by_snapshot() {
     );
 }
 
-/// P8: a node that lost its disk comes back as a new member: under another id, since what the old one had
-/// promised is gone. The others go on, undisturbed.
+/// P8: a node that lost its disk rejoins under a new id, because its votes and log are gone. The other members are not disturbed.
 #[test]
 fn a_node_whose_directory_was_emptied_comes_back_as_a_new_member() {
     let mut cluster = Cluster::start(3, &[]);
@@ -118,7 +117,7 @@ fn a_node_whose_directory_was_emptied_comes_back_as_a_new_member() {
     cluster.quorate(&["publish", "q", "after"]).ok();
     cluster.converge();
 
-    // It has everything: with one of the others gone it is the majority.
+    // The node has all the data: with another node down, it completes the majority.
     let other = (0..3)
         .find(|index| ![leader, lost].contains(index))
         .expect("three nodes");
@@ -129,7 +128,7 @@ fn a_node_whose_directory_was_emptied_comes_back_as_a_new_member() {
     assert_eq!(received.stdout, "before\nafter\n");
 }
 
-/// The same with a directory that kept its identity and lost its log: amnesia, found without asking anybody.
+/// A directory that kept its identity but lost its log is detected locally, without contacting any peer.
 #[test]
 fn node_that_lost_its_raft_log_refuses_to_start_under_its_old_id() {
     let mut cluster = Cluster::start(3, &[]);
@@ -146,7 +145,7 @@ fn node_that_lost_its_raft_log_refuses_to_start_under_its_old_id() {
     );
     cluster.quorate(&["publish", "q", "after"]).ok();
 
-    // If it may, it sets aside what is left and comes back as a new member.
+    // With `--rejoin`, the node moves its remaining files aside and rejoins as a new member.
     let flags = [cluster.nodes()[lost].flags(), &["--rejoin".to_owned()]].concat();
     cluster.node(lost).set_flags(flags);
     cluster.node(lost).start_in_vain().fails(
@@ -176,8 +175,7 @@ fn node_that_lost_its_raft_log_refuses_to_start_under_its_old_id() {
     );
 }
 
-/// P11: a leader that meets damage in its log while it replicates ends and says so; nobody gets damaged
-/// bytes, and the others have everything.
+/// P11: a leader that finds corruption while replicating its log exits with an error. No follower receives corrupt bytes, and the other nodes have all the data.
 #[test]
 fn leader_with_a_corrupt_log_exits_without_data_loss() {
     let mut cluster = Cluster::start(3, &[]);
@@ -198,7 +196,7 @@ fn leader_with_a_corrupt_log_exits_without_data_loss() {
     let data = cluster.nodes()[leader].data_dir.join("log/segment-1");
     damage(&data, b"message number 07");
 
-    // The one with the longer log leads, and has to send what is damaged to the one that was away.
+    // The node with the longer log is elected, and must send the corrupt entry to the lagging one.
     cluster.node(leader).start();
     cluster.node(away).start();
     let ended = cluster.node(leader).wait_end(s(60));
@@ -229,7 +227,7 @@ fn damage(file: &Path, text: &[u8]) {
     fs::write(file, bytes).expect("the file is damaged");
 }
 
-/// P8: SIGTERM hands leadership over: the next leader is there before the old one has gone.
+/// P8: on SIGTERM, the leader hands over leadership before it exits.
 #[test]
 fn leader_transfers_leadership_on_shutdown() {
     let mut cluster = Cluster::start(3, &[]);

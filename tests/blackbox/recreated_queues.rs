@@ -8,8 +8,7 @@ use quorate_client::{
 
 use crate::harness::{Cluster, runtime, s};
 
-/// A new consumer of a subscription, and the message that it is handed first. As long as it lives it is a
-/// slow worker, not a dead one.
+/// Attaches a consumer and returns it with its first delivery. Keeping the consumer makes it a slow worker instead of a dead one.
 async fn take(client: &Client, subscription: &str) -> (Consumer<Bytes, Raw>, Delivery<Bytes>) {
     // Otherwise it may reattach to the recreated subscription, and hold the message for a whole lease.
     let consumer = client
@@ -39,7 +38,7 @@ async fn publish(client: &Client, body: &'static str) -> u64 {
         .position
 }
 
-/// The step of a worker that has finished what it was handed.
+/// Commits a worker's result: the ack, an output message and a key write.
 async fn finish(client: &Client, delivery: &Delivery<Bytes>) -> Result<Committed, Error> {
     let out = client.raw_queue("out");
     client
@@ -67,8 +66,7 @@ async fn create(client: &Client, queue: &str) {
         .expect("the name is free");
 }
 
-/// P4: the same message, of a subscription that was deleted and made again: the holder of now settles it, the
-/// one of before does not, and whatever remembers the greater token refuses the former.
+/// P4: after a subscription is recreated, only the current holder can settle the message. Tokens keep increasing, so fencing also rejects the former holder.
 #[test]
 fn transaction_with_a_lease_from_before_the_subscription_was_recreated_is_rejected() {
     let cluster = Cluster::start(3, &[]);
@@ -100,8 +98,7 @@ fn transaction_with_a_lease_from_before_the_subscription_was_recreated_is_reject
     assert_eq!(cluster.stat("out", "length"), 1);
 }
 
-/// P4, P9: another message, of a queue that was deleted and made again, is not acknowledged by somebody who
-/// never saw it.
+/// P4, P9: a lease from a deleted queue cannot acknowledge a message in the recreated queue.
 #[test]
 fn transaction_with_a_lease_from_before_the_queue_was_recreated_is_rejected() {
     let cluster = Cluster::start(3, &[]);
@@ -118,7 +115,7 @@ fn transaction_with_a_lease_from_before_the_queue_was_recreated_is_rejected() {
         assert_eq!((new.position, &new.value[..]), (2, &b"the new order"[..]));
         assert!(new.token > old.token, "{} after {}", new.token, old.token);
         assert!(is_stale(finish(&client, &old).await, old.position));
-        // Whatever it names, it is not the new message.
+        // The old token is rejected even with the new message's position.
         let guess = client
             .transaction()
             .ack_lease("pay", "", new.position, old.token)

@@ -18,7 +18,7 @@ use crate::users::code;
 
 const MIB: usize = 1024 * 1024;
 
-/// What a refusal must leave alone: every queue with its figures, but for the age, which grows by itself.
+/// The state that a rejected request must leave unchanged: every queue with its statistics and messages.
 fn everything(cluster: &Cluster) -> Vec<Value> {
     let mut queues = cluster
         .quorate(&["queue", "list", "-o", "json"])
@@ -27,7 +27,7 @@ fn everything(cluster: &Cluster) -> Vec<Value> {
     for queue in &mut queues {
         let name = queue["name"].as_str().expect("a name").to_owned();
         let mut stat = cluster.json(&["stat", &name]);
-        // Time passes, and a test may have attached a consumer itself.
+        // Ignore the age, which grows on its own, and any consumer that the test attached.
         stat["oldest_age_ms"] = Value::Null;
         stat["consumers"] = Value::Null;
         queue["stat"] = stat;
@@ -125,7 +125,7 @@ fn usage_error_exits_with_code_2_before_any_request() {
     assert_eq!(everything(&cluster), before);
 }
 
-/// The command refuses before it sends; the server refuses what another client sends.
+/// The CLI rejects the body before sending it. The server rejects it from other clients.
 #[test]
 fn body_over_the_size_limit_is_rejected_and_body_at_the_limit_is_accepted() {
     let cluster = with_one_message();
@@ -180,7 +180,7 @@ fn body_over_the_size_limit_is_rejected_and_body_at_the_limit_is_accepted() {
     assert_eq!(cluster.stat("q", "length"), 2);
 }
 
-/// A stream that cannot be read any further says so before it ends.
+/// A stream whose request cannot be decoded ends with an error status.
 #[test]
 fn oversized_request_ends_its_stream_with_an_error() {
     let cluster = Cluster::start(1, &[]);
@@ -243,7 +243,7 @@ fn oversized_request_ends_its_stream_with_an_error() {
     });
 }
 
-/// With what status a stream ends; it must not end without one.
+/// The error status that ends a stream. Panics if the stream ends without one.
 async fn last_status<T>(mut answers: Streaming<T>) -> tonic::Status {
     loop {
         match answers.message().await {
@@ -254,7 +254,7 @@ async fn last_status<T>(mut answers: Streaming<T>) -> tonic::Status {
     }
 }
 
-/// The other limits of a message, each one over.
+/// Exceeds each of the other message limits.
 #[test]
 fn message_metadata_limits_are_enforced() {
     let cluster = with_one_message();
@@ -281,7 +281,7 @@ fn message_metadata_limits_are_enforced() {
     assert_eq!(everything(&cluster), before);
 }
 
-/// A stream of one consumer, spoken by hand: what the client crate would never send.
+/// A raw gRPC consumer stream, for requests that the client crate would never send.
 struct Raw {
     requests: tokio::sync::mpsc::Sender<wire::ReceiveRequest>,
     answers: Streaming<wire::ReceiveResponse>,
@@ -324,7 +324,7 @@ impl Raw {
         answer.response.expect("an answer")
     }
 
-    /// Settles one message and returns the reason of the refusal, or nothing if it took effect.
+    /// Settles one message. Returns the rejection reason, or `None` on success.
     async fn settle(
         &mut self,
         position: u64,
@@ -423,7 +423,7 @@ fn lease_token_is_rejected_as_stale_after_the_message_is_acked() {
     assert_eq!(cluster.stat("q", "length"), 0);
 }
 
-/// Nobody there at all: exit code 4, and the error says what each endpoint answered.
+/// With no node reachable, the exit code is 4 and the error reports the result for each endpoint.
 #[test]
 fn connection_failure_exits_with_code_4() {
     let mut cluster = with_one_message();
@@ -443,7 +443,7 @@ fn connection_failure_exits_with_code_4() {
     assert_eq!(cluster.stat("q", "length"), 1);
 }
 
-/// The client crate's own refusals, before anything is sent.
+/// The client crate rejects these before it sends anything.
 #[test]
 fn invalid_client_configuration_is_rejected() {
     let builder = quorate_client::Client::builder();
@@ -462,14 +462,14 @@ fn client_rejects_a_queue_copy_with_identical_source_and_target_or_a_zero_rate()
     }
 }
 
-/// What cannot be read is the caller's doing: if it were INTERNAL, it would be sent again for ever.
+/// An undecodable request is the caller's error. With `INTERNAL`, clients would retry it forever.
 #[test]
 fn every_rpc_rejects_an_undecodable_request_with_invalid_argument() {
     let cluster = Cluster::start(1, &[]);
     let endpoint = cluster.endpoints();
     runtime().block_on(async {
         for (call, _, request) in calls() {
-            // A field that is longer than what follows.
+            // Append a field whose length exceeds the remaining bytes.
             let torn = [&request[..], &b"\x0a\x7f"[..]].concat();
             assert_eq!(
                 code(&endpoint, call, &torn, None).await,

@@ -17,11 +17,11 @@ use crate::harness::{Cluster, runtime, s, until};
 const LEADERS: usize = 20;
 const KEYS: u64 = 5;
 
-/// A queue with its producer and its worker, both at work.
+/// A queue with a running producer and worker.
 struct Line {
     queue: &'static str,
     order: DeliveryOrder,
-    /// Positions and values, in the order in which the handlers began.
+    /// Positions and values, in the order in which their handlers started.
     handled: Arc<Mutex<Vec<(u64, u64)>>>,
     enough: Arc<AtomicBool>,
     producing: JoinHandle<Vec<Receipt>>,
@@ -34,7 +34,7 @@ fn key(value: u64) -> String {
 
 impl Line {
     async fn start(client: &Client, queue: &'static str, order: DeliveryOrder) -> Self {
-        // Everything stays stored, so that it can be compared with the receipts in the end.
+        // Retain all messages, so that they can be compared with the receipts at the end.
         let retain = Retain {
             until_done: true,
             age: Some(s(3600)),
@@ -81,11 +81,11 @@ impl Line {
         self.handled.lock().len()
     }
 
-    /// Ends the producer, lets the worker finish, and compares what was sent, stored and handled.
+    /// Stops the producer, lets the worker finish, and compares the messages sent, stored and handled.
     async fn finish(self, client: &Client, cluster: &Cluster) {
         self.enough.store(true, Ordering::SeqCst);
         let receipts = self.producing.await.expect("no send failed");
-        // A busy machine leaves a long backlog, so only a standstill is a failure.
+        // A busy machine leaves a long backlog, so fail only if progress stops.
         let mut left = u64::MAX;
         while left > 0 {
             left = until("progress", s(60), || {
@@ -139,7 +139,7 @@ impl Line {
     }
 }
 
-/// Sends numbers until it is told that it is enough. Every send has to succeed.
+/// Publishes consecutive numbers until it is told to stop. Every send must succeed.
 async fn produce(client: Client, queue: &'static str, enough: Arc<AtomicBool>) -> Vec<Receipt> {
     let producer = client
         .queue::<u64>(queue)
@@ -172,8 +172,7 @@ async fn produce(client: Client, queue: &'static str, enough: Arc<AtomicBool>) -
     receipts.await.expect("all of them came")
 }
 
-/// Nothing is begun before everything that comes before it in its order was: only what was begun already may
-/// come again. Returns how many did.
+/// Asserts that no message was started before its predecessors in `order`. Redeliveries are allowed, and their count is returned.
 fn in_order(handled: &[(u64, u64)], order: DeliveryOrder) -> usize {
     let mut last: BTreeMap<String, u64> = BTreeMap::new();
     let mut again = 0;

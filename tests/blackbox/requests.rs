@@ -18,7 +18,7 @@ async fn create(client: &Client, queue: &str, lease: Duration) {
         .expect("a queue");
 }
 
-/// Two workers had the message: only the one whose lease is current answers, and the other is told.
+/// Two workers receive the request. The current lease holder's reply is accepted and the other is rejected.
 #[test]
 fn redelivered_request_accepts_a_reply_only_from_the_current_lease_holder() {
     let cluster = Cluster::start(3, &[]);
@@ -69,7 +69,7 @@ fn redelivered_request_accepts_a_reply_only_from_the_current_lease_holder() {
     });
 }
 
-/// Nobody answers: the requester is told in time, and nothing is left behind.
+/// Without a reply, the request times out and its message expires.
 #[test]
 fn unanswered_request_times_out_and_is_cleaned_up() {
     let cluster = Cluster::start(3, &[]);
@@ -87,7 +87,7 @@ fn unanswered_request_times_out_and_is_cleaned_up() {
     });
 }
 
-/// P6, P8: the leader dies while somebody waits for an answer, and another one while it is given.
+/// P6, P8: the leader dies while a request awaits its reply, and the next leader dies after the reply is committed.
 #[test]
 fn replies_and_transactions_survive_failovers() {
     let mut cluster = Cluster::start(3, &[]);
@@ -106,13 +106,13 @@ fn replies_and_transactions_survive_failovers() {
             .await
             .expect("a consumer");
         let delivery = consumer.next().await.expect("no end").expect("a delivery");
-        std::mem::forget(consumer); // its session ends by itself; what counts is the token
+        std::mem::forget(consumer); // the session expires on its own, and only the token matters
         delivery
     });
     let leader = cluster.leader();
     cluster.kill(leader);
     runtime.block_on(async {
-        // Repeated until it is done: whatever a lost answer hides, it happens once.
+        // The commit is retried until it succeeds, and takes effect once even if a response is lost.
         let answer = format!("answer to {}", delivery.value);
         let transaction = client
             .transaction()

@@ -9,17 +9,17 @@ use crate::harness::{Cluster, runtime, s};
 /// Who may make a call.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Whom {
-    /// Every user, whatever it may do.
+    /// Any authenticated user, regardless of grants.
     Users,
-    /// Who has a permission for it.
+    /// Only users with the required permission.
     Permitted,
 }
 use Whom::{Permitted, Users};
 
-/// A call, who may make it, and a request that can be read.
+/// An RPC's name, who may call it, and a decodable request.
 pub type Call = (&'static str, Whom, Vec<u8>);
 
-/// Each call. One that is not here is told by the test.
+/// Every RPC. `every_rpc_enforces_permissions` fails if one is missing.
 pub fn calls() -> Vec<Call> {
     [
         of_cluster(),

@@ -30,7 +30,7 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 
 use crate::harness::s;
 
-/// A network that carries nothing: whoever listens waits for ever.
+/// A transport that refuses every connection and never accepts one.
 struct Nowhere;
 
 impl Transport for Nowhere {
@@ -53,7 +53,7 @@ impl Listener for Nowhere {
     }
 }
 
-/// What this edge finds wrong with its own requests.
+/// The error type for malformed requests in this test's stand-in for a protocol edge.
 #[derive(Debug, PartialEq)]
 struct Garbled;
 
@@ -89,8 +89,7 @@ async fn start_with(dir: &std::path::Path, clock: Arc<dyn Clock>) -> Node {
     .expect("a node that needs no others")
 }
 
-/// Publishes two batches, of which the second is to a queue that does not exist, and then says something
-/// garbled.
+/// Sends a valid batch, a batch for an unknown queue, and then a malformed request.
 async fn publish(service: &Service, context: &Context) {
     let open = OpenProducer {
         session: "orders".into(),
@@ -150,7 +149,7 @@ async fn publish(service: &Service, context: &Context) {
     assert!(answers.next().await.is_none());
 }
 
-/// Receives both messages, acknowledges the first, and takes the second into a transaction.
+/// Receives both messages, acknowledges the first directly and the second in a transaction.
 async fn consume(service: &Service, context: &Context) {
     let (ask, requests) = mpsc::unbounded_channel::<Result<Request, Garbled>>();
     let attach = Attach {
@@ -253,7 +252,7 @@ fn service_layer_can_be_called_in_process_without_grpc_or_http() {
         };
         let created = loop {
             match service.create_queue(&context, queue()).await {
-                Err(CommandError::Unavailable(_)) => {} // nobody leads yet
+                Err(CommandError::Unavailable(_)) => {} // no leader yet
                 done => break done,
             }
         };
@@ -357,7 +356,7 @@ fn consumer_attaching_right_after_a_node_restart_gets_an_up_to_date_timestamp() 
     crate::harness::runtime().block_on(in_time);
 }
 
-/// A clock that has skipped so many seconds.
+/// A clock that has jumped forward by the stored number of seconds.
 #[derive(Default)]
 struct Stepped(AtomicU64);
 
@@ -371,7 +370,7 @@ impl Clock for Stepped {
     }
 }
 
-/// The first leader after an outage steps in the same way, but stamps its step too soon for a test.
+/// The first leader after an outage sees the same jump, but records it too quickly for a test to observe.
 #[test]
 fn key_expiry_and_message_age_reflect_a_forward_clock_jump_immediately() {
     let dir = tempfile::TempDir::new().expect("a directory");

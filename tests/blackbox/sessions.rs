@@ -8,7 +8,7 @@ use quorate_client::{Error, Message, Peek, Pending, Reason};
 
 use crate::harness::{Cluster, runtime, s, until};
 
-/// What [`publish_until_killed`] hands in.
+/// The message body that [`publish_until_killed`] sends.
 pub fn body(round: u64, number: u64) -> String {
     format!(
         "round {round}, message {number}, {}",
@@ -16,9 +16,7 @@ pub fn body(round: u64, number: u64) -> String {
     )
 }
 
-/// Publishes with a full window, kills every process at once when about a thousand receipts have come, and
-/// gives up the producer. Returns what was confirmed, with its position, in the order of publishing, and
-/// whether a message was in flight. None is if this thread had to wait for a core just before the kill.
+/// Publishes with a full window, kills all nodes at once after about 1,000 receipts, and drops the producer. Returns the confirmed bodies and their positions in publish order, and whether a message was in flight. None may be in flight if this thread was descheduled just before the kill.
 pub fn publish_until_killed(
     cluster: &mut Cluster,
     queue: &str,
@@ -56,7 +54,7 @@ pub fn publish_until_killed(
     })
 }
 
-/// Moves what has been confirmed by now from one list to the other.
+/// Moves the messages confirmed so far from `pending` to `receipts`.
 fn take_receipts(pending: &mut Vec<(String, Pending)>, receipts: &mut Vec<(String, u64)>) {
     let mut done = 0;
     for (text, answer) in pending.iter_mut() {
@@ -72,7 +70,7 @@ fn take_receipts(pending: &mut Vec<(String, Pending)>, receipts: &mut Vec<(Strin
     pending.drain(..done);
 }
 
-/// Every message that is not done, as positions and texts.
+/// The position and body of every message that is not done.
 pub fn peek_all(cluster: &Cluster, queue: &str) -> Vec<(u64, String)> {
     let client = cluster.client(s(30));
     runtime().block_on(async {
@@ -101,7 +99,7 @@ pub fn peek_all(cluster: &Cluster, queue: &str) -> Vec<(u64, String)> {
     })
 }
 
-/// P5: a session that is opened again by its name tells how far it got, and fences its former holder.
+/// P5: reopening a session by name reports its last sequence number and fences the previous holder.
 #[test]
 fn reopening_a_producer_session_resumes_its_sequence_and_fences_the_old_producer() {
     let cluster = Cluster::start(1, &[]);
@@ -135,7 +133,7 @@ fn reopening_a_producer_session_resumes_its_sequence_and_fences_the_old_producer
     assert_eq!(texts, ["m1", "m2", "m3", "m4"]);
 }
 
-/// P4: a lease that has run out cannot be settled, and the next holder's token is the greater one.
+/// P4: an expired lease cannot be settled, and the next holder gets a greater token.
 #[test]
 fn ack_with_an_expired_lease_is_rejected_after_the_message_is_redelivered() {
     let cluster = Cluster::start(1, &[]);
@@ -189,7 +187,7 @@ fn ack_with_an_expired_lease_is_rejected_after_the_message_is_redelivered() {
     assert_eq!(cluster.stat("q", "length"), 0);
 }
 
-/// Messages are long or short: a consumer that counts them only could not say what it needs of memory.
+/// Message sizes vary, so a count alone cannot bound a consumer's memory.
 #[test]
 fn consumer_prefetch_exceeds_the_byte_limit_by_at_most_one_message() {
     let cluster = Cluster::start(1, &[]);
@@ -235,7 +233,7 @@ fn consumer_prefetch_exceeds_the_byte_limit_by_at_most_one_message() {
     });
 }
 
-/// What was released or retried comes again before anything later in a totally ordered queue (P3).
+/// P3: in a totally ordered queue, a released or retried message is redelivered before any later one.
 #[test]
 fn totally_ordered_queue_redelivers_a_requeued_message_first() {
     let cluster = Cluster::start(1, &[]);
@@ -282,7 +280,7 @@ fn totally_ordered_queue_redelivers_a_requeued_message_first() {
             let attempt = next.attempt;
             match next.ack().await {
                 Ok(()) => seen.push((text, attempt)),
-                // Leased before the retry of `a` and revoked by it: it comes again after `a`.
+                // It was leased before the retry of `a`, which revoked the lease. It is redelivered after `a`.
                 Err(Error::StaleLease { .. }) => {
                     assert!(text != "a" && seen.is_empty(), "{text} {seen:?}")
                 }
@@ -446,7 +444,7 @@ fn reader_that_falls_behind_retention_is_notified_of_the_deleted_range() {
             .expect("no error that lasts")
     };
     assert_eq!(next(&mut reader).position, 1);
-    // More than the windows of the stream hold: the reader is not there for it.
+    // Publish more than the stream's flow-control windows hold, so that the reader falls behind.
     publish(60);
     let mut expected = 2;
     let mut missed = 0;

@@ -26,10 +26,10 @@ const SETTINGS: &str = "order:text lease_ms:number backoff_first_ms:number backo
                         per_key_inflight?:number filter?:text filter_headers?:texts forward?:@forward";
 /// The options of a subscription.
 const LIMITS: &str = "keep_status_ms?:number rate?:number rate_period_ms?:number burst?:number max_concurrency?:number limit_per?:text";
-/// What a queue adds to those of its default subscription.
+/// The keys that a queue adds to those of its default subscription.
 const QUEUE: &str = "name:text ttl_ms:number priorities:bool max_length:number max_bytes:number on_full:text trace_bytes:number retain:@retain \
                      routes:list-text created_at:time";
-/// A message as it is handed out or read.
+/// A delivered or read message.
 const MESSAGE: &str = "position:number key?:text|null key_base64?:text body?:text body_base64?:text headers:texts \
                        published_at:time id?:text subject?:text priority?:number";
 const BENCH: &str = "work:text messages:number seconds:number msgs_per_second:number mb_per_second:number errors:number \
@@ -42,11 +42,11 @@ const ENTRY: &str = "key:text version:number value?:text value_base64?:text expi
 const SCHEDULE: &str = "name:text queue:text cron:text time_zone:text skip_missed:bool next_at:text last_at:text|null key:text body:text \
                         problem?:text";
 
-/// A verb, the shape of its objects, and commands that show all of it.
+/// A subcommand, the shape of its JSON objects, and commands that together show every key.
 type Pinned = (&'static str, String, &'static [&'static str]);
 
 fn verbs() -> Vec<Pinned> {
-    // From the first user on only its token is let in, so they come last.
+    // Creating the first user turns on authentication, so the user commands come last.
     let before = [
         of_queues(),
         of_subscriptions(),
@@ -498,7 +498,7 @@ fn of_users() -> Vec<Pinned> {
     ]
 }
 
-/// A verb whose output is not pinned here is told, and so is a verb that is gone.
+/// Fails for a subcommand whose output is not pinned here, and for a pinned one that no longer exists.
 #[test]
 fn every_json_command_has_a_pinned_schema() {
     let found: BTreeSet<String> = pages_with("output")
@@ -509,7 +509,7 @@ fn every_json_command_has_a_pinned_schema() {
         .iter()
         .map(|(verb, _, _)| (*verb).to_owned())
         .collect();
-    // A cluster that works refuses it: `lost_majority.rs` has its shape.
+    // A healthy cluster rejects it, so `lost_majority.rs` checks its shape.
     pinned.insert("cluster recover apply".into());
     // `shard show` prints what `cluster status` does. `shards/` has the shapes of the other two.
     pinned.extend(["shard show", "shard move", "shard refound"].map(Into::into));

@@ -105,7 +105,7 @@ fn every_subcommand_has_a_valid_man_page() {
         .fails(2, &["mkae", "quorate queue", "what to do:"]);
 }
 
-/// Where there is `man`, it shows the page without a warning, and the examples in it as they are typed.
+/// If `man` is installed, asserts that it renders the page without warnings and with the examples intact.
 fn shown(page: &Path, examples: &[String]) {
     if Command::of("sh", "", &["-c", "command -v man"]).run().code != 0 {
         return;

@@ -43,7 +43,7 @@ fn single_threaded_nodes_serve_requests_and_fail_over() {
     assert_eq!(workers(&cluster.nodes()[leader]), 5);
 }
 
-/// A pipe in the place of a file is a disk that does not answer.
+/// Replacing a file with a FIFO simulates a hung disk.
 #[test]
 fn single_threaded_node_hung_in_a_read_exits_on_sigterm() {
     let mut cluster = Cluster::start(1, &["--threads", "1"]);

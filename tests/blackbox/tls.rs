@@ -11,7 +11,7 @@ use crate::harness::pages::{bin, blocks};
 use crate::harness::root;
 use crate::harness::{Cluster, Command, Node, Output, ports, s, until};
 
-/// Three nodes that accept only who has a certificate.
+/// Three nodes that require certificates from clients and peers.
 struct Secured {
     cluster: Cluster,
     dir: PathBuf,
@@ -35,7 +35,7 @@ impl Secured {
         let dir = cluster.dir().join("tls");
         tls(&dir, &["init"]);
         tls(&dir, &["issue", "app", "--client"]);
-        // Whom nodes trust stands in a file of its own, which gets longer.
+        // Keep the nodes' trusted CAs in a separate file, which the rotation test extends.
         fs::copy(dir.join("ca.crt"), dir.join("trusted.crt")).expect("a copy");
         let names: Vec<String> = cluster
             .nodes()
@@ -68,7 +68,7 @@ impl Secured {
         self.cluster.endpoints().replace("http://", "https://")
     }
 
-    /// A command with the certificates of these names: whom it trusts, and who it is.
+    /// A command that trusts the CA certificate `trusted` and presents the client certificate `own`.
     fn command(&self, trusted: &str, own: Option<&str>, args: &[&str]) -> Command {
         let file = |name: String| self.dir.join(name);
         let command = Command::new(&self.endpoints(), args)
@@ -112,8 +112,7 @@ fn flags(dir: &Path, name: &str) -> Vec<String> {
     .to_vec()
 }
 
-/// Probes and Prometheus have no certificate. Where clients need one and there are no users yet, they see how
-/// a node is, and no queue.
+/// Probes and Prometheus have no certificate. If client certificates are required and there are no users yet, they see node metrics but no queue metrics.
 #[test]
 fn metrics_hide_queue_names_from_clients_without_a_certificate() {
     assert_eq!(
@@ -152,7 +151,7 @@ fn clients_and_peers_need_a_certificate_signed_by_the_cluster_ca() {
     );
 
     let ask = ["queue", "list", "--timeout", "2s"];
-    // Whether a node is heard out depends on who closes first.
+    // The detailed error depends on which side closes the connection first.
     secured
         .command("ca", None, &ask)
         .run()
@@ -172,7 +171,7 @@ fn clients_and_peers_need_a_certificate_signed_by_the_cluster_ca() {
         .run()
         .fails(4, &["what to do:"]);
 
-    // A node that is none of them: without certificates, and with those of another authority.
+    // A node cannot join without a certificate, or with one from another CA.
     let seeds: Vec<String> = secured
         .cluster
         .nodes()
@@ -190,7 +189,7 @@ fn clients_and_peers_need_a_certificate_signed_by_the_cluster_ca() {
         assert!(!stranger.has_said("ready"), "it is a member");
         assert_eq!(secured.members(), 3);
     }
-    // A certificate of the cluster for another purpose: it says so before it asks anybody.
+    // With a client certificate from the cluster's CA, the node fails before it contacts any peer.
     let mut stranger = Node::new("n4", &others);
     stranger.set_flags([join.clone(), flags(&secured.dir, "app")].concat());
     stranger.start_in_vain().fails(
@@ -337,7 +336,7 @@ fn stalled_tls_handshakes_are_evicted_instead_of_blocking_new_clients() {
             &endpoint,
         ])
         .ok();
-    // The first one goes long before its five seconds are over.
+    // The oldest connection is closed long before its five-second timeout.
     silent[0].set_read_timeout(Some(s(2))).expect("a timeout");
     let is_closed = match (&silent[0]).read(&mut [0]) {
         Ok(read) => read == 0,
@@ -346,7 +345,7 @@ fn stalled_tls_handshakes_are_evicted_instead_of_blocking_new_clients() {
     assert!(is_closed, "more than 256 are under way");
 }
 
-/// Who connects and does not shake hands is let go after 5 s, on every port.
+/// Every port closes a connection that has not completed its handshake after 5 s.
 #[test]
 fn tls_handshake_times_out() {
     let secured = Secured::start();
@@ -372,7 +371,7 @@ fn tls_handshake_times_out() {
     }
 }
 
-/// All certificates are replaced, by those of another authority, while somebody publishes.
+/// Replaces all node certificates with ones from a new CA while a benchmark publishes.
 #[test]
 fn certificate_rotation_fails_no_requests() {
     let secured = Secured::start();
@@ -403,7 +402,7 @@ fn certificate_rotation_fails_no_requests() {
             fs::rename(next.join(&file), secured.dir.join(&file)).expect("replaced");
         }
     }
-    // Who trusts the new authority alone is served, by each node, and knows all of them.
+    // A client that trusts only the new CA can reach all three nodes.
     let status = ["cluster", "status", "-o", "json", "--timeout", "2s"];
     until("the new certificates", s(20), || {
         let seen = secured.command("next/ca", Some("next/app"), &status).run();

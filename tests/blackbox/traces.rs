@@ -29,7 +29,7 @@ use crate::harness::{Cluster, runtime, s, until};
 #[path = "../../client/tests/suite/otel.rs"]
 mod otel;
 
-/// A collector that keeps what it is sent.
+/// An OTLP collector that stores the spans it receives.
 #[derive(Clone, Default)]
 struct Collector(Arc<Mutex<Vec<Span>>>);
 
@@ -49,7 +49,7 @@ impl TraceService for Collector {
     }
 }
 
-/// Publishes a message within a span, and has a worker pass it on in a transaction and another settle it.
+/// Publishes a message within a span. One worker forwards it in a transaction, and another settles it.
 async fn work(client: &Client) {
     let producer = client
         .raw_queue("orders")
@@ -141,7 +141,7 @@ fn exported_spans_form_one_trace_tree() {
             .with_batch_exporter(exporter)
             .build()
     });
-    // What the libraries below the client do is not asked for.
+    // Exclude spans from the client's dependencies.
     let ours = filter_fn(|span| {
         let is_ours = ["quorate_client", "blackbox"]
             .iter()
@@ -160,7 +160,7 @@ fn exported_spans_form_one_trace_tree() {
         local.block_on(work(&client));
     }
     provider.shutdown().expect("the spans are sent");
-    (0..3).for_each(|node| assert_eq!(cluster.node(node).stop(), 0)); // so are those of the nodes
+    (0..3).for_each(|node| assert_eq!(cluster.node(node).stop(), 0)); // flushes the nodes' spans
 
     let spans = until("all spans", s(10), || {
         let spans = collector.0.lock().clone();
@@ -203,7 +203,7 @@ fn exported_spans_form_one_trace_tree() {
     );
 }
 
-/// The names of a span and of those above it.
+/// The names of a span's ancestors and of the span itself.
 fn path(span: &Span, by_id: &BTreeMap<Vec<u8>, &Span>) -> String {
     match by_id.get(&span.parent_span_id) {
         Some(above) => format!("{} > {}", path(above, by_id), span.name),

@@ -54,8 +54,7 @@ fn upgrade_under_load_can_be_rolled_back_until_it_is_finalized() {
     load.judge(&cluster);
 }
 
-/// `QUORATE_GOLDEN=write` adds the directory and backup of a new version. One that is there is never written
-/// again.
+/// `QUORATE_GOLDEN=write` adds the data directory and backup for a new version. Existing ones are never overwritten.
 #[test]
 fn node_starts_from_data_of_every_supported_version() {
     for version in Versions::OWN.reads_from..=Versions::OWN.reads_to {
@@ -191,7 +190,7 @@ fn cluster_upgrades_under_load_from_the_first_release_with_a_segmented_log() {
             assert_eq!(cluster.node(node).stop(), 0);
             cluster.node(node).set_program(&[program]);
             load.gap(|| cluster.restart(node));
-            // What version 2 treats otherwise: both releases must still agree on it.
+            // Version 2 handles these differently, but both releases must agree until the upgrade is finalized.
             run(&cluster, "publish ring x --header forwarded-for=shop").ok();
             run(&cluster, "schedule create daily ring x --cron @daily").ok();
         }
@@ -351,7 +350,7 @@ fn cluster_of_format_version_5_gains_shards_while_its_clients_keep_working() {
         "the load ended too early: {}",
         load.complained()
     );
-    // It verifies that nothing was lost, repeated or reordered.
+    // The benchmark verifies that nothing was lost, duplicated or reordered.
     load.wait().ok();
     old_client(&format!("publish q x --namespace shop {root}"))
         .run()

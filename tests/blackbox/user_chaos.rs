@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use crate::harness::{Command, QUORATE, s, until};
 
 const SETUP: &str = "$Q queue create orders --max-length 100";
-/// It writes each order down before it acknowledges it. `timeout` moves it to another process group.
+/// A worker that records each order before acknowledging it. `timeout` moves it to another process group.
 const WORKER: &str = r#"timeout 600 $Q receive orders >> "$QUORATE_CHAOS_DIR/charged"; exit"#;
 /// Publishes four orders, and waits until they are acknowledged.
 const WORK: &str = r#"set -e

@@ -17,7 +17,7 @@ use crate::harness::root;
 use crate::harness::{Cluster, Command, Dev, Output, runtime, s, until};
 use crate::rpc_permissions::{Whom, calls};
 
-/// Messages as the bytes that they are: any call can be made with it.
+/// A pass-through codec for raw bytes, which works for any RPC.
 #[derive(Clone, Copy, Default)]
 struct Plain;
 
@@ -55,8 +55,7 @@ impl Decoder for Plain {
     }
 }
 
-/// The code with which a call ends, or its first answer comes. Streams are called as calls with one message,
-/// which looks the same.
+/// Makes an RPC and returns its error code, or `Ok` if the first response arrives. Streaming RPCs get a single request, which looks the same on the wire as a unary call.
 pub async fn code(endpoint: &str, call: &str, request: &[u8], who: Option<&str>) -> Code {
     let channel = Endpoint::from_shared(endpoint.to_owned())
         .expect("an endpoint")
@@ -82,7 +81,7 @@ pub async fn code(endpoint: &str, call: &str, request: &[u8], who: Option<&str>)
     }
 }
 
-/// A commit stream has its refusals in its answers.
+/// A commit stream reports rejections in its responses instead of its status.
 fn code_of_commit(answer: Bytes) -> Code {
     use quorate_proto::v1::{CommitResponse, commit_result};
     let mut answer: CommitResponse = prost::Message::decode(answer).expect("a response");
@@ -96,7 +95,7 @@ fn code_of_commit(answer: Bytes) -> Code {
     }
 }
 
-/// An administrator, and a client of its own.
+/// Creates an administrator, and returns its client and token.
 async fn admin(cluster: &Cluster) -> (Client, String) {
     let users = cluster.client(s(30)).users();
     let token = users.new_token("ada");
@@ -211,7 +210,7 @@ fn every_rpc_enforces_permissions() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// Through a change of leaders, too: whoever leads next has the same users.
+/// The revocation also survives a failover, because the next leader has the same users.
 #[test]
 fn revoking_a_token_closes_its_streams() {
     let mut cluster = Cluster::start(3, &[]);
@@ -257,7 +256,7 @@ fn revoking_a_token_closes_its_streams() {
         .block_on(ada.users().revoke_token("ben", "first"))
         .expect("it is there");
     first.wait().fails(1, &["UNAUTHENTICATED"]);
-    // The other one has come again, and goes on under the next leader, where the first is nobody, either.
+    // The second consumer has reconnected and continues under the next leader, which also rejects the revoked token.
     let seen = runtime
         .block_on(ada.cluster().members())
         .expect("the members");
@@ -348,7 +347,7 @@ fn bootstrap_token_protects_the_cluster_until_the_first_user_exists() {
             & 0o777,
         0o600
     );
-    // It has made the first user, and is worth nothing any more.
+    // The bootstrap token is invalid once it has created the first user.
     run(Some(&first), &["queue", "list"]).fails(1, &["UNAUTHENTICATED"]);
     run(Some(&ada), &["queue", "create", "q"]).ok();
     fs::set_permissions(&ada, fs::Permissions::from_mode(0o644)).expect("a mode");
@@ -430,7 +429,7 @@ fn secured_dev_cluster_prints_usage_instructions() {
         .fails(1, &["UNAUTHENTICATED"]);
 }
 
-/// What was said once need not be said again, and options and variables have the last word.
+/// A context saves repeating the connection options. Flags and environment variables override it.
 #[test]
 fn saved_cli_context_supplies_the_endpoint_and_credentials() {
     let cluster = Cluster::start(1, &[]);
@@ -453,7 +452,7 @@ fn saved_cli_context_supplies_the_endpoint_and_credentials() {
             .starts_with("ada, authenticated with the token login-")
     );
     run(&["queue", "create", "q"]).ok();
-    // The token before it is of no use any more, and its file is gone.
+    // Logging in again replaces the previous token and deletes its file.
     run(&["login", "--user", "ada", "--password-file", pw]).ok();
     let files = fs::read_dir(cluster.dir().join("quorate"))
         .expect("the directory")
@@ -472,7 +471,7 @@ fn saved_cli_context_supplies_the_endpoint_and_credentials() {
     run(&["login", "--user", "ada"]).fails(2, &["--password-file"]);
 }
 
-/// Such a node has only the time of its last entry, at which the token was still valid.
+/// The node's replicated time is that of its last entry, when the token was still valid.
 #[test]
 fn leaderless_node_rejects_a_token_that_expired_during_downtime() {
     let mut cluster = Cluster::start(3, &[]);

@@ -15,10 +15,10 @@ use tonic::transport::Channel;
 
 use crate::harness::{Cluster, runtime, s, until};
 
-/// How a node ends whose program cannot read what the others write.
+/// The exit code of a node that cannot read the cluster's format.
 const UNREADABLE: i32 = 7;
 
-/// Speaks to a follower in the name of its leader, whose process is gone.
+/// Impersonates a killed leader towards one follower.
 struct StandIn {
     runtime: Runtime,
     peer: PeerClient<Channel>,
@@ -29,7 +29,7 @@ struct StandIn {
 }
 
 impl StandIn {
-    /// Leaves one follower of the cluster, and leads it in a later term. Comes with the follower's place.
+    /// Kills all nodes but one follower, and leads it in a later term. Also returns the follower's index.
     fn of(cluster: &mut Cluster) -> (Self, usize) {
         cluster.quorate(&["queue", "create", "q"]).ok();
         cluster.converge();
@@ -93,7 +93,7 @@ impl StandIn {
         }
     }
 
-    /// Sends one entry that follows what there is, as a committed one. Returns what became of it.
+    /// Appends one entry at the end of the follower's log and marks it as committed.
     fn send(&mut self, kind: u32, payload: impl Into<Bytes>) -> Result<(), tonic::Status> {
         let id = wire::LogId {
             term: self.term,
@@ -121,7 +121,7 @@ impl StandIn {
                 prev: Some(id),
                 ..request
             };
-            let _ = self.peer.heartbeat(heartbeat).await; // it may be at its end already
+            let _ = self.peer.heartbeat(heartbeat).await; // the node may have exited
             Ok(answer)
         });
         appended.map(|_| self.last = id)
@@ -136,7 +136,7 @@ impl StandIn {
             active_version,
             ..wire::HelloRequest::default()
         };
-        let _ = self.runtime.block_on(self.peer.hello(request)); // it may be at its end already
+        let _ = self.runtime.block_on(self.peer.hello(request)); // the node may have exited
     }
 }
 
@@ -151,7 +151,7 @@ fn batch(format_version: u32, verbs: Vec<Op>) -> Vec<u8> {
     .to_vec()
 }
 
-/// P10: an entry of a later version is not even stored, and the node says what it takes to read it.
+/// P10: an entry in a newer format is not even stored, and the error says which version is needed.
 #[test]
 fn follower_exits_instead_of_storing_a_log_entry_in_an_unknown_format() {
     let mut cluster = Cluster::start(3, &[]);
@@ -196,7 +196,7 @@ fn follower_exits_instead_of_storing_a_log_entry_in_an_unknown_format() {
     }
 }
 
-/// P10: what is found when an entry is applied ends the node there, and again after each start.
+/// P10: a node exits at an entry that it cannot apply, and again after every restart.
 #[test]
 fn node_exits_on_an_unknown_operation_instead_of_skipping_it() {
     let mut cluster = Cluster::start(3, &[]);
@@ -205,7 +205,7 @@ fn node_exits_on_an_unknown_operation_instead_of_skipping_it() {
         .send(1, batch(1, vec![Op::Tick(Tick {})]))
         .expect("it is taken");
     let unknown = [batch(1, Vec::new()), b"\x1a\x03\x9a\x06\x00".to_vec()].concat();
-    let _ = stand_in.send(1, unknown); // it is stored, and may be applied before the answer
+    let _ = stand_in.send(1, unknown); // stored, and possibly applied before the response
     let ended = cluster.node(follower).wait_end(s(30));
     let at = format!(
         "the entry at index {}",
@@ -224,7 +224,7 @@ fn node_exits_on_an_unknown_operation_instead_of_skipping_it() {
     );
 }
 
-/// P10: also where nothing is written, and so no 64th entry comes.
+/// P10: divergence is also detected in an idle cluster, which never reaches the checkpoint at every 64th entry.
 #[test]
 fn node_with_a_diverged_state_digest_exits_even_without_new_log_entries() {
     let mut cluster = Cluster::start(3, &[]);
@@ -245,7 +245,7 @@ fn node_with_a_diverged_state_digest_exits_even_without_new_log_entries() {
     until("its end", s(30), || {
         let _ = stand_in
             .runtime
-            .block_on(stand_in.peer.heartbeat(verdict.clone())); // it may be at its end
+            .block_on(stand_in.peer.heartbeat(verdict.clone())); // the node may have exited
         (!cluster.node(follower).is_running()).then_some(())
     });
     cluster
@@ -254,7 +254,7 @@ fn node_with_a_diverged_state_digest_exits_even_without_new_log_entries() {
         .fails(9, &["07070707"]);
 }
 
-/// A version that this program does not read is raised without it: it ends there, and where it hears of it.
+/// A node exits when it learns that the cluster uses a version it cannot read, whether from a handshake or from a log entry.
 #[test]
 fn node_exits_on_an_unsupported_format_version() {
     let mut cluster = Cluster::start(3, &[]);
@@ -287,7 +287,7 @@ fn node_exits_on_an_unsupported_format_version() {
     ended.fails(UNREADABLE, &[&why]);
 }
 
-/// `quorate cluster version`, and who is not taken in.
+/// Tests `quorate cluster version` and the version check on joining.
 #[test]
 fn cluster_lists_members_format_versions_and_rejects_an_incompatible_joining_node() {
     let cluster = Cluster::start(3, &[]);
@@ -307,7 +307,7 @@ fn cluster_lists_members_format_versions_and_rejects_an_incompatible_joining_nod
             [1, OWN, OWN, OWN].map(|version| Some(version.into()))
         );
     }
-    // There is nothing to raise to.
+    // There is no higher version to raise to.
     let raised = cluster
         .quorate(&["cluster", "version", "--raise"])
         .ok()

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::harness::{Cluster, QUORATE, Running, Terminal, pages_with, s, until};
 
-/// Waits until a command has written so many lines that have this in them.
+/// Waits until a command has written `count` lines that contain `part`.
 fn wait_lines(running: &Running, part: &str, count: usize) -> String {
     until(&format!("{count} lines with {part:?}"), s(20), || {
         let said = running.said();
@@ -44,7 +44,7 @@ fn only_the_expected_read_only_commands_have_a_watch_flag() {
     assert_eq!(verbs, expected);
 }
 
-/// Each of them: frames come, Ctrl-C ends them, and that is no failure.
+/// Each command keeps printing frames until Ctrl-C, and then exits successfully.
 #[test]
 fn watch_refreshes_until_interrupted() {
     let cluster = Cluster::start(1, &[]);
@@ -101,7 +101,7 @@ fn json_watch_prints_one_line_per_object_on_each_refresh() {
         .for_each(|frame| assert_eq!(frame, [&json!("a"), &json!("b")]));
 }
 
-/// A key that is not there yet is what a watch waits for; a queue that is not there is refused.
+/// A watch waits for a missing key to appear, but rejects a missing queue.
 #[test]
 fn watch_rejects_unknown_queues_and_invalid_intervals() {
     let cluster = Cluster::start(1, &[]);
@@ -126,7 +126,7 @@ fn watch_rejects_unknown_queues_and_invalid_intervals() {
         .fails(2, &["put names before --watch"]);
 }
 
-/// The leader goes and comes back: the watch says so, and goes on.
+/// The watch reports the lost leader, and resumes when the node is back.
 #[test]
 fn watch_survives_failover() {
     let mut cluster = Cluster::start(1, &[]);
@@ -172,7 +172,7 @@ fn watch_survives_failover() {
     assert_eq!(told["exit"], json!(4), "{told}");
 }
 
-/// When each frame of `stat` was shown, in seconds, and the rate in it; the first has none.
+/// The time in seconds and the publish rate of each `stat` frame. The first frame has no rate.
 fn frames(said: &str) -> Vec<(f64, f64)> {
     let lines: Vec<&str> = said.lines().collect();
     let frame = |at: usize| {
@@ -196,7 +196,7 @@ fn frames(said: &str) -> Vec<(f64, f64)> {
         .collect()
 }
 
-/// What is published between two looks, by its positions.
+/// The rate is derived from the change in position between two refreshes.
 #[test]
 fn stat_shows_the_publish_rate() {
     let cluster = Cluster::start(1, &[]);
@@ -213,7 +213,7 @@ fn stat_shows_the_publish_rate() {
     running.signal(Signal::INT);
     running.wait().ok();
     let frames = frames(&said);
-    // A rate counts for the time since the frame before, however long that was.
+    // Each rate covers the time since the previous frame, however long that was.
     let published: f64 = frames
         .windows(2)
         .map(|pair| pair[1].1 * (pair[1].0 - pair[0].0))
@@ -252,7 +252,7 @@ fn watch_exits_when_its_output_pipe_closes() {
             stdout.read_exact(&mut [0; 8]).expect("a frame");
         }
         drop(stdout);
-        // There is no queue: it notices though it has nothing to write.
+        // With no queues there is nothing to write, but the command must still notice the closed pipe.
         let status = until("the end of the watch", s(10), || {
             child.try_wait().expect("a child can be waited for")
         });

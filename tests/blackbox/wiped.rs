@@ -10,14 +10,14 @@ use crate::harness::{Cluster, runtime, s, until};
 
 const MIB: u64 = 1024 * 1024;
 const BODY: usize = 16 * 1024;
-/// More than a node may have in memory.
+/// More data than a node may hold in memory.
 const BACKLOG: u64 = 256 * MIB;
-/// RLIMIT_DATA of a node that comes back.
+/// The `RLIMIT_DATA` of the rejoining node.
 const LIMIT: u64 = 256 * MIB;
-/// How much more anonymous memory it may have than the others.
+/// How much more anonymous memory the rejoining node may use than the others.
 const MORE: u64 = 64 * MIB;
 
-/// What a process holds in memory of its own, in bytes; mapped files are the system's cache.
+/// A process's resident anonymous memory in bytes. Mapped files are excluded, since they are page cache.
 fn anonymous(pid: u32) -> u64 {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("the process is there");
     let line = status
@@ -66,7 +66,7 @@ fn fill(cluster: &Cluster) {
 #[test]
 fn repeatedly_wiped_member_catches_up_with_bounded_memory() {
     let mut cluster = Cluster::start(3, &["--log-bytes-max", "4MiB"]);
-    // What has passed leaves the log, so that its beginning is gone and a new member needs a snapshot.
+    // Consumed traffic is purged from the start of the log, so a new member needs a snapshot.
     cluster.quorate(&["queue", "create", "passing"]).ok();
     let load = [
         "--producers",
@@ -101,7 +101,7 @@ fn repeatedly_wiped_member_catches_up_with_bounded_memory() {
         assert_eq!(cluster.node(wiped).stop(), 0);
         wipe();
         if round == 1 {
-            // It dies while it takes the snapshot in, and what it had is gone as well.
+            // Kill the node while it receives the snapshot, and wipe it again.
             cluster.node(wiped).start();
             until("a snapshot to arrive", s(60), || {
                 dir.join("state-0.1.new").exists().then_some(())

@@ -13,18 +13,18 @@ use tokio::runtime::Runtime;
 use crate::harness::{Cluster, runtime, s};
 
 const MESSAGES: u64 = 600;
-/// Nobody survives this one.
+/// The message that crashes any worker that handles it.
 const POISON: u64 = 300;
 /// How long a session outlives its worker.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How often each message was handled, and as which attempt last.
+/// For each message, how many times it was handled and its last attempt number.
 type Handled = Arc<Mutex<BTreeMap<u64, (u32, u32)>>>;
 
-/// When each worker was killed, in milliseconds since 1970, by its name.
+/// The time at which each worker was killed, in Unix milliseconds, by name.
 type Killed = BTreeMap<String, u64>;
 
-/// A worker with a runtime of its own: without it, it is as dead as a killed process.
+/// A worker with its own runtime. Shutting the runtime down simulates a killed process.
 struct Mortal {
     name: String,
     runtime: Runtime,
@@ -83,8 +83,7 @@ fn now_ms() -> u64 {
     u64::try_from(since.as_millis()).expect("a time in this age")
 }
 
-/// The longest time that a dead worker kept a message, and that it waited for another worker afterwards. No
-/// lease ends by time: that would be a failure.
+/// The longest time that a dead worker held a message, and the longest wait for the next worker. Also asserts that no lease expired, which would count as a failure.
 async fn longest(client: &Client, killed: &Killed) -> [Duration; 2] {
     let mut kept_ms = 0;
     let mut waited_ms = 0;
@@ -118,8 +117,7 @@ async fn longest(client: &Client, killed: &Killed) -> [Duration; 2] {
     [kept_ms, waited_ms].map(Duration::from_millis)
 }
 
-/// Two workers, of which one is killed twenty times, and a message that kills both. With keys, short leases
-/// and few attempts, that used to park customers who had done nothing.
+/// One of two workers is killed twenty times, and a poison message kills both. With key order, short leases and few attempts, this risks parking the keys of healthy messages.
 #[test]
 fn worker_crashes_do_not_park_healthy_messages() {
     let cluster = Cluster::start(1, &[]);
@@ -199,7 +197,7 @@ fn worker_crashes_do_not_park_healthy_messages() {
         .collect();
     assert!(counted.is_empty(), "nothing failed: {counted:?}");
     let [kept, waited] = runtime().block_on(longest(&cluster.client(s(10)), &killed));
-    // The wait is only reported: suspects go out one at a time, so it grows with the machine's load.
+    // The wait is printed but not asserted: suspect messages are delivered one at a time, so it grows with the machine's load.
     println!("who died kept a message for {kept:?} at most; then it waited for {waited:?} at most");
     assert!(!kept.is_zero() && kept < SESSION_TIMEOUT + s(1), "{kept:?}");
 }

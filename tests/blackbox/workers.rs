@@ -32,7 +32,7 @@ async fn publish(client: &Client, queue: &str, values: impl IntoIterator<Item = 
     producer.flush().await.expect("receipts");
 }
 
-/// State and reason of each message of a queue, in the order of the positions.
+/// The state and last failure reason of each message in a queue, in position order.
 async fn looks(client: &Client, queue: &str) -> Vec<(String, String)> {
     let what = Peek {
         count: 100,
@@ -54,7 +54,7 @@ async fn looks(client: &Client, queue: &str) -> Vec<(String, String)> {
     page.messages.into_iter().map(look).collect()
 }
 
-/// Set when the future that has it is over, finished or not.
+/// Sets its flag when the owning future is dropped, whether or not it finished.
 struct Over(Arc<AtomicBool>);
 
 impl Drop for Over {
@@ -63,7 +63,7 @@ impl Drop for Over {
     }
 }
 
-/// For a worker and for a consumer: the work of a lease that is lost is given up.
+/// Both a worker and a consumer cancel the work for a lost lease.
 #[test]
 fn the_handler_of_a_revoked_lease_is_cancelled() {
     let cluster = Cluster::start(1, &[]);
@@ -118,8 +118,7 @@ fn the_handler_of_a_revoked_lease_is_cancelled() {
     });
 }
 
-/// What is in hand is finished, what was leased ahead goes back at once, and what takes longer than the grace
-/// is given back, too.
+/// Running jobs finish and prefetched messages are released immediately. Jobs that exceed the grace period are released too.
 #[test]
 fn stopping_worker_finishes_running_jobs_and_releases_the_rest() {
     let cluster = Cluster::start(1, &[]);
@@ -199,7 +198,7 @@ fn stopping_worker_finishes_running_jobs_and_releases_the_rest() {
     });
 }
 
-/// Errors and panics are failures with a reason; what cannot be decoded is parked with one.
+/// Errors and panics count as failures with a reason. Undecodable messages are parked with a reason.
 #[test]
 fn worker_retries_failed_messages_but_parks_undecodable_ones() {
     let cluster = Cluster::start(1, &[]);
@@ -247,7 +246,7 @@ fn worker_retries_failed_messages_but_parks_undecodable_ones() {
             );
         }
 
-        // The type they are of takes them; and a policy of one's own.
+        // A Protobuf worker handles the message of its type, and its policy discards the other.
         cluster.quorate(&["parked", "redrive", "mixed", "--where", "position=5..6"]).ok();
         let worker = client.protobuf_queue::<u64>("mixed").worker().on_undecodable(OnUndecodable::Discard);
         let seen = Arc::new(Mutex::new(Vec::new()));
@@ -262,8 +261,7 @@ fn worker_retries_failed_messages_but_parks_undecodable_ones() {
     });
 }
 
-/// P6: what a handler returns as a transaction happens with its acknowledgement, or not at all; one that is
-/// refused is tried again.
+/// P6: a handler's transaction commits atomically with its acknowledgement. If it is rejected, the handler runs again.
 #[test]
 fn transaction_returned_by_a_handler_commits_atomically_with_the_ack() {
     const ORDERS: u64 = 40;
@@ -278,7 +276,7 @@ fn transaction_returned_by_a_handler_commits_atomically_with_the_ack() {
             create(&client, queue, quick.clone()).await;
         }
         let second = client.queue::<u64>("second");
-        // All of them count on one key, so that many are refused and read it again.
+        // All handlers increment one key, so many transactions conflict and must reread it.
         let worker =
             client
                 .queue::<u64>("first")
@@ -321,8 +319,7 @@ fn transaction_returned_by_a_handler_commits_atomically_with_the_ack() {
     });
 }
 
-/// In order `key` the handlers of a key run one after the other even if more of its messages may be leased at
-/// once.
+/// With `key` order, the handlers for one key run sequentially even if several of its messages are leased at once.
 #[test]
 fn handlers_for_the_same_key_run_sequentially() {
     const KEYS: u64 = 8;
@@ -380,7 +377,7 @@ fn handlers_for_the_same_key_run_sequentially() {
                         peak.fetch_max(at_once as u32, Ordering::SeqCst);
                         tokio::time::sleep(Duration::from_millis(2)).await;
                         busy.lock()[key] = false;
-                        // Every tenth fails at first, with others of its key leased behind it.
+                        // Every tenth message fails once, while later messages with its key are already leased.
                         if job.value.is_multiple_of(10) && job.attempt == 1 {
                             return Outcome::retry();
                         }
@@ -400,7 +397,7 @@ fn handlers_for_the_same_key_run_sequentially() {
     });
 }
 
-/// Two hundred orders change one key, many at once: whoever loses a race runs again, and has not failed.
+/// Two hundred orders update one key concurrently. A handler that loses a race runs again without a failed attempt.
 #[test]
 fn transaction_conflict_does_not_count_as_a_failed_attempt_by_default() {
     let cluster = Cluster::start(1, &[]);
@@ -436,7 +433,7 @@ fn transaction_conflict_does_not_count_as_a_failed_attempt_by_default() {
     });
 }
 
-/// With [`OnConflict::Retry`] it is one, and the reason names the key.
+/// With [`OnConflict::Retry`], a conflict is a failure whose reason names the key.
 #[test]
 fn transaction_conflict_counts_as_a_failed_attempt_when_on_conflict_is_retry() {
     let cluster = Cluster::start(1, &[]);
@@ -468,7 +465,7 @@ fn transaction_conflict_counts_as_a_failed_attempt_when_on_conflict_is_retry() {
     });
 }
 
-/// A message that comes too early is put off without a failure; a handler that hangs has failed.
+/// Snoozing delays a message without a failure, but a handler that hangs fails it.
 #[test]
 fn handler_timeout_counts_as_a_failed_attempt_but_snoozing_does_not() {
     let cluster = Cluster::start(1, &[]);

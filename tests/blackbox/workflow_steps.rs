@@ -43,7 +43,7 @@ fn with_queues(test: impl AsyncFnOnce(&Cluster, Client)) {
     });
 }
 
-/// Each number is its own id.
+/// Publishes each number with itself as the message id.
 async fn publish(client: &Client, numbers: impl IntoIterator<Item = u32>) {
     let jobs = client.queue::<u32>("jobs");
     let add = |all: quorate_client::Transaction, n: u32| {

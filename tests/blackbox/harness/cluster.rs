@@ -10,22 +10,22 @@ use tempfile::TempDir;
 
 use super::{Command, Node, Output, runtime, s, until};
 
-/// A cluster under test. Everything ends when it is dropped, in the order of the fields.
+/// A cluster under test. Dropping it kills the nodes and then removes the directory, so the field order matters.
 pub struct Cluster {
     nodes: Vec<Node>,
     dir: TempDir,
-    /// That of its commands, if not the default.
+    /// The namespace for its commands, if not the default.
     namespace: Option<String>,
 }
 
 /// One line of `cluster status`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replica {
-    /// The node.
+    /// The node's name.
     pub name: String,
     /// The shard.
     pub shard: u64,
-    /// The id that the cluster gave it.
+    /// The member id assigned by the cluster.
     pub id: u64,
     /// `leader`, `follower`, `learner`, `candidate` or `unreachable`.
     pub role: String,
@@ -33,14 +33,14 @@ pub struct Replica {
     pub term: u64,
     /// The last index of its log.
     pub last: u64,
-    /// Applied up to here.
+    /// The applied index.
     pub applied: u64,
     /// Index and digest of the state.
     pub digest: String,
 }
 
 impl Cluster {
-    /// Forms a cluster of so many new nodes, each with these further flags, and waits until it has a leader.
+    /// Starts a cluster of `count` new nodes with these extra flags, and waits for a leader.
     pub fn start(count: usize, flags: &[&str]) -> Self {
         Self::prepare(count, flags).started()
     }
@@ -57,7 +57,7 @@ impl Cluster {
         self
     }
 
-    /// The nodes `n1`, `n2`, … with their addresses, not started.
+    /// Creates the nodes `n1`, `n2`, … and assigns their addresses, without starting them.
     pub fn prepare(count: usize, flags: &[&str]) -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let nodes = (1..=count)
@@ -72,7 +72,7 @@ impl Cluster {
         cluster
     }
 
-    /// From their next start on the nodes have these flags, and the present addresses of each other.
+    /// Gives every node these flags and a bootstrap list of the current addresses, effective at its next start.
     pub fn set_flags(&mut self, flags: &[&str]) {
         let members: Vec<String> = self
             .nodes
@@ -90,7 +90,7 @@ impl Cluster {
         }
     }
 
-    /// Another node, not started, that is to join; its place.
+    /// Adds a node that is configured to join, without starting it. Returns its index.
     pub fn add(&mut self, name: &str) -> usize {
         let mut node = Node::new(name, self.dir.path());
         let seeds: Vec<String> = self.nodes.iter().map(|n| n.peer_addr.clone()).collect();
@@ -99,17 +99,17 @@ impl Cluster {
         self.nodes.len() - 1
     }
 
-    /// Forgets a node that is no member any more; its process must have ended.
+    /// Drops a node that is no longer a member. Its process must have exited.
     pub fn forget(&mut self, index: usize) -> Node {
         self.nodes.remove(index)
     }
 
-    /// A directory that ends with the cluster.
+    /// A temporary directory that is removed with the cluster.
     pub fn dir(&self) -> &Path {
         self.dir.path()
     }
 
-    /// A file in that directory with these contents; its path.
+    /// Writes a file in the cluster's directory and returns its path.
     pub fn file(&self, name: &str, contents: impl AsRef<[u8]>) -> String {
         let path = self.dir.path().join(name);
         fs::write(&path, contents).expect("a file is written");
@@ -126,7 +126,7 @@ impl Cluster {
         &mut self.nodes[index]
     }
 
-    /// Every node's client API.
+    /// The client endpoints of all nodes, separated by commas.
     pub fn endpoints(&self) -> String {
         let all: Vec<String> = self
             .nodes
@@ -136,7 +136,7 @@ impl Cluster {
         all.join(",")
     }
 
-    /// A client of the cluster whose calls may take so long.
+    /// A client for the cluster with the given call timeout.
     pub fn client(&self, timeout: Duration) -> Client {
         let endpoints = self
             .nodes
@@ -149,7 +149,7 @@ impl Cluster {
             .expect("a client")
     }
 
-    /// A command that knows every node.
+    /// A `quorate` command with all nodes as its endpoints.
     pub fn command(&self, args: &[&str]) -> Command {
         let command = Command::new(&self.endpoints(), args);
         self.namespace.iter().fold(command, |command, name| {
@@ -157,7 +157,7 @@ impl Cluster {
         })
     }
 
-    /// From now on its commands and a new [`Load`](super::Load) use this namespace.
+    /// Makes later commands and any new [`Load`](super::Load) use this namespace.
     pub fn use_namespace(&mut self, name: &str) {
         self.namespace = Some(name.into());
     }
@@ -167,7 +167,7 @@ impl Cluster {
         self.namespace.as_deref().unwrap_or("default")
     }
 
-    /// Runs a command to its end.
+    /// Runs a command to completion.
     pub fn quorate(&self, args: &[&str]) -> Output {
         self.command(args).run()
     }
@@ -178,7 +178,7 @@ impl Cluster {
         self.quorate(&[args, &["-o", "json"]].concat()).ok().json()
     }
 
-    /// One figure of `stat`.
+    /// One numeric field of `quorate stat`.
     #[track_caller]
     pub fn stat(&self, queue: &str, figure: &str) -> u64 {
         self.json(&["stat", queue])[figure]
@@ -186,7 +186,7 @@ impl Cluster {
             .unwrap_or_else(|| panic!("stat has no {figure}"))
     }
 
-    /// Every member's account of itself.
+    /// The status of every replica, as reported by `cluster status`.
     pub fn status(&self) -> Vec<Replica> {
         let text = |line: &Value, key: &str| line[key].as_str().unwrap_or_default().to_owned();
         let number = |line: &Value, key: &str| line[key].as_u64().unwrap_or_default();
@@ -212,8 +212,7 @@ impl Cluster {
             .collect()
     }
 
-    /// Up to which index each member that answers has forgotten its log, by name; `cluster status` does not
-    /// show it.
+    /// The name and purged log index of each reachable member. `cluster status` does not show this index.
     pub fn purged(&self) -> Vec<(String, u64)> {
         let client = self.client(s(10));
         let status = runtime()
@@ -226,7 +225,7 @@ impl Cluster {
             .collect()
     }
 
-    /// One member's account of itself.
+    /// The status of one member.
     pub fn replica(&self, index: usize) -> Replica {
         let found = self
             .status()
@@ -235,7 +234,7 @@ impl Cluster {
         found.expect("every member is listed")
     }
 
-    /// Which node leads; waits for an election to end.
+    /// The index of the leader. Waits for any election to finish.
     pub fn leader(&self) -> usize {
         until("one leader", s(30), || {
             let status = self.quorate(&["cluster", "status", "-o", "json", "--timeout", "5s"]);
@@ -257,7 +256,7 @@ impl Cluster {
         })
     }
 
-    /// A node that does not lead.
+    /// The index of a node that is not the leader.
     pub fn follower(&self) -> usize {
         let leader = self.leader();
         (0..self.nodes.len())
@@ -265,18 +264,18 @@ impl Cluster {
             .expect("more than one node")
     }
 
-    /// SIGKILL for one node.
+    /// Kills one node with SIGKILL.
     pub fn kill(&mut self, index: usize) {
         self.nodes[index].kill();
     }
 
-    /// SIGKILL for all nodes before any of them is waited for.
+    /// Sends SIGKILL to all nodes before waiting for any of them.
     pub fn kill_all(&mut self) {
         self.nodes.iter().for_each(Node::send_kill);
         self.nodes.iter_mut().for_each(Node::reap);
     }
 
-    /// All nodes are lost, with their disks.
+    /// Kills all nodes and deletes their data directories.
     pub fn destroy(&mut self) {
         self.kill_all();
         self.nodes
@@ -297,19 +296,18 @@ impl Cluster {
         });
     }
 
-    /// The path of something in its directory.
+    /// The path of `name` in the cluster's directory.
     pub fn path(&self, name: &str) -> String {
         self.dir().join(name).display().to_string()
     }
 
-    /// Starts a node again and waits until it is a member that takes part.
+    /// Starts a stopped node and waits until it is ready.
     pub fn restart(&mut self, index: usize) {
         self.nodes[index].start();
         self.nodes[index].wait_ready();
     }
 
-    /// Waits until every member is there and has applied the same index with the same digest: the state is
-    /// then the same, byte for byte (P10).
+    /// Waits until every member is reachable and has applied the same index. Then asserts that the digests match, which means the states are identical (P10).
     pub fn converge(&self) -> Vec<Replica> {
         let mut seen = Vec::new();
         let what = "all members at the same index";

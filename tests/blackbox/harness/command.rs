@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::{QUORATE, s, until};
 
-/// A command that is about to be run.
+/// A command that has not been started yet.
 pub struct Command {
     process: Process,
     shown: String,
@@ -21,7 +21,7 @@ pub struct Command {
     timeout: Duration,
 }
 
-/// What a command left.
+/// The result of a finished command.
 pub struct Output {
     shown: String,
     /// Exit code.
@@ -32,7 +32,7 @@ pub struct Output {
     pub stderr: String,
 }
 
-/// A command that runs. It is killed when this is dropped.
+/// A running command. It is killed on drop.
 pub struct Running {
     child: Child,
     shown: String,
@@ -48,13 +48,13 @@ impl Command {
         Self::of(QUORATE, endpoints, args)
     }
 
-    /// Another program, which finds `quorate` in its path.
+    /// Like [`Self::new`], for another program.
     pub fn of(program: &str, endpoints: &str, args: &[&str]) -> Self {
         let mut process = Process::new(program);
         for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("QUORATE_")) {
             process.env_remove(name);
         }
-        // Contexts of whoever runs the tests are none of theirs.
+        // Ignore the CLI contexts of the user who runs the tests.
         process.env("XDG_CONFIG_HOME", "/nonexistent");
         process
             .env_remove("RUST_LOG")
@@ -72,7 +72,7 @@ impl Command {
         }
     }
 
-    /// Feeds it these bytes.
+    /// Sends these bytes to standard input.
     pub fn stdin(mut self, bytes: &[u8]) -> Self {
         let mut file = tempfile::tempfile().expect("a file for standard input");
         file.write_all(bytes)
@@ -82,7 +82,7 @@ impl Command {
         self
     }
 
-    /// Standard output goes into this file, too.
+    /// Captures standard output in this file.
     pub fn stdout_to(mut self, path: &Path) -> Self {
         let options = File::options()
             .create(true)
@@ -94,7 +94,7 @@ impl Command {
         self
     }
 
-    /// Sets a variable.
+    /// Sets an environment variable.
     pub fn env(mut self, name: &str, value: &Path) -> Self {
         self.process.env(name, value);
         self
@@ -106,18 +106,18 @@ impl Command {
         self
     }
 
-    /// How long it may take; a minute if nothing is said.
+    /// Sets the time limit. The default is one minute.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
     }
 
-    /// Runs it to its end.
+    /// Runs the command to completion.
     pub fn run(self) -> Output {
         self.start().wait()
     }
 
-    /// Starts it.
+    /// Starts the command in the background.
     pub fn start(mut self) -> Running {
         let share = |file: &File| file.try_clone().expect("a second handle of a file");
         self.process
@@ -143,7 +143,7 @@ impl Command {
 }
 
 impl Running {
-    /// Waits for its end; panics when its time is up.
+    /// Waits for the command to exit. Panics if it exceeds its time limit.
     pub fn wait(mut self) -> Output {
         let left = self.timeout.saturating_sub(self.started.elapsed());
         let what = format!("the end of: {}", self.shown);
@@ -165,7 +165,7 @@ impl Running {
         kill_process(Pid::from_child(&self.child), signal).expect("a signal reaches the command");
     }
 
-    /// SIGKILL, and waits until it is gone.
+    /// Sends SIGKILL and waits for the process to exit.
     pub fn kill(mut self) {
         self.child
             .kill()
@@ -173,7 +173,7 @@ impl Running {
             .expect("a child can be killed");
     }
 
-    /// Whether it has not ended.
+    /// Whether the command is still running.
     pub fn is_running(&mut self) -> bool {
         self.child
             .try_wait()
@@ -194,7 +194,7 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        let _ = self.child.kill(); // it may have ended
+        let _ = self.child.kill(); // it may have exited already
         let _ = self.child.wait();
         if std::thread::panicking() {
             eprintln!("--- {}\n{}", self.shown, text(&self.stderr));
@@ -203,7 +203,7 @@ impl Drop for Running {
 }
 
 impl Output {
-    /// What a node left that ended by itself.
+    /// The output of a node that exited on its own.
     pub(super) fn of_node(name: &str, code: i32, stdout: String, stderr: String) -> Self {
         Self {
             shown: format!("serve --name {name}"),
@@ -224,8 +224,7 @@ impl Output {
         self
     }
 
-    /// Panics unless the command failed with this exit code, wrote nothing to standard output, and told on
-    /// standard error everything in `told`.
+    /// Panics unless the command failed with this exit code, wrote nothing to standard output, and wrote every string in `expected` to standard error.
     #[track_caller]
     pub fn fails(&self, code: i32, told: &[&str]) {
         let all = format!("{}:\n{}{}", self.shown, self.stdout, self.stderr);
@@ -239,7 +238,7 @@ impl Output {
         }
     }
 
-    /// Standard output as JSON, one value a line.
+    /// Parses standard output as one JSON value per line.
     #[track_caller]
     pub fn lines(&self) -> Vec<Value> {
         let parse = |line: &str| {
@@ -248,7 +247,7 @@ impl Output {
         self.stdout.lines().map(parse).collect()
     }
 
-    /// Standard output as the one JSON value it is.
+    /// Parses standard output as exactly one line of JSON.
     #[track_caller]
     pub fn json(&self) -> Value {
         let mut lines = self.lines();
@@ -263,7 +262,7 @@ impl Output {
     }
 }
 
-/// All of a file that somebody else may still be writing to: read at positions, since the offset is shared.
+/// Reads a whole file that a child may still be writing. Uses a positional read because the file offset is shared.
 fn text(file: &File) -> String {
     let length = file.metadata().expect("a scratch file has a length").len();
     let mut bytes = vec![0; usize::try_from(length).expect("a length in memory")];

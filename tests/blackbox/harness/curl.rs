@@ -16,7 +16,7 @@ pub struct Curl {
 #[derive(Debug)]
 pub struct Reply {
     pub status: u16,
-    /// In lower case.
+    /// The status line and headers, in lower case.
     pub head: String,
     pub body: String,
 }
@@ -163,7 +163,7 @@ impl Reply {
         serde_json::from_str(&self.body).unwrap_or_default()
     }
 
-    /// Asserts that it is a problem with this status, and that it contains `text`.
+    /// Asserts that the response is a JSON problem document with this status, and that it contains `text`.
     #[track_caller]
     pub fn fails(&self, status: u16, text: &str) {
         assert!(

@@ -9,16 +9,15 @@ use super::{Command, Output, Running, ports, s, until};
 /// Distance between the ports of two nodes of `dev`.
 const PORTS_PER_NODE: u16 = 10;
 
-/// A whole cluster in one process. It ends when this is dropped.
+/// A whole cluster in one process, which is killed on drop.
 pub struct Dev {
     running: Running,
-    /// The nodes' client APIs, as its ready line tells them.
+    /// The client endpoints from the ready line.
     pub endpoints: String,
 }
 
 impl Dev {
-    /// Starts `dev` with these flags on ports that are free, with its temporary files below `scratch`, and
-    /// waits for its ready line.
+    /// Starts `dev` on free ports with its temporary files under `scratch`, and waits for the ready line.
     pub fn start(nodes: u16, flags: &[&str], scratch: &Path) -> Self {
         let port_base = ports::free_row(nodes * PORTS_PER_NODE).to_string();
         let nodes = nodes.to_string();
@@ -44,7 +43,7 @@ impl Dev {
         Command::new(&self.endpoints, args).run()
     }
 
-    /// The address of the console, as it prints it.
+    /// The console address that `dev` printed.
     pub fn console(&self) -> String {
         let address = |line: &str| {
             line.strip_prefix("console and HTTP API at ")
@@ -60,7 +59,7 @@ impl Dev {
         self.running.said()
     }
 
-    /// Ctrl-C, and what it left.
+    /// Sends SIGINT and returns the output.
     pub fn interrupt(self) -> Output {
         self.running.signal(Signal::INT);
         self.running.wait()

@@ -6,11 +6,11 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-/// A file system of its own in memory. Its processes must be gone before it is dropped.
+/// A private tmpfs mount. Processes that use it must exit before it is dropped.
 pub struct SmallVolume(TempDir);
 
 impl SmallVolume {
-    /// Mounts one of so many MiB. Needs root.
+    /// Mounts a volume of `mib` MiB. Needs root.
     pub fn mount(mib: u32) -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let mounted = Command::new("mount")
@@ -24,12 +24,12 @@ impl SmallVolume {
         Self(dir)
     }
 
-    /// Where it is.
+    /// The mount point.
     pub fn path(&self) -> &Path {
         self.0.path()
     }
 
-    /// Takes everything that is left, by a file that is none of the node's.
+    /// Uses up all free space with a filler file.
     pub fn fill(&self) {
         let filler = Command::new("dd")
             .args(["if=/dev/zero", "bs=64k", "status=none"])
@@ -39,7 +39,7 @@ impl SmallVolume {
         assert!(!filler.status.success(), "it ends because the disk is full");
     }
 
-    /// Gives that back.
+    /// Removes the filler file.
     pub fn relieve(&self) {
         fs::remove_file(self.path().join("filler")).expect("the filler is removed");
     }
@@ -51,8 +51,7 @@ impl Drop for SmallVolume {
     }
 }
 
-/// A library that, loaded before libc, has every sync hang while a file exists, and every write that is one.
-/// With `NO_DIRECT` in the environment it refuses `O_DIRECT`, as tmpfs does before Linux 6.6.
+/// An `LD_PRELOAD` library that blocks every sync and synchronous write while a marker file exists. With `NO_DIRECT` set, it rejects `O_DIRECT`, as tmpfs does before Linux 6.6.
 pub struct Stall {
     dir: TempDir,
 }
@@ -77,7 +76,7 @@ impl Stall {
         Self { dir }
     }
 
-    /// What a node's process needs in its environment.
+    /// The environment variables that load the library into a node.
     pub fn env(&self, node: &str) -> Vec<(String, String)> {
         let text = |path: PathBuf| path.to_str().expect("a path in UTF-8").to_owned();
         let library = (
@@ -87,12 +86,12 @@ impl Stall {
         vec![library, ("STALL_FILE".to_owned(), text(self.file(node)))]
     }
 
-    /// From now on its syncs hang.
+    /// Makes the node's syncs hang.
     pub fn begin(&self, node: &str) {
         fs::write(self.file(node), "").expect("a file is written");
     }
 
-    /// They go on.
+    /// Lets the node's syncs continue.
     pub fn end(&self, node: &str) {
         fs::remove_file(self.file(node)).expect("a file is removed");
     }

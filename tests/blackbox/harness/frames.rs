@@ -9,11 +9,11 @@ mod encode;
 
 pub use encode::*;
 
-/// A frame type, and its flag.
+/// The PING frame type and its ACK flag.
 pub const PING: u8 = 6;
 pub const ACK: u8 = 1;
 
-/// A connection on which the preface was sent. Writing and reading wait a second at most.
+/// Connects and sends the HTTP/2 preface. Reads and writes time out after one second.
 pub fn connect(address: &str) -> io::Result<TcpStream> {
     let mut connection = TcpStream::connect(address)?;
     connection.set_nodelay(true)?;

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-/// A publisher, and the number that it gave.
+/// A publisher's id and its sequence number.
 pub type Order = (u8, u64);
 
-/// How a publish has ended.
+/// The outcome of a publish.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Outcome {
     At(u64),
@@ -18,25 +18,25 @@ pub enum Outcome {
     Unknown,
 }
 
-/// A message that a worker got.
+/// A delivery to a worker.
 #[derive(Clone, Copy, Debug)]
 pub struct Lease {
     pub order: Order,
     pub position: u64,
     pub token: u64,
-    /// Its transaction was answered as done.
+    /// Whether the worker's transaction was confirmed.
     pub is_settled: bool,
 }
 
-/// See the module. Times count from the beginning of the load.
+/// Everything that the clients observed. Times are relative to the start of the load.
 #[derive(Clone, Debug, Default)]
 pub struct History {
     pub publishes: Vec<(Range<Duration>, Order, Outcome)>,
     pub reads: Vec<(Range<Duration>, u64)>,
     pub leases: Vec<Lease>,
-    /// The first queue at the end, from position 1 on.
+    /// The final contents of the first queue, from position 1.
     pub stored: Vec<(u64, Order)>,
-    /// The second queue at the end.
+    /// The final contents of the second queue.
     pub done: Vec<Order>,
 }
 
@@ -60,7 +60,7 @@ impl History {
             })
     }
 
-    /// The first promise that was broken.
+    /// Checks the history and returns the first violated guarantee as an error.
     pub fn check(&self) -> Result<(), String> {
         let is_settled = self.leases.iter().any(|lease| lease.is_settled);
         demand!(
@@ -111,8 +111,7 @@ impl History {
         Ok(())
     }
 
-    /// Positions order all calls: a read comes after the publish that it saw last. The history is
-    /// linearizable if no call has ended before an earlier one of that order began.
+    /// Positions define a total order of calls, with each read placed after the last publish it saw. The history is linearizable if no call ended before one that precedes it in this order began.
     fn in_real_time(&self) -> Result<(), String> {
         let reads = self
             .reads

@@ -3,12 +3,12 @@
 use std::fs;
 use std::path::Path;
 
-/// Both copies, as `node/storage/src/identity.rs` lays them out.
+/// The two copies of the file, as defined in `node/storage/src/identity.rs`.
 const COPIES: [&str; 2] = ["identity.a", "identity.b"];
 const FORMAT_AT: usize = 4;
 const SUM_BYTES: usize = 8;
 
-/// Rewrites both copies as a newer program would have written them, with a checksum that fits.
+/// Rewrites both copies with this format version and a valid checksum, as a newer release would.
 pub fn claim_newer_format(data_dir: &Path, format: u16) {
     for copy in COPIES {
         let path = data_dir.join(copy);
@@ -26,7 +26,7 @@ pub fn claim_newer_format(data_dir: &Path, format: u16) {
     }
 }
 
-/// XXH3-64 without a seed, of 65 to 96 bytes: an identity whose name has up to 30.
+/// Unseeded XXH3-64 for inputs of 65 to 96 bytes, which covers node names of up to 30 bytes.
 fn xxh3_64(input: &[u8]) -> u64 {
     const SECRET: [u64; 12] = [
         0xbe4b_a423_396c_feb8,

@@ -13,14 +13,14 @@ use tokio::time::sleep;
 use super::history::{History, Lease, Order, Outcome};
 use super::{Cluster, runtime, s, until};
 
-/// As many publishers, and as many workers.
+/// The number of keys, which is also the number of publishers and of workers.
 const KEYS: u8 = 4;
-/// Between two calls of a publisher or the reader: the workers keep up with that.
+/// The pause between two calls by a publisher or the reader, long enough for the workers to keep up.
 const PAUSE: Duration = Duration::from_millis(20);
-/// A cluster without faults does anything within this.
+/// A healthy cluster completes any operation within this time.
 const WAIT_TIMEOUT: Duration = s(90);
 
-/// See the module.
+/// Publishers, workers and a reader that run in the background.
 pub struct Load {
     shared: Arc<Shared>,
     publishers: Vec<JoinHandle<()>>,
@@ -36,7 +36,7 @@ struct Shared {
 }
 
 impl Load {
-    /// Clients that know these endpoints, which have commas between them.
+    /// Creates the queues and starts the clients. `endpoints` is a comma-separated list.
     pub fn start(cluster: &Cluster, endpoints: &str) -> Self {
         let create =
             "queue create orders --order key --lease 2s --backoff 10ms..100ms --max-attempts 1000";
@@ -68,8 +68,7 @@ impl Load {
         load
     }
 
-    /// Does something, and waits until every publisher and some worker succeed again. Returns the longest
-    /// time without a receipt.
+    /// Runs `act`, then waits until every publisher and at least one worker succeed again. Returns the longest gap between receipts.
     pub fn gap(&self, act: impl FnOnce()) -> Duration {
         let Shared { began, history, .. } = &*self.shared;
         let from = began.elapsed();
@@ -108,7 +107,7 @@ impl Load {
             .unwrap_or_default()
     }
 
-    /// Lets the work come to its end, and checks the history and the replicas.
+    /// Stops publishing, waits for the backlog to drain, and checks the history and the replicas.
     pub fn judge(self, cluster: &Cluster) {
         let Self {
             shared,

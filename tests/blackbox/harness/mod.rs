@@ -70,7 +70,7 @@ pub fn until<T>(what: &str, timeout: Duration, mut check: impl FnMut() -> Option
     }
 }
 
-/// A runtime whose tasks go on while the test itself waits for processes.
+/// A multi-threaded runtime, so that tasks keep running while the test blocks on processes.
 pub fn runtime() -> Runtime {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     builder

@@ -1,5 +1,4 @@
-//! Hosts in network namespaces, and a router between them that loses and delays IP packets. Each host has a
-//! TUN device that the router holds: not every kernel has `netem`.
+//! Simulates hosts with network namespaces, and a router that drops and delays IP packets between them. The router uses one TUN device per host, because not every kernel has `netem`.
 
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
@@ -19,7 +18,7 @@ use tokio::io::unix::AsyncFd;
 
 use super::runtime;
 
-/// The host of the test and its clients. Those of the three nodes come before it.
+/// The index of the host that runs the test and its clients. Hosts 0 to 2 run the nodes.
 pub const CLIENTS: usize = 3;
 const HOSTS: usize = CLIENTS + 1;
 // From `linux/if_tun.h`.
@@ -31,11 +30,11 @@ const IFF_NO_PI: u16 = 0x1000;
 #[derive(Clone, Copy, Default)]
 pub struct Link {
     pub loss_percent: u32,
-    /// Each packet takes from half of this to all of it, so they overtake each other.
+    /// Each packet gets a random delay between half of this and all of it, so packets are reordered.
     pub delay: Duration,
 }
 
-/// See the module.
+/// The hosts and the links between them.
 pub struct Network {
     hosts: Vec<Host>,
     links: Mutex<[[Link; HOSTS]; HOSTS]>,
@@ -52,10 +51,10 @@ pub fn address(host: usize) -> String {
 }
 
 impl Network {
-    /// Runs a test on the host of the clients.
+    /// Creates the network and runs `test` on the clients' host.
     pub fn around(test: impl FnOnce(&Network) + Send) {
         on_a_thread(|| {
-            // The thread ends up in the last namespace, and so does all that it starts.
+            // The thread stays in the last namespace created, and everything that it spawns inherits it.
             let hosts: Result<_, _> = (0..HOSTS).map(Host::enter_new).collect();
             let hosts = hosts.expect("this test needs root and iproute2 for network namespaces");
             let network = Arc::new(Network {
@@ -77,7 +76,7 @@ impl Network {
         )
     }
 
-    /// The links that are chosen, by sender and receiver, become like this. All others become perfect.
+    /// Applies `link` to each (sender, receiver) pair that `is_chosen` selects, and heals all other links.
     pub fn set(&self, link: Link, is_chosen: impl Fn(usize, usize) -> bool) {
         let of = |from, to| {
             if is_chosen(from, to) {
@@ -99,7 +98,7 @@ impl Network {
             .async_io(Interest::READABLE, |mut device| device.read(&mut buffer))
             .await
         {
-            // An IPv4 header ends with the address of the receiver.
+            // An IPv4 header ends with the destination address.
             let is_v4 = buffer[0] >> 4 == 4;
             let to = usize::from(buffer[19].wrapping_sub(1));
             let Some(link) = self.links.lock()[from].get(to).copied().filter(|_| is_v4) else {

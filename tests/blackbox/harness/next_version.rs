@@ -6,7 +6,7 @@ use quorate_machine::Versions;
 use quorate_node::{Components, Config, Node};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// What the harness gives to a node that has its data already.
+/// The arguments that the harness passes to a node with an existing data directory.
 #[derive(Parser)]
 struct Args {
     _verb: String,

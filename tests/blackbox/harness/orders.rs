@@ -2,10 +2,10 @@
 
 use std::fmt::Write as _;
 
-/// What the main job publishes.
+/// The number of orders in the full-size workload.
 pub const COUNT: usize = 100_000;
 
-/// One order; no two numbers give the same, and none has a line break.
+/// One order as a single line of JSON. Each number gives a different order.
 pub fn order(number: u64) -> String {
     let mut draw = Draw(number);
     let mut text = format!(
@@ -29,14 +29,14 @@ pub fn order(number: u64) -> String {
     text
 }
 
-/// Orders 1 to `count`, one a line.
+/// Orders 1 to `count`, one per line.
 pub fn file(count: usize) -> String {
     (1..=count as u64)
         .map(|number| order(number) + "\n")
         .collect()
 }
 
-/// SplitMix64: numbers that follow from a seed.
+/// A SplitMix64 pseudo-random generator.
 struct Draw(u64);
 
 impl Draw {

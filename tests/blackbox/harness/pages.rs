@@ -6,27 +6,27 @@ use std::path::{Path, PathBuf};
 
 use super::{Command, QUORATE, s};
 
-/// A block between fences.
+/// A fenced code block.
 pub struct Fenced {
-    /// The page's line with the fence.
+    /// The line number of the opening fence.
     pub line: usize,
-    /// What the fence says that it is, such as `sh`.
+    /// The language tag, such as `sh`.
     pub language: String,
     /// The lines inside.
     pub lines: Vec<String>,
 }
 
-/// A block of commands, and what it has to print.
+/// A block of commands and its expected output.
 pub struct Block {
-    /// The page's line on which it begins.
+    /// The line number of the opening fence.
     pub line: usize,
-    /// The commands, a line each.
+    /// The commands, one per line.
     pub commands: String,
-    /// The lines that they print.
+    /// The expected output lines.
     pub prints: Vec<String>,
 }
 
-/// All fenced blocks of a page, in their order.
+/// All fenced blocks of a page, in order.
 pub fn fenced(page: &str) -> Vec<Fenced> {
     let mut found: Vec<Fenced> = Vec::new();
     let mut inside = false;
@@ -78,7 +78,7 @@ pub fn blocks(page: &str) -> Vec<Block> {
     found
 }
 
-/// Makes a directory for the path below `scratch` in which the command under test is `quorate`.
+/// Creates a directory for `PATH` under `scratch`, with a `quorate` symlink to the binary under test.
 pub fn bin(scratch: &Path) -> PathBuf {
     let bin = scratch.join("bin");
     fs::create_dir_all(&bin).expect("a directory for the command");
@@ -87,7 +87,7 @@ pub fn bin(scratch: &Path) -> PathBuf {
 }
 
 impl Block {
-    /// Runs it; returns what is not as the page says.
+    /// Runs the commands. Returns a description of the mismatch if the output differs from the page.
     pub fn run(&self, page: &str, endpoints: &str, bin: &Path) -> Option<String> {
         let path = format!(
             "{}:{}",
@@ -116,7 +116,7 @@ impl Block {
     }
 }
 
-/// Whether a line is as written; `…` stands for anything.
+/// Whether an output line matches the documented one, in which `…` is a wildcard.
 fn is_like(line: &str, written: &str) -> bool {
     let mut rest = line.trim_end();
     let mut parts = written.trim_end().split('…');

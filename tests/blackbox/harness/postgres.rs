@@ -7,7 +7,7 @@ use tempfile::TempDir;
 
 use super::{Command, Running, s, until};
 
-/// Where Debian has the programs, a directory for each version.
+/// Debian installs the binaries here, in one directory per version.
 const INSTALLED: &str = "/usr/lib/postgresql";
 
 /// A server that listens on a socket in its own directory.
@@ -18,13 +18,13 @@ pub struct Postgres {
 }
 
 impl Postgres {
-    /// Starts one with an empty database.
+    /// Starts a server with an empty database.
     pub fn start() -> Self {
         let bin = installed().expect("this test needs the Debian package postgresql");
         let dir = tempfile::tempdir().expect("a temporary directory");
         let own = dir.path().to_str().expect("a path in UTF-8");
         let data = format!("{own}/data");
-        // It refuses to run as root; the package has made a user for it.
+        // PostgreSQL refuses to run as root, so use the account that its package created.
         let user = if getuid().is_root() {
             Command::of("chown", "", &["postgres", own]).run().ok();
             vec![
@@ -59,7 +59,7 @@ impl Postgres {
             "--no-sync",
         ];
         command("initdb", &args).run().ok();
-        // Processes are killed here, and no machine: nothing needs to be synced.
+        // Tests kill processes but never the machine, so fsync can be off.
         let server = command("postgres", &["-D", &data, "-k", own, "-h", "", "-F"]);
         // The timeout counts from the start, and a test may compile an example meanwhile.
         let server = server.timeout(s(1800)).start();
@@ -70,7 +70,7 @@ impl Postgres {
         database
     }
 
-    /// How a client of libpq's settings reaches it.
+    /// The libpq connection string.
     pub fn address(&self) -> String {
         format!("host={} user=postgres", self.dir.path().display())
     }
@@ -91,7 +91,7 @@ impl Postgres {
         Command::of(psql.to_str().expect("a path in UTF-8"), "", &args)
     }
 
-    /// What these statements return, a line for each row.
+    /// Runs these statements and returns one line per row.
     pub fn sql(&self, statements: &str) -> String {
         self.psql(statements)
             .run()
@@ -101,14 +101,14 @@ impl Postgres {
             .to_owned()
     }
 
-    /// Ends it at once; killed, it would leave a piece of shared memory.
+    /// Shuts the server down immediately. SIGKILL would leak a shared memory segment.
     pub fn stop(self) {
         self.server.signal(Signal::QUIT);
         self.server.wait();
     }
 }
 
-/// The programs of the newest version.
+/// The `bin` directory of the newest installed version.
 fn installed() -> Option<PathBuf> {
     let versions = Path::new(INSTALLED)
         .read_dir()

@@ -11,21 +11,21 @@ use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
 use super::{QUORATE, command::Output, ports, s, until};
 
-/// A node of a cluster under test. Its process is killed when this is dropped.
+/// A node of a cluster under test. Its process is killed on drop.
 pub struct Node {
-    /// The name it was given.
+    /// The node's name.
     pub name: String,
     /// `host:port` of the client API.
     pub client_addr: String,
     /// `host:port` of the peer API.
     pub peer_addr: String,
-    /// `host:port` of its health over HTTP.
+    /// `host:port` of the HTTP API and health probes.
     pub http_addr: String,
-    /// Where it keeps its data.
+    /// The data directory.
     pub data_dir: PathBuf,
     flags: Vec<String>,
     env: Vec<(String, String)>,
-    /// The words before `serve`.
+    /// The command line before `serve`.
     program: Vec<String>,
     stdout: PathBuf,
     stderr: PathBuf,
@@ -33,7 +33,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// A node that has not been started; its files go below `dir`.
+    /// Creates a node with its files under `dir`, without starting it.
     pub fn new(name: &str, dir: &Path) -> Self {
         let addr = || format!("127.0.0.1:{}", ports::free());
         Self {
@@ -51,7 +51,7 @@ impl Node {
         }
     }
 
-    /// From its next start on it has other addresses.
+    /// Assigns new addresses, effective at the next start.
     pub fn relocate(&mut self) {
         let addr = || format!("127.0.0.1:{}", ports::free());
         self.client_addr = addr();
@@ -59,12 +59,12 @@ impl Node {
         self.http_addr = addr();
     }
 
-    /// Further flags for `serve`, in place of those given before.
+    /// Replaces the extra flags for `serve`.
     pub fn set_flags(&mut self, flags: Vec<String>) {
         self.flags = flags;
     }
 
-    /// From its next start on the process gets no more memory of its own than this (RLIMIT_DATA).
+    /// Limits the process's data memory (`RLIMIT_DATA`), effective at the next start.
     pub fn limit_data(&mut self, bytes: u64) {
         self.set_program(&[
             "sh",
@@ -74,17 +74,17 @@ impl Node {
         ]);
     }
 
-    /// From its next start on, these words come before `serve`.
+    /// Sets the command line before `serve`, effective at the next start.
     pub fn set_program(&mut self, words: &[&str]) {
         self.program = words.iter().map(|&word| word.to_owned()).collect();
     }
 
-    /// The flags for `serve` that were given.
+    /// The extra flags for `serve`.
     pub fn flags(&self) -> &[String] {
         &self.flags
     }
 
-    /// Variables of its environment, besides those of the test.
+    /// Sets extra environment variables, in addition to those inherited from the test.
     pub fn set_env(&mut self, env: Vec<(String, String)>) {
         self.env = env;
     }
@@ -125,7 +125,7 @@ impl Node {
         self.child = Some(command.spawn().expect("the node's process starts"));
     }
 
-    /// Waits until it says that it is a member.
+    /// Waits for the node's ready line. Panics if the process exits first.
     pub fn wait_ready(&mut self) {
         let started = until(&format!("the ready line of {}", self.name), s(60), || {
             if let Some(status) = self.child().try_wait().expect("a child can be waited for") {
@@ -142,25 +142,25 @@ impl Node {
         }
     }
 
-    /// Whether standard output has a line that begins like this.
+    /// Whether a line of standard output starts with `beginning`.
     pub fn has_said(&self, beginning: &str) -> bool {
         let said = fs::read_to_string(&self.stdout).unwrap_or_default();
         said.ends_with('\n') && said.lines().any(|line| line.starts_with(beginning))
     }
 
-    /// Starts it and waits for it to end by itself, as it must when it cannot start.
+    /// Starts a node that is expected to fail at startup, and waits for it to exit.
     pub fn start_in_vain(&mut self) -> Output {
         let before = self.log_bytes();
         self.start();
         self.end_since(before, s(30))
     }
 
-    /// Waits for a node that was ready to end by itself.
+    /// Waits for a running node to exit on its own.
     pub fn wait_end(&mut self, within: Duration) -> Output {
         self.end_since(0, within)
     }
 
-    /// What it said since its log had so many bytes, and how it ended.
+    /// Waits for the process to exit. Returns its output, with the log from byte offset `before`.
     fn end_since(&mut self, before: u64, within: Duration) -> Output {
         let what = format!("the end of {}", self.name);
         let status = until(&what, within, || {
@@ -189,13 +189,13 @@ impl Node {
         self.signal(Signal::KILL);
     }
 
-    /// SIGKILL, and waits until the process is gone.
+    /// Sends SIGKILL and waits for the process to exit.
     pub fn kill(&mut self) {
         self.send_kill();
         self.reap();
     }
 
-    /// SIGTERM, and waits for the orderly end. Returns the exit code.
+    /// Sends SIGTERM, waits for the graceful shutdown and returns the exit code.
     pub fn stop(&mut self) -> i32 {
         self.signal(Signal::TERM);
         let what = format!("the orderly end of {}", self.name);
@@ -212,26 +212,26 @@ impl Node {
         child.wait().expect("a child can be waited for");
     }
 
-    /// SIGSTOP: alive, and silent.
+    /// Sends SIGSTOP, which leaves the process alive but unresponsive.
     pub fn freeze(&self) {
         self.signal(Signal::STOP);
-        // One thread takes the signal when it gets a core. Until then the others still answer.
+        // Wait for the stop: until one thread is scheduled and takes the signal, the others still respond.
         let child = WaitId::Pid(Pid::from_child(self.child.as_ref().expect("it runs")));
         let stands = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
         waitid(child, stands).expect("a child can be waited for");
     }
 
-    /// SIGCONT.
+    /// Sends SIGCONT.
     pub fn thaw(&self) {
         self.signal(Signal::CONT);
     }
 
-    /// The status and the body of what it answers over HTTP.
+    /// Sends an HTTP GET request and returns the status and body.
     pub fn get(&self, route: &str) -> (u16, String) {
         self.get_with(route, &[])
     }
 
-    /// The same, with further headers.
+    /// Like [`Self::get`], with extra headers.
     pub fn get_with(&self, route: &str, headers: &[(&str, &str)]) -> (u16, String) {
         let headers: String = headers
             .iter()
@@ -253,24 +253,24 @@ impl Node {
         (status, body.to_owned())
     }
 
-    /// SIGHUP.
+    /// Sends SIGHUP.
     pub fn hang_up(&self) {
         self.signal(Signal::HUP);
     }
 
-    /// Whether the process is there.
+    /// Whether the process is running.
     pub fn is_running(&mut self) -> bool {
         self.child
             .as_mut()
             .is_some_and(|child| matches!(child.try_wait(), Ok(None)))
     }
 
-    /// Its process, which must run.
+    /// The process id. Panics if the node has not been started.
     pub fn pid(&self) -> u32 {
         self.child.as_ref().expect("it runs").id()
     }
 
-    /// How long its log is.
+    /// The size of the node's log output in bytes.
     pub fn log_bytes(&self) -> u64 {
         fs::metadata(&self.stderr).map_or(0, |meta| meta.len())
     }
@@ -296,7 +296,7 @@ impl Node {
 impl Drop for Node {
     fn drop(&mut self) {
         if let Some(mut child) = self.child.take() {
-            let _ = child.kill(); // it may have ended
+            let _ = child.kill(); // it may have exited already
             let _ = child.wait();
         }
         if std::thread::panicking() {

@@ -9,7 +9,7 @@ use crate::harness::root;
 const NEEDED: &str = "this test needs Python 3.9 or newer with venv and pip, found as `python3`: \
                       install python3, python3-venv and python3-pip, or take it from python.org";
 
-/// The Python of an environment with these requirements. It is made if it is not there yet or is another.
+/// Returns the Python interpreter of a virtual environment with these requirements. Creates the environment if it is missing or out of date.
 pub fn installed(requirements: &str, name: &str) -> PathBuf {
     let wanted = fs::read_to_string(root().join(requirements)).expect("the requirements");
     let check =
@@ -25,7 +25,7 @@ pub fn installed(requirements: &str, name: &str) -> PathBuf {
         Err(error) => panic!("{NEEDED}\n{error}"),
     };
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
-    // Tests run in processes of their own, and only one of them may install.
+    // Tests run in separate processes, and only one may install at a time.
     let lock = fs::File::create(dir.with_extension("lock")).expect("a lock file");
     lock.lock().expect("the lock");
     let python = dir.join("bin/python");

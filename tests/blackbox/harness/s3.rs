@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 
 use super::{Command, Running, ports, python, s, until};
 
-/// It has the bucket `backups`, and ends when this is dropped.
+/// A mock S3 server with the bucket `backups`. It is killed on drop.
 pub struct S3 {
     _server: Running,
     endpoint: String,
@@ -43,12 +43,12 @@ impl S3 {
         s3
     }
 
-    /// What a process needs in its environment.
+    /// The environment variables that point a process at this server.
     pub fn env(&self) -> Vec<(String, String)> {
         Self::env_for(&self.endpoint)
     }
 
-    /// The same for any store.
+    /// The environment variables that point a process at any S3 endpoint.
     pub fn env_for(endpoint: &str) -> Vec<(String, String)> {
         let all = [
             ("AWS_ENDPOINT", endpoint),
@@ -61,7 +61,7 @@ impl S3 {
             .into()
     }
 
-    /// The keys in the bucket, in their order.
+    /// The keys in the bucket, in order.
     pub fn keys(&self) -> Vec<String> {
         self.ask("GET")
             .split("<Key>")

@@ -13,7 +13,7 @@ use rustix::termios::{Winsize, tcsetwinsize};
 
 use super::{QUORATE, until};
 
-/// A command that runs on a terminal. It is killed when this is dropped.
+/// A command running on a pseudo-terminal. It is killed on drop.
 pub struct Terminal {
     child: Child,
     master: File,
@@ -21,7 +21,7 @@ pub struct Terminal {
 }
 
 impl Terminal {
-    /// Starts `quorate` with these arguments on a terminal of so many rows, with these variables.
+    /// Starts `quorate` on a terminal with `rows` rows and these extra environment variables.
     pub fn start(endpoints: &str, args: &[&str], rows: u16, env: &[(&str, &str)]) -> Self {
         let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).expect("a terminal");
         grantpt(&master)
@@ -70,14 +70,14 @@ impl Terminal {
     /// What it has written so far.
     pub fn said(&mut self) -> String {
         let mut chunk = [0; 4096];
-        // When nobody has the terminal open any more, reading fails; what was said stays.
+        // Reads fail once the child has closed the terminal, so keep the output read so far.
         while let Ok(read @ 1..) = self.master.read(&mut chunk) {
             self.said.extend_from_slice(&chunk[..read]);
         }
         String::from_utf8_lossy(&self.said).into_owned()
     }
 
-    /// Waits until it has written this.
+    /// Waits until the output contains `part`.
     pub fn wait_for(&mut self, part: &str, patience: Duration) -> String {
         until(&format!("{part:?} on the terminal"), patience, || {
             Some(self.said()).filter(|said| said.contains(part))
@@ -90,13 +90,13 @@ impl Terminal {
             .expect("it is typed");
     }
 
-    /// Ctrl-C.
+    /// Sends SIGINT, like Ctrl-C.
     pub fn interrupt(&self) {
         kill_process(Pid::from_child(&self.child), Signal::INT)
             .expect("a signal reaches the command");
     }
 
-    /// Waits for its end; its exit code, and all that it wrote.
+    /// Waits for the command to exit, and returns its exit code and full output.
     pub fn end(mut self, patience: Duration) -> (i32, String) {
         let status = until("the end of a command on a terminal", patience, || {
             self.said();
@@ -108,7 +108,7 @@ impl Terminal {
 
 impl Drop for Terminal {
     fn drop(&mut self) {
-        let _ = self.child.kill(); // it may have ended
+        let _ = self.child.kill(); // it may have exited already
         let _ = self.child.wait();
     }
 }

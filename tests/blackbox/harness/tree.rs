@@ -2,7 +2,7 @@
 
 use super::{Command, Output};
 
-/// The help of a verb, or of the command itself.
+/// The help page of a subcommand, or of `quorate` itself.
 pub struct Page {
     /// The words after `quorate`.
     pub verb: Vec<String>,
@@ -11,7 +11,7 @@ pub struct Page {
 }
 
 impl Page {
-    /// `quorate` and the verb.
+    /// The full command, such as `quorate queue create`.
     pub fn name(&self) -> String {
         std::iter::once("quorate")
             .chain(self.verb.iter().map(String::as_str))
@@ -25,8 +25,7 @@ impl Page {
         below.lines().take_while(|line| line.starts_with("  "))
     }
 
-    /// The commands below `Examples:`. They are indented by four; a line of two says what they are for, and
-    /// one of more goes on from the one before.
+    /// The commands below `Examples:`, which are indented by four spaces. A line indented by two is a description, and one indented by six or more is a continuation.
     pub fn examples(&self) -> Vec<String> {
         let mut commands: Vec<String> = Vec::new();
         for line in self
@@ -42,13 +41,13 @@ impl Page {
     }
 }
 
-/// `--help` of a verb.
+/// Runs a subcommand with `--help`.
 pub fn help(verb: &[String]) -> Output {
     let args: Vec<&str> = verb.iter().map(String::as_str).chain(["--help"]).collect();
     Command::new("", &args).run().ok()
 }
 
-/// Every page, from the top down.
+/// All help pages, parents first.
 pub fn pages() -> Vec<Page> {
     let mut found = Vec::new();
     walk(&[], &mut found);
@@ -56,7 +55,7 @@ pub fn pages() -> Vec<Page> {
     found
 }
 
-/// Those of the pages that have this option.
+/// The help pages that list this option.
 pub fn pages_with(option: &str) -> Vec<Page> {
     let has = |page: &Page| {
         page.text
@@ -78,7 +77,7 @@ fn walk(verb: &[String], found: &mut Vec<Page>) {
     }
 }
 
-/// The verbs that a page lists: its sections before `Options:`, if its usage wants a command.
+/// The subcommands that a page lists before `Options:`, if its usage line requires one.
 fn below(text: &str) -> Vec<String> {
     if !text
         .lines()

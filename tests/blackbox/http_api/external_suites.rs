@@ -83,7 +83,7 @@ fn fuzzed_requests_get_only_responses_that_the_openapi_spec_documents() {
         admin.ok(&format!("POST /v1/queues/{queue}/messages"), "x");
     }
     let header = format!("Authorization: Bearer {token}");
-    // These would take the queues away from the other cases, or rightly cause a 503 for a moment.
+    // These operations would delete the other cases' queues, or legitimately cause a brief 503.
     let last = "delete_queue|delete_subscription|transfer_leader|remove_member|drain";
     let run = |options: &[&str]| fuzz(cluster.dir(), &api, options);
     let cases = run(&[

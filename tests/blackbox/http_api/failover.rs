@@ -25,7 +25,7 @@ struct Run {
 }
 
 impl Run {
-    /// Repeats a request on one node after the other, as behind a load balancer, until its outcome is known.
+    /// Retries a request on each node in turn, like a load balancer, until its outcome is known.
     fn insist(&self, mut node: usize, headers: &[&str], request: &str, body: &str) -> Reply {
         until(request, s(120), || {
             node += 1;
@@ -108,7 +108,7 @@ impl Run {
     }
 }
 
-/// Ends the threads even if the test fails.
+/// Stops the threads on drop, even if the test fails.
 struct Stop<'a>(&'a Run);
 
 impl Drop for Stop<'_> {

@@ -48,7 +48,7 @@ fn with_token(api: &Curl, token: &str) -> Curl {
     api.header(&format!("Authorization: Bearer {token}"))
 }
 
-/// Creates a user with these grants, and calls as that user.
+/// Creates a user with these grants and returns a client authenticated as that user.
 fn user(api: &Curl, admin: &Curl, name: &str, grants: &Value) -> Curl {
     admin.ok(
         &format!("PUT /v1/users/{name}"),

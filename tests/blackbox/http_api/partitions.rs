@@ -358,7 +358,7 @@ fn redrive_pause_seek_and_purge_apply_to_all_partitions() {
         (stats(&api)["length"] == 0).then_some(())
     });
 
-    // The key decides, so the id does not tell where the message is.
+    // The key determines the partition, so it cannot be derived from the id.
     let partition = (of_key(b"job", 4) + 1) % 4;
     api.header("Quorate-Id: job")
         .header(&format!("Quorate-Key: {}", key_in(partition)))

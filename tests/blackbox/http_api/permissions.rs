@@ -13,7 +13,7 @@ use Needs::{Admin, AnyGrant, Anyone, Filtered, Grant, ReadAndWrite, User};
 enum Needs {
     Anyone,
     User,
-    /// Any user gets an answer, which shows only what the user has a grant for.
+    /// Any user may call the route, but sees only what their grants cover.
     Filtered,
     AnyGrant,
     Grant(&'static str),
@@ -151,7 +151,7 @@ fn grants(namespace: &str, permissions: &[&str]) -> Value {
     all.into_iter().flatten().collect()
 }
 
-/// The routes of a description.
+/// The routes in the OpenAPI spec.
 fn described(api: &Curl) -> BTreeSet<String> {
     let paths = api.get("/v1/openapi.json")["paths"].take();
     let routes = paths
@@ -239,7 +239,7 @@ fn every_route_needs_its_permission() {
         denied
             .into_iter()
             .for_each(|caller| assert_eq!(call(caller, route, body).status, 403, "{route}"));
-        // With a leader's change, the later rows would have to wait for it.
+        // Name an unknown member: a real transfer would make the later routes wait for the new leader.
         let body = if route.ends_with("/leader") {
             r#"{"to":"nobody"}"#
         } else {

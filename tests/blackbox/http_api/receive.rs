@@ -37,7 +37,7 @@ fn receive_of_ready_messages_takes_one_log_entry_and_leases_nothing_later() {
         assert_eq!(each(&receive(&api, r#"{"count":9}"#), "body"), ["1"]);
         cluster.replica(0).last - before
     });
-    // The least, because a tick may come in between.
+    // Take the minimum, because a tick may add an entry.
     assert_eq!(entries.min(), Some(1));
 }
 

@@ -15,7 +15,7 @@ fn publish(api: &Curl, queue: &str, messages: impl Iterator<Item = Value>) {
     );
 }
 
-/// The positions on all pages.
+/// The positions of the matches on all result pages.
 fn found(api: &Curl, query: &str) -> Vec<u64> {
     let mut positions = Vec::new();
     let mut from = Some(0);

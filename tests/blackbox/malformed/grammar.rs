@@ -9,9 +9,9 @@ use rand::seq::IndexedRandom as _;
 
 use crate::harness::root;
 
-/// So deep are messages in messages, at most; the decoder allows for 100.
+/// The maximum nesting of generated messages. It exceeds the decoder's limit of 100.
 const DEPTH_MAX: u32 = 120;
-/// Names, and what is none. The served queue is not among them, nor is the administrator.
+/// Valid and invalid names. They exclude the healthy client's queue and the administrator.
 const TEXTS: &[&str] = &[
     "", "a", "a", "b", "b", "orders", "a/b", "..", "-", "A", "ä", "\u{0}", "a\nb", "%s", "default",
     "*", "a*",
@@ -32,9 +32,9 @@ const NUMBERS: &[u64] = &[
     u64::MAX,
 ];
 
-/// A call that a port offers.
+/// An RPC that a node serves.
 pub struct Call {
-    /// As a path of HTTP.
+    /// Its HTTP path.
     pub path: String,
     /// Whether it takes a stream of requests.
     pub is_stream: bool,
@@ -47,7 +47,7 @@ struct Field {
     kind: String,
 }
 
-/// See the module.
+/// The RPCs, messages and enums of the wire protocol.
 pub struct Grammar {
     calls: Vec<Call>,
     messages: BTreeMap<String, Vec<Field>>,
@@ -55,7 +55,7 @@ pub struct Grammar {
 }
 
 impl Grammar {
-    /// What is in the golden file of the wire.
+    /// Parses `proto/descriptors.txt`.
     pub fn read() -> Grammar {
         let text =
             fs::read_to_string(root().join("proto/descriptors.txt")).expect("the wire as text");
@@ -102,7 +102,7 @@ impl Grammar {
         grammar
     }
 
-    /// The calls of the services whose names begin so.
+    /// The RPCs of the services whose names start with `package`.
     pub fn calls(&self, package: &str) -> Vec<&Call> {
         self.calls
             .iter()
@@ -110,7 +110,7 @@ impl Grammar {
             .collect()
     }
 
-    /// What a call is asked: a few messages for a stream, with their heads, which now and then lie.
+    /// Generates a request body of one gRPC frame, or several for a stream. Some frame headers are deliberately wrong.
     pub fn body(&self, call: &Call, random: &mut SmallRng) -> Vec<u8> {
         let mut body = Vec::new();
         for _ in 0..if call.is_stream {
@@ -144,7 +144,7 @@ impl Grammar {
             } else {
                 1
             };
-            // The deeper, the fewer, so that it ends.
+            // Fields get rarer with depth, so that the recursion ends.
             for _ in 0..times {
                 if random.random_ratio(3, 4 + depth) {
                     self.field(field, depth, random, &mut message);
@@ -183,7 +183,7 @@ impl Grammar {
         to.extend(value);
     }
 
-    /// The same field in itself, deeper than anybody needs it.
+    /// Nests a field inside itself `DEPTH_MAX` times.
     fn nested(&self, field: &Field, random: &mut SmallRng) -> Vec<u8> {
         let mut value = self.message(&field.kind, DEPTH_MAX, random);
         for _ in 0..DEPTH_MAX {
@@ -213,7 +213,7 @@ pub fn damage(bytes: &mut Vec<u8>, random: &mut SmallRng) {
     }
 }
 
-/// One of several.
+/// Picks a random element.
 pub fn one_of<'a, T>(of: &'a [T], random: &mut SmallRng) -> &'a T {
     of.choose(random).expect("there is one")
 }

@@ -25,29 +25,29 @@ use crate::harness::wire::request;
 use crate::harness::{Cluster, runtime, s, until};
 use grammar::Grammar;
 
-/// So many requests and connections, unless the environment says otherwise.
+/// The number of requests and connections, unless `QUORATE_INPUTS` is set.
 const INPUTS: u64 = 20_000;
-/// Of these one is a connection that does not speak gRPC.
+/// One in this many inputs is a raw connection that does not speak valid gRPC.
 const RAW: u64 = 20;
-/// A call that the node keeps open is let go of after this.
+/// How long to wait before abandoning a call that the node keeps open.
 const WAIT_TIMEOUT: Duration = Duration::from_millis(200);
 const CALLERS: u64 = 48;
-/// Beyond what the node takes when it has seen a tenth.
+/// The memory growth allowed after the first tenth of the inputs.
 const GROWTH_MAX: u64 = 48 * MIB;
 
-/// What all that may leave in its log.
+/// The most log output that the whole run may cause.
 const LOG_BYTES_MAX: u64 = 64 * 1024;
-/// What a node says of a request that does not follow the grammar.
+/// Phrases in the errors for requests that cannot be decoded.
 const UNREADABLE: [&str; 4] = [
     "cannot be read",
     "decod",
     "protocol error",
     "Missing request",
 ];
-/// What an answer begins with that is not the caller's doing.
+/// The prefix for outcomes that indicate a server error instead of bad input.
 const FAULT: &str = "a fault of the node";
 
-/// Where all inputs go, and what came of them.
+/// The node under test, and the number of inputs left to send.
 struct Target {
     grammar: Grammar,
     ports: [String; 3],
@@ -56,7 +56,7 @@ struct Target {
 }
 
 impl Target {
-    /// Whether there is to be another one.
+    /// Claims the next input. Returns `None` if none are left.
     fn next(&self) -> Option<u64> {
         self.left
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
@@ -65,7 +65,7 @@ impl Target {
             .ok()
     }
 
-    /// Sends calls until there were enough, and counts what the node said to them.
+    /// Sends calls until no inputs are left, and counts the outcomes by kind.
     async fn call(&self, seed: u64) -> BTreeMap<String, u64> {
         let mut random = SmallRng::seed_from_u64(seed);
         let is_peer = seed.is_multiple_of(4);
@@ -96,7 +96,7 @@ impl Target {
     }
 }
 
-/// The status that the node gives a call; nothing if it does not end by itself.
+/// Makes a call and classifies its status. Returns `None` if it does not end with a status in time.
 async fn answer(mut channel: Channel, path: &str, body: Vec<u8>, token: &str) -> Option<String> {
     let mut request = request(path, vec![Bytes::from(body)], true);
     let shown = format!("Bearer {token}").parse().expect("a header");
@@ -113,7 +113,7 @@ async fn answer(mut channel: Channel, path: &str, body: Vec<u8>, token: &str) ->
                 .or(status);
         }
         let status = status?;
-        // Inside streams gRPC calls it internal if a request does not follow the grammar.
+        // On streams, gRPC reports an undecodable request as `Internal`.
         let is_unreadable = UNREADABLE.iter().any(|why| status.message().contains(why));
         Some(match status.code() {
             _ if is_unreadable => "unreadable".into(),
@@ -126,7 +126,7 @@ async fn answer(mut channel: Channel, path: &str, body: Vec<u8>, token: &str) ->
     tokio::time::timeout(WAIT_TIMEOUT, answer).await.ok()?
 }
 
-/// Publishes one message after the other, where no call of chance sets quotas; returns how many.
+/// Publishes continuously in a namespace whose quotas the random calls cannot change. Returns the message count.
 async fn work(client: Client, target: &Target) -> u64 {
     // On a slow machine, a retry can find the namespace that the first attempt created.
     let created = client
@@ -159,7 +159,7 @@ async fn work(client: Client, target: &Target) -> u64 {
     served
 }
 
-/// Makes so many connections that do not speak gRPC; returns how many there were.
+/// Spawns a thread that opens up to `limit` raw connections and returns how many it opened.
 fn talker(target: Arc<Target>, seed: u64, most: u64) -> JoinHandle<u64> {
     std::thread::spawn(move || {
         let mut random = SmallRng::seed_from_u64(seed);

@@ -9,10 +9,10 @@ use rand::{Rng as _, RngExt as _};
 use super::grammar::{damage, one_of};
 use crate::harness::frames::{ACK, DATA, END_HEADERS, HEADERS, PING, connect, frame, headers};
 
-/// A node that is content keeps the connection: nobody waits for it longer.
+/// The node may keep the connection open, so wait only briefly for a response.
 const WAIT_TIMEOUT: Duration = Duration::from_millis(5);
 
-/// What goes wrong, by port; the port of HTTP is the last one.
+/// Sends garbage to a random port. The last address must be the HTTP port.
 pub fn talk(addresses: &[String; 3], random: &mut SmallRng) {
     let port = random.random_range(0..3);
     let bytes = match random.random_range(0..8) {
@@ -20,7 +20,7 @@ pub fn talk(addresses: &[String; 3], random: &mut SmallRng) {
         1..=5 if port < 2 => frames(random),
         _ => lines(random),
     };
-    // A node that has had enough of a caller closes the connection, also while it is made.
+    // The node may close the connection at any time, even during setup.
     let Ok(mut connection) = connect(&addresses[port]) else {
         return;
     };
@@ -36,7 +36,7 @@ fn noise(most: usize, random: &mut SmallRng) -> Vec<u8> {
     noise
 }
 
-/// Frames of all kinds, of which some open calls that exist, and hardly any is in its place.
+/// Random HTTP/2 frames. Some open real calls, but most violate the protocol.
 fn frames(random: &mut SmallRng) -> Vec<u8> {
     let mut frames = Vec::new();
     for _ in 0..random.random_range(1..40) {
@@ -49,7 +49,7 @@ fn frames(random: &mut SmallRng) -> Vec<u8> {
                 &headers("/quorate.v1.Queues/List", &[]),
             ),
             1 => frame(DATA, random.random_range(0..2), stream, &noise(64, random)),
-            // Whatever a node says to one of them, it must not say it to each.
+            // A burst of unsolicited acks: the node must not react to each one separately.
             2 => frame(PING, ACK, 0, &[7; 8]).repeat(*one_of(&[1, 300], random)),
             _ => frame(
                 random.random_range(0..11),
@@ -66,7 +66,7 @@ fn frames(random: &mut SmallRng) -> Vec<u8> {
     frames
 }
 
-/// Requests as HTTP/1.1 has them, nearly.
+/// Nearly valid HTTP/1.1 requests.
 fn lines(random: &mut SmallRng) -> Vec<u8> {
     let mut lines = Vec::new();
     for _ in 0..random.random_range(1..8) {

@@ -5,8 +5,7 @@ use quorate_client::{Message, REPLY_TO};
 
 use crate::harness::{Cluster, Command, QUORATE, runtime, s, until};
 
-/// What the scene lacks: priorities, failures, gaps, many parked messages, a consumer that holds one. The
-/// consumer goes when what is returned is dropped.
+/// A script that adds what the fixture lacks, such as priorities, failures, gaps and many parked messages.
 const MORE: &str = r#"
 quorate() { "$QUORATE" "$@" >/dev/null; }
 for queue in gap later many others bytes asked copies; do quorate queue create $queue; done

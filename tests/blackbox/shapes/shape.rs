@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-// Objects inside others, which types name by `@`.
+// Nested objects, which types refer to as `@name`.
 const FORWARD: &str = "exhausted?:text parked?:text expired?:text dropped?:text";
 const RETAIN: &str = "until_done:bool for_ms:number bytes:number count:number latest_per_key:bool";
 pub(super) const STAT: &str = "length:number ready:number leased:number delayed:number retrying:number parked:number bytes:number \
                     first_position:number last_position:number oldest_age_ms:number consumers:number";
-/// What a partitioned queue adds to its total.
+/// The keys that a partitioned queue adds to its totals.
 pub(super) const BREAKDOWN: &str = "in_transit?:number by_partition?:list-@partition";
 pub(super) const BINDING: &str =
     "source:text target:text to_exchange:bool key:text headers:object match_any:bool labels?:texts";
@@ -54,7 +54,7 @@ impl Shape {
         self.keys.keys()
     }
 
-    /// What a program can rely on, nested objects included.
+    /// One line for each key, type and presence guarantee that programs can rely on, including nested objects.
     pub(super) fn lines(&self, path: &str) -> Vec<String> {
         let of_key = |(key, kind): (&String, &Kind)| {
             let path = format!("{path} .{key}");
@@ -94,8 +94,7 @@ impl Shape {
     }
 }
 
-/// Whether a value is of a type: `text`, `time`, `number`, `bool`, `texts` (an object of texts), `list-…`, or
-/// `@` and the name of a shape.
+/// Whether a value has the given type: `text`, `time`, `number`, `bool`, `object`, `texts` (an object of strings), `list-…`, or `@` and the name of a shape.
 fn is(value: &Value, kind: &str) -> bool {
     if let Some(kind) = kind.strip_suffix("|null") {
         return value.is_null() || is(value, kind);
@@ -128,7 +127,7 @@ fn is(value: &Value, kind: &str) -> bool {
     }
 }
 
-/// The shape that a type names after its `@`.
+/// The nested shape that `@name` refers to.
 fn nested(name: &str) -> Option<String> {
     let shape = match name {
         "forward" => FORWARD,

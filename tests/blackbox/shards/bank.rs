@@ -199,7 +199,7 @@ async fn audit(client: &Client, plan: Plan) -> u64 {
 
 #[derive(Debug)]
 enum Event {
-    /// A node that leads this shard is killed and started again.
+    /// Kills and restarts the leader of this shard.
     Crash(usize),
     NewNode,
     Rebalance,
@@ -276,7 +276,7 @@ fn bank(plan: Plan) {
                 });
             }
             Event::Backup => {
-                // An election interrupts it.
+                // An election interrupts the backup, so retry it.
                 let line = format!("cluster backup {backup} --timeout 100s");
                 until("a backup", s(120), || {
                     (run(&cluster, &line).code == 0).then_some(())

@@ -120,7 +120,7 @@ fn steps_find_the_records_that_an_older_client_left_in_other_shards() {
     });
 }
 
-/// The namespace `shop` with the queue `then`. Only this partition needs the nodes 3 and 4.
+/// Creates the namespace `shop` with the queue `then`. Only `partition` has replicas on the nodes at indexes 3 and 4.
 fn with_fragile_partition(partition: u64) -> Cluster {
     let mut cluster = start(2, &[]);
     run(
@@ -240,7 +240,7 @@ fn only_the_deletion_of_an_open_name_needs_every_shard() {
         [3, 4].into_iter().for_each(|index| cluster.kill(index));
         assert_held_up(step().delete("event/open")).await;
         assert_held_up(step().delete("fan-in/open")).await;
-        // A handler whose deletion is held up makes way for the next message.
+        // A handler whose deletion is blocked must not block the next message.
         run(&cluster, "queue create tidy").ok();
         let tidy = client.queue::<String>("tidy");
         let jobs = step()

@@ -23,7 +23,7 @@ pub fn run(cluster: &Cluster, line: &str) -> Output {
         .run()
 }
 
-/// Three members, of which the first limits shard 0 to them, and so many data nodes.
+/// Starts three members, with shard 0 limited to three voters, and adds `data_nodes` data nodes.
 fn start(data_nodes: usize, flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::start(3, &[&["--voters-max", "3"], flags].concat());
     (0..data_nodes).for_each(|_| drop(add(&mut cluster, flags)));
@@ -63,7 +63,7 @@ fn shards(cluster: &Cluster) -> Vec<Value> {
     run(cluster, "shard list -o json").ok().lines()
 }
 
-/// The indexes of the nodes that are to hold a shard.
+/// The indexes of the nodes that a shard is assigned to.
 fn hosts(cluster: &Cluster, shard: u64) -> Vec<usize> {
     let found = shards(cluster)
         .into_iter()

@@ -1,4 +1,4 @@
-//! What commands say while a shard is down, a move is blocked, or a partition lacks a queue.
+//! Tests what commands report while a shard is down, a move is blocked, or a partition lacks a queue.
 
 use quorate_client::partition_of;
 use serde_json::json;
@@ -101,7 +101,7 @@ fn removal_and_balancing_name_the_node_that_lacks_disk_space() {
     for name in ["shop", "bank"] {
         place(&cluster, name);
     }
-    // It has no replica, so only its reports say how full it is.
+    // The new node has no replica, so its disk space is known only from its status reports.
     let volume = rustix::fs::statvfs(cluster.dir()).expect("the volume");
     let reserve = (volume.f_blocks * volume.f_frsize - (1 << 20)).to_string();
     add(&mut cluster, &["--disk-reserve", &reserve]);

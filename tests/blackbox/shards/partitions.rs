@@ -349,7 +349,7 @@ fn partition_catches_up_on_subscription_changes_and_messages_after_an_outage() {
     ));
     assert!(matches!(created, Err(Error::Unknown { .. })), "{created:?}");
     until("partition 0 has it", s(60), || has(2));
-    // Out of order, these three definitions would leave `brief` behind.
+    // If these three changes were applied out of order, `brief` would be left behind.
     let subscriptions = client.subscriptions("q");
     drop(rt.spawn(async move { subscriptions.delete("brief").await }));
     until("partition 0 has deleted it", s(60), || has(1));

@@ -40,7 +40,7 @@ fn step(http: &Curl, queue: &str, partition: u32, body: &str) -> u16 {
 fn message_for_a_full_partition_delays_no_other_that_passes_through_partition_0() {
     let (cluster, http) = with_a_full_partition();
     assert_eq!(step(&http, "mail", 1, "stuck"), 202);
-    // More than one relay carries.
+    // Send more messages than one relay batch holds.
     for number in 0..300 {
         assert_eq!(
             step(&http, "mail", 0, &number.to_string()),

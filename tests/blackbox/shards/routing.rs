@@ -182,7 +182,7 @@ fn new_namespaces_share_existing_shards_once_the_shard_limit_is_reached() {
 fn node_that_receives_a_replica_keeps_forwarding_requests() {
     let cluster = with_shard_on(1, [0, 1, 2]);
     run(&cluster, "queue create orders --namespace shop").ok();
-    // The new replica learns the leader's address only after these.
+    // The new replica learns the leader's address only after it has replicated these messages.
     let lines = cluster.file("lines", format!("{}\n", "x".repeat(100)).repeat(20_000));
     run(
         &cluster,

@@ -4,7 +4,7 @@ use super::disasters::wipe;
 use super::{add, pin, place, run, shards, start};
 use crate::harness::{Cluster, s, until};
 
-/// Runs the plan's command, and returns the plan.
+/// Runs `cluster recover plan`, applies its recommendation, and returns the plan.
 fn recover(cluster: &Cluster, flags: &str) -> String {
     let plan = run(cluster, &format!("cluster recover plan{flags}"))
         .ok()
@@ -356,7 +356,7 @@ fn new_pod_keeps_the_data_that_a_recovery_left_out() {
         .node(1)
         .wait_end(s(30))
         .fails(8, &["may hold the last copy"]);
-    // It needs no other member to remember that.
+    // The node remembers this without any other member running.
     cluster.kill(0);
     cluster.node(1).start();
     cluster
