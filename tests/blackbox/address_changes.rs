@@ -7,7 +7,7 @@ use serde_json::Value;
 use crate::harness::{Cluster, Command, s, until};
 
 /// Waits until every node reports the current client address of every member.
-fn until_known(cluster: &Cluster) {
+fn until_addresses_propagate(cluster: &Cluster) {
     let places = |addr: &str, key: &str| {
         let status = Command::new(
             addr,
@@ -46,7 +46,7 @@ fn members_change_address_one_by_one_and_all_at_once() {
     assert_eq!(cluster.node(moved).stop(), 0);
     cluster.node(moved).relocate();
     cluster.restart(moved);
-    until_known(&cluster);
+    until_addresses_propagate(&cluster);
     cluster.converge();
     cluster.quorate(&["publish", "q", "two"]).ok();
 
@@ -59,7 +59,7 @@ fn members_change_address_one_by_one_and_all_at_once() {
         cluster.node(node).start();
     }
     (0..3).for_each(|node| cluster.node(node).wait_ready());
-    until_known(&cluster);
+    until_addresses_propagate(&cluster);
     cluster.quorate(&["publish", "q", "three"]).ok();
     cluster.converge();
 
@@ -79,12 +79,12 @@ fn members_change_address_one_by_one_and_all_at_once() {
 fn new_client_address_is_advertised_after_restart() {
     let mut cluster = Cluster::start(3, &[]);
     let node = cluster.follower();
-    let told = cluster.nodes()[node]
+    let advertised = cluster.nodes()[node]
         .client_addr
         .replace("127.0.0.1", "localhost");
     let flags = [
         cluster.nodes()[node].flags(),
-        &["--advertise-client-addr".into(), told.clone()],
+        &["--advertise-client-addr".into(), advertised.clone()],
     ]
     .concat();
     cluster.node(node).set_flags(flags);
@@ -95,7 +95,7 @@ fn new_client_address_is_advertised_after_restart() {
         status
             .lines()
             .iter()
-            .any(|line| line["client_addr"] == told.as_str())
+            .any(|line| line["client_addr"] == advertised.as_str())
             .then_some(())
     });
 }

@@ -19,7 +19,7 @@ fn number(value: &Value) -> u64 {
         .unwrap_or_else(|| panic!("{value} is no number"))
 }
 
-fn dir_of(cluster: &Cluster, index: usize) -> String {
+fn data_dir_of(cluster: &Cluster, index: usize) -> String {
     cluster.nodes()[index].data_dir.display().to_string()
 }
 
@@ -38,7 +38,7 @@ pub fn ballast(cluster: &Cluster, megabytes: usize) {
 }
 
 /// Publishes 1, 2, 3 … to two queues, one transaction per number, and records the last confirmed number.
-async fn count(client: Client, acknowledged: Arc<AtomicU64>) -> Result<(), Error> {
+async fn publish_counter(client: Client, acknowledged: Arc<AtomicU64>) -> Result<(), Error> {
     let [left, right] = ["left", "right"].map(|name| client.raw_queue(name));
     for n in 1.. {
         let body = Bytes::from(n.to_string());
@@ -54,7 +54,7 @@ async fn count(client: Client, acknowledged: Arc<AtomicU64>) -> Result<(), Error
 }
 
 /// Allocates and returns a new message position, lease token and key version.
-fn numbers(cluster: &Cluster) -> [u64; 3] {
+fn next_numbers(cluster: &Cluster) -> [u64; 3] {
     cluster.quorate(&["publish", "fenced", "m"]).ok();
     let got = cluster.json(&["receive", "fenced", "--count", "1"]);
     [
@@ -75,7 +75,7 @@ fn backup_taken_under_load_restores_a_consistent_state() {
     let runtime = runtime();
     let acknowledged = Arc::<AtomicU64>::default();
     let file = cluster.path("backup");
-    let load = runtime.spawn(count(cluster.client(s(30)), acknowledged.clone()));
+    let load = runtime.spawn(publish_counter(cluster.client(s(30)), acknowledged.clone()));
     let reach = |n| {
         until("load", s(60), || {
             Some(acknowledged.load(Ordering::SeqCst)).filter(|now| *now >= n)
@@ -96,11 +96,11 @@ fn backup_taken_under_load_restores_a_consistent_state() {
     load.abort();
 
     // The backups predate these numbers, but a restored cluster must not reuse them.
-    let mut given = numbers(&cluster);
+    let mut given = next_numbers(&cluster);
     for (first, file) in [(1, &file), (0, &newer), (0, &file)] {
         cluster.destroy();
         let name = cluster.nodes()[first].name.clone();
-        let dir = dir_of(&cluster, first);
+        let dir = data_dir_of(&cluster, first);
         let restored = cluster.json(&[
             "cluster",
             "restore",
@@ -128,7 +128,7 @@ fn backup_taken_under_load_restores_a_consistent_state() {
             (before..reach(0)).contains(&(left.lines().count() as u64)),
             "{before} at least: {left}"
         );
-        let now = numbers(&cluster);
+        let now = next_numbers(&cluster);
         assert!(
             now.iter().zip(given).all(|(now, given)| *now > given),
             "{now:?} after {given:?}"
@@ -154,7 +154,7 @@ fn failed_backup_or_restore_never_looks_complete() {
     let mut cluster = Cluster::start(1, &[]);
     ballast(&cluster, 6);
     let file = cluster.path("backup");
-    let dir = dir_of(&cluster, 0);
+    let dir = data_dir_of(&cluster, 0);
     cluster.quorate(&["cluster", "backup", &file]).ok();
     cluster
         .quorate(&["cluster", "backup", &dir])
@@ -196,7 +196,7 @@ fn failed_backup_or_restore_never_looks_complete() {
         restore(&cluster, &bad).fails(1, &[why]);
         cluster
             .node(0)
-            .start_in_vain()
+            .start_expecting_exit()
             .fails(1, &["did not finish"]);
     }
     let inside = format!("{dir}/state-monday.backup");
@@ -227,7 +227,7 @@ fn point_in_time_restore_replays_the_log_up_to_a_given_index_or_time() {
     cluster.quorate(&["queue", "purge", "q"]).ok();
     cluster.quorate(&["publish", "q", "three"]).ok();
     cluster.kill(0);
-    let dir = dir_of(&cluster, 0);
+    let dir = data_dir_of(&cluster, 0);
     fs::rename(&dir, &former).expect("it is moved");
     let restore = [
         "cluster",
@@ -318,7 +318,7 @@ fn new_cluster_starts_from_a_scheduled_s3_backup() {
     assert_eq!(cluster.stat("ballast", "length"), 90);
     // The first node loses its disk with `--restore-from` still set. It must rejoin instead of creating a second cluster.
     cluster.kill(0);
-    fs::remove_dir_all(dir_of(&cluster, 0)).expect("it is removed");
+    fs::remove_dir_all(data_dir_of(&cluster, 0)).expect("it is removed");
     cluster.quorate(&["publish", "ballast", "later"]).ok();
     cluster.restart(0);
     assert_eq!(cluster.stat("ballast", "length"), 91);
@@ -334,7 +334,7 @@ fn node_configured_to_restore_a_backup_does_not_join_an_empty_cluster() {
     cluster.node(0).start();
     cluster
         .node(1)
-        .start_in_vain()
+        .start_expecting_exit()
         .fails(1, &["is creating an empty cluster"]);
 }
 
@@ -385,7 +385,7 @@ fn backup_in_format_version_1_can_be_restored() {
             "restore",
             &file,
             "--data-dir",
-            &dir_of(&cluster, 0),
+            &data_dir_of(&cluster, 0),
         ])
         .ok();
     cluster.start_all();

@@ -13,7 +13,7 @@ use crate::harness::{Cluster, runtime, s, until};
 /// The (value, attempt) pairs passed to each handler call.
 type Calls = Arc<Mutex<Vec<Vec<(u64, u32)>>>>;
 
-async fn with_numbers(
+async fn create_numbers_queue(
     client: &Client,
     order: DeliveryOrder,
     numbers: std::ops::RangeInclusive<u64>,
@@ -44,7 +44,7 @@ fn failed_batch_is_retried_one_message_at_a_time() {
     let client = cluster.client(s(10));
     runtime().block_on(async {
         for order in [DeliveryOrder::None, DeliveryOrder::Total] {
-            with_numbers(&client, order, 1..=20).await;
+            create_numbers_queue(&client, order, 1..=20).await;
             let calls = Calls::default();
             let (stop, stopped) = oneshot::channel::<()>();
             let noted = calls.clone();
@@ -111,7 +111,7 @@ fn a_batch_is_committed_in_one_transaction() {
     let cluster = Cluster::start(1, &[]);
     let client = cluster.client(s(10));
     runtime().block_on(async {
-        with_numbers(&client, DeliveryOrder::None, 1..=30).await;
+        create_numbers_queue(&client, DeliveryOrder::None, 1..=30).await;
         client
             .queues()
             .create("sums", SubscriptionSettings::default())

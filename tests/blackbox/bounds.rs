@@ -25,14 +25,14 @@ pub const MIB: u64 = 1024 * 1024;
 const BODY: usize = 16 * 1024;
 /// Twice the memory bound for the client or the server.
 const BACKLOG: u64 = 160 * MIB;
-const BOUND: u64 = 80 * MIB;
+const MEMORY_BOUND: u64 = 80 * MIB;
 
 /// A process's resident anonymous memory in bytes. Mapped files are excluded, since they are page cache.
-pub fn anonymous(pid: u32) -> u64 {
-    memory(pid, "RssAnon:")
+pub fn anonymous_memory(pid: u32) -> u64 {
+    proc_status_bytes(pid, "RssAnon:")
 }
 
-fn memory(pid: u32, field: &str) -> u64 {
+fn proc_status_bytes(pid: u32, field: &str) -> u64 {
     let status =
         std::fs::read_to_string(format!("/proc/{pid}/status")).expect("the process is there");
     let line = status
@@ -81,9 +81,9 @@ async fn fill(client: &Client, queue: &str, auto_ack: bool) {
 }
 
 /// A `receive` command whose output pipe is never read.
-struct Stuck(Child);
+struct StalledReceiver(Child);
 
-impl Stuck {
+impl StalledReceiver {
     /// Starts the command with enough credit for a tenth of the backlog.
     fn start(cluster: &Cluster, queue: &str) -> Self {
         let mut command = Command::new(QUORATE);
@@ -95,7 +95,7 @@ impl Stuck {
     }
 }
 
-impl Drop for Stuck {
+impl Drop for StalledReceiver {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -103,14 +103,14 @@ impl Drop for Stuck {
 }
 
 /// Waits until delivery of the backlog has begun.
-fn handing_out(cluster: &Cluster, queue: &str) {
+fn until_delivery_starts(cluster: &Cluster, queue: &str) {
     until("the first to be handed out", s(30), || {
         (cluster.stat(queue, "ready") < BACKLOG / BODY as u64).then_some(())
     });
 }
 
 /// Waits until `figure` has not changed for a second.
-fn stands_still(what: &str, figure: impl Fn() -> u64) {
+fn until_stable(what: &str, figure: impl Fn() -> u64) {
     let mut last = (figure(), 0);
     until(what, s(60), || {
         thread::sleep(Duration::from_millis(100));
@@ -132,8 +132,8 @@ fn stalled_consumer_uses_bounded_client_and_server_memory() {
     for (queue, auto_ack) in [("leased", false), ("automatic", true)] {
         runtime.block_on(fill(&client, queue, auto_ack));
         let node = cluster.nodes()[0].pid();
-        let before = anonymous(node);
-        let stuck = Stuck::start(&cluster, queue);
+        let before = anonymous_memory(node);
+        let stalled = StalledReceiver::start(&cluster, queue);
         let moved = || {
             if auto_ack {
                 cluster.stat(queue, "length")
@@ -141,18 +141,26 @@ fn stalled_consumer_uses_bounded_client_and_server_memory() {
                 cluster.stat(queue, "leased")
             }
         };
-        handing_out(&cluster, queue);
-        stands_still("the consumer to be stuck", moved);
-        let grown = anonymous(node).saturating_sub(before);
-        let own = anonymous(stuck.0.id());
+        until_delivery_starts(&cluster, queue);
+        until_stable("the consumer to be stuck", moved);
+        let grown = anonymous_memory(node).saturating_sub(before);
+        let own = anonymous_memory(stalled.0.id());
         println!(
             "{queue}: the node has {} MiB, {} MiB more than before; the consumer {} MiB",
-            anonymous(node) / MIB,
+            anonymous_memory(node) / MIB,
             grown / MIB,
             own / MIB
         );
-        assert!(grown < BOUND, "{queue}: the node took {} MiB", grown / MIB);
-        assert!(own < BOUND, "{queue}: the consumer took {} MiB", own / MIB);
+        assert!(
+            grown < MEMORY_BOUND,
+            "{queue}: the node took {} MiB",
+            grown / MIB
+        );
+        assert!(
+            own < MEMORY_BOUND,
+            "{queue}: the consumer took {} MiB",
+            own / MIB
+        );
     }
 }
 
@@ -165,7 +173,7 @@ fn client_that_never_reads_its_connection_uses_bounded_server_memory() {
     for (queue, auto_ack) in [("leased", false), ("automatic", true)] {
         runtime.block_on(fill(&client, queue, auto_ack));
         let node = cluster.nodes()[0].pid();
-        let before = anonymous(node);
+        let before = anonymous_memory(node);
         let address = format!("http://{}", cluster.nodes()[0].client_addr);
         let unread = runtime.block_on(async {
             let channel = tonic::transport::Endpoint::from_shared(address).expect("an address");
@@ -186,15 +194,19 @@ fn client_that_never_reads_its_connection_uses_bounded_server_memory() {
                 .await
                 .expect("a stream")
         });
-        handing_out(&cluster, queue);
-        stands_still("the stream to be full", || cluster.stat(queue, "ready"));
-        let grown = anonymous(node).saturating_sub(before);
+        until_delivery_starts(&cluster, queue);
+        until_stable("the stream to be full", || cluster.stat(queue, "ready"));
+        let grown = anonymous_memory(node).saturating_sub(before);
         println!(
             "{queue}: the node has {} MiB, {} MiB more than before",
-            anonymous(node) / MIB,
+            anonymous_memory(node) / MIB,
             grown / MIB
         );
-        assert!(grown < BOUND, "{queue}: the node took {} MiB", grown / MIB);
+        assert!(
+            grown < MEMORY_BOUND,
+            "{queue}: the node took {} MiB",
+            grown / MIB
+        );
         drop(unread);
     }
 }
@@ -248,7 +260,7 @@ fn one_large_message(
         follow: true,
         ..Default::default()
     };
-    let before = anonymous(cluster.nodes()[0].pid());
+    let before = anonymous_memory(cluster.nodes()[0].pid());
     (
         cluster,
         before,
@@ -283,7 +295,7 @@ fn unread_last_responses_count_against_the_send_budget() {
 fn simultaneous_reads_of_a_compressed_message_stay_within_the_send_budget() {
     let runtime = runtime();
     let (cluster, _, queues, request) = one_large_message(&runtime, Compression::Lz4);
-    let peak = || memory(cluster.nodes()[0].pid(), "VmHWM:");
+    let peak = || proc_status_bytes(cluster.nodes()[0].pid(), "VmHWM:");
     let before = peak();
     let read = async |_| {
         queues
@@ -296,7 +308,7 @@ fn simultaneous_reads_of_a_compressed_message_stay_within_the_send_budget() {
     // The budget, and an encoded copy of each page in it.
     let grown = peak() - before;
     assert!(
-        grown < 2 * 96 * MIB + BOUND,
+        grown < 2 * 96 * MIB + MEMORY_BOUND,
         "the node took {} MiB",
         grown / MIB
     );
@@ -326,8 +338,8 @@ fn idle_streams_do_not_keep_the_memory_of_a_large_message() {
         }
         idle
     });
-    let grown = anonymous(cluster.nodes()[0].pid()).saturating_sub(before);
-    assert!(grown < BOUND, "the node took {} MiB", grown / MIB);
+    let grown = anonymous_memory(cluster.nodes()[0].pid()).saturating_sub(before);
+    assert!(grown < MEMORY_BOUND, "the node took {} MiB", grown / MIB);
 }
 
 /// A field that no request has, so the node skips it.
@@ -385,8 +397,8 @@ where
         }
         idle
     });
-    let grown = anonymous(cluster.nodes()[0].pid()).saturating_sub(before);
-    assert!(grown < BOUND, "the node took {} MiB", grown / MIB);
+    let grown = anonymous_memory(cluster.nodes()[0].pid()).saturating_sub(before);
+    assert!(grown < MEMORY_BOUND, "the node took {} MiB", grown / MIB);
 }
 
 #[test]

@@ -61,10 +61,10 @@ fn debug_bundle_covers_reachable_members_and_omits_secrets() {
 
     cluster.kill(0);
     cluster.node(1).freeze();
-    let said = cluster.quorate(&["debug", "bundle", &path]).ok().stderr;
+    let output = cluster.quorate(&["debug", "bundle", &path]).ok().stderr;
     assert!(
-        said.contains("n1 is missing") && said.contains("n2 is missing"),
-        "{said}"
+        output.contains("n1 is missing") && output.contains("n2 is missing"),
+        "{output}"
     );
     let rest = files(&path);
     for name in ["status.jsonl", "n1.error", "n2.error", "n3/log.txt"] {

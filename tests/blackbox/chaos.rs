@@ -9,7 +9,7 @@ use crate::harness::network::{self, CLIENTS, Link, Network};
 use crate::harness::{Cluster, Load, Node, QUORATE, SmallVolume, s, until};
 
 /// How long a pause, a full disk or a bad link lasts. It exceeds both an election and a lease.
-const LASTS: Duration = s(4);
+const FAULT_DURATION: Duration = s(4);
 /// The log is short, so that a node that was away may need a snapshot.
 const FLAGS: [&str; 5] = [
     "--insecure",
@@ -23,7 +23,7 @@ const FLAGS: [&str; 5] = [
 type Fault<'a> = (&'a str, &'a dyn Fn(&mut Cluster, usize));
 
 /// Injects the faults in turn, targeting the leader on every other pass. Checks the history and prints the publish gaps.
-fn suffer(cluster: &mut Cluster, load: Load, faults: &[Fault<'_>]) {
+fn run_faults(cluster: &mut Cluster, load: Load, faults: &[Fault<'_>]) {
     let rounds =
         std::env::var("CHAOS_ROUNDS").map_or(faults.len(), |text| text.parse().expect("a number"));
     let mut gaps = BTreeMap::<_, Vec<Duration>>::new();
@@ -37,7 +37,7 @@ fn suffer(cluster: &mut Cluster, load: Load, faults: &[Fault<'_>]) {
         } else {
             (leader + 1 + cluster.replica(leader).term as usize % 2) % 3
         };
-        let gap = load.gap(|| {
+        let gap = load.measure_gap(|| {
             faults[kind].1(cluster, victim);
             let committed = cluster
                 .status()
@@ -60,7 +60,7 @@ fn suffer(cluster: &mut Cluster, load: Load, faults: &[Fault<'_>]) {
         });
         gaps.entry((kind, !leads)).or_default().push(gap);
     }
-    load.judge(cluster);
+    load.verify(cluster);
     println!(
         "| fault | victim | rounds | median gap, ms | longest gap, ms |\n|---|---|---|---|---|"
     );
@@ -98,8 +98,8 @@ fn guarantees_hold_under_process_and_disk_faults() {
     );
     let fill = |volumes: &[SmallVolume]| {
         volumes.iter().for_each(SmallVolume::fill);
-        sleep(LASTS);
-        volumes.iter().for_each(SmallVolume::relieve);
+        sleep(FAULT_DURATION);
+        volumes.iter().for_each(SmallVolume::free_space);
     };
     let faults: [Fault<'_>; 6] = [
         ("SIGKILL", &|cluster, victim| {
@@ -113,7 +113,7 @@ fn guarantees_hold_under_process_and_disk_faults() {
         }),
         ("SIGSTOP", &|cluster, victim| {
             cluster.node(victim).freeze();
-            sleep(LASTS);
+            sleep(FAULT_DURATION);
             cluster.node(victim).thaw();
         }),
         ("full disk", &|_, victim| fill(&volumes[victim..=victim])),
@@ -131,20 +131,20 @@ fn guarantees_hold_under_process_and_disk_faults() {
             cluster.restart(victim);
         }),
     ];
-    suffer(&mut cluster, load, &faults);
+    run_faults(&mut cluster, load, &faults);
 }
 
 #[test]
 #[ignore = "full tier: chaos, needs root"]
 fn guarantees_hold_under_network_faults() {
-    Network::around(|network| {
+    Network::run(|network| {
         let mut cluster = Cluster::prepare(3, &[]);
         for host in 0..3 {
             let node = cluster.node(host);
             let address = network::address(host);
             node.client_addr = format!("{address}:7400");
             node.peer_addr = format!("{address}:7401");
-            node.set_program(&["nsenter", &network.option(host), QUORATE]);
+            node.set_program(&["nsenter", &network.nsenter_option(host), QUORATE]);
         }
         cluster.set_flags(&FLAGS);
         cluster.start_all();
@@ -158,7 +158,9 @@ fn guarantees_hold_under_network_faults() {
             loss_percent,
             ..Link::default()
         };
-        let cut = |is_chosen: &dyn Fn(usize, usize) -> bool| during(LASTS, losing(100), is_chosen);
+        let cut = |is_chosen: &dyn Fn(usize, usize) -> bool| {
+            during(FAULT_DURATION, losing(100), is_chosen)
+        };
         let of = |host| move |from, to| from == host || to == host;
         let slow = Link {
             delay: Duration::from_millis(100),
@@ -181,12 +183,12 @@ fn guarantees_hold_under_network_faults() {
                 }
             }),
             ("20 % loss", &|_, victim| {
-                during(LASTS, losing(20), &of(victim))
+                during(FAULT_DURATION, losing(20), &of(victim))
             }),
             ("50 to 100 ms delay", &|_, victim| {
-                during(LASTS, slow, &of(victim))
+                during(FAULT_DURATION, slow, &of(victim))
             }),
         ];
-        suffer(&mut cluster, load, &faults);
+        run_faults(&mut cluster, load, &faults);
     });
 }

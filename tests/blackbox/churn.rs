@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt as _;
 use crate::harness::Cluster;
 
 /// The number of warm-up rounds in which the files grow to their steady size.
-const WARM: usize = 4;
+const WARMUP_ROUNDS: usize = 4;
 /// The minimum number of rounds. A slow machine runs more, until the traffic is twice the log's size.
 const ROUNDS: usize = 12;
 const MIB: u64 = 1 << 20;
@@ -26,7 +26,7 @@ fn disk_usage_stops_growing_under_steady_publishing_and_consuming() {
     };
     let mut sizes: Vec<(u64, u64)> = Vec::new();
     let mut messages: u64 = 0;
-    while sizes.len() < ROUNDS || messages * 1024 <= 2 * sizes[WARM - 1].0 {
+    while sizes.len() < ROUNDS || messages * 1024 <= 2 * sizes[WARMUP_ROUNDS - 1].0 {
         let load = [
             "--producers",
             "2",
@@ -44,7 +44,7 @@ fn disk_usage_stops_growing_under_steady_publishing_and_consuming() {
         messages += report["messages"].as_u64().expect("a figure");
         sizes.push((used("log"), used("state-0")));
     }
-    let (log, state) = sizes[WARM - 1];
+    let (log, state) = sizes[WARMUP_ROUNDS - 1];
     let (log_after, state_after) = sizes[sizes.len() - 1];
     assert!(
         log_after <= log + log / 4 + 4 * MIB,

@@ -79,14 +79,14 @@ fn publish_stops_at_a_rejected_line() {
         .stdin(lines.as_bytes());
     let refused = refused.run();
     assert_eq!(refused.code, 1);
-    for told in [
+    for expected in [
         "line 500: key",
         "499 messages were confirmed, including all lines up to 499",
         "nothing else was stored",
     ] {
         assert!(
-            refused.stderr.contains(told),
-            "{told:?} is not in {}",
+            refused.stderr.contains(expected),
+            "{expected:?} is not in {}",
             refused.stderr
         );
     }
@@ -153,7 +153,7 @@ async fn receive_command_with_no_ack_holds_its_leases_until_exit() {
     command(&["publish", "q", "m"]).run().ok();
     let looking = command(&["receive", "q", "--no-ack", "--follow", "--body"]).start();
     until("the message", s(30), || {
-        (looking.said() == "m\n").then_some(())
+        (looking.output() == "m\n").then_some(())
     });
     let peek = || command(&["peek", "q", "-o", "json"]).run().ok().json();
     let first = peek();
@@ -177,7 +177,7 @@ fn ambiguous_ids_subjects_times_and_durations_are_rejected() {
         .stdin(id)
         .run();
     rounded.fails(1, &["line 1", "64-bit integer", "write it as a string"]);
-    for (args, code, told) in [
+    for (args, code, expected) in [
         (
             &["publish", "q", "m", "--subject", "orders..eu"][..],
             1,
@@ -209,7 +209,7 @@ fn ambiguous_ids_subjects_times_and_durations_are_rejected() {
             "the time is in the future",
         ),
     ] {
-        cluster.quorate(args).fails(code, &[told]);
+        cluster.quorate(args).fails(code, &[expected]);
     }
     assert_eq!(cluster.stat("q", "length"), 0);
     cluster
@@ -241,7 +241,7 @@ fn command_warns_early_when_no_node_responds() {
     let alone = Command::new("http://127.0.0.1:1", &["queue", "list", "--timeout", "10s"]).start();
     until("a word about it", s(5), || {
         alone
-            .complained()
+            .error_output()
             .contains("cannot connect to 127.0.0.1:1")
             .then_some(())
     });
@@ -365,17 +365,18 @@ fn messages_of_a_frozen_consumer_are_reassigned() {
 #[test]
 fn bootstrapping_node_logs_each_missing_peer_once() {
     let mut cluster = Cluster::prepare(3, &[]);
-    let said = |cluster: &Cluster, what: &str| cluster.nodes()[0].log_tail().matches(what).count();
+    let log_count =
+        |cluster: &Cluster, what: &str| cluster.nodes()[0].log_tail().matches(what).count();
     cluster.node(0).start();
     until("the wait for n2", s(20), || {
-        (said(&cluster, "waiting for n2 at ") > 0).then_some(())
+        (log_count(&cluster, "waiting for n2 at ") > 0).then_some(())
     });
     cluster.node(1).start();
     until("the answer of n2", s(20), || {
-        (said(&cluster, " is reachable") > 0).then_some(())
+        (log_count(&cluster, " is reachable") > 0).then_some(())
     });
     assert_eq!(
-        said(&cluster, "waiting for n3 at "),
+        log_count(&cluster, "waiting for n3 at "),
         1,
         "it was asked as often as n2"
     );

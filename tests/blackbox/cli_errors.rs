@@ -16,7 +16,7 @@ fn with_queues() -> Cluster {
 }
 
 /// The command's standard error.
-fn told(output: &Output) -> &str {
+fn stderr_of(output: &Output) -> &str {
     output.stderr.as_str()
 }
 
@@ -78,9 +78,9 @@ fn misspelt_name_gets_suggestions() {
         ],
     );
     assert!(
-        !told(&far).contains("did you mean"),
+        !stderr_of(&far).contains("did you mean"),
         "nothing is like it: {}",
-        told(&far)
+        stderr_of(&far)
     );
 }
 
@@ -95,8 +95,8 @@ fn at_most_three_names_are_suggested() {
     }
     let refused = cluster.quorate(&["stat", "jobs-0", "-o", "json"]);
     refused.fails(1, &[]);
-    let told: Value = serde_json::from_str(told(&refused)).expect("JSON");
-    assert_eq!(told["did_you_mean"], json!(["jobs-1", "jobs-2", "jobs-3"]));
+    let error: Value = serde_json::from_str(stderr_of(&refused)).expect("JSON");
+    assert_eq!(error["did_you_mean"], json!(["jobs-1", "jobs-2", "jobs-3"]));
 }
 
 #[test]
@@ -160,20 +160,20 @@ fn errors_are_json_when_json_output_is_requested() {
     ] {
         let failed = cluster.quorate(&[args, &["-o", "json"]].concat());
         failed.fails(exit, &[]);
-        let told: Value =
-            serde_json::from_str(told(&failed)).unwrap_or_else(|e| panic!("{args:?}: {e}"));
-        let keys: Vec<&String> = told.as_object().expect("an object").keys().collect();
-        assert_eq!(keys, shape, "{args:?}: {told}");
+        let error: Value =
+            serde_json::from_str(stderr_of(&failed)).unwrap_or_else(|e| panic!("{args:?}: {e}"));
+        let keys: Vec<&String> = error.as_object().expect("an object").keys().collect();
+        assert_eq!(keys, shape, "{args:?}: {error}");
         assert_eq!(
-            (&told["exit"], &told["reason"], &told["retry"]),
+            (&error["exit"], &error["reason"], &error["retry"]),
             (&json!(exit), &reason, &json!(retry)),
-            "{told}"
+            "{error}"
         );
         assert!(
             ["error", "action"]
                 .iter()
-                .all(|key| told[key].as_str().is_some_and(|text| !text.is_empty())),
-            "{told}"
+                .all(|key| error[key].as_str().is_some_and(|text| !text.is_empty())),
+            "{error}"
         );
     }
 }

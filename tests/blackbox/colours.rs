@@ -5,7 +5,7 @@ use std::path::Path;
 use crate::harness::{Cluster, Terminal, s};
 
 /// Returns what a command writes to a terminal, given these environment variables.
-fn shown(endpoints: &str, args: &[&str], env: &[(&str, &str)]) -> String {
+fn terminal_output(endpoints: &str, args: &[&str], env: &[(&str, &str)]) -> String {
     Terminal::start(endpoints, args, 40, env).end(s(20)).1
 }
 
@@ -23,19 +23,22 @@ fn colours_are_used_only_on_supporting_terminals() {
         (&["stat"], "\x1b["),                          // clap's own errors
         (&["publish", "q", "--file", &file], "\x1b["), // a progress bar
     ] {
-        let said = shown(&endpoints, args, &[]);
-        assert!(said.contains(coloured), "{args:?} on a terminal: {said:?}");
+        let output = terminal_output(&endpoints, args, &[]);
+        assert!(
+            output.contains(coloured),
+            "{args:?} on a terminal: {output:?}"
+        );
         for env in [("NO_COLOR", "1"), ("TERM", "dumb")] {
-            let said = shown(&endpoints, args, &[env]);
+            let output = terminal_output(&endpoints, args, &[env]);
             assert!(
-                !said.is_empty() && !said.contains('\x1b'),
-                "{args:?} with {env:?}: {said:?}"
+                !output.is_empty() && !output.contains('\x1b'),
+                "{args:?} with {env:?}: {output:?}"
             );
         }
-        let said = shown(&endpoints, args, &[("NO_COLOR", "")]);
+        let output = terminal_output(&endpoints, args, &[("NO_COLOR", "")]);
         assert!(
-            said.contains(coloured),
-            "an empty NO_COLOR objects to nothing: {args:?}: {said:?}"
+            output.contains(coloured),
+            "an empty NO_COLOR objects to nothing: {args:?}: {output:?}"
         );
         let elsewhere = cluster.command(args).env("TERM", Path::new("xterm")).run();
         assert!(
@@ -52,11 +55,11 @@ fn watch_mode_prints_no_escape_codes_when_colours_are_disabled() {
     for env in [("NO_COLOR", "1"), ("TERM", "dumb")] {
         let args = ["cluster", "status", "--watch", "100ms"];
         let mut terminal = Terminal::start(&cluster.endpoints(), &args, 40, &[env]);
-        let three = |said: &str| said.matches("every 100ms").count() >= 3;
-        let said = crate::harness::until("three frames", s(10), || {
-            Some(terminal.said()).filter(|said| three(said))
+        let three = |output: &str| output.matches("every 100ms").count() >= 3;
+        let output = crate::harness::until("three frames", s(10), || {
+            Some(terminal.output()).filter(|output| three(output))
         });
-        assert!(!said.contains('\x1b'), "{env:?}: {said:?}");
+        assert!(!output.contains('\x1b'), "{env:?}: {output:?}");
         terminal.interrupt();
         assert_eq!(terminal.end(s(10)).0, 0);
     }
@@ -64,7 +67,7 @@ fn watch_mode_prints_no_escape_codes_when_colours_are_disabled() {
     let mut terminal = Terminal::start(&cluster.endpoints(), &json, 40, &[]);
     terminal.wait_for("\"role\"", s(10));
     assert!(
-        !terminal.said().contains('\x1b'),
+        !terminal.output().contains('\x1b'),
         "JSON is for programs, wherever it goes"
     );
     terminal.interrupt();

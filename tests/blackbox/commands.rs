@@ -23,13 +23,13 @@ fn assert_keys(value: &Value, keys: &[&str]) {
 }
 
 #[track_caller]
-fn assert_says(said: &str, parts: &[&str]) {
+fn assert_contains(output: &str, parts: &[&str]) {
     for part in parts {
-        assert!(said.contains(part), "{part:?} is missing in: {said}");
+        assert!(output.contains(part), "{part:?} is missing in: {output}");
     }
     assert!(
-        !said.contains('\x1b'),
-        "no colours where nobody looks: {said:?}"
+        !output.contains('\x1b'),
+        "no colours where nobody looks: {output:?}"
     );
 }
 
@@ -98,11 +98,11 @@ fn queues_are_created_listed_shown_and_deleted() {
         json!(false),
         "creating it again is no error"
     );
-    assert_says(
+    assert_contains(
         &cluster.quorate(&create).ok().stdout,
         &["orders", "already"],
     );
-    assert_says(
+    assert_contains(
         &cluster.quorate(&["queue", "create", "alpha"]).ok().stdout,
         &["created alpha"],
     );
@@ -122,7 +122,7 @@ fn queues_are_created_listed_shown_and_deleted() {
     );
     assert_eq!(listed[0]["lease_ms"], json!(30_000), "the default");
     let table = cluster.quorate(&["queue", "list"]).ok().stdout;
-    assert_says(
+    assert_contains(
         &table,
         &[
             "NAME",
@@ -144,14 +144,14 @@ fn queues_are_created_listed_shown_and_deleted() {
         &[&QUEUE_KEYS[..], &["stat", "consumers", "compression"]].concat(),
     );
     assert_keys(&shown["stat"], &STAT_KEYS);
-    assert_says(
+    assert_contains(
         &cluster.quorate(&["queue", "show", "orders"]).ok().stdout,
         &["orders", "total", "LENGTH"],
     );
 
     let deleted = cluster.json(&["queue", "delete", "orders"]);
     assert_eq!(deleted, json!({"name": "orders", "deleted": true}));
-    assert_says(
+    assert_contains(
         &cluster.quorate(&["queue", "delete", "alpha"]).ok().stdout,
         &["deleted alpha"],
     );
@@ -217,7 +217,7 @@ fn messages_are_published_from_an_argument_a_file_and_standard_input() {
         (&report["published"], &report["duplicates"]),
         (&json!(1), &json!(0))
     );
-    assert_says(
+    assert_contains(
         &cluster.quorate(&["publish", "q", "two"]).ok().stdout,
         &["stored at position 2"],
     );
@@ -229,13 +229,13 @@ fn messages_are_published_from_an_argument_a_file_and_standard_input() {
         (&json!(3), &json!(3))
     );
     assert_eq!(report["last_position"], json!(5));
-    let said = cluster
+    let output = cluster
         .command(&["publish", "q", "--file", "-"])
         .stdin("sechs\nsieben ü\n".as_bytes())
         .run()
         .ok();
-    assert_says(&said.stdout, &["2 messages stored at positions 6 to 7"]);
-    assert_eq!(said.stderr, "", "no progress bar where nobody looks");
+    assert_contains(&output.stdout, &["2 messages stored at positions 6 to 7"]);
+    assert_eq!(output.stderr, "", "no progress bar where nobody looks");
     let nothing = cluster
         .command(&["publish", "q", "--file", "-", "-o", "json"])
         .run()
@@ -355,7 +355,7 @@ fn receive_command_prints_and_acks_the_requested_number_of_messages() {
     ] {
         assert_eq!(line[key], value, "{key}");
     }
-    assert_says(line["published_at"].as_str().expect("a time"), &["T", "Z"]);
+    assert_contains(line["published_at"].as_str().expect("a time"), &["T", "Z"]);
     assert_eq!(
         cluster.stat("q", "length"),
         3,
@@ -391,7 +391,7 @@ fn receive_command_prints_and_acks_the_requested_number_of_messages() {
         "tokens only grow"
     );
 
-    assert_says(
+    assert_contains(
         &cluster
             .quorate(&["receive", "q", "--count", "1"])
             .ok()
@@ -417,11 +417,11 @@ fn receive_with_the_follow_flag_runs_until_sigint_and_acks_what_it_printed() {
         .start();
     cluster.quorate(&["publish", "q", "first"]).ok();
     crate::harness::until("the first line", s(10), || {
-        (follower.said() == "first\n").then_some(())
+        (follower.output() == "first\n").then_some(())
     });
     cluster.quorate(&["publish", "q", "second"]).ok();
     crate::harness::until("the second line", s(10), || {
-        (follower.said() == "first\nsecond\n").then_some(())
+        (follower.output() == "first\nsecond\n").then_some(())
     });
     follower.signal(rustix::process::Signal::INT);
     follower.wait().ok();
@@ -471,7 +471,7 @@ fn peek_and_stat_are_accurate_and_read_only() {
     assert_eq!(peek(&["--count", "3", "--state", "ready"]), [1, 2, 3]);
     assert_eq!(peek(&["--state", "leased"]), Vec::<u64>::new());
     let table = cluster.quorate(&["peek", "q", "--count", "1"]).ok().stdout;
-    assert_says(
+    assert_contains(
         &table,
         &[
             "POSITION",
@@ -499,7 +499,7 @@ fn peek_and_stat_are_accurate_and_read_only() {
         stat["bytes"].as_u64() >= Some(lines.len() as u64 - 30),
         "{stat}"
     );
-    assert_says(
+    assert_contains(
         &cluster.quorate(&["stat", "q"]).ok().stdout,
         &["LENGTH", "READY", "30"],
     );
@@ -586,7 +586,7 @@ fn cluster_status_shows_every_member() {
         assert_eq!(lines[gone][unknown], Value::Null, "{unknown}");
     }
     let table = cluster.quorate(&["cluster", "status"]).ok().stdout;
-    assert_says(
+    assert_contains(
         &table,
         &[
             "NAME",
@@ -686,7 +686,7 @@ fn serve_prints_where_its_settings_come_from() {
     let command = cluster
         .command(&serve)
         .env("QUORATE_PEER_ADDR", "10.0.0.1:7401".as_ref());
-    let said = command.run().ok().stdout;
+    let output = command.run().ok().stdout;
     for (key, value, source) in [
         ("name", "from-file", file.as_str()),
         ("data-dir", "/data", "flag"),
@@ -695,7 +695,7 @@ fn serve_prints_where_its_settings_come_from() {
         ("log-bytes-max", "1GiB", file.as_str()),
         ("client-addr", "127.0.0.1:7400", "default"),
     ] {
-        let found = said
+        let found = output
             .lines()
             .find(|line| line.starts_with(&format!("{key} =")))
             .unwrap_or_default();

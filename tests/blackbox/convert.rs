@@ -37,15 +37,15 @@ fn convert(cluster: &Cluster, nodes: &[&str], flags: &[&str]) -> crate::harness:
 }
 
 /// Just after the fixtures were written. By the real clock, their leases and delays have ended.
-struct BackThen;
+struct FixtureClock;
 
-impl Clock for BackThen {
+impl Clock for FixtureClock {
     fn now_ms(&self) -> u64 {
         1_798_460_460_000
     }
 }
 
-async fn start_back_then(node: &crate::harness::Node) -> Node {
+async fn start_with_fixture_clock(node: &crate::harness::Node) -> Node {
     let config = Config {
         client_addr: node.client_addr.clone(),
         peer_addr: node.peer_addr.clone(),
@@ -54,7 +54,7 @@ async fn start_back_then(node: &crate::harness::Node) -> Node {
         ..Config::new(&node.name, &node.data_dir)
     };
     let parts = Components {
-        clock: Arc::new(BackThen),
+        clock: Arc::new(FixtureClock),
         ..Components::system()
     };
     Node::start(config, parts)
@@ -79,7 +79,7 @@ fn converting_legacy_data_preserves_message_states() {
         convert(&cluster, &["n1", "n2", "n3"], &[]).ok();
         assert_eq!(listing(), before);
         let runtime = runtime();
-        let node = runtime.block_on(start_back_then(cluster.node(0)));
+        let node = runtime.block_on(start_with_fixture_clock(cluster.node(0)));
         let run = |line: &str| cluster.quorate(&line.split(' ').collect::<Vec<_>>()).ok();
         let states = run("peek q -o json").lines();
         let states: Vec<_> = states
@@ -119,7 +119,7 @@ fn converting_legacy_data_is_refused_if_it_could_lose_writes() {
     assert!(
         cluster
             .node(0)
-            .start_in_vain()
+            .start_expecting_exit()
             .stderr
             .contains("quorate cluster convert")
     );

@@ -31,7 +31,7 @@ fn import(cluster: &Cluster, text: &str, more: &[&str]) -> Output {
 }
 
 /// The settings as the `list` commands show them.
-fn shown(cluster: &Cluster) -> Vec<Value> {
+fn listed_settings(cluster: &Cluster) -> Vec<Value> {
     let lists = [
         "namespace list",
         "queue list",
@@ -53,7 +53,7 @@ fn shown(cluster: &Cluster) -> Vec<Value> {
 fn import_recreates_exported_definitions_and_is_idempotent() {
     let mut cluster = Cluster::start(1, &[]);
     SETUP.iter().for_each(|line| drop(run(&cluster, line).ok()));
-    let before = shown(&cluster);
+    let before = listed_settings(&cluster);
     assert_eq!(
         cluster.json(&["export"])["namespaces"]["default"]["queues"]["plain"],
         json!({ "subscriptions": { "default": {} } })
@@ -67,7 +67,7 @@ fn import_recreates_exported_definitions_and_is_idempotent() {
             import(&cluster, &text, &[]).ok().lines().len(),
             planned.len()
         );
-        assert_eq!(shown(&cluster), before, "{text}");
+        assert_eq!(listed_settings(&cluster), before, "{text}");
         assert_eq!(import(&cluster, &text, &[]).ok().stdout, "");
     }
 }

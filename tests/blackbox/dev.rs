@@ -100,7 +100,7 @@ fn dev_server_keeps_its_data_when_restarted_on_another_listen_address() {
 #[test]
 #[ignore = "full tier: needs root"]
 fn dev_server_listening_on_all_addresses_exposes_client_ports_but_not_the_peer_port() {
-    Network::around(|_| {
+    Network::run(|_| {
         let scratch = tempfile::tempdir().unwrap();
         let dev = Dev::start(
             3,
@@ -159,7 +159,7 @@ fn dev_cluster_warns_if_restarted_with_fewer_nodes() {
             .stderr
             .contains("is not used")
     );
-    let port = ports::free_row(10).to_string();
+    let port = ports::free_range(10).to_string();
     let alone = Command::new(
         "",
         &[
@@ -174,7 +174,7 @@ fn dev_cluster_warns_if_restarted_with_fewer_nodes() {
     )
     .start();
     until("the warning", s(30), || {
-        alone.complained().contains("holds 3 nodes").then_some(())
+        alone.error_output().contains("holds 3 nodes").then_some(())
     });
 }
 
@@ -199,7 +199,7 @@ fn dev_and_serve_report_a_data_directory_of_the_other_command() {
     dev.run().fails(2, &["single node", "quorate serve"]);
     assert!(!node.join("n1").exists());
 
-    let base = ports::free_row(3);
+    let base = ports::free_range(3);
     let [client, peer, http] = [0, 1, 2].map(|nth| format!("127.0.0.1:{}", base + nth));
     let addresses = [
         "--client-addr",
@@ -221,7 +221,7 @@ fn dev_and_serve_report_a_data_directory_of_the_other_command() {
     let serve = Command::new("", &[&own[..], &addresses].concat()).start();
     until("the warning", s(30), || {
         serve
-            .complained()
+            .error_output()
             .contains("run `quorate dev` instead")
             .then_some(())
     });
@@ -232,13 +232,13 @@ fn secure_dev_server_tells_the_user_about_its_admin_token_file() {
     let scratch = tempfile::tempdir().unwrap();
     let dir = scratch.path().join("my data");
     let flags = ["--secure", "--data-dir", dir.to_str().unwrap()];
-    let said = Dev::start(1, &flags, scratch.path())
+    let output = Dev::start(1, &flags, scratch.path())
         .interrupt()
         .ok()
         .stdout;
     assert!(
-        said.contains(&format!("QUORATE_TOKEN_FILE='{}/admin.token'", flags[2])),
-        "{said}"
+        output.contains(&format!("QUORATE_TOKEN_FILE='{}/admin.token'", flags[2])),
+        "{output}"
     );
     std::fs::remove_file(dir.join("admin.token")).unwrap();
     let again = Command::new(
@@ -290,12 +290,14 @@ fn concurrent_dev_clusters_choose_distinct_ports() {
             .start()
     };
     let ready = |running: &Running| {
-        let said = until("the ready line of dev", s(60), || {
-            let said = running.said();
-            said.contains("health and metrics at 127.0.0.1:")
-                .then_some(said)
+        let output = until("the ready line of dev", s(60), || {
+            let output = running.output();
+            output
+                .contains("health and metrics at 127.0.0.1:")
+                .then_some(output)
         });
-        said.lines()
+        output
+            .lines()
             .next()
             .and_then(|line| line.strip_prefix("ready "))
             .expect("the endpoints")

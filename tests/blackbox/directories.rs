@@ -6,9 +6,9 @@ use std::path::Path;
 use crate::harness::{Cluster, Node, identity, orders, s, until};
 
 /// Starts a stopped node and asserts that it exits with code 1 and prints every string in `expected`.
-fn refuses(cluster: &mut Cluster, index: usize, told: &[&str]) {
-    let refused = cluster.node(index).start_in_vain();
-    refused.fails(1, told);
+fn assert_start_fails(cluster: &mut Cluster, index: usize, expected: &[&str]) {
+    let refused = cluster.node(index).start_expecting_exit();
+    refused.fails(1, expected);
 }
 
 #[test]
@@ -19,7 +19,7 @@ fn data_directory_of_another_node_is_rejected() {
     let dir = cluster.dir().to_owned();
     let mut other = Node::new("n7", &dir);
     other.data_dir.clone_from(&cluster.nodes()[0].data_dir);
-    let refused = other.start_in_vain();
+    let refused = other.start_expecting_exit();
     refused.fails(1, &["belongs to node", "n1", "n7"]);
     cluster.restart(0);
     assert_eq!(cluster.stat("q", "length"), 0, "nothing was touched");
@@ -44,7 +44,7 @@ fn a_log_of_another_cluster_is_refused() {
         let aside = ours.join("kept-by-the-test");
         fs::rename(ours.join(environment), &aside).expect("ours steps aside");
         copy_dir(&foreign.data_dir.join(environment), &ours.join(environment));
-        refuses(
+        assert_start_fails(
             &mut cluster,
             0,
             &[
@@ -91,7 +91,7 @@ fn node_with_another_clusters_directory_cannot_join() {
         || {
             let status = cluster.status();
             let refused = status.iter().filter(|r| r.role == "unreachable").count() == 1;
-            (refused && (cluster.node(2).has_said("ready") || !cluster.node(2).is_running()))
+            (refused && (cluster.node(2).has_printed("ready") || !cluster.node(2).is_running()))
                 .then_some(())
         },
     );
@@ -121,7 +121,7 @@ fn data_directory_in_a_newer_format_is_rejected_and_left_unmodified() {
     let dir = cluster.nodes()[0].data_dir.clone();
     identity::claim_newer_format(&dir, 2);
     let before = fs::read(dir.join("identity.a")).expect("an identity");
-    cluster.node(0).start_in_vain().fails(
+    cluster.node(0).start_expecting_exit().fails(
         7,
         &["has format 2", "supports up to 1", "use a newer build"],
     );
@@ -145,7 +145,7 @@ fn corrupt_log_is_reported_instead_of_truncated() {
     let whole = fs::read(&data).expect("a log");
     for damaged in [&whole[..whole.len().min(4096)], b"not a segment at all"] {
         fs::write(&data, damaged).expect("the log is damaged");
-        refuses(
+        assert_start_fails(
             &mut cluster,
             0,
             &["is corrupt", "Nothing was changed", "new member"],
@@ -157,10 +157,10 @@ fn corrupt_log_is_reported_instead_of_truncated() {
         );
     }
     fs::write(&data, &whole).expect("the log is put back");
-    let whose = fs::read(&owner).expect("whose log it is");
+    let owner_bytes = fs::read(&owner).expect("whose log it is");
     fs::write(&owner, b"").expect("the log is emptied");
-    refuses(&mut cluster, 0, &["lost its log", "must not vote"]);
-    fs::write(&owner, &whose).expect("that is put back");
+    assert_start_fails(&mut cluster, 0, &["lost its log", "must not vote"]);
+    fs::write(&owner, &owner_bytes).expect("that is put back");
     cluster.restart(0);
     assert_eq!(cluster.stat("q", "length"), 0);
 }
@@ -175,7 +175,7 @@ fn directory_or_port_already_in_use_is_reported() {
     second.data_dir.clone_from(&cluster.nodes()[0].data_dir);
     second.set_flags(cluster.nodes()[0].flags().to_vec());
     second
-        .start_in_vain()
+        .start_expecting_exit()
         .fails(1, &["in use by another process", "stop it"]);
 
     second.data_dir = dir.join("second").join("data");
@@ -184,14 +184,14 @@ fn directory_or_port_already_in_use_is_reported() {
         cluster.nodes()[0].client_addr.clone(),
         cluster.nodes()[0].peer_addr.clone(),
     );
-    for (client_addr, peer_addr, told) in
+    for (client_addr, peer_addr, expected) in
         [(&taken.0, &free.1, &taken.0), (&free.0, &taken.1, &taken.1)]
     {
         second.client_addr.clone_from(client_addr);
         second.peer_addr.clone_from(peer_addr);
         second
-            .start_in_vain()
-            .fails(1, &["cannot listen on", told, "choose another address"]);
+            .start_expecting_exit()
+            .fails(1, &["cannot listen on", expected, "choose another address"]);
     }
     assert!(cluster.node(0).is_running());
     assert_eq!(cluster.stat("q", "length"), 0);
@@ -201,7 +201,7 @@ fn directory_or_port_already_in_use_is_reported() {
 fn invalid_bootstrap_list_is_rejected() {
     let mut cluster = Cluster::prepare(1, &[]);
     let own = cluster.nodes()[0].peer_addr.clone();
-    for (list, code, told) in [
+    for (list, code, expected) in [
         ("n2=127.0.0.1:1".to_owned(), 2, "does not list this node"),
         ("n1".to_owned(), 2, "not name=host:port"),
         (format!("n1={own},n2=nowhere"), 2, "not name=host:port"),
@@ -216,11 +216,14 @@ fn invalid_bootstrap_list_is_rejected() {
             .set_flags(vec!["--bootstrap".into(), list.clone()]);
         cluster
             .node(0)
-            .start_in_vain()
-            .fails(code, &["bootstrap", told]);
+            .start_expecting_exit()
+            .fails(code, &["bootstrap", expected]);
     }
     cluster.node(0).set_flags(Vec::new());
-    cluster.node(0).start_in_vain().fails(2, &["--bootstrap"]);
+    cluster
+        .node(0)
+        .start_expecting_exit()
+        .fails(2, &["--bootstrap"]);
     let dir = &cluster.nodes()[0].data_dir;
     let left = fs::read_dir(dir).map_or(0, Iterator::count);
     assert!(

@@ -4,7 +4,7 @@
 use std::fs;
 use std::time::Duration;
 
-use crate::bounds::anonymous;
+use crate::bounds::anonymous_memory;
 use crate::harness::{Cluster, SmallVolume, Stall, s, until};
 
 const MIB: u64 = 1 << 20;
@@ -26,7 +26,7 @@ fn node_exits_with_a_distinct_code_when_its_directory_is_removed() {
     cluster.converge();
     let leader = cluster.leader();
     remove(&cluster.nodes()[leader].data_dir);
-    let ended = cluster.node(leader).wait_end(s(5));
+    let ended = cluster.node(leader).wait_exit(s(5));
     ended.fails(
         5,
         &["changed while in use", "missing", "rejoin as a new member"],
@@ -53,7 +53,7 @@ fn node_exits_when_its_directory_is_replaced() {
         .expect("it is replaced");
     cluster
         .node(0)
-        .wait_end(s(5))
+        .wait_exit(s(5))
         .fails(5, &["was replaced", "Restore the directory"]);
     fs::remove_dir(&dir)
         .and_then(|()| fs::rename(&aside, &dir))
@@ -63,7 +63,7 @@ fn node_exits_when_its_directory_is_replaced() {
 }
 
 /// Fails the first message with `reason`, and returns its `peek` output.
-fn fail(cluster: &Cluster, reason: &str) -> String {
+fn fail_first_message(cluster: &Cluster, reason: &str) -> String {
     cluster
         .quorate(&[
             "receive", "q", "--count", "1", "--retry", "1ms", "--reason", reason,
@@ -105,9 +105,9 @@ fn nearly_full_disk_causes_publishes_to_be_rejected_until_space_is_freed() {
                     .map(|create| [publish, create])
             },
         );
-        for told in ["NO_SPACE", "n1 has ", " free (reserve: "] {
+        for expected in ["NO_SPACE", "n1 has ", " free (reserve: "] {
             assert!(
-                publish.stderr.contains(told),
+                publish.stderr.contains(expected),
                 "round {round}: {}",
                 publish.stderr
             );
@@ -120,13 +120,13 @@ fn nearly_full_disk_causes_publishes_to_be_rejected_until_space_is_freed() {
         cluster
             .quorate(&["queue", "create", "q", "--compression", "none"])
             .ok();
-        fail(&cluster, "failing goes on");
+        fail_first_message(&cluster, "failing goes on");
         cluster.quorate(&["queue", "purge", "q"]).ok();
         until("room again", s(60), || {
             (cluster.quorate(&["publish", "q", "again"]).code == 0).then_some(())
         });
         assert!(
-            fail(&cluster, "room for this").contains("room for this"),
+            fail_first_message(&cluster, "room for this").contains("room for this"),
             "round {round}"
         );
     }
@@ -164,7 +164,7 @@ fn nodes_survive_their_disk_being_filled_by_another_process() {
         [0, 6].contains(&cluster.node(follower).stop()),
         "it is not waited for"
     );
-    volume.relieve();
+    volume.free_space();
     cluster.restart(follower);
     until("room again", s(60), || {
         (cluster.quorate(&["publish", "q", "again"]).code == 0).then_some(())
@@ -241,22 +241,23 @@ fn memory_stays_bounded_when_a_disk_hangs_under_load() {
         let before: Vec<u64> = cluster
             .nodes()
             .iter()
-            .map(|node| anonymous(node.pid()))
+            .map(|node| anonymous_memory(node.pid()))
             .collect();
         stall.begin(&name);
-        let mut most = vec![0; 3];
+        let mut peak = vec![0; 3];
         for _ in 0..60 {
             std::thread::sleep(Duration::from_millis(250));
             for (index, node) in cluster.nodes().iter().enumerate() {
-                most[index] = most[index].max(anonymous(node.pid()).saturating_sub(before[index]));
+                peak[index] =
+                    peak[index].max(anonymous_memory(node.pid()).saturating_sub(before[index]));
             }
         }
         stall.end(&name);
         println!(
             "{name} hung, leader {of_leader}: grown by {:?} MiB",
-            most.iter().map(|n| n / MIB).collect::<Vec<_>>()
+            peak.iter().map(|n| n / MIB).collect::<Vec<_>>()
         );
-        assert!(most.iter().all(|grown| *grown < 100 * MIB), "{most:?}");
+        assert!(peak.iter().all(|grown| *grown < 100 * MIB), "{peak:?}");
         drop(load);
         cluster
             .quorate(&["queue", "create", "after", "--timeout", "30s"])
@@ -280,7 +281,7 @@ fn node_with_a_hung_disk_can_be_stopped() {
         .command(&["publish", "q", "m", "--timeout", "2s"])
         .run();
     assert_ne!(publish.code, 0, "nothing is acknowledged");
-    cluster.node(0).hang_up();
+    cluster.node(0).send_sighup();
     assert!(cluster.node(0).is_running(), "SIGHUP never ends it");
     assert_eq!(cluster.node(0).stop(), 6);
     // The same holds during startup.
@@ -367,7 +368,7 @@ fn deleting_queues_frees_space_in_a_full_state_database() {
 fn error_for_an_out_of_range_storage_setting_names_the_flag() {
     let mut cluster = Cluster::prepare(1, &[]);
     let flags = cluster.nodes()[0].flags().to_owned();
-    for (flag, value, told) in [
+    for (flag, value, expected) in [
         ("--map-bytes-max", "1", "must be from 16MiB"),
         ("--map-bytes-max", "100000TiB", "must be from 16MiB"),
         ("--disk-reserve", "1KiB", "must be at least 1MiB"),
@@ -382,7 +383,7 @@ fn error_for_an_out_of_range_storage_setting_names_the_flag() {
         cluster
             .node(0)
             .set_flags([&flags[..], &[flag.to_owned(), value.to_owned()]].concat());
-        let refused = cluster.node(0).start_in_vain();
-        refused.fails(2, &[flag.trim_start_matches("--"), told]);
+        let refused = cluster.node(0).start_expecting_exit();
+        refused.fails(2, &[flag.trim_start_matches("--"), expected]);
     }
 }

@@ -11,7 +11,7 @@ use crate::harness::root;
 use crate::harness::{Cluster, Command, Running, ports, s, until};
 
 /// Pages whose commands are all run verbatim by `features.rs`, `guide.rs`, `tls.rs`, `http_api/`, `tests/chaos/`, the simulator's `explore.rs` or this file.
-const WHOLE: [&str; 12] = [
+const FULLY_TESTED_PAGES: [&str; 12] = [
     "docs/chaos.md",
     "docs/http.md",
     "docs/partitions.md",
@@ -26,7 +26,7 @@ const WHOLE: [&str; 12] = [
     "docs/security.md",
 ];
 /// Prefixes of the commands that `readme.rs` and the simulator's `sim/tests/suite/commands.rs` run. `tests/chart/suite/pages.rs` checks the Kubernetes commands against the chart.
-const BEGINNINGS: [&str; 11] = [
+const TESTED_PREFIXES: [&str; 11] = [
     "quorate chaos --seeds 20 --worker 'python worker.py' -- python check.py", // as in docs/chaos.md
     "curl http://localhost:7402/v1/",
     "helm ",
@@ -40,7 +40,7 @@ const BEGINNINGS: [&str; 11] = [
     "cargo run --manifest-path sim/Cargo.toml --example saga -- ",
 ];
 /// Commands that are run manually because they take half an hour or more, or need other brokers. The file paired with each must exist.
-const BY_HAND: [(&str, &str); 5] = [
+const MANUAL_COMMANDS: [(&str, &str); 5] = [
     ("bench/all.sh --runs 2", "bench/all.sh"),
     (
         "curl http://127.0.0.1:7402/readyz",
@@ -65,7 +65,7 @@ fn page(name: &str) -> String {
 }
 
 /// The paths of the README and of the top-level pages in `docs/`.
-fn names() -> Vec<String> {
+fn page_paths() -> Vec<String> {
     let entries = fs::read_dir(root().join("docs")).expect("docs");
     let files = entries.map(|entry| {
         entry
@@ -85,19 +85,19 @@ fn names() -> Vec<String> {
 #[test]
 fn every_documented_command_has_a_test() {
     let mut untried = Vec::new();
-    for name in names()
+    for name in page_paths()
         .iter()
-        .filter(|name| !WHOLE.contains(&name.as_str()))
+        .filter(|name| !FULLY_TESTED_PAGES.contains(&name.as_str()))
     {
         for block in fenced(&page(name))
             .into_iter()
             .filter(|block| block.language == "sh")
         {
             for line in block.lines.iter().filter(|line| !line.trim().is_empty()) {
-                let run = BEGINNINGS
+                let run = TESTED_PREFIXES
                     .iter()
                     .any(|beginning| line.starts_with(beginning));
-                if !run && !BY_HAND.iter().any(|(command, _)| command == line) {
+                if !run && !MANUAL_COMMANDS.iter().any(|(command, _)| command == line) {
                     untried.push(format!("{name}: {line}"));
                 }
             }
@@ -108,7 +108,7 @@ fn every_documented_command_has_a_test() {
         "no test runs these:\n{}",
         untried.join("\n")
     );
-    for (_, file) in BY_HAND {
+    for (_, file) in MANUAL_COMMANDS {
         assert!(root().join(file).exists(), "{file}");
     }
 }
@@ -164,7 +164,7 @@ fn documented_partition_commands_create_a_queue_and_add_partitions() {
 }
 
 /// Formats a number with thousands separators, as the docs do.
-fn grouped(number: u64) -> String {
+fn with_separators(number: u64) -> String {
     let digits = number.to_string();
     let thousands = digits.as_bytes().rchunks(3).rev();
     let groups: Vec<&str> = thousands
@@ -180,7 +180,7 @@ fn grouped(number: u64) -> String {
 /// The expected table rows for limits on messages and names.
 fn limits_of_messages() -> Vec<String> {
     use quorate_machine::limits as l;
-    let n = |number: usize| grouped(number as u64);
+    let n = |number: usize| with_separators(number as u64);
     let kib = |bytes: usize| bytes / 1024;
     let mib = |bytes: usize| bytes >> 20;
     vec![
@@ -213,19 +213,19 @@ fn limits_of_messages() -> Vec<String> {
         format!("Queue or exchange name | {} bytes", l::QUEUE_NAME_BYTES_MAX),
         format!(
             "Exchanges | {} per namespace; {} bytes per routing key",
-            grouped(l::EXCHANGES_MAX),
+            with_separators(l::EXCHANGES_MAX),
             l::ROUTING_KEY_BYTES_MAX
         ),
         format!(
             "Bindings | {} to one target; {} per [lookup key](semantics.md#exchanges) of an exchange; {} to all",
-            grouped(l::TARGET_BINDINGS_MAX),
-            grouped(l::FAN_OUT_MAX),
-            grouped(l::BINDINGS_MAX)
+            with_separators(l::TARGET_BINDINGS_MAX),
+            with_separators(l::FAN_OUT_MAX),
+            with_separators(l::BINDINGS_MAX)
         ),
         format!(
             "Fan-out | {} queues per message; {} copies per batch",
-            grouped(l::FAN_OUT_MAX),
-            grouped(l::ROUTED_COPIES_MAX)
+            with_separators(l::FAN_OUT_MAX),
+            with_separators(l::ROUTED_COPIES_MAX)
         ),
         format!(
             "Labels, headers of a binding | {}, totalling {} KiB",
@@ -246,14 +246,14 @@ fn limits_of_messages() -> Vec<String> {
 /// The expected table rows for limits on commands and resource counts.
 fn limits_of_commands() -> Vec<String> {
     use quorate_machine::limits as l;
-    let n = |number: usize| grouped(number as u64);
+    let n = |number: usize| with_separators(number as u64);
     let kib = |bytes: usize| bytes / 1024;
     vec![
-        format!("Credit | {}", grouped(l::CREDIT_MAX.into())),
+        format!("Credit | {}", with_separators(l::CREDIT_MAX.into())),
         format!(
             "Settle | {} ranges, {} messages, {} bytes per reason",
             n(l::SETTLE_REQUEST_RANGES_MAX),
-            grouped(l::SETTLE_REQUEST_MESSAGES_MAX),
+            with_separators(l::SETTLE_REQUEST_MESSAGES_MAX),
             l::REASON_BYTES_MAX
         ),
         format!(
@@ -265,7 +265,7 @@ fn limits_of_commands() -> Vec<String> {
             n(l::SETTLE_RANGES_MAX),
             n(l::TRANSACTION_MESSAGES_MAX),
             n(l::PUBLISH_BYTES_MAX),
-            grouped(l::TRANSACTION_REACH_MAX),
+            with_separators(l::TRANSACTION_REACH_MAX),
             leases = l::SETTLE_MESSAGES_MAX,
             parts = l::TRANSACTION_PARTS_MAX
         ),
@@ -276,11 +276,11 @@ fn limits_of_commands() -> Vec<String> {
         ),
         format!(
             "Per namespace | {} queues, {} producer sessions; by [default](features.md#namespaces) {} keys, {} GiB of KV and {} idempotency keys",
-            grouped(l::QUEUES_MAX),
-            grouped(l::PRODUCERS_MAX),
-            grouped(l::KV_KEYS_MAX),
+            with_separators(l::QUEUES_MAX),
+            with_separators(l::PRODUCERS_MAX),
+            with_separators(l::KV_KEYS_MAX),
             l::KV_BYTES_MAX >> 30,
-            grouped(l::IDEMPOTENCY_KEYS_DEFAULT)
+            with_separators(l::IDEMPOTENCY_KEYS_DEFAULT)
         ),
         format!(
             "Per queue | {} subscriptions, {} routes; {} consumers per subscription",
@@ -363,12 +363,15 @@ fn cli_docs_match_the_binary() {
             .find(|block| block.language == language);
         found.expect("the block").lines.join("\n")
     };
-    let told = cluster.quorate(&["stat", "ordres"]);
-    assert_eq!((told.code, told.stderr.trim_end()), (1, &*block("text")));
-    let told = cluster.quorate(&["stat", "ordres", "-o", "json"]);
+    let output = cluster.quorate(&["stat", "ordres"]);
+    assert_eq!(
+        (output.code, output.stderr.trim_end()),
+        (1, &*block("text"))
+    );
+    let output = cluster.quorate(&["stat", "ordres", "-o", "json"]);
     let object = |text: &str| serde_json::from_str::<Value>(text).expect("an object");
     assert_eq!(
-        (told.code, object(&told.stderr)),
+        (output.code, object(&output.stderr)),
         (1, object(&block("json")))
     );
 }
@@ -390,7 +393,7 @@ fn documented_membership_commands_work() {
     let [first, joins, recovers, leads, leaves] = &commands[..] else {
         panic!("five blocks: {commands:?}")
     };
-    let base = ports::free_row(40);
+    let base = ports::free_range(40);
     let endpoint = format!("http://127.0.0.1:{}", base + 10);
     let here = |line: &str, node: u16| {
         let mut line = line.replace("--data-dir data", &format!("--data-dir data{node}"));

@@ -43,7 +43,7 @@ pub fn all() -> Vec<Example> {
 
 /// An example's program. Plain `cargo test` does not build the client's examples, so this does if necessary.
 pub fn built(name: &str) -> PathBuf {
-    current(name).unwrap_or_else(|| {
+    up_to_date_binary(name).unwrap_or_else(|| {
         let packages = match name {
             OUTBOX => "--package quorate-client --features postgres-example",
             _ => "--workspace --exclude xtask",
@@ -72,12 +72,12 @@ pub fn built(name: &str) -> PathBuf {
                 .success(),
             "building {name} failed"
         );
-        current(name).expect("cargo has built it")
+        up_to_date_binary(name).expect("cargo has built it")
     })
 }
 
 /// The example's binary, unless it is missing or older than its sources.
-fn current(name: &str) -> Option<PathBuf> {
+fn up_to_date_binary(name: &str) -> Option<PathBuf> {
     let tests = std::env::current_exe().expect("a test has a path");
     let examples = tests
         .parent()
@@ -105,7 +105,7 @@ fn current(name: &str) -> Option<PathBuf> {
 
 impl Example {
     /// The example's leading `//!` comment.
-    fn head(&self) -> String {
+    fn doc_comment(&self) -> String {
         let lines = self
             .source
             .lines()
@@ -117,9 +117,9 @@ impl Example {
     }
 
     /// The documented output, which follows the line that says how to run the example.
-    fn prints(&self) -> Option<Vec<String>> {
+    fn documented_output(&self) -> Option<Vec<String>> {
         let call = format!("`cargo run -p quorate-client --example {}", self.name);
-        let head = self.head();
+        let head = self.doc_comment();
         let (_, after) = head.split_once(&call)?;
         let (_, after) = after.split_once("It prints:\n\n")?;
         let block = after
@@ -133,7 +133,9 @@ impl Example {
 fn examples_are_short_and_document_their_output() {
     let broken: Vec<String> = all()
         .iter()
-        .filter(|example| example.source.lines().count() >= LINES_MAX || example.prints().is_none())
+        .filter(|example| {
+            example.source.lines().count() >= LINES_MAX || example.documented_output().is_none()
+        })
         .map(|example| example.name.clone())
         .collect();
     assert!(
@@ -176,8 +178,10 @@ fn run_twice(examples: &[Example], args: &[&str]) {
             .run()
             .ok();
             let printed: Vec<&str> = ran.stdout.lines().collect();
-            let told = example.prints().expect("a block of what it prints");
-            assert_eq!(printed, told, "{}, the {time} time", example.name);
+            let expected = example
+                .documented_output()
+                .expect("a block of what it prints");
+            assert_eq!(printed, expected, "{}, the {time} time", example.name);
             assert_eq!(ran.stderr, "", "{}, the {time} time", example.name);
         }
     }

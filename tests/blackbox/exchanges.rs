@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::harness::curl::Curl;
 use crate::harness::{Cluster, runtime, s, until};
 
-const WIDE: &str = r#"it's a/b,c:"é"\ $x"#;
+const SPECIAL_NAME: &str = r#"it's a/b,c:"é"\ $x"#;
 
 #[test]
 fn queue_name_with_special_characters_is_escaped_wherever_it_is_embedded() {
@@ -18,10 +18,16 @@ fn queue_name_with_special_characters_is_escaped_wherever_it_is_embedded() {
     // This queue's name is a prefix of the other's.
     cluster.quorate(&["queue", "create", "it's a/b"]).ok();
     cluster
-        .quorate(&["queue", "create", WIDE, "--forward", "parked=it's a/b"])
+        .quorate(&[
+            "queue",
+            "create",
+            SPECIAL_NAME,
+            "--forward",
+            "parked=it's a/b",
+        ])
         .ok();
     let api = Curl::new(&cluster.nodes()[0].http_addr);
-    let path = WIDE
+    let path = SPECIAL_NAME
         .bytes()
         .fold("POST /v1/queues/".to_owned(), |path, byte| {
             format!("{path}%{byte:02X}")
@@ -39,7 +45,7 @@ fn queue_name_with_special_characters_is_escaped_wherever_it_is_embedded() {
     );
     assert_eq!(cluster.stat("it's a/b", "length"), 1);
 
-    let advice = cluster.quorate(&["explain", WIDE]).ok().stdout;
+    let advice = cluster.quorate(&["explain", SPECIAL_NAME]).ok().stdout;
     assert!(
         advice.contains(r#"list 'it'\''s a/b,c:"é"\ $x'`"#),
         "{advice}"

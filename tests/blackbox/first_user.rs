@@ -9,9 +9,9 @@ use quorate_client::{BoxedIo, Client, ClientBuilder, Connector, Grant, NewUser, 
 use crate::harness::{Cluster, Command, runtime, s};
 
 /// The first connection delivers requests, but no answers.
-struct DeafOnce(AtomicBool);
+struct DropFirstResponses(AtomicBool);
 
-impl Connector for DeafOnce {
+impl Connector for DropFirstResponses {
     fn connect(&self, host: &str, port: u16) -> BoxFuture<'static, io::Result<BoxedIo>> {
         let connecting = TcpConnector.connect(host, port);
         if self.0.swap(true, Ordering::Relaxed) {
@@ -26,18 +26,21 @@ impl Connector for DeafOnce {
     }
 }
 
-fn deaf_once(cluster: &Cluster) -> ClientBuilder {
+fn client_dropping_first_responses(cluster: &Cluster) -> ClientBuilder {
     Client::builder()
         .endpoints([cluster.endpoints()])
         .timeout(s(30))
-        .connector(DeafOnce(false.into()))
+        .connector(DropFirstResponses(false.into()))
 }
 
 #[test]
 fn creating_the_first_administrator_succeeds_even_if_the_response_is_lost() {
     let cluster = Cluster::start(1, &[]);
     runtime().block_on(async {
-        let users = deaf_once(&cluster).build().expect("a client").users();
+        let users = client_dropping_first_responses(&cluster)
+            .build()
+            .expect("a client")
+            .users();
         let [first, second, third] = [(); 3].map(|()| users.new_token("ada"));
         let admin = |token| NewUser {
             token: Some(("t".into(), token)),
@@ -50,7 +53,7 @@ fn creating_the_first_administrator_succeeds_even_if_the_response_is_lost() {
             .expect("created");
 
         let as_ada = || {
-            deaf_once(&cluster)
+            client_dropping_first_responses(&cluster)
                 .token(first.as_str())
                 .build()
                 .expect("a client")

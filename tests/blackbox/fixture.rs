@@ -41,7 +41,7 @@ pub async fn clear(client: &Client) {
 }
 
 /// Resets the namespaces that `examples` use, leaving out any that they create themselves.
-pub async fn namespaces(client: &Client, examples: &str) {
+pub async fn reset_namespaces(client: &Client, examples: &str) {
     for name in ["shop", "trial"] {
         if client.namespaces().show(name).await.is_ok() {
             let queues = client.in_namespace(name).queues();
@@ -61,7 +61,7 @@ pub async fn namespaces(client: &Client, examples: &str) {
 }
 
 /// Recreates the fixture. If the cluster already had it, positions and tokens continue from their old values. `orders` is key-ordered and has the subscriptions `default`, `billing` and `audit`. It holds messages 1 and 2 with the key `anna`, 3 with `bert`, 4 to 6 without a key, and 7 and 8 due in an hour. Message 1 is parked in `default` and `billing`. `payments`, `shipping` and `dead` are plain, empty queues. There are also the keys `order/1` and `order/2`, and the schedule `nightly`, which publishes to `orders` on 1 January.
-pub async fn set(client: &Client) {
+pub async fn reset(client: &Client) {
     clear(client).await;
     let default_subscription = SubscriptionSettings {
         order: DeliveryOrder::Key,
@@ -128,7 +128,7 @@ pub async fn set(client: &Client) {
 }
 
 /// Creates the administrator `ada`, the user `shop`, their token files and a password file. Skips whatever `examples` create themselves.
-pub async fn people(endpoints: &str, dir: &Path, examples: &str) {
+pub async fn create_users(endpoints: &str, dir: &Path, examples: &str) {
     let client = |token: &str| {
         let builder = Client::builder()
             .endpoints(endpoints.split(','))
@@ -228,7 +228,7 @@ async fn park_first(client: &Client, subscription: &str) {
 }
 
 /// Leases the first message of `audit` until both results are dropped. Requires a new cluster, where the token is 1.
-pub async fn hold(client: &Client) -> (Consumer<Bytes, Raw>, Delivery<Bytes>) {
+pub async fn lease_first_message(client: &Client) -> (Consumer<Bytes, Raw>, Delivery<Bytes>) {
     let mut consumer = attach(client, "audit").await;
     let delivery = consumer.next().await.expect("no end").expect("a delivery");
     assert_eq!((delivery.position, delivery.token), (1, 1));

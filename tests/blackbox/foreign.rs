@@ -20,11 +20,11 @@ fn python() -> PathBuf {
 }
 
 /// The running Python client.
-struct Foreign {
+struct PythonClient {
     running: Running,
 }
 
-impl Foreign {
+impl PythonClient {
     fn start(endpoint: &str) -> Self {
         let program = root().join("tests/foreign/scenario.py");
         let protos = root().join("proto/proto");
@@ -47,17 +47,19 @@ impl Foreign {
     /// Waits for the client's JSON report of `step` and returns it.
     #[track_caller]
     fn step(&mut self, step: &str) -> Value {
-        let told = until(&format!("the foreign client says {step:?}"), s(60), || {
+        let report = until(&format!("the foreign client says {step:?}"), s(60), || {
             let ended = !self.running.is_running();
-            let said = self.running.said();
-            let whole = said.rsplit_once('\n').map_or("", |(lines, _)| lines);
+            let output = self.running.output();
+            let whole = output.rsplit_once('\n').map_or("", |(lines, _)| lines);
             let steps = whole
                 .lines()
                 .map(|line| serde_json::from_str(line).expect("a line of JSON"));
-            let found = steps.into_iter().find(|told: &Value| told["step"] == step);
+            let found = steps
+                .into_iter()
+                .find(|report: &Value| report["step"] == step);
             found.map(Some).or_else(|| ended.then_some(None))
         });
-        told.unwrap_or_else(|| panic!("the foreign client ended before {step:?}"))
+        report.unwrap_or_else(|| panic!("the foreign client ended before {step:?}"))
     }
 }
 
@@ -81,8 +83,8 @@ fn stored(cluster: &Cluster, queue: &str) -> BTreeMap<u64, String> {
 }
 
 /// Parses the client's receipts into a map from sequence number to (position, is duplicate).
-fn receipts(told: &Value) -> BTreeMap<u64, (u64, bool)> {
-    let receipts = told.as_object().expect("receipts").iter();
+fn receipts(report: &Value) -> BTreeMap<u64, (u64, bool)> {
+    let receipts = report.as_object().expect("receipts").iter();
     let one = |(seq, receipt): (&String, &Value)| {
         let position = receipt[0].as_u64().expect("a position");
         (
@@ -96,21 +98,21 @@ fn receipts(told: &Value) -> BTreeMap<u64, (u64, bool)> {
 #[test]
 #[ignore = "full tier: downloads gRPC for Python"]
 fn generated_python_client_has_no_loss_or_duplicates_on_failover() {
-    run_while(|cluster, leader| cluster.kill(leader));
+    run_with_fault(|cluster, leader| cluster.kill(leader));
 }
 
 #[test]
 #[ignore = "full tier: downloads gRPC for Python"]
 fn generated_python_client_fails_over_from_a_frozen_leader() {
-    run_while(|cluster, leader| cluster.node(leader).freeze());
+    run_with_fault(|cluster, leader| cluster.node(leader).freeze());
 }
 
 /// Runs the whole scenario, and injects `fault` into the leader during the last step.
-fn run_while(happens: impl FnOnce(&mut Cluster, usize)) {
+fn run_with_fault(fault: impl FnOnce(&mut Cluster, usize)) {
     let mut cluster = Cluster::start(3, &[]);
     let leader = cluster.leader();
     let follower = cluster.follower();
-    let mut foreign = Foreign::start(&cluster.nodes()[follower].client_addr);
+    let mut foreign = PythonClient::start(&cluster.nodes()[follower].client_addr);
 
     let found = foreign.step("found");
     assert_eq!(
@@ -170,7 +172,7 @@ fn run_while(happens: impl FnOnce(&mut Cluster, usize)) {
     check_transact(&foreign.step("transact"), &cluster);
 
     foreign.step("working");
-    happens(&mut cluster, leader);
+    fault(&mut cluster, leader);
     let done = foreign.step("done");
     foreign.running.wait().ok();
     if cluster.node(leader).is_running() {
@@ -180,7 +182,7 @@ fn run_while(happens: impl FnOnce(&mut Cluster, usize)) {
     check_steps(&done, &cluster);
 }
 
-fn check_verbs(told: &Value, cluster: &Cluster) {
+fn check_verbs(report: &Value, cluster: &Cluster) {
     let seen = [
         "a 1 release done",
         "a 1 retry done",
@@ -193,13 +195,13 @@ fn check_verbs(told: &Value, cluster: &Cluster) {
         "f 1 ack unknown",
     ];
     assert_eq!(
-        told["seen"],
+        report["seen"],
         json!(seen),
         "what was given back comes first, and nothing before it"
     );
-    assert_eq!(told["tokens_grow"], true);
-    assert_eq!(told["stale"], "STALE_LEASE");
-    assert_eq!(told["headers"], json!([["traceparent", "00-1-2-01"]]));
+    assert_eq!(report["tokens_grow"], true);
+    assert_eq!(report["stale"], "STALE_LEASE");
+    assert_eq!(report["headers"], json!([["traceparent", "00-1-2-01"]]));
     assert_eq!(
         (
             cluster.stat("verbs", "length"),
@@ -218,12 +220,12 @@ fn check_verbs(told: &Value, cluster: &Cluster) {
     assert_eq!((page.messages[0].position, reasons), (2, vec!["poison"]));
 }
 
-fn check_transact(told: &Value, cluster: &Cluster) {
-    assert_eq!(told["duplicate"], json!([false, true]), "{told}");
-    assert_eq!(told["same"], true, "a repeat has the first answer");
-    let version = told["version"].to_string();
+fn check_transact(report: &Value, cluster: &Cluster) {
+    assert_eq!(report["duplicate"], json!([false, true]), "{report}");
+    assert_eq!(report["same"], true, "a repeat has the first answer");
+    let version = report["version"].to_string();
     assert_eq!(
-        told["refused"],
+        report["refused"],
         json!(["PRECONDITION_FAILED", "require", "0", version])
     );
     let bodies: Vec<String> = stored(cluster, "work").into_values().collect();
@@ -321,7 +323,7 @@ fn page() -> String {
 }
 
 /// The contents of the files in `dir` whose names end with `end`.
-fn texts(dir: &str, end: &str) -> Vec<String> {
+fn read_files(dir: &str, end: &str) -> Vec<String> {
     let files = fs::read_dir(root().join(dir)).expect("a directory");
     let paths = files.map(|entry| entry.expect("an entry").path());
     let paths = paths.filter(|path| path.to_string_lossy().ends_with(end));
@@ -357,7 +359,7 @@ fn protocol_docs_list_every_rpc() {
     let mut service = String::new();
     let mut calls = 0;
     let mut missing = Vec::new();
-    for text in texts("proto/proto/quorate/v1", ".proto") {
+    for text in read_files("proto/proto/quorate/v1", ".proto") {
         for line in text.lines() {
             if let Some(name) = line.strip_prefix("service ") {
                 service = name.trim_end_matches(" {").to_owned();

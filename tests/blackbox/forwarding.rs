@@ -55,7 +55,7 @@ impl Connector for Tunnel {
     }
 }
 
-pub fn only(node: &Node, is_open: &Arc<AtomicBool>) -> ClientBuilder {
+pub fn client_via(node: &Node, is_open: &Arc<AtomicBool>) -> ClientBuilder {
     let port = node
         .client_addr
         .rsplit(':')
@@ -196,7 +196,7 @@ fn client_sends_requests_through_a_follower_until_it_can_reach_the_leader_direct
     let is_open = Arc::default();
     let runtime = runtime();
     let client = runtime
-        .block_on(async { only(&cluster.nodes()[follower], &is_open).build() })
+        .block_on(async { client_via(&cluster.nodes()[follower], &is_open).build() })
         .expect("a client");
     runtime.block_on(async {
         client
@@ -261,7 +261,7 @@ fn per_user_connection_limit_counts_connections_through_all_followers() {
         };
         users.create("ada", admin).await.expect("the first user");
         let [one, other] = followers.map(|node| {
-            only(node, &Arc::default())
+            client_via(node, &Arc::default())
                 .token(token.as_str())
                 .build()
                 .expect("a client")
@@ -288,7 +288,7 @@ fn per_user_connection_limit_counts_connections_through_all_followers() {
             .consumer()
             .attach()
             .await;
-        let told = second.err().expect("one connection too many").to_string();
-        assert!(told.contains("connection limit"), "{told}");
+        let error = second.err().expect("one connection too many").to_string();
+        assert!(error.contains("connection limit"), "{error}");
     });
 }

@@ -10,16 +10,16 @@ use crate::harness::root;
 
 const PAGE: &str = "docs/guide.md";
 /// Pages whose commands share one cluster.
-const OTHERS: [&str; 4] = [
+const OTHER_PAGES: [&str; 4] = [
     "docs/from-rabbitmq.md",
     "docs/from-kafka.md",
     "docs/from-sqs.md",
     "docs/recipes.md",
 ];
 /// The commands that start the guide's cluster.
-const SERVER: &str = "cargo build\ntarget/debug/quorate dev";
+const START_COMMANDS: &str = "cargo build\ntarget/debug/quorate dev";
 /// The command prefix with which the guide runs an example.
-const CALL: &str = "cargo run -q -p quorate-client --example ";
+const EXAMPLE_PREFIX: &str = "cargo run -q -p quorate-client --example ";
 
 fn read(name: &str) -> String {
     fs::read_to_string(root().join(name)).expect(name)
@@ -34,7 +34,7 @@ fn the_guide_runs_as_written() {
     let mut blocks = blocks(&page());
     assert_eq!(
         blocks.remove(0).commands,
-        SERVER,
+        START_COMMANDS,
         "the first commands start the cluster"
     );
     assert!(blocks.len() >= 8, "{} blocks of commands", blocks.len());
@@ -44,7 +44,7 @@ fn the_guide_runs_as_written() {
 /// The pages run in sequence on one cluster, as they would for a reader who leaves it running.
 #[test]
 fn recipes_and_migration_guides_run_as_written() {
-    let pages = OTHERS.map(|name| (name, blocks(&read(name))));
+    let pages = OTHER_PAGES.map(|name| (name, blocks(&read(name))));
     for (name, blocks) in &pages {
         assert!(
             blocks.len() >= 3,
@@ -62,9 +62,9 @@ fn run(mut pages: Vec<(&str, Vec<Block>)>) {
             .commands
             .clone()
             .lines()
-            .filter(|line| line.starts_with(CALL))
+            .filter(|line| line.starts_with(EXAMPLE_PREFIX))
         {
-            let program = built(call.trim_start_matches(CALL));
+            let program = built(call.trim_start_matches(EXAMPLE_PREFIX));
             block.commands = block
                 .commands
                 .replace(call, &format!("'{}'", program.display()));
@@ -114,7 +114,7 @@ fn rust_snippets_in_the_docs_match_the_examples() {
         };
         !wanted.is_empty() && examples.iter().any(|example| has(&example.source))
     };
-    let others = OTHERS.map(|name| (name, 1));
+    let others = OTHER_PAGES.map(|name| (name, 1));
     let own = [(PAGE, 8), ("README.md", 1), ("docs/testing.md", 2)];
     for (name, blocks) in own.into_iter().chain(others) {
         let rust: Vec<Fenced> = fenced(&read(name))
@@ -143,7 +143,7 @@ fn rust_snippets_in_the_docs_match_the_examples() {
 #[test]
 fn every_code_block_in_the_docs_is_tagged_with_a_known_language() {
     let kinds = ["rust", "sh", "text", "toml"];
-    for name in OTHERS.into_iter().chain([PAGE]) {
+    for name in OTHER_PAGES.into_iter().chain([PAGE]) {
         let strange: Vec<usize> = fenced(&read(name))
             .iter()
             .filter(|block| !kinds.contains(&block.language.as_str()))

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use quorate_client::Client;
 use tokio::task::JoinSet;
 
-use crate::forwarding::only;
+use crate::forwarding::client_via;
 use crate::harness::{Cluster, runtime, s, until};
 
 /// Keeps a settle request in flight at all times. Returns only by panicking.
@@ -40,12 +40,12 @@ fn consumers_keep_settling_messages_across_node_restarts_and_leadership_transfer
     let _entered = runtime.enter();
     // Two of these clients are forwarded at any time.
     for node in cluster.nodes() {
-        let client = only(node, &Arc::default()).build().expect("a client");
+        let client = client_via(node, &Arc::default()).build().expect("a client");
         for _ in 0..3 {
             consumers.spawn(settle_for_ever(client.clone(), settled.clone()));
         }
     }
-    let mut goes_on = |cluster: &Cluster| {
+    let mut wait_for_progress = |cluster: &Cluster| {
         let from = settled.load(Ordering::Relaxed);
         until("further settles", s(60), || {
             assert!(consumers.try_join_next().is_none(), "a consumer failed");
@@ -54,16 +54,16 @@ fn consumers_keep_settling_messages_across_node_restarts_and_leadership_transfer
         });
     };
     for choose in [Cluster::follower, Cluster::leader] {
-        goes_on(&cluster);
+        wait_for_progress(&cluster);
         let node = choose(&cluster);
         assert_eq!(cluster.node(node).stop(), 0);
         cluster.restart(node);
     }
     for _ in 0..3 {
-        goes_on(&cluster);
+        wait_for_progress(&cluster);
         runtime
             .block_on(cluster.client(s(30)).cluster().transfer_leader(None))
             .expect("transferred");
     }
-    goes_on(&cluster);
+    wait_for_progress(&cluster);
 }

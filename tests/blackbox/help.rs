@@ -12,9 +12,9 @@ use crate::shards::with_shard_on;
 /// The narrowest terminal in common use.
 const WIDTH: usize = 80;
 /// How many polls to wait before interrupting a command that prints nothing and never exits.
-const QUIET_LOOKS: u32 = 100;
+const QUIET_POLLS: u32 = 100;
 /// Pages whose examples mention specific positions or tokens. A recreated queue never reuses these, so each page needs a new cluster.
-const NAME_POSITIONS: [&str; 6] = [
+const POSITION_PAGES: [&str; 6] = [
     "quorate parked move",
     "quorate transact",
     "quorate delayed",
@@ -23,13 +23,13 @@ const NAME_POSITIONS: [&str; 6] = [
     "quorate sub seek",
 ];
 /// This page needs a cluster that has lost its majority.
-const RECOVERS: &str = "quorate cluster recover apply";
-const MOVES: &str = "quorate shard move";
-const REFOUNDS: &str = "quorate shard refound";
+const RECOVER_PAGE: &str = "quorate cluster recover apply";
+const MOVE_PAGE: &str = "quorate shard move";
+const REFOUND_PAGE: &str = "quorate shard refound";
 /// This benchmark would time out next to the shards and the stopped node that other examples leave behind.
-const LOADS: &str = "quorate bench pipeline";
+const BENCH_PAGE: &str = "quorate bench pipeline";
 /// These commands query every member, so they run before the examples that remove one.
-const ASKS_ALL: [&str; 5] = [
+const NEED_ALL_MEMBERS: [&str; 5] = [
     "quorate debug",
     "quorate cluster version",
     "quorate cluster upgrade",
@@ -52,7 +52,7 @@ fn every_help_page_has_examples_and_lists_command_options_before_global_options(
             "{name}: an example of its own: {examples:?}"
         );
         let wide: Vec<&str> = page
-            .lines_of_examples()
+            .example_lines()
             .filter(|line| line.starts_with("    ") && line.chars().count() > WIDTH)
             .collect();
         assert!(
@@ -101,36 +101,37 @@ fn every_help_example_runs() {
     // One example relies on key versions starting at 1, so it runs first. Removing a member runs last.
     let turn = |page: &Page| match page.name().as_str() {
         "quorate kv delete" => 0,
-        name if ASKS_ALL.iter().any(|verb| name.starts_with(verb)) => 1,
+        name if NEED_ALL_MEMBERS.iter().any(|verb| name.starts_with(verb)) => 1,
         "quorate cluster remove" => 3,
         _ => 2,
     };
     pages.sort_by_key(turn);
     let apart = |page: &&Page| {
         let name = page.name();
-        let needs_own = [RECOVERS, MOVES, REFOUNDS, LOADS].contains(&name.as_str());
-        NAME_POSITIONS.contains(&name.as_str()) || needs_own || is_about_users(&name)
+        let needs_own =
+            [RECOVER_PAGE, MOVE_PAGE, REFOUND_PAGE, BENCH_PAGE].contains(&name.as_str());
+        POSITION_PAGES.contains(&name.as_str()) || needs_own || is_about_users(&name)
     };
     let (apart, together): (Vec<&Page>, Vec<&Page>) = pages.iter().partition(apart);
     let mut wrong: Vec<String> = {
-        let mut stage = Stage::new(Cluster::start(3, &[]));
+        let mut sandbox = Sandbox::new(Cluster::start(3, &[]));
         together
             .into_iter()
-            .flat_map(|page| stage.run(page))
+            .flat_map(|page| sandbox.run(page))
             .collect()
     };
     wrong.extend(
         apart
             .into_iter()
-            .flat_map(|page| Stage::new(cluster_for(page)).run(page)),
+            .flat_map(|page| Sandbox::new(cluster_for(page)).run(page)),
     );
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
 fn cluster_for(page: &Page) -> Cluster {
     match page.name().as_str() {
-        MOVES => with_shard_on(1, [0, 1, 2]),
-        REFOUNDS => with_shard_on(3, [3, 4, 5]),
+        MOVE_PAGE => with_shard_on(1, [0, 1, 2]),
+        REFOUND_PAGE => with_shard_on(3, [3, 4, 5]),
         _ => Cluster::start(3, &[]),
     }
 }
@@ -142,13 +143,13 @@ fn is_about_users(page: &str) -> bool {
 }
 
 /// The environment for the examples: a cluster, a home directory, and a `PATH` with `quorate`.
-struct Stage {
+struct Sandbox {
     cluster: Cluster,
     dir: PathBuf,
     path: String,
 }
 
-impl Stage {
+impl Sandbox {
     fn new(cluster: Cluster) -> Self {
         let dir = cluster.dir().join("home");
         let bin = cluster.dir().join("bin");
@@ -186,7 +187,7 @@ impl Stage {
 
     /// Runs a page's examples in order and returns the failures.
     fn run(&mut self, page: &Page) -> Vec<String> {
-        if page.name() == RECOVERS {
+        if page.name() == RECOVER_PAGE {
             [0, 2]
                 .into_iter()
                 .for_each(|index| self.cluster.kill(index));
@@ -196,7 +197,7 @@ impl Stage {
                 .filter_map(|example| self.example(example).err())
                 .collect();
         }
-        if page.name() == REFOUNDS {
+        if page.name() == REFOUND_PAGE {
             (3..6).for_each(|index| self.cluster.kill(index));
             // It is rejected until the cluster has noticed the loss.
             for example in page.examples() {
@@ -215,14 +216,17 @@ impl Stage {
                 fixture::clear(&client).await;
                 return None;
             }
-            fixture::set(&client).await;
+            fixture::reset(&client).await;
             match page.name().as_str() {
-                "quorate transact" => Some(fixture::hold(&client).await),
+                "quorate transact" => Some(fixture::lease_first_message(&client).await),
                 _ => None,
             }
         });
         if page.name().starts_with("quorate namespace") {
-            runtime.block_on(fixture::namespaces(&client, &page.examples().concat()));
+            runtime.block_on(fixture::reset_namespaces(
+                &client,
+                &page.examples().concat(),
+            ));
         }
         if page.name() == "quorate inspect" {
             let stopped = "quorate cluster backup - | quorate cluster restore - --data-dir stopped";
@@ -236,7 +240,7 @@ impl Stage {
             crate::convert::unpack("stopped", &self.dir);
         }
         if is_about_users(&page.name()) {
-            runtime.block_on(fixture::people(
+            runtime.block_on(fixture::create_users(
                 &self.cluster.endpoints(),
                 &self.dir,
                 &page.examples().concat(),
@@ -281,7 +285,7 @@ impl Stage {
             .current_dir(&self.dir);
         let started = command.start();
         if endless {
-            interrupt_when_it_speaks(&started, serves);
+            interrupt_after_output(&started, serves);
         }
         let ended = started.wait();
         match ended.code {
@@ -304,7 +308,7 @@ impl Stage {
             return line;
         }
         if line.starts_with("quorate dev") {
-            return format!("{line} --port-base {}", ports::free_row(30));
+            return format!("{line} --port-base {}", ports::free_range(30));
         }
         let mut line = line;
         for port in ["7400", "7401", "7402", "7430", "7431", "7432"] {
@@ -323,15 +327,15 @@ fn free_addr() -> String {
 }
 
 /// Interrupts a server once it is ready. Any other command is interrupted once it prints something or has been quiet for a while.
-fn interrupt_when_it_speaks(running: &Running, serves: bool) {
-    let mut looks = 0;
+fn interrupt_after_output(running: &Running, serves: bool) {
+    let mut polls = 0;
     until("something to interrupt", s(60), || {
-        looks += 1;
-        let said = running.said();
+        polls += 1;
+        let output = running.output();
         let ready = if serves {
-            said.contains("ready")
+            output.contains("ready")
         } else {
-            !said.is_empty() || looks > QUIET_LOOKS
+            !output.is_empty() || polls > QUIET_POLLS
         };
         ready.then_some(())
     });

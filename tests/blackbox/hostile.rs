@@ -7,14 +7,14 @@ use bytes::Bytes;
 use tonic::transport::{Channel, Endpoint};
 use tower::{Service as _, ServiceExt as _};
 
-use crate::bounds::{MIB, anonymous};
+use crate::bounds::{MIB, anonymous_memory};
 use crate::harness::wire::request;
 use crate::harness::{Cluster, runtime, s, until};
 
 /// Partial requests may use 128 MiB. The rest allows for unread connection buffers and other overhead.
 const HALF_SENT_BOUND: u64 = 200 * MIB;
 /// The size of a large request whose last byte is never sent.
-pub const LONG: usize = 16 * 1024 * 1024;
+pub const LARGE_REQUEST_BYTES: usize = 16 * 1024 * 1024;
 
 /// Sends all but the last byte of a `length`-byte transaction request, and returns the error message.
 pub async fn half_send(mut channel: Channel, length: usize) -> String {
@@ -41,7 +41,7 @@ fn half_sent_requests_use_bounded_memory_and_do_not_block_other_clients() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     let node = cluster.nodes()[0].pid();
-    let before = anonymous(node);
+    let before = anonymous_memory(node);
     let address = format!("http://{}", cluster.nodes()[0].client_addr);
     runtime().block_on(async {
         let channel = Endpoint::from_shared(address)
@@ -50,26 +50,29 @@ fn half_sent_requests_use_bounded_memory_and_do_not_block_other_clients() {
             .await
             .expect("a connection");
         let calls: Vec<_> = (0..60)
-            .map(|_| tokio::spawn(half_send(channel.clone(), LONG)))
+            .map(|_| tokio::spawn(half_send(channel.clone(), LARGE_REQUEST_BYTES)))
             .collect();
         let mut peak = 0;
         let began = std::time::Instant::now();
         // Calls that get no memory are rejected, some after a wait of 5 s. Small requests are served
         // meanwhile.
         until("half of the calls to be rejected", s(60), || {
-            peak = peak.max(anonymous(node).saturating_sub(before));
+            peak = peak.max(anonymous_memory(node).saturating_sub(before));
             cluster.quorate(&["publish", "q", "small"]).ok();
             let rejected = calls.iter().filter(|call| call.is_finished()).count();
             (rejected >= 30 && began.elapsed() > s(7)).then_some(())
         });
-        assert!(peak > LONG as u64 / 2, "nothing was gathered: {peak} bytes");
+        assert!(
+            peak > LARGE_REQUEST_BYTES as u64 / 2,
+            "nothing was gathered: {peak} bytes"
+        );
         assert!(peak < HALF_SENT_BOUND, "the node took {} MiB", peak / MIB);
         let mut refused = 0;
         for call in calls {
             // Calls that were granted memory have over a minute left. The others have been rejected by now.
             if call.is_finished() {
-                let says = call.await.expect("no panic");
-                assert!(says.contains("partially%20received"), "{says}");
+                let message = call.await.expect("no panic");
+                assert!(message.contains("partially%20received"), "{message}");
                 refused += 1;
             } else {
                 call.abort();
@@ -79,7 +82,7 @@ fn half_sent_requests_use_bounded_memory_and_do_not_block_other_clients() {
     });
     until("the memory to be free again", s(20), || {
         cluster.quorate(&["publish", "q", "small"]).ok();
-        (anonymous(node).saturating_sub(before) < HALF_SENT_BOUND / 2).then_some(())
+        (anonymous_memory(node).saturating_sub(before) < HALF_SENT_BOUND / 2).then_some(())
     });
 }
 

@@ -20,12 +20,16 @@ fn keys(id: &str) -> (KeyPair, Value) {
     let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).expect("a key");
     let (x, y) = pair.der_bytes()[1..].split_at(32);
     let [x, y] = [x, y].map(|half| URL_SAFE_NO_PAD.encode(half));
-    let told = json!({ "kty": "EC", "crv": "P-256", "alg": "ES256", "kid": id, "x": x, "y": y });
-    (pair, json!({ "keys": [told] }))
+    let jwk = json!({ "kty": "EC", "crv": "P-256", "alg": "ES256", "kid": id, "x": x, "y": y });
+    (pair, json!({ "keys": [jwk] }))
 }
 
 /// Serves the current value of `text` over HTTPS.
-async fn tell(listener: tokio::net::TcpListener, acceptor: Acceptor, text: Arc<Mutex<String>>) {
+async fn serve_keys(
+    listener: tokio::net::TcpListener,
+    acceptor: Acceptor,
+    text: Arc<Mutex<String>>,
+) {
     loop {
         let (socket, _) = listener.accept().await.expect("a connection");
         let Ok(mut stream) = acceptor.accept(socket).await else {
@@ -95,7 +99,7 @@ fn signing_keys_are_fetched_and_refreshed_from_the_issuer() {
             "https://localhost:{}/keys?of=quorate",
             listener.local_addr().expect("a port").port()
         );
-        tokio::spawn(tell(listener, acceptor, Arc::clone(&text)));
+        tokio::spawn(serve_keys(listener, acceptor, Arc::clone(&text)));
         let flags = [cluster.nodes()[0].flags(), &["--jwt-keys".to_owned(), url]].concat();
         let node = cluster.node(0);
         node.set_flags(flags);
@@ -229,7 +233,7 @@ fn jwt_authenticates_the_user_named_in_its_subject_claim() {
             );
         }
         let acts = ada.cluster().audit(0, None).await.expect("the record");
-        let told: Vec<_> = acts
+        let records: Vec<_> = acts
             .iter()
             .map(|act| (act.user.as_str(), act.token.as_str(), act.act.as_str()))
             .collect();
@@ -238,6 +242,6 @@ fn jwt_authenticates_the_user_named_in_its_subject_claim() {
             ("ada", "sso", "create-user"),
             ("ben", "sso", "create-queue"),
         ];
-        assert_eq!(told, expected);
+        assert_eq!(records, expected);
     });
 }

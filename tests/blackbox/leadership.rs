@@ -28,8 +28,8 @@ fn leadership_transfers_to_the_requested_node() {
     let cluster = Cluster::start(3, &[]);
     let name = |index: usize| cluster.nodes()[index].name.clone();
     let to = name(cluster.follower());
-    let told = cluster.quorate(&["cluster", "transfer-leader", &to]).ok();
-    assert_eq!(told.stdout.trim(), format!("{to} is the leader"));
+    let output = cluster.quorate(&["cluster", "transfer-leader", &to]).ok();
+    assert_eq!(output.stdout.trim(), format!("{to} is the leader"));
     assert_eq!(name(cluster.leader()), to);
     cluster.quorate(&["cluster", "transfer-leader", &to]).ok(); // already the leader
     let other = cluster.json(&["cluster", "transfer-leader"])["leader"].clone();
@@ -124,7 +124,7 @@ fn rolling_restart_causes_no_client_errors() {
     cluster.quorate(&["queue", "create", "q"]).ok();
     let client = cluster.client(s(30));
     let publishing = runtime();
-    let (enough, told) = tokio::sync::watch::channel(false);
+    let (enough, stopped) = tokio::sync::watch::channel(false);
     let work = publishing.spawn(async move {
         let producer = client
             .raw_queue("q")
@@ -133,7 +133,7 @@ fn rolling_restart_causes_no_client_errors() {
             .await
             .expect("a session");
         let mut count = 0;
-        while !*told.borrow() {
+        while !*stopped.borrow() {
             producer
                 .send(Bytes::from_static(b"m"))
                 .await
@@ -176,10 +176,10 @@ fn cluster_formed_from_identical_pods_shrinks_by_removing_the_highest_ordinals()
         seeds.join(","),
     ];
     for &pod in &pods {
-        let told = cluster.nodes()[pod]
+        let advertised = cluster.nodes()[pod]
             .client_addr
             .replace("127.0.0.1", "localhost");
-        let own = ["--advertise-client-addr".to_owned(), told];
+        let own = ["--advertise-client-addr".to_owned(), advertised];
         cluster.node(pod).set_flags([&common[..], &own].concat());
         cluster.node(pod).start();
     }
@@ -204,19 +204,19 @@ fn cluster_formed_from_identical_pods_shrinks_by_removing_the_highest_ordinals()
             .as_str()
             .is_some_and(|a| a.starts_with("localhost:"))
     }));
-    let told = cluster
+    let output = cluster
         .quorate(&["cluster", "shrink", "--to", "3"])
         .ok()
         .stdout;
     assert_eq!(
-        told,
+        output,
         "set-4 was removed from the cluster\nset-3 was removed from the cluster\n"
     );
-    let told = cluster
+    let output = cluster
         .quorate(&["cluster", "shrink", "--to", "3"])
         .ok()
         .stdout;
-    assert_eq!(told.trim(), "no members to remove");
+    assert_eq!(output.trim(), "no members to remove");
     let status = cluster.quorate(&["cluster", "status"]).ok().stdout;
     assert!(
         status.starts_with("quorum: 3 of 3 voters reachable, leader set-"),
@@ -233,19 +233,19 @@ fn log_level_can_change_at_runtime() {
     cluster.node(0).set_flags(flags);
     cluster.restart(0);
     cluster.file("quorate.toml", "log = \"info\"\n");
-    cluster.node(0).hang_up();
-    let said = until("a word on the new levels", s(10), || {
-        let said = cluster.nodes()[0].log_tail();
-        said.contains("SIGHUP").then_some(said)
+    cluster.node(0).send_sighup();
+    let output = until("a word on the new levels", s(10), || {
+        let output = cluster.nodes()[0].log_tail();
+        output.contains("SIGHUP").then_some(output)
     });
-    let line = said
+    let line = output
         .lines()
         .find(|line| line.contains("SIGHUP"))
         .expect("the line");
     let line: Value = serde_json::from_str(line).expect("JSON, as before");
     assert_eq!(line["level"], "INFO");
     assert!(
-        !said.contains("waiting for the other --bootstrap nodes"),
-        "that was not logged: {said}"
+        !output.contains("waiting for the other --bootstrap nodes"),
+        "that was not logged: {output}"
     );
 }

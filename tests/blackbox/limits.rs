@@ -36,12 +36,12 @@ fn reason(refused: &tonic::Status) -> String {
 }
 
 /// The disk space allocated under a directory, which excludes holes in sparse files.
-fn on_disk(path: &Path) -> u64 {
+fn disk_usage(path: &Path) -> u64 {
     let entries = std::fs::read_dir(path).expect("a directory");
     let of = |entry: std::io::Result<std::fs::DirEntry>| {
         let entry = entry.expect("an entry");
         match entry.metadata() {
-            Ok(data) if data.is_dir() => on_disk(&entry.path()),
+            Ok(data) if data.is_dir() => disk_usage(&entry.path()),
             Ok(data) => data.blocks() * 512,
             Err(_) => 0, // deleted during the scan
         }
@@ -49,7 +49,7 @@ fn on_disk(path: &Path) -> u64 {
     entries.map(of).sum()
 }
 
-fn anonymous(pid: u32) -> u64 {
+fn anonymous_memory(pid: u32) -> u64 {
     let status =
         std::fs::read_to_string(format!("/proc/{pid}/status")).expect("the process is there");
     let line = status
@@ -81,15 +81,15 @@ fn publishes_rejected_before_proposal_do_not_grow_the_raft_log() {
     // The first flush preallocates file space, so wait for the sizes to settle.
     until("the files are as long as they are at rest", s(60), || {
         std::thread::sleep(s(3));
-        let now: Vec<u64> = dirs.iter().map(|dir| on_disk(dir)).collect();
+        let now: Vec<u64> = dirs.iter().map(|dir| disk_usage(dir)).collect();
         (std::mem::replace(&mut before, now.clone()) == now).then_some(())
     });
     let last = cluster.replica(cluster.leader()).last;
-    let told = runtime().block_on(publish_in_vain(&leader.client_addr, 200, 50));
-    assert_eq!(told, (200, 9_800), "QUEUE_FULL and SEQUENCE_GAP");
+    let counts = runtime().block_on(publish_to_full_queue(&leader.client_addr, 200, 50));
+    assert_eq!(counts, (200, 9_800), "QUEUE_FULL and SEQUENCE_GAP");
     let entries = cluster.replica(cluster.leader()).last - last;
     for (dir, before) in dirs.iter().zip(before) {
-        let grown = on_disk(dir).saturating_sub(before);
+        let grown = disk_usage(dir).saturating_sub(before);
         println!(
             "{}: {} KiB more, {entries} entries",
             dir.display(),
@@ -102,7 +102,7 @@ fn publishes_rejected_before_proposal_do_not_grow_the_raft_log() {
 }
 
 /// Sends batches 1 to `batches`, `times` times over. Returns the counts of `QUEUE_FULL` and `SEQUENCE_GAP` rejections.
-async fn publish_in_vain(address: &str, times: u64, batches: u64) -> (u64, u64) {
+async fn publish_to_full_queue(address: &str, times: u64, batches: u64) -> (u64, u64) {
     let (requests, stream) = mpsc::channel(64);
     let open = wire::OpenProducer {
         session: "s".into(),
@@ -173,7 +173,7 @@ fn request_with_millions_of_empty_repeated_fields_is_rejected_before_decoding() 
     let before: Vec<u64> = cluster
         .nodes()
         .iter()
-        .map(|node| anonymous(node.pid()))
+        .map(|node| anonymous_memory(node.pid()))
         .collect();
     let many = Empty {
         settle: vec![(); 8_400_000],
@@ -205,7 +205,7 @@ fn request_with_millions_of_empty_repeated_fields_is_rejected_before_decoding() 
         assert_eq!(reason(&refused), "INVALID", "{refused:?}");
     });
     for (node, before) in cluster.nodes().iter().zip(before) {
-        let grown = anonymous(node.pid()).saturating_sub(before);
+        let grown = anonymous_memory(node.pid()).saturating_sub(before);
         println!("{} MiB more", grown / MIB);
         assert!(grown < 64 * MIB, "{} MiB", grown / MIB);
     }
@@ -281,7 +281,7 @@ fn invalid_requests_never_reach_the_log() {
 
 /// Starts three in-process nodes whose peer messages are limited to `bytes`.
 async fn start_with_short_messages(dir: &Path, bytes: usize) -> Vec<Node> {
-    let base = ports::free_row(30);
+    let base = ports::free_range(30);
     let bootstrap = |at: u16| {
         (
             format!("n{at}"),

@@ -60,7 +60,7 @@ fn surviving_node_recovers_the_cluster_and_accepts_new_members() {
         cluster.node(index).start();
         cluster
             .node(index)
-            .wait_end(s(30))
+            .wait_exit(s(30))
             .fails(8, &["was removed from the cluster"]);
         std::fs::remove_dir_all(&cluster.nodes()[index].data_dir)
             .expect("the directory is emptied");

@@ -19,7 +19,7 @@ fn files(dir: &Path, part: &str) -> Vec<PathBuf> {
 }
 
 /// The disk space that each node's state uses, in MiB.
-fn taken(cluster: &Cluster) -> Vec<u64> {
+fn state_disk_mib(cluster: &Cluster) -> Vec<u64> {
     let bytes = |path: PathBuf| path.metadata().map_or(0, |meta| meta.blocks() * 512);
     cluster
         .nodes()
@@ -48,7 +48,7 @@ fn wait_for_all(cluster: &Cluster, figure: &str, holds: impl Fn(u64) -> bool) {
 }
 
 /// Publishes one message, and leaves 12 MB of free pages in each node's state.
-fn wear(cluster: &Cluster) {
+fn create_free_pages(cluster: &Cluster) {
     cluster.quorate(&["queue", "create", "q"]).ok();
     cluster.quorate(&["publish", "q", "kept"]).ok();
     let client = cluster.client(s(30));
@@ -71,9 +71,9 @@ fn wear(cluster: &Cluster) {
 #[test]
 fn compaction_frees_disk_space_while_the_cluster_serves_traffic() {
     let mut cluster = Cluster::start(3, &[]);
-    wear(&cluster);
+    create_free_pages(&cluster);
     wait_for_all(&cluster, "state_free_bytes", |bytes| bytes > 11_000_000);
-    let before = taken(&cluster);
+    let before = state_disk_mib(&cluster);
     let leader = cluster.leader();
     let load = cluster
         .command(&[
@@ -98,7 +98,7 @@ fn compaction_frees_disk_space_while_the_cluster_serves_traffic() {
                 .all(|one| one["freed_bytes"].as_u64() > Some(10_000_000)),
         "{done:?}"
     );
-    let after = taken(&cluster);
+    let after = state_disk_mib(&cluster);
     assert!(
         before
             .iter()
@@ -130,7 +130,7 @@ fn compaction_frees_disk_space_while_the_cluster_serves_traffic() {
 #[test]
 fn members_compact_their_state_automatically_above_the_size_threshold() {
     let cluster = Cluster::start(3, &["--compact-above", "10MB"]);
-    wear(&cluster);
+    create_free_pages(&cluster);
     wait_for_all(&cluster, "state_bytes", |bytes| bytes < 5_000_000);
 }
 
@@ -153,7 +153,7 @@ fn scrub_finds_a_bit_flip_and_the_node_resyncs_from_peers() {
     let rotten = cluster.follower();
     let name = cluster.nodes()[rotten].name.clone();
     let dir = cluster.nodes()[rotten].data_dir.clone();
-    flip(&dir, "log", b"that will rot");
+    flip_bit(&dir, "log", b"that will rot");
     cluster
         .quorate(&["cluster", "scrub", &name])
         .fails(1, &["MEMBER_UNFIT", "corrupt"]);
@@ -167,7 +167,7 @@ fn scrub_finds_a_bit_flip_and_the_node_resyncs_from_peers() {
         .fails(1, &[&name, "is unreachable"]);
     cluster
         .node(rotten)
-        .start_in_vain()
+        .start_expecting_exit()
         .fails(1, &["was moved to"]);
     cluster.restart(rotten);
     cluster.converge();
@@ -194,7 +194,7 @@ fn scrub_stops_blocking_compaction_once_its_client_gives_up() {
 }
 
 /// Flips a bit in every occurrence of `bytes` in the first MiB of each matching file.
-fn flip(dir: &Path, part: &str, bytes: &[u8]) {
+fn flip_bit(dir: &Path, part: &str, bytes: &[u8]) {
     let mut found = 0;
     for path in files(dir, part) {
         let file = fs::File::options()
@@ -265,7 +265,7 @@ fn offline_inspection_reads_past_corruption() {
     cluster
         .quorate(&["cluster", "restore", &file, "--data-dir", &restored])
         .ok();
-    flip(Path::new(&restored), "state-", b"rotten body");
+    flip_bit(Path::new(&restored), "state-", b"rotten body");
     for _once_it_is_marked_too in 0..2 {
         let around = cluster.quorate(&["inspect", &restored, "--queue", "q"]);
         assert_eq!(

@@ -42,12 +42,12 @@ fn removed_leader_rejoins_with_a_new_node_id_after_its_data_is_wiped() {
 
     let leader = cluster.leader();
     let gone = cluster.nodes()[leader].name.clone();
-    let told = cluster.quorate(&["cluster", "remove", &gone]).ok();
+    let output = cluster.quorate(&["cluster", "remove", &gone]).ok();
     assert_eq!(
-        told.stdout.trim(),
+        output.stdout.trim(),
         format!("{gone} was removed from the cluster")
     );
-    let ended = cluster.node(leader).wait_end(s(30));
+    let ended = cluster.node(leader).wait_exit(s(30));
     ended.fails(
         8,
         &[
@@ -67,7 +67,7 @@ fn removed_leader_rejoins_with_a_new_node_id_after_its_data_is_wiped() {
     let mut removed = removed;
     removed.start();
     removed
-        .wait_end(s(30))
+        .wait_exit(s(30))
         .fails(8, &["was removed from the cluster"]);
     drop(removed);
     let back = cluster.add(&gone);
@@ -126,7 +126,7 @@ fn duplicate_node_name_is_rejected() {
     std::fs::create_dir(&dir).expect("a directory");
     let mut second = Node::new("n2", &dir);
     second.set_flags(vec!["--join".into(), cluster.nodes()[0].peer_addr.clone()]);
-    second.start_in_vain().fails(
+    second.start_expecting_exit().fails(
         1,
         &[
             "n2 is already in use by a running member (id 2)",
@@ -138,7 +138,9 @@ fn duplicate_node_name_is_rejected() {
     let mut hidden = Node::new("n7", &dir);
     hidden.peer_addr = "0.0.0.0:7999".into();
     hidden.set_flags(vec!["--join".into(), cluster.nodes()[0].peer_addr.clone()]);
-    hidden.start_in_vain().fails(2, &["peer-addr", "wildcard"]);
+    hidden
+        .start_expecting_exit()
+        .fails(2, &["peer-addr", "wildcard"]);
 }
 
 /// A removed pod restarts its container, which must not rejoin. A pod created after the removal may rejoin, whatever is on its volume.
@@ -157,14 +159,14 @@ fn removed_member_can_rejoin_only_after_its_pod_is_recreated() {
     });
     cluster.quorate(&["cluster", "remove", "n4"]).ok();
     for _ in 0..2 {
-        let ended = cluster.node(fourth).wait_end(s(30));
+        let ended = cluster.node(fourth).wait_exit(s(30));
         ended.fails(8, &["was removed from the cluster", "delete its pod"]);
         cluster.node(fourth).start();
     }
-    cluster.node(fourth).wait_end(s(30));
+    cluster.node(fourth).wait_exit(s(30));
     cluster.node(fourth).set_env(pod("b"));
     cluster.node(fourth).start();
-    let ended = cluster.node(fourth).wait_end(s(30));
+    let ended = cluster.node(fourth).wait_exit(s(30));
     ended.fails(1, &["was removed from the cluster", "restart the node"]);
     cluster.restart(fourth);
     until_members(&cluster, &[("n1", 1), ("n2", 2), ("n3", 3), ("n4", 5)]);

@@ -18,7 +18,7 @@ fn series(page: &str) -> BTreeMap<String, f64> {
 }
 
 /// The metric names declared by a page's `# TYPE` lines.
-fn described(page: &str) -> BTreeSet<String> {
+fn declared_names(page: &str) -> BTreeSet<String> {
     let types = page.lines().filter_map(|line| line.strip_prefix("# TYPE "));
     let name = |of: &str| {
         let (name, kind) = of.split_once(' ').expect("a type");
@@ -69,7 +69,7 @@ fn every_node_exports_the_documented_metrics() {
     // It needs a Kafka group: `tests/kafka/protocol/test_lag.py` checks it.
     let rows = rows.filter(|name| *name != "quorate_kafka_group_lag");
     assert_eq!(
-        described(&page),
+        declared_names(&page),
         rows.map(str::to_owned).collect(),
         "left: the node's; right: documented"
     );

@@ -5,7 +5,7 @@ use serde_json::Value;
 use crate::harness::Cluster;
 
 /// Creates a key-ordered queue in which one failure parks the key, and fails the first message of `anna`.
-fn failed(cluster: &Cluster) {
+fn park_first_order(cluster: &Cluster) {
     let create = [
         "queue",
         "create",
@@ -69,7 +69,7 @@ fn receive(cluster: &Cluster, queue: &str) -> String {
 #[test]
 fn moving_a_parked_message_records_its_origin_and_unblocks_the_source_queue() {
     let cluster = Cluster::start(1, &[]);
-    failed(&cluster);
+    park_first_order(&cluster);
     let list = cluster.quorate(&["parked", "list", "orders"]).ok().stdout;
     assert!(
         list.contains("no such customer") && list.contains("parked with its key"),
@@ -113,7 +113,7 @@ fn moving_a_parked_message_records_its_origin_and_unblocks_the_source_queue() {
 #[test]
 fn edited_parked_message_is_republished_at_the_end_of_its_queue() {
     let cluster = Cluster::start(1, &[]);
-    failed(&cluster);
+    park_first_order(&cluster);
     let correct = |more: &[&str]| cluster.quorate(&[&["parked", "move", "orders"], more].concat());
     correct(&["orders", "--body", "x"]).fails(
         2,

@@ -270,8 +270,8 @@ fn per_user_rate_and_connection_limits_are_enforced() {
             .consumer()
             .attach()
             .await;
-        let told = second.err().expect("one connection too many").to_string();
-        assert!(told.contains("connection limit"), "{told}");
+        let error = second.err().expect("one connection too many").to_string();
+        assert!(error.contains("connection limit"), "{error}");
     });
 }
 

@@ -11,29 +11,29 @@ use prost::Message as _;
 use quorate_proto::v1::{PeekRequest, ReadRequest};
 use tonic::transport::Endpoint;
 
-use crate::bounds::{MIB, anonymous};
+use crate::bounds::{MIB, anonymous_memory};
 use crate::harness::frames::{CONTINUATION, DATA, END_HEADERS, HEADERS, connect, frame, headers};
 use crate::harness::{Cluster, runtime};
-use crate::hostile::{LONG, half_send};
+use crate::hostile::{LARGE_REQUEST_BYTES, half_send};
 
 /// A client that misbehaves against the given client address until the flag is set.
-type Deed = fn(&str, &AtomicBool);
+type Attack = fn(&str, &AtomicBool);
 
-const DEEDS: [(&str, Deed); 6] = [
+const ATTACKS: [(&str, Attack); 6] = [
     ("requests that arrive byte by byte", byte_by_byte),
     ("a thousand connections a second", flood),
     ("headers of a mebibyte", long_headers),
-    ("streams that are not read", unread),
-    ("long messages that are not taken", untaken),
-    ("messages that do not end", unfinished),
+    ("streams that are not read", unread_streams),
+    ("long messages that are not taken", unread_large_messages),
+    ("messages that do not end", unfinished_requests),
 ];
 /// The most memory that a node may use during any of the attacks.
 const MEMORY_MAX: u64 = 400 * MIB;
 
 /// Stops an attack on drop, even if the test fails.
-struct Ends<'a>(&'a AtomicBool);
+struct StopOnDrop<'a>(&'a AtomicBool);
 
-impl Drop for Ends<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -42,12 +42,12 @@ impl Drop for Ends<'_> {
 /// The pause between an attack's steps, so that its own CPU use does not slow the node.
 const STEP: Duration = Duration::from_millis(10);
 
-fn goes_on(over: &AtomicBool) -> bool {
+fn keep_running(stop: &AtomicBool) -> bool {
     thread::sleep(STEP);
-    !over.load(Ordering::Relaxed)
+    !stop.load(Ordering::Relaxed)
 }
 
-fn byte_by_byte(address: &str, over: &AtomicBool) {
+fn byte_by_byte(address: &str, stop: &AtomicBool) {
     let call = frame(
         HEADERS,
         END_HEADERS,
@@ -67,21 +67,21 @@ fn byte_by_byte(address: &str, over: &AtomicBool) {
                 *sent = 0;
             }
         }
-        if !goes_on(over) {
+        if !keep_running(stop) {
             return;
         }
     }
 }
 
-fn flood(address: &str, over: &AtomicBool) {
+fn flood(address: &str, stop: &AtomicBool) {
     let mut last = Vec::new();
-    while goes_on(over) {
+    while keep_running(stop) {
         last = (0..10).filter_map(|_| connect(address).ok()).collect();
     }
     drop(last);
 }
 
-fn long_headers(address: &str, over: &AtomicBool) {
+fn long_headers(address: &str, stop: &AtomicBool) {
     let value = "x".repeat(16_000);
     let block = headers("/quorate.v1.Queues/List", &[("a", &*value); 64]);
     let mut frames = Vec::new();
@@ -93,25 +93,25 @@ fn long_headers(address: &str, over: &AtomicBool) {
             piece,
         ));
     }
-    while goes_on(over) {
+    while keep_running(stop) {
         // The node rejects the headers before they are complete.
         let _ = connect(address).and_then(|mut connection| connection.write_all(&frames));
     }
 }
 
-fn unread(address: &str, over: &AtomicBool) {
+fn unread_streams(address: &str, stop: &AtomicBool) {
     let request = ReadRequest {
         queue: "long".into(),
         ..ReadRequest::default()
     };
-    ask_and_leave(
+    call_without_reading(
         address,
-        over,
+        stop,
         &[("/quorate.v1.Queues/Read", request.encode_to_vec())],
     );
 }
 
-fn untaken(address: &str, over: &AtomicBool) {
+fn unread_large_messages(address: &str, stop: &AtomicBool) {
     let read = ReadRequest {
         queue: "huge".into(),
         ..ReadRequest::default()
@@ -121,15 +121,15 @@ fn untaken(address: &str, over: &AtomicBool) {
         ..PeekRequest::default()
     };
     let read = ("/quorate.v1.Queues/Read", read.encode_to_vec());
-    ask_and_leave(
+    call_without_reading(
         address,
-        over,
+        stop,
         &[read, ("/quorate.v1.Queues/Peek", peek.encode_to_vec())],
     );
 }
 
 /// Makes 1,000 calls, cycling through `requests`, and never reads a response.
-fn ask_and_leave(address: &str, over: &AtomicBool, requests: &[(&str, Vec<u8>)]) {
+fn call_without_reading(address: &str, stop: &AtomicBool, requests: &[(&str, Vec<u8>)]) {
     let mut calls = Vec::new();
     for (stream, (path, request)) in (1..100).step_by(2).zip(requests.iter().cycle()) {
         let body = [&[0][..], &(request.len() as u32).to_be_bytes(), request].concat();
@@ -141,18 +141,18 @@ fn ask_and_leave(address: &str, over: &AtomicBool, requests: &[(&str, Vec<u8>)])
             .and_then(|mut connection| connection.write_all(&calls).map(|()| connection))
     };
     let connections: Vec<_> = (0..20).map(ask).collect();
-    while goes_on(over) {}
+    while keep_running(stop) {}
     drop(connections);
 }
 
-fn unfinished(address: &str, over: &AtomicBool) {
+fn unfinished_requests(address: &str, stop: &AtomicBool) {
     let runtime = runtime();
     let endpoint = Endpoint::from_shared(format!("http://{address}")).expect("an address");
     let channel = runtime.block_on(endpoint.connect()).expect("a connection");
     for _ in 0..60 {
-        runtime.spawn(half_send(channel.clone(), LONG));
+        runtime.spawn(half_send(channel.clone(), LARGE_REQUEST_BYTES));
     }
-    while goes_on(over) {}
+    while keep_running(stop) {}
 }
 
 /// A cluster with a queue that takes long to read, and one with a message of nearly 16 MiB.
@@ -176,17 +176,17 @@ fn rate(cluster: &Cluster, flags: &[&str]) -> f64 {
 }
 
 /// Measures the publish rate during an attack, and asserts that the nodes' memory stays bounded.
-fn rate_beside(cluster: &Cluster, deed: Deed, flags: &[&str]) -> f64 {
+fn rate_under_attack(cluster: &Cluster, attack: Attack, flags: &[&str]) -> f64 {
     let address = &cluster.nodes()[cluster.leader()].client_addr;
-    let over = AtomicBool::new(false);
+    let stop = AtomicBool::new(false);
     thread::scope(|scope| {
-        scope.spawn(|| deed(address, &over));
-        let _ends = Ends(&over);
+        scope.spawn(|| attack(address, &stop));
+        let _stop_on_drop = StopOnDrop(&stop);
         let rate = rate(cluster, flags);
         let taken = cluster
             .nodes()
             .iter()
-            .map(|node| anonymous(node.pid()))
+            .map(|node| anonymous_memory(node.pid()))
             .max()
             .unwrap_or_default();
         println!("a node has {} MiB", taken / MIB);
@@ -199,8 +199,8 @@ fn rate_beside(cluster: &Cluster, deed: Deed, flags: &[&str]) -> f64 {
 #[test]
 #[ignore = "full tier: slow"]
 fn hostile_client_cannot_exhaust_node_memory_or_lock_out_a_publisher() {
-    for (name, deed) in DEEDS {
-        let rate = rate_beside(&cluster(), deed, &["--rate", "500", "--seconds", "3"]);
+    for (name, attack) in ATTACKS {
+        let rate = rate_under_attack(&cluster(), attack, &["--rate", "500", "--seconds", "3"]);
         assert!(rate > 0.0, "nothing was published beside {name}");
     }
 }
@@ -212,12 +212,12 @@ const SHORT: &[&str] = &["--seconds", "2"];
 #[test]
 #[ignore = "measures"]
 fn how_much_a_hostile_client_slows_a_loaded_node() {
-    let pair = |deed| {
+    let pair = |attack| {
         let cluster = cluster();
-        rate_beside(&cluster, deed, SHORT) / rate(&cluster, SHORT)
+        rate_under_attack(&cluster, attack, SHORT) / rate(&cluster, SHORT)
     };
-    for (name, deed) in DEEDS {
-        let mut ratios: Vec<f64> = (0..7).map(|_| pair(deed)).collect();
+    for (name, attack) in ATTACKS {
+        let mut ratios: Vec<f64> = (0..7).map(|_| pair(attack)).collect();
         ratios.sort_by(f64::total_cmp);
         println!(
             "beside {name}: {:.2} of the rate ({:.2} to {:.2})",

@@ -76,18 +76,18 @@ fn systemd_gets_ready_watchdog_and_stopping_notifications() {
         ("WATCHDOG_USEC".into(), "6000000".into()),
     ]);
     let hear = |state: &str| {
-        let mut said = [0; 64];
+        let mut buffer = [0; 64];
         let heard = (0..20).any(|_| {
             systemd
-                .recv(&mut said)
-                .map(|n| said[..n].starts_with(state.as_bytes()))
+                .recv(&mut buffer)
+                .map(|n| buffer[..n].starts_with(state.as_bytes()))
                 .expect(state)
         });
         assert!(heard, "{state}");
     };
     cluster.node(0).start();
     hear("READY=1");
-    assert!(cluster.nodes()[0].has_said("ready"));
+    assert!(cluster.nodes()[0].has_printed("ready"));
     hear("WATCHDOG=1");
     assert_eq!(cluster.node(0).stop(), 0);
     hear("STOPPING=1");

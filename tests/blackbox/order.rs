@@ -86,7 +86,7 @@ fn total_order_is_preserved_when_one_of_two_consumers_dies() {
 
     publish_through_kills(&mut cluster, &input, |cluster, kill| {
         if kill == 2 {
-            let active = half_way(cluster, &files);
+            let active = until_half_done(cluster, &files);
             consumers.remove(active).kill();
         }
     });
@@ -97,7 +97,7 @@ fn total_order_is_preserved_when_one_of_two_consumers_dies() {
     survivor.signal(Signal::TERM);
     survivor.wait().ok();
 
-    let leases = files.map(|file| printed(&file));
+    let leases = files.map(|file| printed_leases(&file));
     assert_leases(&leases, &text);
     cluster.converge();
 }
@@ -200,7 +200,7 @@ fn wait_for_growth(cluster: &Cluster, target: u64) {
 }
 
 /// Waits until half of the messages published so far are done. Returns the index of the active consumer's file.
-fn half_way(cluster: &Cluster, files: &[impl AsRef<Path>]) -> usize {
+fn until_half_done(cluster: &Cluster, files: &[impl AsRef<Path>]) -> usize {
     until("half of it to be done", s(120), || {
         let stat = cluster.json(&["stat", "orders"]);
         let figure = |key: &str| stat[key].as_u64().expect("a figure");
@@ -224,7 +224,7 @@ struct Lease {
 }
 
 /// The leases in a file's complete lines, in order. A killed process may leave a partial line, which it has not acknowledged.
-fn printed(file: &Path) -> Vec<Lease> {
+fn printed_leases(file: &Path) -> Vec<Lease> {
     let text = fs::read_to_string(file).expect("the output is text");
     let whole = &text[..text.rfind('\n').map_or(0, |end| end + 1)];
     let lease = |line: &str| {

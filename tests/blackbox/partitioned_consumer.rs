@@ -19,7 +19,11 @@ const MESSAGES: u64 = 40;
 type Consumer = quorate_client::Consumer<Bytes, Raw>;
 
 /// Copies bytes from `from` to `to`, pausing while `stopped` is set.
-async fn pass(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, mut stopped: watch::Receiver<bool>) {
+async fn forward(
+    mut from: OwnedReadHalf,
+    mut to: OwnedWriteHalf,
+    mut stopped: watch::Receiver<bool>,
+) {
     let mut chunk = vec![0; 16 * 1024];
     while let Ok(count @ 1..) = from.read(&mut chunk).await {
         if stopped.wait_for(|stopped| !*stopped).await.is_err()
@@ -41,8 +45,8 @@ async fn proxy(node: String, stopped: watch::Receiver<bool>) -> SocketAddr {
             };
             let (from_client, to_client) = client.into_split();
             let (from_node, to_node) = node.into_split();
-            tokio::spawn(pass(from_client, to_node, stopped.clone()));
-            tokio::spawn(pass(from_node, to_client, stopped.clone()));
+            tokio::spawn(forward(from_client, to_node, stopped.clone()));
+            tokio::spawn(forward(from_node, to_client, stopped.clone()));
         }
     });
     address
@@ -58,7 +62,7 @@ async fn attach(client: &Client, queue: &str) -> Consumer {
 }
 
 /// Receives messages until `end`, pausing for `each` after each one. Returns the time and token of each position's first delivery.
-async fn take(
+async fn receive_until(
     consumer: &mut Consumer,
     end: Instant,
     each: Duration,
@@ -125,8 +129,8 @@ fn disconnected_consumer_stops_yielding_buffered_messages_once_their_leases_expi
             let mut other = attach(&client, &queue).await;
             let end = from + 4 * LEASE;
             let (late, theirs) = tokio::join!(
-                take(&mut cut_off, end, LEASE / 12),
-                take(&mut other, end, Duration::ZERO)
+                receive_until(&mut cut_off, end, LEASE / 12),
+                receive_until(&mut other, end, Duration::ZERO)
             );
             // The original leases have the lowest tokens. If the client reaches the node by another route, it gets new leases, which it may yield.
             let first: BTreeMap<u64, (Instant, u64)> = late

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::harness::{Cluster, s, until};
 
 /// The messages that `receive` prints for a subscription, without position, publish time, attempt and token.
-fn said(cluster: &Cluster, queue: &str, subscription: &str) -> Vec<Value> {
+fn received_messages(cluster: &Cluster, queue: &str, subscription: &str) -> Vec<Value> {
     let receive = [
         "receive",
         queue,
@@ -84,12 +84,12 @@ fn output_of_one_queue_can_be_piped_into_another() {
     ];
     let report = cluster.command(&again).stdin(printed.as_bytes()).run().ok();
     assert_eq!(report.stdout, "3 messages stored at positions 1 to 3\n");
-    let mut expected = said(&cluster, "from", "second");
+    let mut expected = received_messages(&cluster, "from", "second");
     assert_eq!(expected.len(), 3);
     for line in &mut expected {
         line["headers"]["copied"] = "yes".into();
     }
-    assert_eq!(said(&cluster, "to", "default"), expected);
+    assert_eq!(received_messages(&cluster, "to", "default"), expected);
 
     // The output of `read` and `parked list` is accepted too.
     cluster.quorate(&["publish", "from", "bad"]).ok();
@@ -112,7 +112,7 @@ fn output_of_one_queue_can_be_piped_into_another() {
         .stdin(format!("{parked}{read}").as_bytes())
         .run()
         .ok();
-    let bodies: Vec<Value> = said(&cluster, "third", "default")
+    let bodies: Vec<Value> = received_messages(&cluster, "third", "default")
         .iter()
         .map(|line| line["body"].clone())
         .collect();
@@ -127,7 +127,7 @@ fn publish_stops_at_a_rejected_line() {
     let good: String = (1..=300)
         .map(|number| format!("{{\"body\":\"{number}\"}}\n"))
         .collect();
-    for (bad, told) in [
+    for (bad, expected) in [
         ("no object", "not a JSON object"),
         (
             r#"{"body":"x","colour":"red"}"#,
@@ -144,7 +144,7 @@ fn publish_stops_at_a_rejected_line() {
         assert_eq!((failed.code, &failed.json()["published"]), (1, &json!(300)));
         for part in [
             "line 301: ",
-            &told.replace('"', "\\\""),
+            &expected.replace('"', "\\\""),
             "all lines up to 300",
             "nothing else was stored",
         ] {
@@ -156,7 +156,7 @@ fn publish_stops_at_a_rejected_line() {
         }
         assert_eq!(cluster.stat("q", "last_position"), before + 300);
     }
-    for (flags, told) in [
+    for (flags, expected) in [
         (&["--id", "i"][..], "--id applies to one message"),
         (
             &["--format", "jsonl", "--key-field", "/k"],
@@ -165,7 +165,7 @@ fn publish_stops_at_a_rejected_line() {
     ] {
         cluster
             .quorate(&[&["publish", "q", "--file", "-"], flags].concat())
-            .fails(2, &[told, "what to do:"]);
+            .fails(2, &[expected, "what to do:"]);
     }
     cluster
         .quorate(&["publish", "q", "body", "--format", "whole"])
@@ -235,11 +235,11 @@ fn stored_messages_can_be_read_by_time_position_key_and_id() {
     cluster
         .quorate(&["queue", "update", "q", "--retain", "count:2"])
         .ok();
-    let told = cluster
+    let output = cluster
         .quorate(&["read", "q", "--from", "2", "--to", "4"])
         .ok();
     assert_eq!(
-        (&*told.stdout, &*told.stderr),
+        (&*output.stdout, &*output.stderr),
         ("", "note: positions 2 to 4 are no longer stored\n")
     );
     cluster
@@ -258,7 +258,7 @@ fn stored_messages_can_be_read_by_time_position_key_and_id() {
 fn request_command_receives_its_reply() {
     let cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
-    for (answer, told) in [
+    for (answer, expected) in [
         ("42", "42\n"),
         ("{\"a\": [1]}", "{\"a\":[1]}\n"),
         ("it is", "\"it is\"\n"),
@@ -279,7 +279,7 @@ fn request_command_receives_its_reply() {
                 "30s",
             ])
             .ok();
-        assert_eq!(asked.stdout, told);
+        assert_eq!(asked.stdout, expected);
         assert!(worker.wait().ok().stdout.contains("\tk\twhat is it?\n"));
     }
     let worker = cluster
@@ -405,8 +405,8 @@ fn queue_copy_matches_its_source_without_duplicates() {
         "it is due when the original is"
     );
     assert_eq!(
-        said(&cluster, "to", "default"),
-        said(&cluster, "from", "default")
+        received_messages(&cluster, "to", "default"),
+        received_messages(&cluster, "from", "default")
     );
 
     assert_eq!(
@@ -492,17 +492,17 @@ fn interrupted_copy_resumes() {
     let interrupted = copying();
     grows(before);
     interrupted.signal(Signal::INT);
-    let told = interrupted.wait();
-    assert_eq!(told.code, 1, "{}", told.stderr);
+    let output = interrupted.wait();
+    assert_eq!(output.code, 1, "{}", output.stderr);
     for part in [
         "interrupted",
         "messages copied; the next run resumes after position",
         "run the command again",
     ] {
         assert!(
-            told.stderr.contains(part),
+            output.stderr.contains(part),
             "{part:?} is missing in {}",
-            told.stderr
+            output.stderr
         );
     }
     let left = 5000 - cluster.stat("to", "length");

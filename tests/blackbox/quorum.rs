@@ -11,31 +11,31 @@ use crate::sessions::peek_all;
 
 /// How two of the three nodes fail.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Away {
+enum Outage {
     /// SIGSTOP: their connections stay open and silent.
-    Silent,
+    Frozen,
     /// SIGKILL: their ports are closed.
     Dead,
 }
 
 #[test]
 fn no_publish_is_confirmed_while_both_followers_are_frozen() {
-    lose_the_majority(Away::Silent, true);
+    lose_the_majority(Outage::Frozen, true);
 }
 
 #[test]
 fn no_publish_is_confirmed_while_both_followers_are_dead() {
-    lose_the_majority(Away::Dead, true);
+    lose_the_majority(Outage::Dead, true);
 }
 
 /// The leader is one of the two, so the cluster has no leader.
 #[test]
 fn no_publish_is_confirmed_while_the_leader_and_a_follower_are_dead() {
-    lose_the_majority(Away::Dead, false);
+    lose_the_majority(Outage::Dead, false);
 }
 
 /// P1, P5, P8, P11: takes down two of three nodes, checks that no publish is confirmed, and brings them back.
-fn lose_the_majority(away: Away, leader_stays: bool) {
+fn lose_the_majority(outage: Outage, leader_stays: bool) {
     let mut cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     let client = cluster.client(s(120));
@@ -60,10 +60,10 @@ fn lose_the_majority(away: Away, leader_stays: bool) {
         };
         let gone: Vec<usize> = (0..3).filter(|index| *index != stays).collect();
         for &index in &gone {
-            leave(&mut cluster, index, away);
+            take_down(&mut cluster, index, outage);
         }
         let mut in_doubt = send(&producer, "during", 100).await;
-        let refused = publish_in_vain(&cluster);
+        let refused = assert_publish_fails(&cluster);
         assert!(
             !refused.stderr.contains("transport error"),
             "why, not where: {}",
@@ -78,7 +78,7 @@ fn lose_the_majority(away: Away, leader_stays: bool) {
         }
 
         for &index in &gone {
-            come_back(&mut cluster, index, away);
+            bring_back(&mut cluster, index, outage);
         }
         for (text, pending) in in_doubt {
             let receipt = pending.await.expect("in doubt before, a receipt now");
@@ -104,22 +104,22 @@ async fn send(producer: &Producer<Bytes, Raw>, what: &str, count: usize) -> Vec<
     sent
 }
 
-fn leave(cluster: &mut Cluster, index: usize, away: Away) {
-    match away {
-        Away::Silent => cluster.node(index).freeze(),
-        Away::Dead => cluster.kill(index),
+fn take_down(cluster: &mut Cluster, index: usize, outage: Outage) {
+    match outage {
+        Outage::Frozen => cluster.node(index).freeze(),
+        Outage::Dead => cluster.kill(index),
     }
 }
 
-fn come_back(cluster: &mut Cluster, index: usize, away: Away) {
-    match away {
-        Away::Silent => cluster.node(index).thaw(),
-        Away::Dead => cluster.node(index).start(),
+fn bring_back(cluster: &mut Cluster, index: usize, outage: Outage) {
+    match outage {
+        Outage::Frozen => cluster.node(index).thaw(),
+        Outage::Dead => cluster.node(index).start(),
     }
 }
 
 /// Asserts that a publish fails within its timeout and reports the lost majority.
-fn publish_in_vain(cluster: &Cluster) -> Output {
+fn assert_publish_fails(cluster: &Cluster) -> Output {
     let refused = cluster
         .command(&["publish", "q", "in vain", "--timeout", "3s"])
         .timeout(s(20))
@@ -134,30 +134,30 @@ fn publish_in_vain(cluster: &Cluster) -> Output {
         refused.stdout, "",
         "nothing was stored, and nothing says so"
     );
-    let told = &refused.stderr;
+    let stderr = &refused.stderr;
     assert!(
-        told.contains("quorum") || told.contains("majority"),
-        "there is no quorum, it should say: {told}"
+        stderr.contains("quorum") || stderr.contains("majority"),
+        "there is no quorum, it should say: {stderr}"
     );
     refused
 }
 
 /// Asserts that every confirmed message is stored once at its receipt's position, and the failed command's message at most once.
 fn assert_stored(all: &[(u64, String)], confirmed: &BTreeMap<String, u64>) {
-    let mut in_vain = 0;
+    let mut unconfirmed = 0;
     for (index, (position, text)) in all.iter().enumerate() {
         assert_eq!(*position, index as u64 + 1, "P2: no gap, nothing twice");
         match text.as_str() {
-            "in vain" => in_vain += 1,
+            "in vain" => unconfirmed += 1,
             text => assert_eq!(confirmed.get(text), Some(position), "P5: {text}"),
         }
     }
     assert!(
-        in_vain <= 1,
-        "P5: {in_vain} copies of a message that was sent once"
+        unconfirmed <= 1,
+        "P5: {unconfirmed} copies of a message that was sent once"
     );
     assert_eq!(
-        all.len() - in_vain,
+        all.len() - unconfirmed,
         confirmed.len(),
         "P1: every receipt stands for a message"
     );

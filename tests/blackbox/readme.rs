@@ -7,9 +7,9 @@ use crate::harness::root;
 use crate::harness::{Command, Dev, QUORATE, s};
 
 /// The prefix with which the README runs `quorate`.
-const CALL: &str = "cargo run -- ";
+const COMMAND_PREFIX: &str = "cargo run -- ";
 /// The command that starts the README's cluster.
-const SERVER: &str = "cargo run -- dev";
+const START_COMMAND: &str = "cargo run -- dev";
 
 /// The lines of all `sh` blocks, in order.
 fn shell_lines() -> Vec<String> {
@@ -34,8 +34,8 @@ fn the_quick_start_runs_as_written() {
     let lines = shell_lines();
     let tests = "cargo xtask test".to_owned();
     assert!(
-        lines.contains(&SERVER.to_owned()),
-        "one command starts the cluster: {SERVER}"
+        lines.contains(&START_COMMAND.to_owned()),
+        "one command starts the cluster: {START_COMMAND}"
     );
     assert!(
         lines.contains(&tests),
@@ -43,7 +43,7 @@ fn the_quick_start_runs_as_written() {
     );
     let calls: Vec<&String> = lines
         .iter()
-        .filter(|line| line.contains(CALL) && *line != SERVER)
+        .filter(|line| line.contains(COMMAND_PREFIX) && *line != START_COMMAND)
         .collect();
     assert!(
         calls.len() >= 3,
@@ -67,10 +67,10 @@ fn the_quick_start_runs_as_written() {
         let line = curl
             .replace("http://localhost:7402/", &dev.console())
             .replacen("curl", "curl -sf", 1);
-        let said = Command::of("sh", "", &["-c", &line]).run().ok().stdout;
+        let output = Command::of("sh", "", &["-c", &line]).run().ok().stdout;
         assert!(
-            !said.contains(r#""settled":false"#) && !said.contains(r#""messages":[]"#),
-            "{curl}: {said}"
+            !output.contains(r#""settled":false"#) && !output.contains(r#""messages":[]"#),
+            "{curl}: {output}"
         );
     }
     dev.interrupt().ok();
@@ -79,7 +79,7 @@ fn the_quick_start_runs_as_written() {
 /// Runs a line in a shell, with the built command in place of the one that cargo would build.
 fn run(line: &str, endpoints: &str, dir: &Path) {
     let built: PathBuf = QUORATE.into();
-    let line = line.replace(CALL, &format!("'{}' ", built.display()));
+    let line = line.replace(COMMAND_PREFIX, &format!("'{}' ", built.display()));
     Command::of("sh", endpoints, &["-e", "-c", &line])
         .current_dir(dir)
         .timeout(s(60))

@@ -137,7 +137,7 @@ fn node_that_lost_its_raft_log_refuses_to_start_under_its_old_id() {
     assert_eq!(cluster.node(lost).stop(), 0);
     let dir = cluster.nodes()[lost].data_dir.clone();
     fs::remove_dir_all(dir.join("log")).expect("the log is removed");
-    let refused = cluster.node(lost).start_in_vain();
+    let refused = cluster.node(lost).start_expecting_exit();
     refused.fails(1, &["lost its log", "must not vote", "new member"]);
     assert!(
         !dir.join("log").exists(),
@@ -148,7 +148,7 @@ fn node_that_lost_its_raft_log_refuses_to_start_under_its_old_id() {
     // With `--rejoin`, the node moves its remaining files aside and rejoins as a new member.
     let flags = [cluster.nodes()[lost].flags(), &["--rejoin".to_owned()]].concat();
     cluster.node(lost).set_flags(flags);
-    cluster.node(lost).start_in_vain().fails(
+    cluster.node(lost).start_expecting_exit().fails(
         1,
         &[
             "lost its log",
@@ -194,12 +194,12 @@ fn leader_with_a_corrupt_log_exits_without_data_loss() {
     assert_eq!(cluster.node(other).stop(), 0);
     assert_eq!(cluster.node(leader).stop(), 0);
     let data = cluster.nodes()[leader].data_dir.join("log/segment-1");
-    damage(&data, b"message number 07");
+    flip_bit(&data, b"message number 07");
 
     // The node with the longer log is elected, and must send the corrupt entry to the lagging one.
     cluster.node(leader).start();
     cluster.node(away).start();
-    let ended = cluster.node(leader).wait_end(s(60));
+    let ended = cluster.node(leader).wait_exit(s(60));
     ended.fails(1, &["is corrupt", "keep the directory", "--rejoin"]);
 
     cluster.node(other).start();
@@ -215,7 +215,7 @@ fn leader_with_a_corrupt_log_exits_without_data_loss() {
 }
 
 /// Changes one bit in every copy of `text` in a file.
-fn damage(file: &Path, text: &[u8]) {
+fn flip_bit(file: &Path, text: &[u8]) {
     let mut bytes = fs::read(file).expect("a file of the node");
     let places: Vec<usize> = (0..bytes.len() - text.len())
         .filter(|at| bytes[*at..].starts_with(text))

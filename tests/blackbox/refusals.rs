@@ -19,7 +19,7 @@ use crate::users::code;
 const MIB: usize = 1024 * 1024;
 
 /// The state that a rejected request must leave unchanged: every queue with its statistics and messages.
-fn everything(cluster: &Cluster) -> Vec<Value> {
+fn snapshot_queues(cluster: &Cluster) -> Vec<Value> {
     let mut queues = cluster
         .quorate(&["queue", "list", "-o", "json"])
         .ok()
@@ -51,7 +51,7 @@ fn with_one_message() -> Cluster {
 #[test]
 fn unknown_queue_is_reported_and_not_created() {
     let cluster = with_one_message();
-    let before = everything(&cluster);
+    let before = snapshot_queues(&cluster);
     for args in [
         &["publish", "nowhere", "m"][..],
         &["receive", "nowhere", "--wait", "1s"],
@@ -71,13 +71,13 @@ fn unknown_queue_is_reported_and_not_created() {
     cluster
         .quorate(&elsewhere)
         .fails(1, &["other", "UNKNOWN_NAMESPACE", "what to do:"]);
-    assert_eq!(everything(&cluster), before);
+    assert_eq!(snapshot_queues(&cluster), before);
 }
 
 #[test]
 fn bad_names_and_settings_are_refused() {
     let cluster = with_one_message();
-    let before = everything(&cluster);
+    let before = snapshot_queues(&cluster);
     let long = "x".repeat(241);
     for name in ["", "..", " space", "two\nlines", "$exchanges", &long] {
         cluster
@@ -89,23 +89,23 @@ fn bad_names_and_settings_are_refused() {
         (&["--lease", "13h"], "lease"),
         (&["--backoff", "1s..31d"], "backoff"),
     ];
-    for (flags, told) in bounds {
+    for (flags, expected) in bounds {
         let args = [&["queue", "create", "x"], flags].concat();
         cluster
             .quorate(&args)
-            .fails(1, &[told, "INVALID", "what to do:"]);
+            .fails(1, &[expected, "INVALID", "what to do:"]);
     }
     let other = ["queue", "create", "q", "--order", "total"];
     cluster
         .quorate(&other)
         .fails(1, &["q", "QUEUE_EXISTS", "what to do:"]);
-    assert_eq!(everything(&cluster), before);
+    assert_eq!(snapshot_queues(&cluster), before);
 }
 
 #[test]
 fn usage_error_exits_with_code_2_before_any_request() {
     let cluster = with_one_message();
-    let before = everything(&cluster);
+    let before = snapshot_queues(&cluster);
     for args in [
         &[][..],
         &["unknown-verb"],
@@ -122,14 +122,14 @@ fn usage_error_exits_with_code_2_before_any_request() {
     ] {
         cluster.quorate(args).fails(2, &[]);
     }
-    assert_eq!(everything(&cluster), before);
+    assert_eq!(snapshot_queues(&cluster), before);
 }
 
 /// The CLI rejects the body before sending it. The server rejects it from other clients.
 #[test]
 fn body_over_the_size_limit_is_rejected_and_body_at_the_limit_is_accepted() {
     let cluster = with_one_message();
-    let before = everything(&cluster);
+    let before = snapshot_queues(&cluster);
     let file = cluster.file("big.bin", "x".repeat(17 * MIB));
     cluster
         .quorate(&["publish", "q", "--file", &file])
@@ -160,7 +160,7 @@ fn body_over_the_size_limit_is_rejected_and_body_at_the_limit_is_accepted() {
             matches!(refused, Some(Error::Encode(_))),
             "it could not even be read there: {refused:?}"
         );
-        assert_eq!(everything(&cluster), before);
+        assert_eq!(snapshot_queues(&cluster), before);
         let pending = producer
             .send(Bytes::from(vec![b'x'; 16 * MIB]))
             .await
@@ -258,11 +258,11 @@ async fn last_status<T>(mut answers: Streaming<T>) -> tonic::Status {
 #[test]
 fn message_metadata_limits_are_enforced() {
     let cluster = with_one_message();
-    let before = everything(&cluster);
+    let before = snapshot_queues(&cluster);
     let long = "x".repeat(257);
     let longer = "x".repeat(1025);
     let header = format!("h={}", "x".repeat(65 * 1024));
-    for (flag, value, told) in [
+    for (flag, value, expected) in [
         ("--id", &long, "id"),
         ("--subject", &long, "subject"),
         ("--key", &longer, "key"),
@@ -270,7 +270,7 @@ fn message_metadata_limits_are_enforced() {
     ] {
         cluster
             .quorate(&["publish", "q", "m", flag, value])
-            .fails(1, &[told, "INVALID", "what to do:"]);
+            .fails(1, &[expected, "INVALID", "what to do:"]);
     }
     let many: Vec<String> = (0..65).map(|i| format!("h{i}=v")).collect();
     let flags = many.iter().flat_map(|header| ["--header", header.as_str()]);
@@ -278,16 +278,16 @@ fn message_metadata_limits_are_enforced() {
     cluster
         .quorate(&args)
         .fails(1, &["header", "INVALID", "what to do:"]);
-    assert_eq!(everything(&cluster), before);
+    assert_eq!(snapshot_queues(&cluster), before);
 }
 
 /// A raw gRPC consumer stream, for requests that the client crate would never send.
-struct Raw {
+struct RawConsumer {
     requests: tokio::sync::mpsc::Sender<wire::ReceiveRequest>,
     answers: Streaming<wire::ReceiveResponse>,
 }
 
-impl Raw {
+impl RawConsumer {
     async fn attach(cluster: &Cluster, queue: &str, credit: u32) -> Self {
         let endpoint = format!("http://{}", cluster.nodes()[0].client_addr);
         let mut client = ConsumerClient::connect(endpoint)
@@ -367,9 +367,9 @@ impl Raw {
 #[test]
 fn unleased_message_cannot_be_settled() {
     let cluster = with_one_message();
-    let before = everything(&cluster);
+    let before = snapshot_queues(&cluster);
     runtime().block_on(async {
-        let mut raw = Raw::attach(&cluster, "q", 0).await;
+        let mut raw = RawConsumer::attach(&cluster, "q", 0).await;
         assert!(matches!(raw.next().await, Res::Attached(_)));
         for outcome in [
             wire::Outcome::Ack,
@@ -392,7 +392,7 @@ fn unleased_message_cannot_be_settled() {
             Some("INVALID"),
             "a range that ends after the last number"
         );
-        assert_eq!(everything(&cluster), before);
+        assert_eq!(snapshot_queues(&cluster), before);
     });
 }
 
@@ -400,7 +400,7 @@ fn unleased_message_cannot_be_settled() {
 fn lease_token_is_rejected_as_stale_after_the_message_is_acked() {
     let cluster = with_one_message();
     runtime().block_on(async {
-        let mut raw = Raw::attach(&cluster, "q", 1).await;
+        let mut raw = RawConsumer::attach(&cluster, "q", 1).await;
         let delivery = loop {
             if let Res::Deliveries(deliveries) = raw.next().await {
                 break deliveries.deliveries[0].clone();

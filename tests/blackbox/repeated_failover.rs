@@ -18,12 +18,12 @@ const LEADERS: usize = 20;
 const KEYS: u64 = 5;
 
 /// A queue with a running producer and worker.
-struct Line {
+struct Pipeline {
     queue: &'static str,
     order: DeliveryOrder,
     /// Positions and values, in the order in which their handlers started.
     handled: Arc<Mutex<Vec<(u64, u64)>>>,
-    enough: Arc<AtomicBool>,
+    should_stop: Arc<AtomicBool>,
     producing: JoinHandle<Vec<Receipt>>,
     working: Working,
 }
@@ -32,7 +32,7 @@ fn key(value: u64) -> String {
     format!("key {}", value % KEYS)
 }
 
-impl Line {
+impl Pipeline {
     async fn start(client: &Client, queue: &'static str, order: DeliveryOrder) -> Self {
         // Retain all messages, so that they can be compared with the receipts at the end.
         let retain = Retain {
@@ -54,8 +54,8 @@ impl Line {
         };
         client.queues().create(queue, new).await.expect("a queue");
 
-        let enough = Arc::new(AtomicBool::new(false));
-        let producing = tokio::spawn(produce(client.clone(), queue, enough.clone()));
+        let should_stop = Arc::new(AtomicBool::new(false));
+        let producing = tokio::spawn(produce(client.clone(), queue, should_stop.clone()));
         let handled = Arc::new(Mutex::new(Vec::new()));
         let list = handled.clone();
         let working =
@@ -71,7 +71,7 @@ impl Line {
             queue,
             order,
             handled,
-            enough,
+            should_stop,
             producing,
             working,
         }
@@ -83,7 +83,7 @@ impl Line {
 
     /// Stops the producer, lets the worker finish, and compares the messages sent, stored and handled.
     async fn finish(self, client: &Client, cluster: &Cluster) {
-        self.enough.store(true, Ordering::SeqCst);
+        self.should_stop.store(true, Ordering::SeqCst);
         let receipts = self.producing.await.expect("no send failed");
         // A busy machine leaves a long backlog, so fail only if progress stops.
         let mut left = u64::MAX;
@@ -126,7 +126,7 @@ impl Line {
         );
 
         let handled = self.handled.lock().clone();
-        let again = in_order(&handled, self.order);
+        let again = assert_in_order(&handled, self.order);
         assert!(
             handled
                 .iter()
@@ -140,7 +140,11 @@ impl Line {
 }
 
 /// Publishes consecutive numbers until it is told to stop. Every send must succeed.
-async fn produce(client: Client, queue: &'static str, enough: Arc<AtomicBool>) -> Vec<Receipt> {
+async fn produce(
+    client: Client,
+    queue: &'static str,
+    should_stop: Arc<AtomicBool>,
+) -> Vec<Receipt> {
     let producer = client
         .queue::<u64>(queue)
         .producer()
@@ -158,7 +162,7 @@ async fn produce(client: Client, queue: &'static str, enough: Arc<AtomicBool>) -
         receipts
     });
     for value in 0.. {
-        if enough.load(Ordering::SeqCst) {
+        if should_stop.load(Ordering::SeqCst) {
             break;
         }
         let message = Message::new(value).key(key(value));
@@ -173,7 +177,7 @@ async fn produce(client: Client, queue: &'static str, enough: Arc<AtomicBool>) -
 }
 
 /// Asserts that no message was started before its predecessors in `order`. Redeliveries are allowed, and their count is returned.
-fn in_order(handled: &[(u64, u64)], order: DeliveryOrder) -> usize {
+fn assert_in_order(handled: &[(u64, u64)], order: DeliveryOrder) -> usize {
     let mut last: BTreeMap<String, u64> = BTreeMap::new();
     let mut again = 0;
     for (_, value) in handled {
@@ -200,8 +204,8 @@ fn producer_and_worker_survive_twenty_leader_changes() {
     let runtime = runtime();
     let lines = runtime.block_on(async {
         [
-            Line::start(&client, "total", DeliveryOrder::Total).await,
-            Line::start(&client, "keyed", DeliveryOrder::Key).await,
+            Pipeline::start(&client, "total", DeliveryOrder::Total).await,
+            Pipeline::start(&client, "keyed", DeliveryOrder::Key).await,
         ]
     });
     let mut terms = vec![
@@ -213,7 +217,7 @@ fn producer_and_worker_survive_twenty_leader_changes() {
             .expect("members"),
     ];
     for round in 0..LEADERS {
-        let before = lines.each_ref().map(Line::progress);
+        let before = lines.each_ref().map(Pipeline::progress);
         until("work to go on", s(30), || {
             lines
                 .iter()

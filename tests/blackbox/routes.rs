@@ -34,7 +34,7 @@ fn unauthenticated_routes_expose_only_health_status() {
         .quorate(&["user", "create", "ada", "--admin", "--token", "t"])
         .ok();
     let node = &cluster.nodes()[0];
-    for (route, told) in OPEN {
+    for (route, expected) in OPEN {
         let (status, body) = node.get(route);
         let body: Value = serde_json::from_str(&body).expect("JSON");
         let fields: Vec<&str> = body
@@ -43,7 +43,7 @@ fn unauthenticated_routes_expose_only_health_status() {
             .keys()
             .map(String::as_str)
             .collect();
-        assert_eq!((status, &*fields), (200, told), "{route}");
+        assert_eq!((status, &*fields), (200, expected), "{route}");
     }
     assert_eq!(node.get("/queues").0, 404);
 }

@@ -8,31 +8,31 @@ use crate::harness::{Cluster, runtime, s};
 
 /// Who may make a call.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Whom {
+pub enum Access {
     /// Any authenticated user, regardless of grants.
     Users,
     /// Only users with the required permission.
     Permitted,
 }
-use Whom::{Permitted, Users};
+use Access::{Permitted, Users};
 
 /// An RPC's name, who may call it, and a decodable request.
-pub type Call = (&'static str, Whom, Vec<u8>);
+pub type Call = (&'static str, Access, Vec<u8>);
 
 /// Every RPC. `every_rpc_enforces_permissions` fails if one is missing.
 pub fn calls() -> Vec<Call> {
     [
-        of_cluster(),
-        of_messages(),
-        of_queues(),
-        of_subscriptions(),
-        of_topology(),
-        of_users(),
+        cluster_calls(),
+        message_calls(),
+        queue_calls(),
+        subscription_calls(),
+        topology_calls(),
+        user_calls(),
     ]
     .concat()
 }
 
-fn of_cluster() -> Vec<Call> {
+fn cluster_calls() -> Vec<Call> {
     vec![
         ("Cluster.Audit", Permitted, Vec::new()),
         ("Cluster.Backup", Permitted, Vec::new()),
@@ -119,7 +119,7 @@ fn of_cluster() -> Vec<Call> {
 }
 
 #[allow(clippy::too_many_lines)] // a table of cases
-fn of_messages() -> Vec<Call> {
+fn message_calls() -> Vec<Call> {
     let attach = v1::Attach {
         queue: "q".into(),
         session: vec![1; 16].into(),
@@ -229,7 +229,7 @@ fn of_messages() -> Vec<Call> {
 }
 
 #[allow(clippy::too_many_lines)] // a table of cases
-fn of_queues() -> Vec<Call> {
+fn queue_calls() -> Vec<Call> {
     let q = || "q".to_owned();
     vec![
         (
@@ -347,7 +347,7 @@ fn of_queues() -> Vec<Call> {
     ]
 }
 
-fn of_topology() -> Vec<Call> {
+fn topology_calls() -> Vec<Call> {
     // These requests all begin with a namespace and a name.
     let named = || {
         v1::RenewQueueRequest {
@@ -407,7 +407,7 @@ fn of_topology() -> Vec<Call> {
     ]
 }
 
-fn of_subscriptions() -> Vec<Call> {
+fn subscription_calls() -> Vec<Call> {
     let q = || "q".to_owned();
     let sub = || "default".to_owned();
     let settings = v1::UpdateSubscriptionRequest {
@@ -503,7 +503,7 @@ fn of_subscriptions() -> Vec<Call> {
     ]
 }
 
-fn of_users() -> Vec<Call> {
+fn user_calls() -> Vec<Call> {
     let can = v1::CanRequest {
         user: "nobody".into(),
         permission: 1,

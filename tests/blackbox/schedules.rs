@@ -20,9 +20,9 @@ fn only_the_schedule_api_can_modify_a_schedule() {
     cluster.quorate(&["kv", "get", "$schedule/nightly"]).ok();
     let put = cluster.quorate(&["kv", "put", "$schedule/nightly", "x"]);
     put.fails(1, &["is reserved for a schedule"]);
-    let wrong = |flags: &[&str], told: &str| {
+    let wrong = |flags: &[&str], expected: &str| {
         let args = [&["schedule", "create", "wrong", "q", "x"], flags].concat();
-        cluster.quorate(&args).fails(1, &[told]);
+        cluster.quorate(&args).fails(1, &[expected]);
     };
     wrong(&["--cron", "61 * * * *"], "cron");
     wrong(&["--cron", "0 0 30 2 *"], "never matches a future time");

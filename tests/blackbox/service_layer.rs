@@ -31,19 +31,19 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use crate::harness::s;
 
 /// A transport that refuses every connection and never accepts one.
-struct Nowhere;
+struct NullTransport;
 
-impl Transport for Nowhere {
+impl Transport for NullTransport {
     fn connect(&self, addr: String) -> BoxFuture<'static, io::Result<BoxedIo>> {
         Box::pin(async move { Err(io::Error::new(io::ErrorKind::ConnectionRefused, addr)) })
     }
 
     fn listen(&self, _: String) -> BoxFuture<'static, io::Result<Box<dyn Listener>>> {
-        Box::pin(async { Ok(Box::new(Nowhere) as Box<dyn Listener>) })
+        Box::pin(async { Ok(Box::new(NullTransport) as Box<dyn Listener>) })
     }
 }
 
-impl Listener for Nowhere {
+impl Listener for NullTransport {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<BoxedIo>> {
         Box::pin(std::future::pending())
     }
@@ -55,7 +55,7 @@ impl Listener for Nowhere {
 
 /// The error type for malformed requests in this test's stand-in for a protocol edge.
 #[derive(Debug, PartialEq)]
-struct Garbled;
+struct Malformed;
 
 fn message(body: &'static str) -> Bytes {
     Message {
@@ -80,7 +80,7 @@ async fn start_with(dir: &std::path::Path, clock: Arc<dyn Clock>) -> Node {
     Node::start(
         config,
         Components {
-            transport: Arc::new(Nowhere),
+            transport: Arc::new(NullTransport),
             clock,
             ..Components::system()
         },
@@ -108,7 +108,7 @@ async fn publish(service: &Service, context: &Context) {
     let batches = stream::iter([
         batch("jobs", 1, &["a", "b"]),
         batch("nowhere", 3, &["c"]),
-        Err(Garbled),
+        Err(Malformed),
     ]);
     let (opened, mut answers) = service
         .produce(context, open, batches)
@@ -143,7 +143,7 @@ async fn publish(service: &Service, context: &Context) {
         .expect_err("no answer");
     assert_eq!(
         last,
-        Ended::Requests(Garbled),
+        Ended::Requests(Malformed),
         "an edge gets its own error back, in its turn"
     );
     assert!(answers.next().await.is_none());
@@ -151,7 +151,7 @@ async fn publish(service: &Service, context: &Context) {
 
 /// Receives both messages, acknowledges the first directly and the second in a transaction.
 async fn consume(service: &Service, context: &Context) {
-    let (ask, requests) = mpsc::unbounded_channel::<Result<Request, Garbled>>();
+    let (ask, requests) = mpsc::unbounded_channel::<Result<Request, Malformed>>();
     let attach = Attach {
         queue: "jobs".into(),
         session: vec![9; 16].into(),
@@ -333,7 +333,7 @@ fn consumer_attaching_right_after_a_node_restart_gets_an_up_to_date_timestamp() 
                 session: vec![9; 16].into(),
                 ..Attach::default()
             };
-            let requests = stream::pending::<Result<Request, Garbled>>();
+            let requests = stream::pending::<Result<Request, Malformed>>();
             if let Ok(events) = node.service().consume(&context, attach, requests).await {
                 break events;
             }
@@ -358,9 +358,9 @@ fn consumer_attaching_right_after_a_node_restart_gets_an_up_to_date_timestamp() 
 
 /// A clock that has jumped forward by the stored number of seconds.
 #[derive(Default)]
-struct Stepped(AtomicU64);
+struct SteppedClock(AtomicU64);
 
-impl Clock for Stepped {
+impl Clock for SteppedClock {
     fn now_ms(&self) -> u64 {
         SystemClock.now_ms() + 1000 * self.skipped().as_secs()
     }
@@ -375,7 +375,7 @@ impl Clock for Stepped {
 fn key_expiry_and_message_age_reflect_a_forward_clock_jump_immediately() {
     let dir = tempfile::TempDir::new().expect("a directory");
     let all = async {
-        let clock = Arc::new(Stepped::default());
+        let clock = Arc::new(SteppedClock::default());
         let node = start_with(dir.path(), clock.clone()).await;
         let service = node.service().clone();
         let context = service.admit_node(String::new()).expect("it is a member");

@@ -14,7 +14,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 
-use self::extra_data::more;
+use self::extra_data::add_extra_data;
 use self::partitioned::PARTITIONED;
 use self::shape::{BINDING, STAT, Shape};
 use crate::fixture;
@@ -48,19 +48,19 @@ type Pinned = (&'static str, String, &'static [&'static str]);
 fn verbs() -> Vec<Pinned> {
     // Creating the first user turns on authentication, so the user commands come last.
     let before = [
-        of_queues(),
-        of_subscriptions(),
-        of_messages(),
-        of_some_messages(),
-        of_the_rest(),
+        queue_shapes(),
+        subscription_shapes(),
+        message_shapes(),
+        parked_and_delayed_shapes(),
+        other_shapes(),
     ]
     .concat();
     let mut all = [
         before,
-        of_operations(),
-        of_exchanges(),
-        of_namespaces(),
-        of_users(),
+        operations_shapes(),
+        exchange_shapes(),
+        namespace_shapes(),
+        user_shapes(),
     ]
     .concat();
     for (verb, keys, _) in PARTITIONED {
@@ -85,7 +85,7 @@ fn text(parts: &[&str]) -> String {
     parts.join(" ")
 }
 
-fn of_queues() -> Vec<Pinned> {
+fn queue_shapes() -> Vec<Pinned> {
     vec![
         (
             "queue create",
@@ -134,7 +134,7 @@ fn of_queues() -> Vec<Pinned> {
     ]
 }
 
-fn of_subscriptions() -> Vec<Pinned> {
+fn subscription_shapes() -> Vec<Pinned> {
     vec![
         (
             "sub create",
@@ -190,7 +190,7 @@ fn of_subscriptions() -> Vec<Pinned> {
     ]
 }
 
-fn of_messages() -> Vec<Pinned> {
+fn message_shapes() -> Vec<Pinned> {
     vec![
         (
             "publish",
@@ -253,7 +253,7 @@ fn of_messages() -> Vec<Pinned> {
     ]
 }
 
-fn of_some_messages() -> Vec<Pinned> {
+fn parked_and_delayed_shapes() -> Vec<Pinned> {
     vec![
         (
             "parked list",
@@ -296,7 +296,7 @@ fn of_some_messages() -> Vec<Pinned> {
     ]
 }
 
-fn of_the_rest() -> Vec<Pinned> {
+fn other_shapes() -> Vec<Pinned> {
     vec![
         ("transact", "positions:list-number versions:list-number".into(), &["transact --publish orders=m --put order/9=v"]),
         ("schedule create", SCHEDULE.into(), &["schedule create often orders m --cron @hourly", "schedule create keyless newest m --cron @hourly"]),
@@ -355,7 +355,7 @@ fn of_the_rest() -> Vec<Pinned> {
     ]
 }
 
-fn of_operations() -> Vec<Pinned> {
+fn operations_shapes() -> Vec<Pinned> {
     let backup = "cluster_id:text index:number time:time version:number program:text digest:text rows:number bytes:number shards:number";
     let upgrade = "state:text active:number target:number behind:list-text";
     vec![
@@ -386,7 +386,7 @@ fn of_operations() -> Vec<Pinned> {
     ]
 }
 
-fn of_exchanges() -> Vec<Pinned> {
+fn exchange_shapes() -> Vec<Pinned> {
     let imported = "exchanges:number queues:number bindings:number policies:number";
     let policy = "name:text pattern:text apply-to:text priority:number definition:object";
     let exchange = "name:text kind:text auto_delete:bool internal:bool delays:bool alternate:text|null labels:texts";
@@ -423,7 +423,7 @@ fn of_exchanges() -> Vec<Pinned> {
     ]
 }
 
-fn of_namespaces() -> Vec<Pinned> {
+fn namespace_shapes() -> Vec<Pinned> {
     vec![
         (
             "namespace create",
@@ -445,7 +445,7 @@ fn of_namespaces() -> Vec<Pinned> {
     ]
 }
 
-fn of_users() -> Vec<Pinned> {
+fn user_shapes() -> Vec<Pinned> {
     vec![
         (
             "user create",
@@ -525,8 +525,8 @@ fn every_json_command_has_a_pinned_schema() {
 #[test]
 fn json_output_matches_the_pinned_keys_and_types() {
     let cluster = Cluster::start(3, &[]);
-    runtime().block_on(fixture::set(&cluster.client(s(30))));
-    let _held = more(&cluster);
+    runtime().block_on(fixture::reset(&cluster.client(s(30))));
+    let _held = add_extra_data(&cluster);
     let mut wrong = Vec::new();
     let mut token = None::<PathBuf>;
     let dir = cluster.dir().to_str().expect("a path in UTF-8");

@@ -65,11 +65,11 @@ fn bash_completes_subcommands_options_and_values() {
 fn every_subcommand_has_a_valid_man_page() {
     let scratch = tempfile::tempdir().expect("a temporary directory");
     let dir = scratch.path().join("man1");
-    let said = quorate(&["man", "--dir", dir.to_str().expect("a path in UTF-8")]);
+    let output = quorate(&["man", "--dir", dir.to_str().expect("a path in UTF-8")]);
     let pages = pages();
     assert!(
-        said.starts_with(&format!("{} pages written", pages.len())),
-        "one a verb: {said}"
+        output.starts_with(&format!("{} pages written", pages.len())),
+        "one a verb: {output}"
     );
     assert_eq!(
         fs::read_dir(&dir).expect("the directory").count(),
@@ -98,7 +98,7 @@ fn every_subcommand_has_a_valid_man_page() {
             text.trim_end().to_owned() + "\n",
             "{name}: on standard output it is the same"
         );
-        shown(&dir.join(format!("{name}.1")), &page.examples());
+        assert_renders(&dir.join(format!("{name}.1")), &page.examples());
     }
     Command::new("", &["man", "queue", "mkae"])
         .run()
@@ -106,7 +106,7 @@ fn every_subcommand_has_a_valid_man_page() {
 }
 
 /// If `man` is installed, asserts that it renders the page without warnings and with the examples intact.
-fn shown(page: &Path, examples: &[String]) {
+fn assert_renders(page: &Path, examples: &[String]) {
     if Command::of("sh", "", &["-c", "command -v man"]).run().code != 0 {
         return;
     }

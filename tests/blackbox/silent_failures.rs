@@ -187,11 +187,15 @@ fn bad_input_files_are_diagnosed_and_print_config_masks_passwords() {
     .stdout;
     assert!(printed.contains("http://***@127.0.0.1:1"), "{printed}");
     cluster.node(0).start();
-    let is_told = || {
+    let is_logged = || {
         cluster.nodes()[0]
             .log_tail()
             .contains("nobody can log in")
             .then_some(())
     };
-    crate::harness::until("the missing file is logged", crate::harness::s(30), is_told);
+    crate::harness::until(
+        "the missing file is logged",
+        crate::harness::s(30),
+        is_logged,
+    );
 }

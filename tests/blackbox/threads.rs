@@ -33,7 +33,7 @@ fn single_threaded_nodes_serve_requests_and_fail_over() {
     assert!(
         cluster
             .node(leader)
-            .start_in_vain()
+            .start_expecting_exit()
             .stderr
             .contains("0 to 1024")
     );

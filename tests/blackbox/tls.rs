@@ -186,13 +186,13 @@ fn clients_and_peers_need_a_certificate_signed_by_the_cluster_ca() {
         stranger.set_flags([join.clone(), more].concat());
         stranger.start();
         std::thread::sleep(s(3));
-        assert!(!stranger.has_said("ready"), "it is a member");
+        assert!(!stranger.has_printed("ready"), "it is a member");
         assert_eq!(secured.members(), 3);
     }
     // With a client certificate from the cluster's CA, the node fails before it contacts any peer.
     let mut stranger = Node::new("n4", &others);
     stranger.set_flags([join.clone(), flags(&secured.dir, "app")].concat());
-    stranger.start_in_vain().fails(
+    stranger.start_expecting_exit().fails(
         2,
         &["does not identify this node", "quorate://CLUSTER/node/n4"],
     );
@@ -433,7 +433,7 @@ fn listening_on_a_public_address_without_tls_requires_the_insecure_flag() {
     node.client_addr = node.client_addr.replace("127.0.0.1", "0.0.0.0");
     let alone = vec!["--bootstrap".to_owned(), format!("n1={}", node.peer_addr)];
     node.set_flags(alone.clone());
-    node.start_in_vain().fails(
+    node.start_expecting_exit().fails(
         2,
         &["without TLS and authentication", "--tls-cert", "--insecure"],
     );
@@ -466,7 +466,7 @@ fn documented_security_commands_work() {
         command.env("PATH", Path::new(&path)).timeout(s(120))
     };
     run(makes).run().ok();
-    let port = ports::free_row(3);
+    let port = ports::free_range(3);
     let own = |more: u16| format!("127.0.0.1:{}", port + more);
     let client = own(0);
     let peer = own(1);

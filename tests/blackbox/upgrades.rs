@@ -32,7 +32,7 @@ fn upgrade_under_load_can_be_rolled_back_until_it_is_finalized() {
     ] {
         for node in 0..3 {
             install(&mut cluster, node, program);
-            load.gap(|| cluster.restart(node));
+            load.measure_gap(|| cluster.restart(node));
             if node == 0 {
                 until_state(&cluster, "rolling");
                 cluster
@@ -42,16 +42,16 @@ fn upgrade_under_load_can_be_rolled_back_until_it_is_finalized() {
         }
         until_state(&cluster, state);
     }
-    load.gap(|| drop(cluster.quorate(&["cluster", "upgrade", "finalize"]).ok()));
+    load.measure_gap(|| drop(cluster.quorate(&["cluster", "upgrade", "finalize"]).ok()));
     until_state(&cluster, "done");
     install(&mut cluster, 0, QUORATE);
     cluster
         .node(0)
-        .start_in_vain()
+        .start_expecting_exit()
         .fails(7, &[&format!("version {}", Versions::OWN.writes + 1)]);
     cluster.node(0).set_program(&[&next]);
-    load.gap(|| cluster.restart(0));
-    load.judge(&cluster);
+    load.measure_gap(|| cluster.restart(0));
+    load.verify(&cluster);
 }
 
 /// `QUORATE_GOLDEN=write` adds the data directory and backup for a new version. Existing ones are never overwritten.
@@ -189,7 +189,7 @@ fn cluster_upgrades_under_load_from_the_first_release_with_a_segmented_log() {
         for node in 0..3 {
             assert_eq!(cluster.node(node).stop(), 0);
             cluster.node(node).set_program(&[program]);
-            load.gap(|| cluster.restart(node));
+            load.measure_gap(|| cluster.restart(node));
             // Version 2 handles these differently, but both releases must agree until the upgrade is finalized.
             run(&cluster, "publish ring x --header forwarded-for=shop").ok();
             run(&cluster, "schedule create daily ring x --cron @daily").ok();
@@ -197,13 +197,13 @@ fn cluster_upgrades_under_load_from_the_first_release_with_a_segmented_log() {
         until_state(&cluster, state);
     }
     run(&cluster, "user create a:b --admin --token t").fails(1, &["finalize"]);
-    load.gap(|| drop(run(&cluster, "cluster upgrade finalize").ok()));
+    load.measure_gap(|| drop(run(&cluster, "cluster upgrade finalize").ok()));
     let forwarded = cluster.stat("dead", "length");
     until("the schedule and the rule go on", s(30), || {
         (cluster.stat("dead", "length") > forwarded).then_some(())
     });
     run(&cluster, "schedule delete often").ok();
-    load.judge(&cluster);
+    load.verify(&cluster);
     crate::harness::Command::of(&old, &cluster.endpoints(), &["queue", "show", "ring"])
         .run()
         .ok();
@@ -243,9 +243,9 @@ fn dead_letters_of_format_version_5_survive_an_upgrade_under_load() {
         if step < 3 {
             cluster.kill(step);
             cluster.node(step).set_program(&[QUORATE]);
-            load.gap(|| cluster.restart(step));
+            load.measure_gap(|| cluster.restart(step));
         } else {
-            load.gap(|| run(&cluster, "cluster upgrade finalize"));
+            load.measure_gap(|| run(&cluster, "cluster upgrade finalize"));
         }
     }
     for target in targets {
@@ -255,7 +255,7 @@ fn dead_letters_of_format_version_5_survive_an_upgrade_under_load() {
         assert_eq!(cluster.stat(target, "length"), 4 * MESSAGES);
     }
     until_state(&cluster, "done");
-    load.judge(&cluster);
+    load.verify(&cluster);
 }
 
 /// An old client can publish to the partitioned queue `wide`, but cannot consume or inspect it.
@@ -348,7 +348,7 @@ fn cluster_of_format_version_5_gains_shards_while_its_clients_keep_working() {
     assert!(
         load.is_running(),
         "the load ended too early: {}",
-        load.complained()
+        load.error_output()
     );
     // The benchmark verifies that nothing was lost, duplicated or reordered.
     load.wait().ok();
@@ -444,17 +444,20 @@ fn relays_fan_ins_and_events_of_format_version_6_finish_after_an_upgrade_under_l
     for node in 0..3 {
         cluster.kill(node);
         cluster.node(node).set_program(&[QUORATE]);
-        load.gap(|| cluster.restart(node));
+        load.measure_gap(|| cluster.restart(node));
     }
     until_state(&cluster, "ready");
-    load.gap(|| drop(run(&cluster, "cluster upgrade finalize").ok()));
+    load.measure_gap(|| drop(run(&cluster, "cluster upgrade finalize").ok()));
     until_state(&cluster, "done");
 
     runtime.block_on(async {
         for partition in 0..3 {
             joins::finish(&client.partition((partition + 1) % 3), partition).await;
         }
-        assert_eq!(joins::continued(&client, 6).await, [0, 1, 2, 10, 11, 12]);
+        assert_eq!(
+            joins::receive_continuations(&client, 6).await,
+            [0, 1, 2, 10, 11, 12]
+        );
     });
     let received = run(&cluster, "receive mail --count 3 --body").ok().stdout;
     assert_eq!(received, "full\npassed\ndirect\n");
@@ -465,7 +468,7 @@ fn relays_fan_ins_and_events_of_format_version_6_finish_after_an_upgrade_under_l
         ],
         [0, 0]
     );
-    load.judge(&cluster);
+    load.verify(&cluster);
 }
 
 #[test]
@@ -497,5 +500,8 @@ fn signal_fails_while_the_shard_of_a_waiter_of_format_version_6_is_down() {
     run(&cluster, "signal paid-1 --timeout 5s").fails(4, &["shard 1"]);
     cluster.restart(3);
     run(&cluster, "signal paid-1 --timeout 60s").ok();
-    assert_eq!(runtime.block_on(joins::continued(&client, 1)), [1]);
+    assert_eq!(
+        runtime.block_on(joins::receive_continuations(&client, 1)),
+        [1]
+    );
 }

@@ -15,13 +15,13 @@ use tonic::{Code, Request, Status};
 use crate::harness::pages::{bin, blocks};
 use crate::harness::root;
 use crate::harness::{Cluster, Command, Dev, Output, runtime, s, until};
-use crate::rpc_permissions::{Whom, calls};
+use crate::rpc_permissions::{Access, calls};
 
 /// A pass-through codec for raw bytes, which works for any RPC.
 #[derive(Clone, Copy, Default)]
-struct Plain;
+struct RawCodec;
 
-impl Codec for Plain {
+impl Codec for RawCodec {
     type Encode = Bytes;
     type Decode = Bytes;
     type Encoder = Self;
@@ -36,7 +36,7 @@ impl Codec for Plain {
     }
 }
 
-impl Encoder for Plain {
+impl Encoder for RawCodec {
     type Item = Bytes;
     type Error = Status;
 
@@ -46,7 +46,7 @@ impl Encoder for Plain {
     }
 }
 
-impl Decoder for Plain {
+impl Decoder for RawCodec {
     type Item = Bytes;
     type Error = Status;
 
@@ -71,7 +71,7 @@ pub async fn code(endpoint: &str, call: &str, request: &[u8], who: Option<&str>)
     let path = format!("/quorate.v1.{}", call.replace('.', "/"))
         .parse()
         .expect("a path");
-    match grpc.streaming(asked, path, Plain).await {
+    match grpc.streaming(asked, path, RawCodec).await {
         Err(status) => status.code(),
         Ok(response) => match response.into_inner().message().await {
             Err(status) => status.code(),
@@ -185,7 +185,7 @@ fn every_rpc_enforces_permissions() {
             ("a wrong password", Some("Basic YmVuOndyb25n".into())), // ben:wrong
         ];
         let mut wrong = Vec::new();
-        for (call, whom, request) in calls() {
+        for (call, access, request) in calls() {
             for (name, who) in &strangers {
                 let got = code(&endpoint, call, &request, who.as_deref()).await;
                 if got != Code::Unauthenticated {
@@ -194,7 +194,7 @@ fn every_rpc_enforces_permissions() {
             }
             let got = code(&endpoint, call, &request, bearer(&ben).as_deref()).await;
             let is_let_in = !matches!(got, Code::Unauthenticated | Code::PermissionDenied);
-            if is_let_in != (whom == Whom::Users) {
+            if is_let_in != (access == Access::Users) {
                 wrong.push(format!("{call} by a user without permissions: {got:?}"));
             }
             let got = code(&endpoint, call, &request, bearer(&admin).as_deref()).await;
@@ -287,7 +287,7 @@ fn revoking_a_token_closes_its_streams() {
             .expect("a receipt");
     });
     until("what was published comes", s(20), || {
-        second.said().contains("hello").then_some(())
+        second.output().contains("hello").then_some(())
     });
     let stat = ["queue", "list", "--timeout", "5s"];
     Command::new(&cluster.endpoints(), &stat)
@@ -389,15 +389,15 @@ fn secured_dev_cluster_prints_usage_instructions() {
         ],
         scratch.path(),
     );
-    let told = until("what to do with it", s(10), || {
-        let said = dev.said();
+    let instructions = until("what to do with it", s(10), || {
+        let said = dev.output();
         said.contains("queue create").then_some(said)
     });
-    let commands: Vec<&str> = told
+    let commands: Vec<&str> = instructions
         .lines()
         .filter_map(|line| line.strip_prefix("  "))
         .collect();
-    assert_eq!(commands.len(), 3, "{told}");
+    assert_eq!(commands.len(), 3, "{instructions}");
     let page = fs::read_to_string(root().join("docs/security.md")).expect("the page");
     let (_, chapter) = page
         .split_once("\n## A secure development cluster\n")

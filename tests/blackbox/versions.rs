@@ -19,7 +19,7 @@ use crate::harness::{Cluster, runtime, s, until};
 const UNREADABLE: i32 = 7;
 
 /// Impersonates a killed leader towards one follower.
-struct StandIn {
+struct FakeLeader {
     runtime: Runtime,
     peer: PeerClient<Channel>,
     hello: wire::HelloResponse,
@@ -28,7 +28,7 @@ struct StandIn {
     term: u64,
 }
 
-impl StandIn {
+impl FakeLeader {
     /// Kills all nodes but one follower, and leads it in a later term. Also returns the follower's index.
     fn of(cluster: &mut Cluster) -> (Self, usize) {
         cluster.quorate(&["queue", "create", "q"]).ok();
@@ -127,7 +127,7 @@ impl StandIn {
         appended.map(|_| self.last = id)
     }
 
-    fn says_version(&mut self, active_version: u32) {
+    fn announce_version(&mut self, active_version: u32) {
         let request = wire::HelloRequest {
             name: self.leader.name.clone(),
             cluster_id: self.hello.cluster_id.clone(),
@@ -155,10 +155,10 @@ fn batch(format_version: u32, verbs: Vec<Op>) -> Vec<u8> {
 #[test]
 fn follower_exits_instead_of_storing_a_log_entry_in_an_unknown_format() {
     let mut cluster = Cluster::start(3, &[]);
-    let (mut stand_in, follower) = StandIn::of(&mut cluster);
-    let leader = stand_in.leader.name.clone();
-    let first_term = stand_in.term;
-    let first = format!("the entry at index {}", stand_in.last.index + 1);
+    let (mut fake_leader, follower) = FakeLeader::of(&mut cluster);
+    let leader = fake_leader.leader.name.clone();
+    let first_term = fake_leader.term;
+    let first = format!("the entry at index {}", fake_leader.last.index + 1);
     let later: [(u32, Vec<u8>, &str); 3] = [
         (
             1,
@@ -169,15 +169,17 @@ fn follower_exits_instead_of_storing_a_log_entry_in_an_unknown_format() {
         (2, b"\x7a\x01\x00".to_vec(), "fields unknown to this build"),
     ];
     for (term, (kind, payload, why)) in (first_term + 1..).zip(later) {
-        stand_in.send(kind, payload).expect_err("it is not taken");
-        let ended = cluster.node(follower).wait_end(s(30));
+        fake_leader
+            .send(kind, payload)
+            .expect_err("it is not taken");
+        let ended = cluster.node(follower).wait_exit(s(30));
         ended.fails(
             UNREADABLE,
             &["cannot be read", &first, why, "upgrade this node"],
         );
         cluster.node(follower).start();
         let addr = cluster.nodes()[follower].peer_addr.clone();
-        stand_in = until("the node is back with its log", s(30), || {
+        fake_leader = until("the node is back with its log", s(30), || {
             let transport: Arc<dyn Transport> = Arc::new(Tcp);
             let hello = runtime().block_on(async {
                 peers::client(&transport, &addr)
@@ -186,10 +188,10 @@ fn follower_exits_instead_of_storing_a_log_entry_in_an_unknown_format() {
                     .ok()
             });
             let there = hello.is_some_and(|hello| !hello.get_ref().tails.is_empty());
-            there.then(|| StandIn::to(&addr, &leader, term))
+            there.then(|| FakeLeader::to(&addr, &leader, term))
         });
         assert_eq!(
-            format!("the entry at index {}", stand_in.last.index + 1),
+            format!("the entry at index {}", fake_leader.last.index + 1),
             first,
             "nothing was stored"
         );
@@ -200,19 +202,19 @@ fn follower_exits_instead_of_storing_a_log_entry_in_an_unknown_format() {
 #[test]
 fn node_exits_on_an_unknown_operation_instead_of_skipping_it() {
     let mut cluster = Cluster::start(3, &[]);
-    let (mut stand_in, follower) = StandIn::of(&mut cluster);
-    stand_in
+    let (mut fake_leader, follower) = FakeLeader::of(&mut cluster);
+    fake_leader
         .send(1, batch(1, vec![Op::Tick(Tick {})]))
         .expect("it is taken");
     let unknown = [batch(1, Vec::new()), b"\x1a\x03\x9a\x06\x00".to_vec()].concat();
-    let _ = stand_in.send(1, unknown); // stored, and possibly applied before the response
-    let ended = cluster.node(follower).wait_end(s(30));
+    let _ = fake_leader.send(1, unknown); // stored, and possibly applied before the response
+    let ended = cluster.node(follower).wait_exit(s(30));
     let at = format!(
         "the entry at index {}",
-        stand_in
+        fake_leader
             .last
             .index
-            .max(stand_in.hello.tails[0].last.unwrap().index + 2)
+            .max(fake_leader.hello.tails[0].last.unwrap().index + 2)
     );
     ended.fails(
         UNREADABLE,
@@ -228,29 +230,29 @@ fn node_exits_on_an_unknown_operation_instead_of_skipping_it() {
 #[test]
 fn node_with_a_diverged_state_digest_exits_even_without_new_log_entries() {
     let mut cluster = Cluster::start(3, &[]);
-    let (mut stand_in, follower) = StandIn::of(&mut cluster);
-    stand_in
+    let (mut fake_leader, follower) = FakeLeader::of(&mut cluster);
+    fake_leader
         .send(1, batch(1, vec![Op::Tick(Tick {})]))
         .expect("it is taken");
     let theirs = Some(wire::Checkpoint {
-        index: stand_in.last.index,
+        index: fake_leader.last.index,
         digest: Bytes::from_static(&[7; 16]),
     });
     let verdict = wire::AppendRequest {
         checkpoint: theirs.clone(),
         differs: theirs,
-        committed: Some(stand_in.last),
-        ..stand_in.heartbeat()
+        committed: Some(fake_leader.last),
+        ..fake_leader.heartbeat()
     };
     until("its end", s(30), || {
-        let _ = stand_in
+        let _ = fake_leader
             .runtime
-            .block_on(stand_in.peer.heartbeat(verdict.clone())); // the node may have exited
+            .block_on(fake_leader.peer.heartbeat(verdict.clone())); // the node may have exited
         (!cluster.node(follower).is_running()).then_some(())
     });
     cluster
         .node(follower)
-        .wait_end(s(1))
+        .wait_exit(s(1))
         .fails(9, &["07070707"]);
 }
 
@@ -258,11 +260,11 @@ fn node_with_a_diverged_state_digest_exits_even_without_new_log_entries() {
 #[test]
 fn node_exits_on_an_unsupported_format_version() {
     let mut cluster = Cluster::start(3, &[]);
-    let (mut stand_in, follower) = StandIn::of(&mut cluster);
-    stand_in.says_version(1);
+    let (mut fake_leader, follower) = FakeLeader::of(&mut cluster);
+    fake_leader.announce_version(1);
     assert!(cluster.node(follower).is_running());
-    stand_in.says_version(99);
-    let ended = cluster.node(follower).wait_end(s(30));
+    fake_leader.announce_version(99);
+    let ended = cluster.node(follower).wait_exit(s(30));
     ended.fails(
         UNREADABLE,
         &[
@@ -274,12 +276,12 @@ fn node_exits_on_an_unsupported_format_version() {
     drop(cluster);
 
     let mut cluster = Cluster::start(3, &[]);
-    let (mut stand_in, follower) = StandIn::of(&mut cluster);
-    let _ = stand_in.send(
+    let (mut fake_leader, follower) = FakeLeader::of(&mut cluster);
+    let _ = fake_leader.send(
         1,
         batch(1, vec![Op::RaiseVersion(RaiseVersion { to: OWN + 1 })]),
     );
-    let ended = cluster.node(follower).wait_end(s(30));
+    let ended = cluster.node(follower).wait_exit(s(30));
     let next = OWN + 1;
     let why = format!(
         "it raises the cluster to format version {next}, but this build supports versions 1 to"

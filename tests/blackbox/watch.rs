@@ -12,8 +12,8 @@ use crate::harness::{Cluster, QUORATE, Running, Terminal, pages_with, s, until};
 /// Waits until a command has written `count` lines that contain `part`.
 fn wait_lines(running: &Running, part: &str, count: usize) -> String {
     until(&format!("{count} lines with {part:?}"), s(20), || {
-        let said = running.said();
-        (said.lines().filter(|line| line.contains(part)).count() >= count).then_some(said)
+        let output = running.output();
+        (output.lines().filter(|line| line.contains(part)).count() >= count).then_some(output)
     })
 }
 
@@ -70,10 +70,10 @@ fn watch_refreshes_until_interrupted() {
         let running = cluster
             .command(&[verb, &["--watch", "100ms"]].concat())
             .start();
-        let said = wait_lines(&running, "every 100ms: quorate", 3);
+        let output = wait_lines(&running, "every 100ms: quorate", 3);
         assert!(
-            said.contains(&verb.join(" ")) && !said.contains('\x1b'),
-            "no terminal, no escapes: {said:?}"
+            output.contains(&verb.join(" ")) && !output.contains('\x1b'),
+            "no terminal, no escapes: {output:?}"
         );
         running.signal(Signal::INT);
         running.wait().ok();
@@ -150,13 +150,15 @@ fn watch_survives_failover() {
     wait_lines(&programs, "\"length\":0", 1);
     cluster.kill(0);
     wait_lines(&people, "error: no leader found", 2);
-    let before = programs.said().lines().count();
+    let before = programs.output().lines().count();
     cluster.restart(0);
     cluster.quorate(&["publish", "q", "m"]).ok();
     wait_lines(&programs, "\"length\":1", 1);
-    let said = people.said();
+    let output = people.output();
     until("figures again", s(20), || {
-        people.said()[said.len()..].contains("LENGTH").then_some(())
+        people.output()[output.len()..]
+            .contains("LENGTH")
+            .then_some(())
     });
     [&people, &programs]
         .iter()
@@ -167,14 +169,14 @@ fn watch_survives_failover() {
         ended.lines().len() > before,
         "every line of standard output is an object"
     );
-    let told: Value =
+    let error: Value =
         serde_json::from_str(ended.stderr.lines().next().expect("an error")).expect("JSON");
-    assert_eq!(told["exit"], json!(4), "{told}");
+    assert_eq!(error["exit"], json!(4), "{error}");
 }
 
 /// The time in seconds and the publish rate of each `stat` frame. The first frame has no rate.
-fn frames(said: &str) -> Vec<(f64, f64)> {
-    let lines: Vec<&str> = said.lines().collect();
+fn frames(output: &str) -> Vec<(f64, f64)> {
+    let lines: Vec<&str> = output.lines().collect();
     let frame = |at: usize| {
         let time = humantime::parse_rfc3339(lines[at].split(' ').next()?).ok()?;
         let seconds = time.duration_since(UNIX_EPOCH).ok()?.as_secs_f64();
@@ -209,10 +211,10 @@ fn stat_shows_the_publish_rate() {
         .stdin(lines.as_bytes())
         .run()
         .ok();
-    let said = wait_lines(&running, " 100 ", 2);
+    let output = wait_lines(&running, " 100 ", 2);
     running.signal(Signal::INT);
     running.wait().ok();
-    let frames = frames(&said);
+    let frames = frames(&output);
     // Each rate covers the time since the previous frame, however long that was.
     let published: f64 = frames
         .windows(2)
@@ -220,7 +222,7 @@ fn stat_shows_the_publish_rate() {
         .sum();
     assert!(
         (90.0..110.0).contains(&published),
-        "100 messages, and not {published}: {frames:?} in {said}"
+        "100 messages, and not {published}: {frames:?} in {output}"
     );
     assert!(
         !cluster
@@ -270,14 +272,14 @@ fn watch_redraws_and_clips_to_the_terminal_height() {
     }
     let args = ["queue", "list", "--watch", "100ms"];
     let mut terminal = Terminal::start(&cluster.endpoints(), &args, 10, &[]);
-    let said = terminal.wait_for("more lines", s(10));
+    let output = terminal.wait_for("more lines", s(10));
     let frames = until("three frames", s(10), || {
-        let said = terminal.said();
-        (said.matches("\x1b[H").count() >= 4).then_some(said)
+        let output = terminal.output();
+        (output.matches("\x1b[H").count() >= 4).then_some(output)
     });
     assert!(
-        said.starts_with("\x1b[2J\x1b[H"),
-        "the terminal is cleared once: {said:?}"
+        output.starts_with("\x1b[2J\x1b[H"),
+        "the terminal is cleared once: {output:?}"
     );
     assert_eq!(
         frames.matches("\x1b[2J").count(),

@@ -15,10 +15,10 @@ const BACKLOG: u64 = 256 * MIB;
 /// The `RLIMIT_DATA` of the rejoining node.
 const LIMIT: u64 = 256 * MIB;
 /// How much more anonymous memory the rejoining node may use than the others.
-const MORE: u64 = 64 * MIB;
+const EXTRA_MEMORY_MAX: u64 = 64 * MIB;
 
 /// A process's resident anonymous memory in bytes. Mapped files are excluded, since they are page cache.
-fn anonymous(pid: u32) -> u64 {
+fn anonymous_memory(pid: u32) -> u64 {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("the process is there");
     let line = status
         .lines()
@@ -126,7 +126,7 @@ fn repeatedly_wiped_member_catches_up_with_bounded_memory() {
         let memory: Vec<u64> = cluster
             .nodes()
             .iter()
-            .map(|node| anonymous(node.pid()) / MIB)
+            .map(|node| anonymous_memory(node.pid()) / MIB)
             .collect();
         println!("round {round}: the nodes have {memory:?} MiB, {name} was wiped");
         let others = memory
@@ -134,10 +134,10 @@ fn repeatedly_wiped_member_catches_up_with_bounded_memory() {
             .enumerate()
             .filter(|(node, _)| *node != wiped)
             .map(|(_, mib)| mib);
-        let most = *others.max().expect("others");
+        let peak = *others.max().expect("others");
         assert!(
-            memory[wiped] <= most + MORE / MIB,
-            "{name} has {} MiB, the others {most}",
+            memory[wiped] <= peak + EXTRA_MEMORY_MAX / MIB,
+            "{name} has {} MiB, the others {peak}",
             memory[wiped]
         );
     }

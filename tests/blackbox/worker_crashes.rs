@@ -25,14 +25,14 @@ type Handled = Arc<Mutex<BTreeMap<u64, (u32, u32)>>>;
 type Killed = BTreeMap<String, u64>;
 
 /// A worker with its own runtime. Shutting the runtime down simulates a killed process.
-struct Mortal {
+struct KillableWorker {
     name: String,
     runtime: Runtime,
     is_dying: Arc<AtomicBool>,
     _working: Working,
 }
 
-impl Mortal {
+impl KillableWorker {
     fn start(cluster: &Cluster, handled: &Handled) -> Self {
         static STARTED: AtomicU32 = AtomicU32::new(0);
         let name = format!("mortal {}", STARTED.fetch_add(1, Ordering::SeqCst));
@@ -84,7 +84,7 @@ fn now_ms() -> u64 {
 }
 
 /// The longest time that a dead worker held a message, and the longest wait for the next worker. Also asserts that no lease expired, which would count as a failure.
-async fn longest(client: &Client, killed: &Killed) -> [Duration; 2] {
+async fn longest_delays(client: &Client, killed: &Killed) -> [Duration; 2] {
     let mut kept_ms = 0;
     let mut waited_ms = 0;
     for position in (1..=MESSAGES).filter(|position| *position != POISON) {
@@ -157,8 +157,8 @@ fn worker_crashes_do_not_park_healthy_messages() {
     });
     let handled = Handled::default();
     let mut workers = [
-        Mortal::start(&cluster, &handled),
-        Mortal::start(&cluster, &handled),
+        KillableWorker::start(&cluster, &handled),
+        KillableWorker::start(&cluster, &handled),
     ];
     let began = Instant::now();
     let mut killed = Killed::new();
@@ -178,7 +178,8 @@ fn worker_crashes_do_not_park_healthy_messages() {
             if by_accident || by_poison {
                 accidents += u32::from(by_accident);
                 died += u32::from(by_poison);
-                std::mem::replace(worker, Mortal::start(&cluster, &handled)).kill(&mut killed);
+                std::mem::replace(worker, KillableWorker::start(&cluster, &handled))
+                    .kill(&mut killed);
             }
         }
     }
@@ -196,7 +197,7 @@ fn worker_crashes_do_not_park_healthy_messages() {
         .filter(|(_, (_, attempt))| *attempt > 1)
         .collect();
     assert!(counted.is_empty(), "nothing failed: {counted:?}");
-    let [kept, waited] = runtime().block_on(longest(&cluster.client(s(10)), &killed));
+    let [kept, waited] = runtime().block_on(longest_delays(&cluster.client(s(10)), &killed));
     // The wait is printed but not asserted: suspect messages are delivered one at a time, so it grows with the machine's load.
     println!("who died kept a message for {kept:?} at most; then it waited for {waited:?} at most");
     assert!(!kept.is_zero() && kept < SESSION_TIMEOUT + s(1), "{kept:?}");

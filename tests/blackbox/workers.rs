@@ -33,7 +33,7 @@ async fn publish(client: &Client, queue: &str, values: impl IntoIterator<Item = 
 }
 
 /// The state and last failure reason of each message in a queue, in position order.
-async fn looks(client: &Client, queue: &str) -> Vec<(String, String)> {
+async fn states_and_reasons(client: &Client, queue: &str) -> Vec<(String, String)> {
     let what = Peek {
         count: 100,
         ..Peek::default()
@@ -55,9 +55,9 @@ async fn looks(client: &Client, queue: &str) -> Vec<(String, String)> {
 }
 
 /// Sets its flag when the owning future is dropped, whether or not it finished.
-struct Over(Arc<AtomicBool>);
+struct DropFlag(Arc<AtomicBool>);
 
-impl Drop for Over {
+impl Drop for DropFlag {
     fn drop(&mut self) {
         self.0.store(true, Ordering::SeqCst);
     }
@@ -77,7 +77,7 @@ fn the_handler_of_a_revoked_lease_is_cancelled() {
             .queue::<u64>("doomed")
             .worker()
             .start(move |_: Job<u64>| {
-                let over = Over(flag.clone());
+                let over = DropFlag(flag.clone());
                 async move {
                     let _over = over;
                     std::future::pending::<()>().await;
@@ -227,7 +227,7 @@ fn worker_retries_failed_messages_but_parks_undecodable_ones() {
             (figures == (3, 2)).then_some(())
         });
         worker.stop().await.expect("an orderly end");
-        let found = looks(&client, "mixed").await;
+        let found = states_and_reasons(&client, "mixed").await;
         let expected = [
             ("Retrying", "the bank is closed"),
             ("Retrying", "the handler panicked: what is 3?"),
@@ -351,10 +351,10 @@ fn handlers_for_the_same_key_run_sequentially() {
         producer.flush().await.expect("receipts");
         let done = Arc::new(Mutex::new(vec![Vec::new(); KEYS as usize]));
         let at_work = Arc::new(Mutex::new(vec![false; KEYS as usize]));
-        let most = Arc::new(AtomicU32::new(0));
+        let max_concurrent = Arc::new(AtomicU32::new(0));
         let list = done.clone();
         let busy = at_work.clone();
-        let peak = most.clone();
+        let peak = max_concurrent.clone();
         let worker =
             client
                 .queue::<u64>("keyed")
@@ -393,7 +393,10 @@ fn handlers_for_the_same_key_run_sequentially() {
             let expected: Vec<u64> = (0..25).map(|i| i * KEYS + key as u64).collect();
             assert_eq!(*values, expected, "key {key}");
         }
-        assert!(most.load(Ordering::SeqCst) > 1, "keys run side by side");
+        assert!(
+            max_concurrent.load(Ordering::SeqCst) > 1,
+            "keys run side by side"
+        );
     });
 }
 
@@ -455,7 +458,7 @@ fn transaction_conflict_counts_as_a_failed_attempt_when_on_conflict_is_retry() {
             (cluster.stat("orders", "parked") == 1).then_some(())
         });
         worker.stop().await.expect("an orderly end");
-        let [(_, reason)] = &looks(&client, "orders").await[..] else {
+        let [(_, reason)] = &states_and_reasons(&client, "orders").await[..] else {
             panic!("one message")
         };
         assert!(
@@ -506,7 +509,7 @@ fn handler_timeout_counts_as_a_failed_attempt_but_snoozing_does_not() {
         });
         worker.stop().await.expect("an orderly end");
         assert_eq!(*seen.lock(), [1; 4]);
-        let [(_, reason)] = &looks(&client, "early").await[..] else {
+        let [(_, reason)] = &states_and_reasons(&client, "early").await[..] else {
             panic!("one message")
         };
         assert_eq!(reason, "the handler took longer than 1s");

@@ -182,12 +182,12 @@ impl Running {
     }
 
     /// What it has written to standard output so far.
-    pub fn said(&self) -> String {
+    pub fn output(&self) -> String {
         text(&self.stdout)
     }
 
     /// What it has written to standard error so far.
-    pub fn complained(&self) -> String {
+    pub fn error_output(&self) -> String {
         text(&self.stderr)
     }
 }
@@ -226,11 +226,11 @@ impl Output {
 
     /// Panics unless the command failed with this exit code, wrote nothing to standard output, and wrote every string in `expected` to standard error.
     #[track_caller]
-    pub fn fails(&self, code: i32, told: &[&str]) {
+    pub fn fails(&self, code: i32, expected: &[&str]) {
         let all = format!("{}:\n{}{}", self.shown, self.stdout, self.stderr);
         assert_eq!(self.code, code, "the exit code of {all}");
         assert_eq!(self.stdout, "", "an error goes to standard error: {all}");
-        for part in told {
+        for part in expected {
             assert!(
                 self.stderr.contains(part),
                 "{part:?} is missing in what was said by {all}"

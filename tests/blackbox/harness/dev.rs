@@ -19,7 +19,7 @@ pub struct Dev {
 impl Dev {
     /// Starts `dev` on free ports with its temporary files under `scratch`, and waits for the ready line.
     pub fn start(nodes: u16, flags: &[&str], scratch: &Path) -> Self {
-        let port_base = ports::free_row(nodes * PORTS_PER_NODE).to_string();
+        let port_base = ports::free_range(nodes * PORTS_PER_NODE).to_string();
         let nodes = nodes.to_string();
         let own = ["dev", "--nodes", &nodes, "--port-base", &port_base];
         let command = Command::new("", &[&own[..], flags].concat())
@@ -29,7 +29,7 @@ impl Dev {
         let line = until("the ready line of dev", s(60), || {
             assert!(running.is_running(), "dev ended before it was ready");
             running
-                .said()
+                .output()
                 .lines()
                 .find(|line| line.starts_with("ready "))
                 .map(str::to_owned)
@@ -50,13 +50,13 @@ impl Dev {
                 .map(str::to_owned)
         };
         until("the console's address", s(10), || {
-            self.running.complained().lines().find_map(address)
+            self.running.error_output().lines().find_map(address)
         })
     }
 
     /// Its standard output so far.
-    pub fn said(&self) -> String {
-        self.running.said()
+    pub fn output(&self) -> String {
+        self.running.output()
     }
 
     /// Sends SIGINT and returns the output.

@@ -40,7 +40,7 @@ impl SmallVolume {
     }
 
     /// Removes the filler file.
-    pub fn relieve(&self) {
+    pub fn free_space(&self) {
         fs::remove_file(self.path().join("filler")).expect("the filler is removed");
     }
 }

@@ -40,7 +40,7 @@ pub struct History {
     pub done: Vec<Order>,
 }
 
-macro_rules! demand {
+macro_rules! ensure {
     ($holds:expr, $($otherwise:tt)+) => {
         match $holds {
             true => {}
@@ -63,13 +63,13 @@ impl History {
     /// Checks the history and returns the first violated guarantee as an error.
     pub fn check(&self) -> Result<(), String> {
         let is_settled = self.leases.iter().any(|lease| lease.is_settled);
-        demand!(
+        ensure!(
             self.receipts().count() > 0 && !self.reads.is_empty() && is_settled,
             "nothing to judge"
         );
-        self.stored_once()?;
-        self.in_real_time()?;
-        self.one_holder()?;
+        self.check_stored_once()?;
+        self.check_linearizable()?;
+        self.check_single_holder()?;
         let mut by_key = [
             self.stored.iter().map(|(_, order)| *order).collect(),
             self.done.clone(),
@@ -82,18 +82,18 @@ impl History {
             .iter()
             .zip(&done)
             .find(|(stored, done)| stored != done);
-        demand!(
+        ensure!(
             stored == done,
             "not done once and in the order of its key: {first:?}"
         );
         Ok(())
     }
 
-    fn stored_once(&self) -> Result<(), String> {
+    fn check_stored_once(&self) -> Result<(), String> {
         let mut positions = BTreeMap::new();
         for ((position, order), expected) in self.stored.iter().zip(1..) {
-            demand!(*position == expected, "a gap at {expected}");
-            demand!(
+            ensure!(*position == expected, "a gap at {expected}");
+            ensure!(
                 positions.insert(order, *position).is_none(),
                 "stored twice: {order:?}"
             );
@@ -102,17 +102,17 @@ impl History {
             let found = positions
                 .remove(order)
                 .map_or(Outcome::Refused, Outcome::At);
-            demand!(
+            ensure!(
                 [found, Outcome::Unknown].contains(outcome),
                 "answered {outcome:?}, but {found:?}: {order:?}"
             );
         }
-        demand!(positions.is_empty(), "never sent: {positions:?}");
+        ensure!(positions.is_empty(), "never sent: {positions:?}");
         Ok(())
     }
 
     /// Positions define a total order of calls, with each read placed after the last publish it saw. The history is linearizable if no call ended before one that precedes it in this order began.
-    fn in_real_time(&self) -> Result<(), String> {
+    fn check_linearizable(&self) -> Result<(), String> {
         let reads = self
             .reads
             .iter()
@@ -125,7 +125,7 @@ impl History {
         calls.sort_by_key(|(place, time)| (*place, time.start));
         let mut begun = Duration::ZERO;
         for ((position, _), time) in calls {
-            demand!(
+            ensure!(
                 time.end >= begun && position <= self.stored.len() as u64,
                 "against real time: {position}"
             );
@@ -134,7 +134,7 @@ impl History {
         Ok(())
     }
 
-    fn one_holder(&self) -> Result<(), String> {
+    fn check_single_holder(&self) -> Result<(), String> {
         let mut latest = BTreeMap::new();
         let mut positions = BTreeMap::new();
         let mut settled = BTreeSet::new();
@@ -146,11 +146,11 @@ impl History {
         } in self.leases.iter().copied()
         {
             let stored = self.stored.get(position as usize - 1);
-            demand!(
+            ensure!(
                 stored == Some(&(position, order)),
                 "delivered, but not stored: {order:?}"
             );
-            demand!(
+            ensure!(
                 *positions.entry(token).or_insert(position) == position,
                 "token {token} given twice"
             );
@@ -163,8 +163,8 @@ impl History {
             position, token, ..
         } in self.leases.iter().filter(|lease| lease.is_settled)
         {
-            demand!(settled.insert(position), "settled twice: {position}");
-            demand!(
+            ensure!(settled.insert(position), "settled twice: {position}");
+            ensure!(
                 latest[position] == *token,
                 "settled by a former holder: {position}"
             );

@@ -22,16 +22,16 @@ const WAIT_TIMEOUT: Duration = s(90);
 
 /// Publishers, workers and a reader that run in the background.
 pub struct Load {
-    shared: Arc<Shared>,
+    workload: Arc<Workload>,
     publishers: Vec<JoinHandle<()>>,
     runtime: Runtime,
 }
 
-struct Shared {
+struct Workload {
     endpoints: String,
     namespace: String,
     began: Instant,
-    is_over: AtomicBool,
+    is_stopped: AtomicBool,
     history: Mutex<History>,
 }
 
@@ -45,32 +45,32 @@ impl Load {
                 .quorate(&command.split(' ').collect::<Vec<_>>())
                 .ok();
         }
-        let (is_over, history) = Default::default();
-        let shared = Arc::new(Shared {
+        let (is_stopped, history) = Default::default();
+        let workload = Arc::new(Workload {
             endpoints: endpoints.into(),
             namespace: cluster.namespace().into(),
             began: Instant::now(),
-            is_over,
+            is_stopped,
             history,
         });
         let runtime = runtime();
         let publishers = (0..KEYS)
-            .map(|key| runtime.spawn(shared.clone().publish(key)))
+            .map(|key| runtime.spawn(workload.clone().publish(key)))
             .collect();
-        (0..KEYS).for_each(|_| drop(runtime.spawn(shared.clone().work())));
-        runtime.spawn(shared.clone().read());
+        (0..KEYS).for_each(|_| drop(runtime.spawn(workload.clone().work())));
+        runtime.spawn(workload.clone().read());
         let load = Self {
-            shared,
+            workload,
             publishers,
             runtime,
         };
-        load.gap(|| ());
+        load.measure_gap(|| ());
         load
     }
 
     /// Runs `act`, then waits until every publisher and at least one worker succeed again. Returns the longest gap between receipts.
-    pub fn gap(&self, act: impl FnOnce()) -> Duration {
-        let Shared { began, history, .. } = &*self.shared;
+    pub fn measure_gap(&self, act: impl FnOnce()) -> Duration {
+        let Workload { began, history, .. } = &*self.workload;
         let from = began.elapsed();
         act();
         let (publishes, leases) = {
@@ -108,26 +108,27 @@ impl Load {
     }
 
     /// Stops publishing, waits for the backlog to drain, and checks the history and the replicas.
-    pub fn judge(self, cluster: &Cluster) {
+    pub fn verify(self, cluster: &Cluster) {
         let Self {
-            shared,
+            workload,
             publishers,
             runtime,
         } = self;
-        shared.is_over.store(true, Ordering::SeqCst);
+        workload.is_stopped.store(true, Ordering::SeqCst);
         publishers
             .into_iter()
             .for_each(|publisher| runtime.block_on(publisher).expect("no panic"));
         until("all orders to be done", WAIT_TIMEOUT, || {
             (cluster.stat("orders", "length") == 0).then_some(())
         });
-        let [stored, done] = ["orders", "done"].map(|queue| runtime.block_on(shared.all_of(queue)));
+        let [stored, done] =
+            ["orders", "done"].map(|queue| runtime.block_on(workload.read_all(queue)));
         drop(runtime);
         let done = done.into_iter().map(|(_, order)| order).collect();
         let history = History {
             stored,
             done,
-            ..std::mem::take(&mut *shared.history.lock())
+            ..std::mem::take(&mut *workload.history.lock())
         };
         assert_eq!(history.check(), Ok(()));
         cluster.converge();
@@ -141,7 +142,7 @@ impl Load {
     }
 }
 
-impl Shared {
+impl Workload {
     fn client(&self) -> Client {
         Client::builder()
             .endpoints(self.endpoints.split(','))
@@ -154,7 +155,7 @@ impl Shared {
     async fn publish(self: Arc<Self>, key: u8) {
         let queue = self.client().queue::<Order>("orders");
         let mut producer = None;
-        for number in (0..).take_while(|_| !self.is_over.load(Ordering::SeqCst)) {
+        for number in (0..).take_while(|_| !self.is_stopped.load(Ordering::SeqCst)) {
             sleep(PAUSE).await;
             let Some(open) = &producer else {
                 producer = queue.producer().open().await.ok();
@@ -222,7 +223,7 @@ impl Shared {
         }
     }
 
-    async fn all_of(&self, queue: &str) -> Vec<(u64, Order)> {
+    async fn read_all(&self, queue: &str) -> Vec<(u64, Order)> {
         let mut reader = self
             .client()
             .queues()

@@ -52,7 +52,7 @@ pub fn address(host: usize) -> String {
 
 impl Network {
     /// Creates the network and runs `test` on the clients' host.
-    pub fn around(test: impl FnOnce(&Network) + Send) {
+    pub fn run(test: impl FnOnce(&Network) + Send) {
         on_a_thread(|| {
             // The thread stays in the last namespace created, and everything that it spawns inherits it.
             let hosts: Result<_, _> = (0..HOSTS).map(Host::enter_new).collect();
@@ -68,7 +68,7 @@ impl Network {
     }
 
     /// The option with which `nsenter` runs a program on a host.
-    pub fn option(&self, host: usize) -> String {
+    pub fn nsenter_option(&self, host: usize) -> String {
         format!(
             "--net=/proc/{}/fd/{}",
             std::process::id(),

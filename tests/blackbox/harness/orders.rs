@@ -7,16 +7,16 @@ pub const COUNT: usize = 100_000;
 
 /// One order as a single line of JSON. Each number gives a different order.
 pub fn order(number: u64) -> String {
-    let mut draw = Draw(number);
+    let mut rng = SplitMix64(number);
     let mut text = format!(
         r#"{{"order":{number},"customer":"c-{:05}","total_cents":{},"items":["#,
-        draw.below(50_000),
-        draw.below(1_000_000)
+        rng.below(50_000),
+        rng.below(1_000_000)
     );
-    for item in 0..=draw.below(5) {
+    for item in 0..=rng.below(5) {
         let comma = if item == 0 { "" } else { "," };
-        let sku = draw.below(1_000_000);
-        let quantity = 1 + draw.below(9);
+        let sku = rng.below(1_000_000);
+        let quantity = 1 + rng.below(9);
         write!(
             text,
             r#"{comma}{{"sku":"S{sku:06}","quantity":{quantity}}}"#
@@ -24,7 +24,7 @@ pub fn order(number: u64) -> String {
         .expect("a string takes anything");
     }
     let note = "für Zoë — leave it at the door "
-        .repeat(usize::try_from(draw.below(6)).expect("less than 6"));
+        .repeat(usize::try_from(rng.below(6)).expect("less than 6"));
     write!(text, r#"],"note":"{}"}}"#, note.trim_end()).expect("a string takes anything");
     text
 }
@@ -37,9 +37,9 @@ pub fn file(count: usize) -> String {
 }
 
 /// A SplitMix64 pseudo-random generator.
-struct Draw(u64);
+struct SplitMix64(u64);
 
-impl Draw {
+impl SplitMix64 {
     fn below(&mut self, limit: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;

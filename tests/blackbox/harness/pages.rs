@@ -104,7 +104,7 @@ impl Block {
             && printed
                 .iter()
                 .zip(&self.prints)
-                .all(|(line, written)| is_like(line, written));
+                .all(|(line, written)| matches_documented(line, written));
         (!same).then(|| {
             format!(
                 "{page}, the commands from line {} on print\n{}\nand not\n{}",
@@ -117,7 +117,7 @@ impl Block {
 }
 
 /// Whether an output line matches the documented one, in which `…` is a wildcard.
-fn is_like(line: &str, written: &str) -> bool {
+fn matches_documented(line: &str, written: &str) -> bool {
     let mut rest = line.trim_end();
     let mut parts = written.trim_end().split('…');
     let first = parts.next().unwrap_or_default().trim_end_matches(' ');

@@ -17,19 +17,19 @@ struct Blocks {
     unused: std::ops::Range<u16>,
 }
 
-static OWN: Mutex<Blocks> = Mutex::new(Blocks {
+static ALLOCATOR: Mutex<Blocks> = Mutex::new(Blocks {
     locks: Vec::new(),
     unused: 0..0,
 });
 
 /// A free port.
 pub fn free() -> u16 {
-    free_row(1)
+    free_range(1)
 }
 
 /// The first of `count` consecutive free ports.
-pub fn free_row(count: u16) -> u16 {
-    OWN.lock().take(count)
+pub fn free_range(count: u16) -> u16 {
+    ALLOCATOR.lock().take(count)
 }
 
 impl Blocks {

@@ -131,7 +131,7 @@ impl Node {
             if let Some(status) = self.child().try_wait().expect("a child can be waited for") {
                 return Some(Err(status));
             }
-            self.has_said("ready").then_some(Ok(()))
+            self.has_printed("ready").then_some(Ok(()))
         });
         if let Err(status) = started {
             panic!(
@@ -143,25 +143,25 @@ impl Node {
     }
 
     /// Whether a line of standard output starts with `beginning`.
-    pub fn has_said(&self, beginning: &str) -> bool {
-        let said = fs::read_to_string(&self.stdout).unwrap_or_default();
-        said.ends_with('\n') && said.lines().any(|line| line.starts_with(beginning))
+    pub fn has_printed(&self, beginning: &str) -> bool {
+        let output = fs::read_to_string(&self.stdout).unwrap_or_default();
+        output.ends_with('\n') && output.lines().any(|line| line.starts_with(beginning))
     }
 
     /// Starts a node that is expected to fail at startup, and waits for it to exit.
-    pub fn start_in_vain(&mut self) -> Output {
+    pub fn start_expecting_exit(&mut self) -> Output {
         let before = self.log_bytes();
         self.start();
-        self.end_since(before, s(30))
+        self.wait_exit_since(before, s(30))
     }
 
     /// Waits for a running node to exit on its own.
-    pub fn wait_end(&mut self, within: Duration) -> Output {
-        self.end_since(0, within)
+    pub fn wait_exit(&mut self, within: Duration) -> Output {
+        self.wait_exit_since(0, within)
     }
 
     /// Waits for the process to exit. Returns its output, with the log from byte offset `before`.
-    fn end_since(&mut self, before: u64, within: Duration) -> Output {
+    fn wait_exit_since(&mut self, before: u64, within: Duration) -> Output {
         let what = format!("the end of {}", self.name);
         let status = until(&what, within, || {
             self.child().try_wait().expect("a child can be waited for")
@@ -254,7 +254,7 @@ impl Node {
     }
 
     /// Sends SIGHUP.
-    pub fn hang_up(&self) {
+    pub fn send_sighup(&self) {
         self.signal(Signal::HUP);
     }
 

@@ -39,7 +39,7 @@ impl S3 {
             _server: server,
             endpoint: format!("http://127.0.0.1:{port}"),
         };
-        s3.ask("PUT");
+        s3.request("PUT");
         s3
     }
 
@@ -63,14 +63,14 @@ impl S3 {
 
     /// The keys in the bucket, in order.
     pub fn keys(&self) -> Vec<String> {
-        self.ask("GET")
+        self.request("GET")
             .split("<Key>")
             .skip(1)
             .filter_map(|rest| Some(rest.split_once('<')?.0.to_owned()))
             .collect()
     }
 
-    fn ask(&self, method: &str) -> String {
+    fn request(&self, method: &str) -> String {
         let program = "import sys, urllib.request as u; print(u.urlopen(u.Request(sys.argv[1], method=sys.argv[2])).read())";
         run(&["-c", program, &format!("{}/backups", self.endpoint), method])
             .run()

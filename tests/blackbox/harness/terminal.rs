@@ -17,7 +17,7 @@ use super::{QUORATE, until};
 pub struct Terminal {
     child: Child,
     master: File,
-    said: Vec<u8>,
+    output: Vec<u8>,
 }
 
 impl Terminal {
@@ -63,24 +63,24 @@ impl Terminal {
         Self {
             child,
             master: master.into(),
-            said: Vec::new(),
+            output: Vec::new(),
         }
     }
 
     /// What it has written so far.
-    pub fn said(&mut self) -> String {
+    pub fn output(&mut self) -> String {
         let mut chunk = [0; 4096];
         // Reads fail once the child has closed the terminal, so keep the output read so far.
         while let Ok(read @ 1..) = self.master.read(&mut chunk) {
-            self.said.extend_from_slice(&chunk[..read]);
+            self.output.extend_from_slice(&chunk[..read]);
         }
-        String::from_utf8_lossy(&self.said).into_owned()
+        String::from_utf8_lossy(&self.output).into_owned()
     }
 
     /// Waits until the output contains `part`.
-    pub fn wait_for(&mut self, part: &str, patience: Duration) -> String {
-        until(&format!("{part:?} on the terminal"), patience, || {
-            Some(self.said()).filter(|said| said.contains(part))
+    pub fn wait_for(&mut self, part: &str, timeout: Duration) -> String {
+        until(&format!("{part:?} on the terminal"), timeout, || {
+            Some(self.output()).filter(|output| output.contains(part))
         })
     }
 
@@ -97,12 +97,12 @@ impl Terminal {
     }
 
     /// Waits for the command to exit, and returns its exit code and full output.
-    pub fn end(mut self, patience: Duration) -> (i32, String) {
-        let status = until("the end of a command on a terminal", patience, || {
-            self.said();
+    pub fn end(mut self, timeout: Duration) -> (i32, String) {
+        let status = until("the end of a command on a terminal", timeout, || {
+            self.output();
             self.child.try_wait().expect("a child can be waited for")
         });
-        (status.code().unwrap_or(-1), self.said())
+        (status.code().unwrap_or(-1), self.output())
     }
 }
 

@@ -20,7 +20,7 @@ impl Page {
     }
 
     /// The lines below `Examples:`.
-    pub fn lines_of_examples(&self) -> impl Iterator<Item = &str> {
+    pub fn example_lines(&self) -> impl Iterator<Item = &str> {
         let (_, below) = self.text.split_once("\nExamples:\n").unwrap_or_default();
         below.lines().take_while(|line| line.starts_with("  "))
     }
@@ -29,7 +29,7 @@ impl Page {
     pub fn examples(&self) -> Vec<String> {
         let mut commands: Vec<String> = Vec::new();
         for line in self
-            .lines_of_examples()
+            .example_lines()
             .filter_map(|line| line.strip_prefix("    "))
         {
             match (commands.last_mut(), line.strip_prefix("  ")) {
@@ -67,7 +67,7 @@ pub fn pages_with(option: &str) -> Vec<Page> {
 
 fn walk(verb: &[String], found: &mut Vec<Page>) {
     let text = help(verb).stdout;
-    let below = below(&text);
+    let below = subcommands(&text);
     found.push(Page {
         verb: verb.to_vec(),
         text,
@@ -78,7 +78,7 @@ fn walk(verb: &[String], found: &mut Vec<Page>) {
 }
 
 /// The subcommands that a page lists before `Options:`, if its usage line requires one.
-fn below(text: &str) -> Vec<String> {
+fn subcommands(text: &str) -> Vec<String> {
     if !text
         .lines()
         .any(|line| line.starts_with("Usage: ") && line.ends_with(" <COMMAND>"))

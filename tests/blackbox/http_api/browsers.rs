@@ -1,6 +1,6 @@
 //! Tests browser security: cross-site requests, CORS, session cookies and stored markup.
 
-use super::{admin_token, api_of, single, stats, with_token};
+use super::{admin_token, api_of, single_node, stats, with_token};
 use crate::harness::Cluster;
 
 #[test]
@@ -40,7 +40,7 @@ fn cluster_without_auth_rejects_cross_site_requests_on_every_node() {
 
 #[test]
 fn cors_admits_only_the_configured_origin() {
-    let (_cluster, api) = single(&["--http-cors-origins", "https://app.test"], "");
+    let (_cluster, api) = single_node(&["--http-cors-origins", "https://app.test"], "");
     let app = api.header("Origin: https://app.test");
     let allowed = "access-control-allow-origin: https://app.test";
     assert!(
@@ -60,7 +60,7 @@ fn cors_admits_only_the_configured_origin() {
 
 #[test]
 fn session_cookie_works_only_with_the_csrf_header_and_until_logout() {
-    let (cluster, api) = single(&[], "");
+    let (cluster, api) = single_node(&[], "");
     let admin = with_token(&api, &admin_token(&api));
     admin.ok("PUT /v1/users/ada", r#"{"password":"ada's secret"}"#);
     let jar = cluster.path("cookies");
@@ -85,7 +85,7 @@ fn session_cookie_works_only_with_the_csrf_header_and_until_logout() {
 
 #[test]
 fn login_session_is_revoked_by_too_many_newer_logins_or_a_password_change() {
-    let (cluster, api) = single(&[], "");
+    let (cluster, api) = single_node(&[], "");
     let admin = with_token(&api, &admin_token(&api));
     admin.ok("PUT /v1/users/ada", r#"{"password":"ada's secret"}"#);
     let log_in = |nth: usize| {
@@ -109,7 +109,7 @@ fn login_session_is_revoked_by_too_many_newer_logins_or_a_password_change() {
 
 #[test]
 fn html_message_body_is_never_served_as_a_web_page() {
-    let (_cluster, api) = single(&[], "");
+    let (_cluster, api) = single_node(&[], "");
     api.header("Content-Type: text/html")
         .ok("POST /v1/queues/q/messages", "<script>1</script>");
     let body = api.call("GET /v1/queues/q/messages/1/body", "");

@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 
 use serde_json::json;
 
-use super::{admin_token, api_of, single, with_token};
+use super::{admin_token, api_of, single_node, with_token};
 use crate::harness::curl::{Curl, Reply};
 use crate::harness::{Cluster, s, until};
 
@@ -18,7 +18,7 @@ fn etag(reply: &Reply) -> &str {
 
 #[test]
 fn etag_of_a_deleted_queue_does_not_match_the_recreated_queue() {
-    let (_cluster, api) = single(&[], "");
+    let (_cluster, api) = single_node(&[], "");
     let old = api.call("GET /v1/queues/q", "");
     api.ok("DELETE /v1/queues/q", "");
     let new = api.call("PUT /v1/queues/q", "");
@@ -36,7 +36,7 @@ fn etag_of_a_deleted_queue_does_not_match_the_recreated_queue() {
 
 #[test]
 fn conditional_kv_requests_accept_etag_lists_and_wildcards() {
-    let (_cluster, api) = single(&[], "");
+    let (_cluster, api) = single_node(&[], "");
     let put = |tags: &str| {
         api.header(&format!("If-Match: {tags}"))
             .call("PUT /v1/kv/k", "w")
@@ -73,7 +73,7 @@ fn conditional_kv_requests_accept_etag_lists_and_wildcards() {
 
 #[test]
 fn client_that_sends_a_whole_oversized_body_before_reading_still_gets_the_413() {
-    let (cluster, _) = single(&[], "");
+    let (cluster, _) = single_node(&[], "");
     let mut socket =
         std::net::TcpStream::connect(&cluster.nodes()[0].http_addr).expect("a connection");
     let length = 8 << 20;
@@ -92,7 +92,7 @@ fn client_that_sends_a_whole_oversized_body_before_reading_still_gets_the_413() 
 
 #[test]
 fn cloudevents_are_deduplicated_only_if_source_and_id_both_match() {
-    let (_cluster, api) = single(&[], "");
+    let (_cluster, api) = single_node(&[], "");
     let is_duplicate = |source: &str, id: &str| {
         let event = api.header("ce-specversion: 1.0").header("ce-type: t");
         let event = event
@@ -140,7 +140,7 @@ fn server_sent_event_stream_reports_an_error_event_when_there_is_no_leader() {
 
 #[test]
 fn session_cookie_is_secure_behind_a_proxy_with_tls() {
-    let (_cluster, api) = single(&[], "");
+    let (_cluster, api) = single_node(&[], "");
     let admin = with_token(&api, &admin_token(&api));
     let is_secure = |api: &Curl| api.call("POST /v1/session", "").head.contains("; secure");
     assert!(!is_secure(&admin) && is_secure(&admin.header("X-Forwarded-Proto: https")));
@@ -148,7 +148,7 @@ fn session_cookie_is_secure_behind_a_proxy_with_tls() {
 
 #[test]
 fn kv_entries_and_idempotency_keys_have_separate_quotas() {
-    let (cluster, api) = single(&[], "");
+    let (cluster, api) = single_node(&[], "");
     let quotas = |body: &str| {
         api.header("If-Match: *")
             .ok("PUT /v1/namespaces/default", body)
@@ -185,7 +185,7 @@ fn kv_entries_and_idempotency_keys_have_separate_quotas() {
 
 #[test]
 fn kv_prefix_delete_removes_only_matching_keys_across_several_batches() {
-    let (cluster, api) = single(&[], "");
+    let (cluster, api) = single_node(&[], "");
     for batch in 0..6 {
         let prefix = ["a", "b"][batch % 2];
         let puts: Vec<_> = (0..200)
@@ -208,7 +208,7 @@ fn kv_prefix_delete_removes_only_matching_keys_across_several_batches() {
 
 #[test]
 fn key_watches_count_against_the_connection_quota() {
-    let (_cluster, api) = single(&[], "");
+    let (_cluster, api) = single_node(&[], "");
     api.ok("PUT /v1/namespaces/small", r#"{"connections":1}"#);
     let watch = || api.call("GET /v1/kv/k?namespace=small&version=0&wait_ms=30000", "");
     let replies = std::thread::scope(|scope| {

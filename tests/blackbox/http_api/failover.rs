@@ -26,7 +26,13 @@ struct Run {
 
 impl Run {
     /// Retries a request on each node in turn, like a load balancer, until its outcome is known.
-    fn insist(&self, mut node: usize, headers: &[&str], request: &str, body: &str) -> Reply {
+    fn call_with_retry(
+        &self,
+        mut node: usize,
+        headers: &[&str],
+        request: &str,
+        body: &str,
+    ) -> Reply {
         until(request, s(120), || {
             node += 1;
             let api = headers
@@ -44,10 +50,11 @@ impl Run {
             let key = format!("Quorate-Key: {me}-{}", nth % KEYS_EACH);
             let number = (nth / KEYS_EACH).to_string();
             let headers = [&*key, &format!("Idempotency-Key: {me}-{nth}")];
-            let first = self.insist(me, &headers, "POST /v1/queues/in/messages", &number);
+            let first = self.call_with_retry(me, &headers, "POST /v1/queues/in/messages", &number);
             assert_eq!(first.status, 201, "{first:?}");
             // As if the response had been lost.
-            let again = self.insist(me + 1, &headers, "POST /v1/queues/in/messages", &number);
+            let again =
+                self.call_with_retry(me + 1, &headers, "POST /v1/queues/in/messages", &number);
             assert_eq!((again.status, again.body), (201, first.body));
             self.published.fetch_add(1, Relaxed);
             thread::sleep(Duration::from_millis(30));
@@ -56,7 +63,7 @@ impl Run {
 
     fn consume(&self, me: usize) {
         while !self.stop_consuming.load(Relaxed) {
-            let received = self.insist(
+            let received = self.call_with_retry(
                 me,
                 &[],
                 "POST /v1/queues/in/receive",
@@ -68,7 +75,7 @@ impl Run {
                     "publish": [{ "queue": "out", "message": { "key": message["key"], "body": message["body"] } }],
                 });
                 let key = format!("Idempotency-Key: {}", text(&message["lease"]));
-                match self.insist(me, &[&key], "POST /v1/transact", &step.to_string()) {
+                match self.call_with_retry(me, &[&key], "POST /v1/transact", &step.to_string()) {
                     Reply { status: 200, .. } => _ = self.processed.fetch_add(1, Relaxed),
                     expired => expired.fails(412, "PRECONDITION_FAILED"),
                 }
@@ -83,7 +90,7 @@ impl Run {
         let mut count = 0;
         loop {
             let page = self
-                .insist(
+                .call_with_retry(
                     0,
                     &[],
                     &format!("GET /v1/queues/{queue}/messages?count=1000&from={from}"),
@@ -109,9 +116,9 @@ impl Run {
 }
 
 /// Stops the threads on drop, even if the test fails.
-struct Stop<'a>(&'a Run);
+struct StopOnDrop<'a>(&'a Run);
 
-impl Drop for Stop<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.stop_publishing.store(true, Relaxed);
         self.0.stop_consuming.store(true, Relaxed);
@@ -131,7 +138,7 @@ fn run(kills: usize) {
     );
     follower.ok("PUT /v1/queues/out", "");
     thread::scope(|threads| {
-        let _stop = Stop(run);
+        let _stop = StopOnDrop(run);
         let publishers: Vec<_> = (0..PUBLISHERS)
             .map(|me| threads.spawn(move || run.publish(me)))
             .collect();

@@ -2,14 +2,14 @@
 
 use serde_json::json;
 
-use super::{admin_token, single, stats, user, with_token};
+use super::{admin_token, single_node, stats, user, with_token};
 use crate::harness::{s, until};
 
 const PUBLISH: &str = "POST /v1/queues/q/messages";
 
 #[test]
 fn idempotent_retry_replays_the_original_response_even_when_the_queue_is_full() {
-    let (cluster, api) = single(&[], r#"{"max_length":1}"#);
+    let (cluster, api) = single_node(&[], r#"{"max_length":1}"#);
     let a = api.header("Idempotency-Key: a");
     let b = api.header("Idempotency-Key: b");
     let first = a.call(PUBLISH, "x");
@@ -54,7 +54,7 @@ fn idempotent_retry_replays_the_original_response_even_when_the_queue_is_full() 
 
 #[test]
 fn idempotency_keys_are_scoped_per_user_and_do_not_bypass_permissions() {
-    let (_cluster, api) = single(&[], "");
+    let (_cluster, api) = single_node(&[], "");
     let admin = with_token(&api, &admin_token(&api));
     let may_publish =
         json!([{ "namespace": "default", "pattern": "q", "permissions": ["publish"] }]);
@@ -80,7 +80,7 @@ fn idempotency_keys_are_scoped_per_user_and_do_not_bypass_permissions() {
 
 #[test]
 fn idempotency_key_expires_after_its_window() {
-    let (_cluster, api) = single(&["--idempotency-window", "1s"], "");
+    let (_cluster, api) = single_node(&["--idempotency-window", "1s"], "");
     let keyed = api.header("Idempotency-Key: a");
     keyed.ok(PUBLISH, "x");
     let usage = || api.get("/v1/namespaces")["namespaces"][0].take();
@@ -92,7 +92,7 @@ fn idempotency_key_expires_after_its_window() {
 
 #[test]
 fn idempotency_key_deduplicates_concurrent_retries_across_thousands_of_requests() {
-    let (_cluster, api) = single(&[], "");
+    let (_cluster, api) = single_node(&[], "");
     let requests = (0..4200).map(|nth| {
         (
             vec![format!("Idempotency-Key: {}", nth / 2)],

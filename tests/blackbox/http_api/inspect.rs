@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{BATCH, each, single, stats};
+use super::{BATCH, each, single_node, stats};
 use crate::harness::curl::Curl;
 use crate::harness::{s, until};
 
@@ -16,7 +16,7 @@ fn publish(api: &Curl, messages: impl Iterator<Item = Value>) {
 
 #[test]
 fn discarding_parked_messages_by_reason_removes_exactly_what_the_dry_run_counted() {
-    let (_cluster, api) = single(&[], "");
+    let (_cluster, api) = single_node(&[], "");
     publish(
         &api,
         (0..500).map(|nth| json!({ "body": "", "key": (nth % 2).to_string() })),
@@ -65,7 +65,7 @@ fn discarding_parked_messages_by_reason_removes_exactly_what_the_dry_run_counted
 
 #[test]
 fn search_paginates_and_truncates_bodies_at_character_boundaries() {
-    let (_cluster, api) = single(&[], "");
+    let (_cluster, api) = single_node(&[], "");
     publish(
         &api,
         (1..=100).map(|nth| json!({ "body": format!("é{nth}"), "key": (nth % 40).to_string() })),
@@ -100,7 +100,7 @@ fn search_paginates_and_truncates_bodies_at_character_boundaries() {
 
 #[test]
 fn queues_are_filtered_sorted_and_paged_on_the_server() {
-    let (_cluster, api) = single(&[], "");
+    let (_cluster, api) = single_node(&[], "");
     for (name, length) in [
         ("a-1", 1),
         ("a-2", 0),
@@ -127,7 +127,7 @@ fn queues_are_filtered_sorted_and_paged_on_the_server() {
 
 #[test]
 fn publish_rate_history_shows_a_nonzero_rate_after_publishing() {
-    let (_cluster, api) = single(&[], "");
+    let (_cluster, api) = single_node(&[], "");
     until("a rate", s(60), || {
         api.ok("POST /v1/queues/q/messages", "x");
         let rates = each(
@@ -144,7 +144,7 @@ fn publish_rate_history_shows_a_nonzero_rate_after_publishing() {
 
 #[test]
 fn server_sent_event_stream_resumes_after_the_last_event_id() {
-    let (_cluster, api) = single(&[], "");
+    let (_cluster, api) = single_node(&[], "");
     publish(
         &api,
         ["one", "two"]

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use serde_json::json;
 
-use super::{BATCH, admin_token, api_of, each, single, stats, with_token};
+use super::{BATCH, admin_token, api_of, each, single_node, stats, with_token};
 use crate::harness::frames::{self, DATA, END_HEADERS, HEADERS, frame};
 use crate::harness::{Cluster, Node, s, until};
 
@@ -45,7 +45,7 @@ fn peak_mib(node: &Node) -> u64 {
 
 #[test]
 fn oversized_or_deeply_nested_request_bodies_are_rejected_using_bounded_memory() {
-    let (cluster, api) = single(&[], "");
+    let (cluster, api) = single_node(&[], "");
     let node = &cluster.nodes()[0];
     let before = peak_mib(node);
     assert_eq!(
@@ -88,7 +88,7 @@ fn oversized_or_deeply_nested_request_bodies_are_rejected_using_bounded_memory()
 
 #[test]
 fn unfinished_chunked_uploads_leave_enough_memory_for_a_large_publish() {
-    let (cluster, api) = single(&[], "");
+    let (cluster, api) = single_node(&[], "");
     let head =
         format!("{PUBLISH} HTTP/1.1\r\nhost: localhost\r\ntransfer-encoding: chunked\r\n\r\n");
     let begun = format!("{head}{:x}\r\n{}\r\n", 90_000, "x".repeat(90_000));
@@ -131,7 +131,7 @@ fn stalled_requests_time_out_without_blocking_others() {
 
 #[test]
 fn long_polls_count_as_client_connections_and_do_not_block_health_probes() {
-    let (cluster, api) = single(&["--client-connections-max", "80"], "");
+    let (cluster, api) = single_node(&["--client-connections-max", "80"], "");
     let node = &cluster.nodes()[0];
     let poll = head("POST /v1/queues/q/receive", 17) + r#"{"wait_ms":60000}"#;
     let mut polls = Vec::new();
@@ -191,7 +191,7 @@ fn thousands_of_idle_streaming_readers_do_not_block_deliveries() {
         ..limit
     };
     rustix::process::setrlimit(rustix::process::Resource::Nofile, raised).unwrap();
-    let (cluster, api) = single(&[], "");
+    let (cluster, api) = single_node(&[], "");
     api.ok("PUT /v1/queues/news", "");
     let follow = |_| {
         let stream = open(
@@ -229,7 +229,7 @@ fn thousands_of_idle_streaming_readers_do_not_block_deliveries() {
 /// JSON escapes each byte as six, so two unread responses exceed the send budget although the messages fit.
 #[test]
 fn auto_ack_receive_delays_the_ack_until_memory_for_the_response_is_available() {
-    let (cluster, api) = single(&[], r#"{"auto_ack":true}"#);
+    let (cluster, api) = single_node(&[], r#"{"auto_ack":true}"#);
     let receive = || {
         api.ok(PUBLISH, vec![1; 6_500_000]);
         open(&cluster.nodes()[0], &head("POST /v1/queues/q/receive", 0))
@@ -254,7 +254,7 @@ fn simultaneous_reads_of_large_messages_stay_within_the_send_budget() {
         "messages/1?max_body_bytes=1",
         "subscriptions/default/messages",
     ] {
-        let (cluster, api) = single(&[], "");
+        let (cluster, api) = single_node(&[], "");
         for bytes in [(4 << 20) - 1024, 2048] {
             api.ok(PUBLISH, vec![b'x'; bytes]);
         }
@@ -269,7 +269,7 @@ fn simultaneous_reads_of_large_messages_stay_within_the_send_budget() {
 /// A search keeps the headers of its matches: here 7 MB, from eight subscriptions.
 #[test]
 fn simultaneous_searches_of_all_queues_stay_within_the_send_budget() {
-    let (cluster, api) = single(&[], "");
+    let (cluster, api) = single_node(&[], "");
     for nth in 1..8 {
         api.ok(&format!("PUT /v1/queues/q/subscriptions/s{nth}"), "");
     }
@@ -342,7 +342,7 @@ fn an_http2_upload_that_is_reset_halfway_is_not_stored() {
 
 #[test]
 fn write_request_with_a_quorate_header_unsupported_by_the_endpoint_is_rejected() {
-    let (_cluster, api) = single(&[], "");
+    let (_cluster, api) = single_node(&[], "");
     api.ok(PUBLISH, "order");
     api.header("Quorate-Namespace: test")
         .call("POST /v1/queues/q/purge", "")

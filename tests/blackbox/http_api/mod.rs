@@ -28,7 +28,7 @@ fn api_of(cluster: &Cluster, node: usize) -> Curl {
 }
 
 /// One node, with the queue `q`.
-fn single(flags: &[&str], settings: &str) -> (Cluster, Curl) {
+fn single_node(flags: &[&str], settings: &str) -> (Cluster, Curl) {
     let cluster = Cluster::start(1, flags);
     let api = api_of(&cluster, cluster.leader());
     api.ok("PUT /v1/queues/q", settings);

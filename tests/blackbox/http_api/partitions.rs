@@ -6,7 +6,7 @@ use std::thread::{scope, sleep};
 use quorate_terms::partitions::of_key;
 use serde_json::{Value, json};
 
-use super::{BATCH, admin_token, api_of, each, single, stats, text, user, with_token};
+use super::{BATCH, admin_token, api_of, each, single_node, stats, text, user, with_token};
 use crate::harness::curl::Curl;
 use crate::harness::{Cluster, Command, s, until};
 
@@ -14,7 +14,7 @@ const SUB: &str = "/v1/queues/q/subscriptions/default";
 
 /// One node, whose queue `q` has these settings besides its partitions.
 fn partitioned(more: &str) -> (Cluster, Curl) {
-    single(&[], &format!(r#"{{"partitions":4,"shards":1{more}}}"#))
+    single_node(&[], &format!(r#"{{"partitions":4,"shards":1{more}}}"#))
 }
 
 /// Publishes a message to each of these partitions, with that number as its body.
@@ -435,7 +435,7 @@ fn adding_partitions_requires_the_partitions_endpoint_and_the_remap_keys_option(
 
 /// Creates `q` with partitions 1 and 3 in shard 1, and gives the two shards different leaders. Returns the
 /// names of the nodes that lead shard 0, shard 1 and none.
-fn spread(api: &Curl) -> [String; 3] {
+fn spread_over_shards(api: &Curl) -> [String; 3] {
     assert_eq!(
         api.call(
             "PUT /v1/queues/q",
@@ -520,7 +520,7 @@ fn client_certificate_authenticates_requests_that_a_follower_forwards_to_any_sha
         (through(0).call("GET /v1/queues", "").status == 200).then_some(())
     });
     through(0).ok("PUT /v1/users/root", super::ADMIN);
-    let api = through(index_of(&cluster, &spread(&through(0))[2]));
+    let api = through(index_of(&cluster, &spread_over_shards(&through(0))[2]));
     publish(&api, &[0, 1, 2, 3]);
     assert_eq!(by_partition(&api, "ready"), [1, 1, 1, 1]);
     assert_eq!(
@@ -549,7 +549,7 @@ fn unavailable_shard_is_reported_while_other_shards_keep_delivering_messages() {
         (cluster.nodes()[data_node].get("/readyz").0 == 200).then_some(())
     });
     let api = api_of(&cluster, cluster.leader());
-    let [leader, ..] = spread(&api);
+    let [leader, ..] = spread_over_shards(&api);
     let hosts = api.get("/v1/shards")["shards"][1]["nodes"].take();
     let hosts: Vec<_> = hosts.as_array().expect("nodes").iter().map(text).collect();
     assert!(

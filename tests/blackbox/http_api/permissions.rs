@@ -152,7 +152,7 @@ fn grants(namespace: &str, permissions: &[&str]) -> Value {
 }
 
 /// The routes in the OpenAPI spec.
-fn described(api: &Curl) -> BTreeSet<String> {
+fn documented_routes(api: &Curl) -> BTreeSet<String> {
     let paths = api.get("/v1/openapi.json")["paths"].take();
     let routes = paths
         .as_object()
@@ -196,7 +196,7 @@ fn every_route_needs_its_permission() {
             .iter()
             .map(|(route, ..)| (*route).to_owned())
             .collect::<BTreeSet<_>>(),
-        described(&api)
+        documented_routes(&api)
     );
     let admin = with_token(&api, &admin_token(&api));
     make_busy(&admin);
@@ -261,7 +261,7 @@ fn every_route_needs_its_permission() {
 
 #[test]
 fn discarding_parked_messages_by_reason_needs_peek_and_redrive_permissions() {
-    let (_cluster, api) = super::single(&[], "");
+    let (_cluster, api) = super::single_node(&[], "");
     let admin = with_token(&api, &admin_token(&api));
     let statuses = [&["peek"][..], &["redrive"], &["peek", "redrive"]].map(|permissions| {
         let caller = user(

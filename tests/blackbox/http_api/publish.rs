@@ -2,11 +2,11 @@
 
 use serde_json::json;
 
-use super::{BATCH, each, single, stats};
+use super::{BATCH, each, single_node, stats};
 
 #[test]
 fn concurrent_http_publishes_each_get_their_own_position_or_error() {
-    let (_cluster, api) = single(&[], r#"{"max_length":300}"#);
+    let (_cluster, api) = single_node(&[], r#"{"max_length":300}"#);
     // The queue has no priorities, so every fiftieth message is rejected.
     let request = |nth: usize| {
         (
@@ -38,7 +38,7 @@ fn concurrent_http_publishes_each_get_their_own_position_or_error() {
 
 #[test]
 fn published_bodies_and_metadata_are_read_back_unchanged() {
-    let (cluster, api) = single(&[], "");
+    let (cluster, api) = single_node(&[], "");
     let json = r#"{ "n": 9007199254740993, "n": 1.10 }"#;
     // With a byte order mark and CRLF, as Windows saves a file.
     api.header(BATCH).ok(
@@ -69,7 +69,7 @@ fn published_bodies_and_metadata_are_read_back_unchanged() {
 
 #[test]
 fn the_three_modes_of_cloudevents_store_the_same_message() {
-    let (_cluster, api) = single(&[], "");
+    let (_cluster, api) = single_node(&[], "");
     let event = |id| {
         format!(
             r#"{{"specversion":"1.0","id":"{id}","source":"/a b","type":"order.paid","partitionkey":"k","data":{{"n":1}}}}"#
@@ -112,7 +112,7 @@ fn the_three_modes_of_cloudevents_store_the_same_message() {
 
 #[test]
 fn unsupported_headers_parameters_and_json_fields_are_rejected_instead_of_ignored() {
-    let (_cluster, api) = single(&[], "");
+    let (_cluster, api) = single_node(&[], "");
     api.ok("POST /v1/queues/q/messages", "kept");
     api.header("Quorate-Delay: 5")
         .call("POST /v1/queues/q/messages", "x")

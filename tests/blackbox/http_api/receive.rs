@@ -6,7 +6,7 @@ use std::thread::sleep;
 
 use serde_json::{Value, json};
 
-use super::{api_of, each, single, stats};
+use super::{api_of, each, single_node, stats};
 use crate::harness::curl::Curl;
 use crate::harness::{Cluster, s, until};
 
@@ -22,7 +22,7 @@ fn settle(api: &Curl, leases: &Value) -> Value {
     api.ok("POST /v1/queues/q/settle", leases.to_string())["results"].take()
 }
 
-fn no_consumers(api: &Curl) {
+fn until_no_consumers(api: &Curl) {
     until("the end of the sessions", s(30), || {
         (stats(api)["consumers"] == 0).then_some(())
     });
@@ -30,7 +30,7 @@ fn no_consumers(api: &Curl) {
 
 #[test]
 fn receive_of_ready_messages_takes_one_log_entry_and_leases_nothing_later() {
-    let (cluster, api) = single(&[], r#"{"lease_ms":600000}"#);
+    let (cluster, api) = single_node(&[], r#"{"lease_ms":600000}"#);
     let entries = (0..5).map(|_| {
         publish(&api, 1);
         let before = cluster.replica(0).last;
@@ -94,7 +94,7 @@ fn lease_taken_over_http_can_be_acked_after_a_leader_failover() {
 
 #[test]
 fn expired_http_lease_counts_as_a_delivery_attempt() {
-    let (_cluster, api) = single(
+    let (_cluster, api) = single_node(
         &[],
         r#"{"lease_ms":600000,"max_attempts":2,"backoff_first_ms":1}"#,
     );
@@ -113,12 +113,12 @@ fn expired_http_lease_counts_as_a_delivery_attempt() {
         (&results[0]["settled"], &results[1]["instead"]),
         (&json!(false), &json!("parked"))
     );
-    no_consumers(&api);
+    until_no_consumers(&api);
 }
 
 #[test]
 fn totally_ordered_queue_delivers_the_next_message_only_after_the_previous_is_settled() {
-    let (_cluster, api) = single(&[], r#"{"order":"total"}"#);
+    let (_cluster, api) = single_node(&[], r#"{"order":"total"}"#);
     publish(&api, 3);
     let first = receive(&api, "");
     assert_eq!(
@@ -146,26 +146,26 @@ fn a_long_poll_that_was_abandoned_takes_no_message() {
             .status,
         0
     );
-    no_consumers(&api);
+    until_no_consumers(&api);
     publish(&api, 1);
     assert_eq!(each(&receive(&api, ""), "attempt"), [1]);
 }
 
 #[test]
 fn auto_ack_receive_returns_acknowledged_messages_without_leases() {
-    let (_cluster, api) = single(&[], r#"{"auto_ack":true}"#);
+    let (_cluster, api) = single_node(&[], r#"{"auto_ack":true}"#);
     publish(&api, 2);
     assert_eq!(
         each(&receive(&api, r#"{"count":5}"#), "lease"),
         [Value::Null, Value::Null]
     );
     assert_eq!(stats(&api)["acknowledged"], 2);
-    no_consumers(&api);
+    until_no_consumers(&api);
 }
 
 #[test]
 fn settle_request_with_a_duplicate_lease_or_a_lease_from_another_queue_is_rejected() {
-    let (_cluster, api) = single(&[], "");
+    let (_cluster, api) = single_node(&[], "");
     api.ok("PUT /v1/queues/other", "");
     publish(&api, 1);
     receive(&api, "");

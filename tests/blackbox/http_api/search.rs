@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{BATCH, each, single, text};
+use super::{BATCH, each, single_node, text};
 use crate::harness::curl::Curl;
 
 const SUB: &str = "/v1/queues/q/subscriptions/default";
@@ -16,7 +16,7 @@ fn publish(api: &Curl, queue: &str, messages: impl Iterator<Item = Value>) {
 }
 
 /// The positions of the matches on all result pages.
-fn found(api: &Curl, query: &str) -> Vec<u64> {
+fn matching_positions(api: &Curl, query: &str) -> Vec<u64> {
     let mut positions = Vec::new();
     let mut from = Some(0);
     while let Some(at) = from {
@@ -35,7 +35,7 @@ fn found(api: &Curl, query: &str) -> Vec<u64> {
 
 #[test]
 fn search_finds_messages_by_id_header_publish_time_or_json_escaped_text() {
-    let (_cluster, api) = single(&[], "");
+    let (_cluster, api) = single_node(&[], "");
     publish(
         &api,
         "q",
@@ -59,13 +59,13 @@ fn search_finds_messages_by_id_header_publish_time_or_json_escaped_text() {
         (format!("until={}", text(&first)), &[]),
         ("since=2999-01-01T00:00:00Z".into(), &[]),
     ] {
-        assert_eq!(found(&api, &query), expected, "{query}");
+        assert_eq!(matching_positions(&api, &query), expected, "{query}");
     }
 }
 
 #[test]
 fn newest_first_search_pages_through_mixed_size_messages_without_gaps_or_duplicates() {
-    let (_cluster, api) = single(&[], "");
+    let (_cluster, api) = single_node(&[], "");
     for (count, bytes) in [(1000, 1), (7, 1 << 20), (500, 1)] {
         publish(
             &api,
@@ -74,14 +74,14 @@ fn newest_first_search_pages_through_mixed_size_messages_without_gaps_or_duplica
         );
     }
     assert_eq!(
-        found(&api, "newest_first=true&count=400"),
+        matching_positions(&api, "newest_first=true&count=400"),
         Vec::from_iter((1..=1507).rev())
     );
 }
 
 #[test]
 fn text_search_matches_ids_keys_and_bodies_across_all_queues() {
-    let (_cluster, api) = single(&[], "");
+    let (_cluster, api) = single_node(&[], "");
     api.ok("PUT /v1/queues/r", "");
     publish(
         &api,
@@ -112,7 +112,7 @@ fn text_search_matches_ids_keys_and_bodies_across_all_queues() {
 
 #[test]
 fn parked_messages_are_grouped_by_failure_type_and_redriven_by_type_or_position() {
-    let (_cluster, api) = single(&[], "");
+    let (_cluster, api) = single_node(&[], "");
     publish(&api, "q", (0..5).map(|_| json!({ "body": "" })));
     let leases = each(
         &api.ok("POST /v1/queues/q/receive", r#"{"count":5}"#)["messages"],
@@ -141,14 +141,14 @@ fn parked_messages_are_grouped_by_failure_type_and_redriven_by_type_or_position(
             2
         );
     }
-    assert_eq!(found(&api, "state=parked"), [4]);
+    assert_eq!(matching_positions(&api, "state=parked"), [4]);
     api.call(&format!("POST {SUB}/parked/discard"), r#"{"positions":[]}"#)
         .fails(400, "1 to 1000");
 }
 
 #[test]
 fn newer_partial_matches_do_not_crowd_out_exact_ones() {
-    let (_cluster, api) = single(&[], "");
+    let (_cluster, api) = single_node(&[], "");
     let exact = [
         json!({ "key": "o-1", "body": "" }),
         json!({ "json": { "order": "o-1" } }),

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{each, single, text};
+use super::{each, single_node, text};
 use crate::harness::curl::Curl;
 
 const OPTIONS: &str = "PUT /v1/queues/q/subscriptions/default/options";
@@ -19,7 +19,7 @@ fn settle_next(api: &Curl, mut how: Value) -> Value {
 
 #[test]
 fn message_status_shows_failures_progress_and_the_result() {
-    let (_cluster, api) = single(&[], "");
+    let (_cluster, api) = single_node(&[], "");
     api.header("Quorate-Id: eu/1042")
         .ok("POST /v1/queues/q/messages", "x");
     api.call("GET /v1/queues/q/ids/eu/1042?wait_ms=1", "")
@@ -62,7 +62,7 @@ fn message_status_shows_failures_progress_and_the_result() {
 
 #[test]
 fn long_poll_for_message_status_returns_when_the_message_is_parked() {
-    let (_cluster, api) = single(&[], "");
+    let (_cluster, api) = single_node(&[], "");
     api.ok(OPTIONS, r#"{"keep_status_ms":600000}"#);
     api.header("Quorate-Id: 7")
         .ok("POST /v1/queues/q/messages", "x");
@@ -78,7 +78,7 @@ fn long_poll_for_message_status_returns_when_the_message_is_parked() {
 
 #[test]
 fn explain_endpoint_names_the_tenant_that_reached_its_rate_limit() {
-    let (_cluster, api) = single(&[], "");
+    let (_cluster, api) = single_node(&[], "");
     api.call(OPTIONS, r#"{"limit_per":"tenant"}"#)
         .fails(400, "requires a rate or concurrency limit");
     assert_eq!(
@@ -114,7 +114,7 @@ fn explain_endpoint_names_the_tenant_that_reached_its_rate_limit() {
 
 #[test]
 fn message_key_header_must_be_utf8_or_base64() {
-    let (cluster, api) = single(&[], "");
+    let (cluster, api) = single_node(&[], "");
     let latin1 = cluster.dir().join("latin1");
     std::fs::write(&latin1, b"Quorate-Key: M\xfcller").expect("a file");
     api.header(&format!("@{}", latin1.display()))
@@ -131,7 +131,7 @@ fn message_key_header_must_be_utf8_or_base64() {
 
 #[test]
 fn retry_with_a_different_traceparent_header_is_still_deduplicated() {
-    let (_cluster, api) = single(&[], "");
+    let (_cluster, api) = single_node(&[], "");
     let parent = |span| format!("00-0af7651916cd43dd8448eb211c80319c-b7ad6b716920333{span}-01");
     for span in [1, 2] {
         let traced = api
@@ -147,7 +147,7 @@ fn retry_with_a_different_traceparent_header_is_still_deduplicated() {
 
 #[test]
 fn creating_an_existing_queue_with_different_settings_fails_and_lists_the_differences() {
-    let (_cluster, api) = single(&[], r#"{"order":"key","ttl_ms":5000}"#);
+    let (_cluster, api) = single_node(&[], r#"{"order":"key","ttl_ms":5000}"#);
     api.call("PUT /v1/queues/q", r#"{"order":"key","max_deaths":9}"#)
         .fails(409, "(max_deaths, ttl_ms)");
     api.call(
@@ -159,7 +159,7 @@ fn creating_an_existing_queue_with_different_settings_fails_and_lists_the_differ
 
 #[test]
 fn paused_schedule_has_no_next_time_until_it_is_resumed() {
-    let (_cluster, api) = single(&[], "");
+    let (_cluster, api) = single_node(&[], "");
     let put = || {
         api.ok(
             "PUT /v1/schedules/s",

@@ -120,7 +120,7 @@ impl Grammar {
         } {
             let mut message = self.message(&call.request, 0, random);
             if random.random_ratio(1, 3) {
-                damage(&mut message, random);
+                corrupt(&mut message, random);
             }
             let is_compressed = random.random_ratio(1, 50);
             let length = if random.random_ratio(1, 50) {
@@ -198,7 +198,7 @@ impl Grammar {
 }
 
 /// Changes, removes or repeats a few bytes.
-pub fn damage(bytes: &mut Vec<u8>, random: &mut SmallRng) {
+pub fn corrupt(bytes: &mut Vec<u8>, random: &mut SmallRng) {
     for _ in 0..random.random_range(1..4) {
         if bytes.is_empty() {
             return bytes.push(random.random());

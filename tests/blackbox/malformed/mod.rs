@@ -20,7 +20,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 use tower::{Service as _, ServiceExt as _};
 
-use crate::bounds::{MIB, anonymous};
+use crate::bounds::{MIB, anonymous_memory};
 use crate::harness::wire::request;
 use crate::harness::{Cluster, runtime, s, until};
 use grammar::Grammar;
@@ -28,7 +28,7 @@ use grammar::Grammar;
 /// The number of requests and connections, unless `QUORATE_INPUTS` is set.
 const INPUTS: u64 = 20_000;
 /// One in this many inputs is a raw connection that does not speak valid gRPC.
-const RAW: u64 = 20;
+const RAW_ONE_IN: u64 = 20;
 /// How long to wait before abandoning a call that the node keeps open.
 const WAIT_TIMEOUT: Duration = Duration::from_millis(200);
 const CALLERS: u64 = 48;
@@ -45,7 +45,7 @@ const UNREADABLE: [&str; 4] = [
     "Missing request",
 ];
 /// The prefix for outcomes that indicate a server error instead of bad input.
-const FAULT: &str = "a fault of the node";
+const SERVER_ERROR: &str = "a fault of the node";
 
 /// The node under test, and the number of inputs left to send.
 struct Target {
@@ -87,9 +87,9 @@ impl Target {
             } else {
                 &self.token
             };
-            let says = answer(channel.clone(), &call.path, body, token).await;
+            let outcome = call_outcome(channel.clone(), &call.path, body, token).await;
             *answers
-                .entry(says.unwrap_or_else(|| "nothing".into()))
+                .entry(outcome.unwrap_or_else(|| "nothing".into()))
                 .or_default() += 1;
         }
         answers
@@ -97,7 +97,12 @@ impl Target {
 }
 
 /// Makes a call and classifies its status. Returns `None` if it does not end with a status in time.
-async fn answer(mut channel: Channel, path: &str, body: Vec<u8>, token: &str) -> Option<String> {
+async fn call_outcome(
+    mut channel: Channel,
+    path: &str,
+    body: Vec<u8>,
+    token: &str,
+) -> Option<String> {
     let mut request = request(path, vec![Bytes::from(body)], true);
     let shown = format!("Bearer {token}").parse().expect("a header");
     request.headers_mut().insert("authorization", shown);
@@ -118,7 +123,7 @@ async fn answer(mut channel: Channel, path: &str, body: Vec<u8>, token: &str) ->
         Some(match status.code() {
             _ if is_unreadable => "unreadable".into(),
             Code::Internal | Code::Unknown | Code::DataLoss | Code::Unavailable => {
-                format!("{FAULT}, {path}: {status}")
+                format!("{SERVER_ERROR}, {path}: {status}")
             }
             code => format!("{code:?}"),
         })
@@ -127,7 +132,7 @@ async fn answer(mut channel: Channel, path: &str, body: Vec<u8>, token: &str) ->
 }
 
 /// Publishes continuously in a namespace whose quotas the random calls cannot change. Returns the message count.
-async fn work(client: Client, target: &Target) -> u64 {
+async fn publish_continuously(client: Client, target: &Target) -> u64 {
     // On a slow machine, a retry can find the namespace that the first attempt created.
     let created = client
         .namespaces()
@@ -160,15 +165,15 @@ async fn work(client: Client, target: &Target) -> u64 {
 }
 
 /// Spawns a thread that opens up to `limit` raw connections and returns how many it opened.
-fn talker(target: Arc<Target>, seed: u64, most: u64) -> JoinHandle<u64> {
+fn spawn_raw_sender(target: Arc<Target>, seed: u64, limit: u64) -> JoinHandle<u64> {
     std::thread::spawn(move || {
         let mut random = SmallRng::seed_from_u64(seed);
-        let mut talks = 0;
-        while talks < most && target.next().is_some() {
-            raw::talk(&target.ports, &mut random);
-            talks += 1;
+        let mut connections = 0;
+        while connections < limit && target.next().is_some() {
+            raw::send_garbage(&target.ports, &mut random);
+            connections += 1;
         }
-        talks
+        connections
     })
 }
 
@@ -196,8 +201,8 @@ fn malformed_input_on_any_port_causes_no_outage_or_memory_growth() {
         left: AtomicU64::new(inputs),
     });
     let runtime = runtime();
-    let talkers: Vec<_> = (0..2)
-        .map(|seed| talker(target.clone(), seed, inputs / RAW / 2))
+    let raw_senders: Vec<_> = (0..2)
+        .map(|seed| spawn_raw_sender(target.clone(), seed, inputs / RAW_ONE_IN / 2))
         .collect();
     let callers: Vec<_> = (1..=CALLERS)
         .map(|seed| {
@@ -213,38 +218,42 @@ fn malformed_input_on_any_port_causes_no_outage_or_memory_growth() {
     let client = client.build().expect("a client");
     let works = runtime.spawn({
         let target = target.clone();
-        async move { work(client, &target).await }
+        async move { publish_continuously(client, &target).await }
     });
 
     let pid = node.pid();
     until("a tenth of them", s(600), || {
         (target.left.load(Ordering::Relaxed) < inputs / 10 * 9).then_some(())
     });
-    let before = anonymous(pid);
+    let before = anonymous_memory(pid);
     let mut peak = before;
     until("all of them", s(3000), || {
-        peak = peak.max(anonymous(pid));
+        peak = peak.max(anonymous_memory(pid));
         (target.left.load(Ordering::Relaxed) == 0).then_some(())
     });
     let mut answers: BTreeMap<String, u64> = BTreeMap::new();
     for caller in callers {
-        for (says, times) in runtime.block_on(caller).expect("no panic") {
-            *answers.entry(says).or_default() += times;
+        for (outcome, times) in runtime.block_on(caller).expect("no panic") {
+            *answers.entry(outcome).or_default() += times;
         }
     }
-    let talks: u64 = talkers
+    let connections: u64 = raw_senders
         .into_iter()
-        .map(|talker| talker.join().expect("no panic"))
+        .map(|sender| sender.join().expect("no panic"))
         .sum();
     let served = runtime.block_on(works).expect("no panic");
-    println!("{inputs} inputs, {talks} of them without gRPC; calls were answered {answers:?}");
+    println!(
+        "{inputs} inputs, {connections} of them without gRPC; calls were answered {answers:?}"
+    );
     println!(
         "{served} publishes beside them, {} MiB, {} at most",
         before / MIB,
         peak / MIB
     );
     assert!(
-        !answers.keys().any(|says| says.starts_with(FAULT)),
+        !answers
+            .keys()
+            .any(|outcome| outcome.starts_with(SERVER_ERROR)),
         "{answers:#?}"
     );
     assert!(answers.len() > 6, "all calls end alike: {answers:?}");

@@ -6,19 +6,19 @@ use std::time::Duration;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, RngExt as _};
 
-use super::grammar::{damage, one_of};
+use super::grammar::{corrupt, one_of};
 use crate::harness::frames::{ACK, DATA, END_HEADERS, HEADERS, PING, connect, frame, headers};
 
 /// The node may keep the connection open, so wait only briefly for a response.
 const WAIT_TIMEOUT: Duration = Duration::from_millis(5);
 
 /// Sends garbage to a random port. The last address must be the HTTP port.
-pub fn talk(addresses: &[String; 3], random: &mut SmallRng) {
+pub fn send_garbage(addresses: &[String; 3], random: &mut SmallRng) {
     let port = random.random_range(0..3);
     let bytes = match random.random_range(0..8) {
         0 => noise(4096, random),
         1..=5 if port < 2 => frames(random),
-        _ => lines(random),
+        _ => http1_requests(random),
     };
     // The node may close the connection at any time, even during setup.
     let Ok(mut connection) = connect(&addresses[port]) else {
@@ -30,8 +30,8 @@ pub fn talk(addresses: &[String; 3], random: &mut SmallRng) {
     }
 }
 
-fn noise(most: usize, random: &mut SmallRng) -> Vec<u8> {
-    let mut noise = vec![0; random.random_range(0..most)];
+fn noise(limit: usize, random: &mut SmallRng) -> Vec<u8> {
+    let mut noise = vec![0; random.random_range(0..limit)];
     random.fill_bytes(&mut noise);
     noise
 }
@@ -59,7 +59,7 @@ fn frames(random: &mut SmallRng) -> Vec<u8> {
             ),
         };
         if random.random_ratio(1, 8) {
-            damage(&mut next, random);
+            corrupt(&mut next, random);
         }
         frames.extend(next);
     }
@@ -67,7 +67,7 @@ fn frames(random: &mut SmallRng) -> Vec<u8> {
 }
 
 /// Nearly valid HTTP/1.1 requests.
-fn lines(random: &mut SmallRng) -> Vec<u8> {
+fn http1_requests(random: &mut SmallRng) -> Vec<u8> {
     let mut lines = Vec::new();
     for _ in 0..random.random_range(1..8) {
         let method = one_of(&["GET", "POST", "HEAD", "get", "OPTIONS", ""], random);
@@ -100,7 +100,7 @@ fn lines(random: &mut SmallRng) -> Vec<u8> {
         let mut next =
             format!("{method} {path}{more} HTTP/1.1\r\n{header}\r\nX: {more}\r\n\r\n").into_bytes();
         if random.random() {
-            damage(&mut next, random);
+            corrupt(&mut next, random);
         }
         lines.extend(next);
     }

@@ -6,7 +6,7 @@ use quorate_client::{Message, REPLY_TO};
 use crate::harness::{Cluster, Command, QUORATE, runtime, s, until};
 
 /// A script that adds what the fixture lacks, such as priorities, failures, gaps and many parked messages.
-const MORE: &str = r#"
+const EXTRA_DATA_SCRIPT: &str = r#"
 quorate() { "$QUORATE" "$@" >/dev/null; }
 for queue in gap later many others bytes asked copies; do quorate queue create $queue; done
 quorate sub create bytes other
@@ -44,9 +44,9 @@ quorate receive split --count 3 --park --partition 1
 quorate kv put key value --partition 1
 "#;
 
-pub(super) fn more(cluster: &Cluster) -> impl Sized {
+pub(super) fn add_extra_data(cluster: &Cluster) -> impl Sized {
     crate::convert::unpack("stopped", cluster.dir());
-    Command::of("sh", &cluster.endpoints(), &["-e", "-c", MORE])
+    Command::of("sh", &cluster.endpoints(), &["-e", "-c", EXTRA_DATA_SCRIPT])
         .env("QUORATE", QUORATE.as_ref())
         .run()
         .ok();

@@ -84,7 +84,7 @@ impl Shape {
         for (key, value) in object {
             match self.keys.get(key) {
                 None => problems.push(format!("{key} is not pinned")),
-                Some(kind) if !is(value, &kind.name) => {
+                Some(kind) if !has_type(value, &kind.name) => {
                     problems.push(format!("{key} is no {}", kind.name))
                 }
                 Some(_) => {}
@@ -95,14 +95,14 @@ impl Shape {
 }
 
 /// Whether a value has the given type: `text`, `time`, `number`, `bool`, `object`, `texts` (an object of strings), `list-…`, or `@` and the name of a shape.
-fn is(value: &Value, kind: &str) -> bool {
+fn has_type(value: &Value, kind: &str) -> bool {
     if let Some(kind) = kind.strip_suffix("|null") {
-        return value.is_null() || is(value, kind);
+        return value.is_null() || has_type(value, kind);
     }
     if let Some(kind) = kind.strip_prefix("list-") {
         return value
             .as_array()
-            .is_some_and(|all| all.iter().all(|value| is(value, kind)));
+            .is_some_and(|all| all.iter().all(|value| has_type(value, kind)));
     }
     match kind {
         "text" => value.is_string(),
@@ -115,8 +115,8 @@ fn is(value: &Value, kind: &str) -> bool {
         "texts" => value
             .as_object()
             .is_some_and(|all| all.values().all(Value::is_string)),
-        "@tokens" => is(value, "list-@token"),
-        "@grants" => is(value, "list-@grant"),
+        "@tokens" => has_type(value, "list-@token"),
+        "@grants" => has_type(value, "list-@grant"),
         other => {
             let shape = other
                 .strip_prefix('@')

@@ -3,7 +3,7 @@
 use super::{pin, place, run, shards, start};
 use crate::harness::{Cluster, s, until};
 
-fn until_whole(cluster: &Cluster) {
+fn until_fully_replicated(cluster: &Cluster) {
     let is_whole = |it: &serde_json::Value| it["state"] == "active" && it["tolerance"] == 1;
     until("three replicas of each shard", s(90), || {
         shards(cluster).iter().all(is_whole).then_some(())
@@ -62,7 +62,7 @@ fn one_backup_restores_all_shards() {
         );
         assert_eq!(received.ok().stdout, format!("{name}\n"));
     }
-    until_whole(&cluster);
+    until_fully_replicated(&cluster);
     cluster.converge();
 }
 
@@ -118,7 +118,7 @@ fn data_shard_can_be_recovered_from_a_surviving_replica_or_from_a_backup() {
         2
     );
     [4, 5].into_iter().for_each(|index| cluster.restart(index));
-    until_whole(&cluster);
+    until_fully_replicated(&cluster);
 
     (3..6).for_each(|index| wipe(&mut cluster, index));
     cluster.node(0).stop();
@@ -158,7 +158,7 @@ fn data_shard_can_be_recovered_from_a_surviving_replica_or_from_a_backup() {
             .as_u64()
             > Some(2)
     );
-    until_whole(&cluster);
+    until_fully_replicated(&cluster);
 }
 
 #[test]

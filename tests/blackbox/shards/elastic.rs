@@ -37,21 +37,25 @@ fn grow_and_shrink(shards: u64) {
     (1..=shards).for_each(|nth| assert_eq!(place(&cluster, &format!("team{nth}")), nth));
     cluster.use_namespace("team1");
     let load = Load::start(&cluster, &cluster.endpoints());
-    let mut gaps = vec![load.gap(|| {
+    let mut gaps = vec![load.measure_gap(|| {
         (0..3).for_each(|_| drop(add(&mut cluster, &[])));
         assert_balanced(&cluster);
     })];
     for index in (3..6).rev() {
-        gaps.push(load.gap(|| drop(run(&cluster, &format!("cluster remove n{}", index + 1)).ok())));
+        gaps.push(
+            load.measure_gap(|| {
+                drop(run(&cluster, &format!("cluster remove n{}", index + 1)).ok())
+            }),
+        );
         cluster
             .node(index)
-            .wait_end(s(30))
+            .wait_exit(s(30))
             .fails(8, &["was removed from the cluster"]);
         cluster.forget(index);
     }
     assert_balanced(&cluster);
     println!("longest gaps: {gaps:?}");
-    load.judge(&cluster);
+    load.verify(&cluster);
 }
 
 #[test]
@@ -153,7 +157,7 @@ fn rejoin_flag_replaces_only_the_damaged_shard_replica() {
     std::fs::remove_dir_all(dir.join(format!("shards/{shard}/log"))).expect("the log is removed");
     cluster
         .node(2)
-        .start_in_vain()
+        .start_expecting_exit()
         .fails(1, &[&format!("shards/{shard}")]);
     cluster.set_flags(&["--rejoin"]);
     cluster.restart(2);

@@ -72,7 +72,7 @@ pub async fn finish(client: &Client, partition: u32) -> Vec<StepOutcome> {
 }
 
 /// Consumes this many messages of `then`, none of which may have timed out, and returns them sorted.
-pub async fn continued(client: &Client, count: usize) -> Vec<u32> {
+pub async fn receive_continuations(client: &Client, count: usize) -> Vec<u32> {
     let mut consumer = client
         .queue::<u32>("then")
         .consumer()
@@ -107,7 +107,10 @@ fn steps_find_the_records_that_an_older_client_left_in_other_shards() {
             begin_as_before_version_7(&client, partition).await;
             assert_eq!(finish(&from, partition).await, [StepOutcome::Relayed; 2]);
         }
-        assert_eq!(continued(&client, 6).await, [0, 1, 2, 10, 11, 12]);
+        assert_eq!(
+            receive_continuations(&client, 6).await,
+            [0, 1, 2, 10, 11, 12]
+        );
         assert_eq!(
             client
                 .queues()
@@ -137,7 +140,7 @@ fn with_fragile_partition(partition: u64) -> Cluster {
     cluster
 }
 
-async fn assert_held_up(transaction: Transaction) {
+async fn assert_blocked(transaction: Transaction) {
     let error = transaction.commit().await.expect_err("a refusal");
     assert!(
         error.is_backpressure() && error.to_string().contains("which is down"),
@@ -177,18 +180,18 @@ fn steps_and_removals_keep_their_order_while_partition_0_is_down() {
             steps.commit().await.expect_err("no arrival").reason(),
             Some(&Reason::InTransit)
         );
-        assert_held_up(other().delete("event/paid")).await;
-        assert_held_up(other().cancel_if_delayed("then", "event/paid")).await;
-        assert_held_up(other().signal("freed", &1)).await;
-        assert_held_up(other().signal("paid", &2)).await;
+        assert_blocked(other().delete("event/paid")).await;
+        assert_blocked(other().cancel_if_delayed("then", "event/paid")).await;
+        assert_blocked(other().signal("freed", &1)).await;
+        assert_blocked(other().signal("paid", &2)).await;
         let later = client
             .partition(1)
             .transaction()
             .ack_lease("source", "", 1, 1);
-        assert_held_up(later.publish(&then, Message::new(9).key("k"))).await;
+        assert_blocked(later.publish(&then, Message::new(9).key("k"))).await;
     });
     cluster.restart(3);
-    assert_eq!(runtime.block_on(continued(&client, 1)), [7]);
+    assert_eq!(runtime.block_on(receive_continuations(&client, 1)), [7]);
 }
 
 #[test]
@@ -217,7 +220,7 @@ fn step_behind_a_fan_in_for_a_partition_that_is_down_is_held_up() {
             .partition(1)
             .transaction()
             .ack_lease("source", "", 1, 1);
-        assert_held_up(later.publish(&then, keyed(2))).await;
+        assert_blocked(later.publish(&then, keyed(2))).await;
     });
 }
 
@@ -238,8 +241,8 @@ fn only_the_deletion_of_an_open_name_needs_every_shard() {
             .await
             .expect("a commit");
         [3, 4].into_iter().for_each(|index| cluster.kill(index));
-        assert_held_up(step().delete("event/open")).await;
-        assert_held_up(step().delete("fan-in/open")).await;
+        assert_blocked(step().delete("event/open")).await;
+        assert_blocked(step().delete("fan-in/open")).await;
         // A handler whose deletion is blocked must not block the next message.
         run(&cluster, "queue create tidy").ok();
         let tidy = client.queue::<String>("tidy");

@@ -78,20 +78,24 @@ fn commands_name_the_shard_that_is_down() {
             }
         }
         let ended = run(&cluster, line);
-        let said = &ended.stderr;
-        assert_eq!(ended.code, code, "{line}: {said}");
+        let stderr = &ended.stderr;
+        assert_eq!(ended.code, code, "{line}: {stderr}");
         let shard =
             "shard 1, which holds partition 1 of default, has no quorum (unreachable: n5, n6)";
         assert!(
-            said.contains(shard) && said.contains("recover plan --shard 1"),
-            "{line}: {said}"
+            stderr.contains(shard) && stderr.contains("recover plan --shard 1"),
+            "{line}: {stderr}"
         );
         assert!(
-            !said.contains("quorate dev") && !said.contains("within 30 s"),
-            "{line}: {said}"
+            !stderr.contains("quorate dev") && !stderr.contains("within 30 s"),
+            "{line}: {stderr}"
         );
-        assert_eq!(said.contains("is committed"), code == 3, "{line}: {said}");
-        assert!(code != 3 || !said.contains("unknown"), "{line}: {said}");
+        assert_eq!(
+            stderr.contains("is committed"),
+            code == 3,
+            "{line}: {stderr}"
+        );
+        assert!(code != 3 || !stderr.contains("unknown"), "{line}: {stderr}");
     }
 }
 
@@ -121,7 +125,7 @@ fn removal_and_balancing_name_the_node_that_lacks_disk_space() {
         .start();
     let reason = "no node can take the replica of n3: n4 has 0 MiB of disk space";
     until("the reason", s(60), || {
-        removal.complained().contains(reason).then_some(())
+        removal.error_output().contains(reason).then_some(())
     });
     assert!(run(&cluster, "shard list").ok().stdout.contains(reason));
     let sample = "quorate_shards_blocked{reason=\"no_space\"} 2.0\n";
@@ -161,12 +165,12 @@ fn queue_that_a_restored_partition_lacks_is_reported_with_its_repair() {
         ),
         (None, &json!([1]))
     );
-    for said in [listed.stderr, run(&cluster, "queue show q").ok().stderr] {
+    for stderr in [listed.stderr, run(&cluster, "queue show q").ok().stderr] {
         assert!(
-            said.contains("lacks the queue")
-                && said.contains(repair)
-                && !said.contains("no answer"),
-            "{said}"
+            stderr.contains("lacks the queue")
+                && stderr.contains(repair)
+                && !stderr.contains("no answer"),
+            "{stderr}"
         );
     }
     run(&cluster, "stat q").fails(1, &["a partition lacks", repair]);
@@ -174,8 +178,8 @@ fn queue_that_a_restored_partition_lacks_is_reported_with_its_repair() {
         .map(|n| format!("k{n}"))
         .find(|key| partition_of(key.as_bytes(), 2) == 1)
         .expect("a key");
-    let said = run(&cluster, &format!("publish q x --key {key} --timeout 5s")).stderr;
-    assert!(said.contains("its partition lacks the queue"), "{said}");
+    let stderr = run(&cluster, &format!("publish q x --key {key} --timeout 5s")).stderr;
+    assert!(stderr.contains("its partition lacks the queue"), "{stderr}");
     let shown = Curl::new(&cluster.nodes()[0].http_addr).get("/v1/queues/q");
     assert!(
         shown["warnings"][0]
@@ -213,12 +217,12 @@ fn queue_that_only_partition_0_lacks_is_reported_with_its_repair() {
             .ok()
             .stderr
     };
-    let said = until("a warning", s(60), || {
-        Some(list()).filter(|said| !said.is_empty())
+    let stderr = until("a warning", s(60), || {
+        Some(list()).filter(|stderr| !stderr.is_empty())
     });
     assert!(
-        said.contains("nobody receives") && said.contains(repair),
-        "{said}"
+        stderr.contains("nobody receives") && stderr.contains(repair),
+        "{stderr}"
     );
     run(&cluster, "queue show q --namespace shop").fails(1, &[repair]);
 }

@@ -29,12 +29,12 @@ fn column(rows: &[Value], name: &str) -> Vec<u64> {
         .collect()
 }
 
-fn said(cluster: &Cluster, line: &str) -> String {
+fn stdout_of(cluster: &Cluster, line: &str) -> String {
     run(cluster, line).ok().stdout
 }
 
 /// One node with a queue `q` that has two messages in each of three partitions, and a plain queue.
-fn filled() -> Cluster {
+fn cluster_with_messages() -> Cluster {
     let cluster = Cluster::start(1, &[]);
     let created = run(
         &cluster,
@@ -48,7 +48,7 @@ fn filled() -> Cluster {
     run(&cluster, "queue create plain").ok();
     for (partition, position) in (0..3).flat_map(|partition| [(partition, 1), (partition, 2)]) {
         let body = format!("m{partition}{position}");
-        let stored = said(
+        let stored = stdout_of(
             &cluster,
             &format!("publish q {body} --id {body} --partition {partition}"),
         );
@@ -62,14 +62,14 @@ fn filled() -> Cluster {
 
 #[test]
 fn message_listings_cover_all_partitions_and_show_each_messages_partition() {
-    let cluster = filled();
+    let cluster = cluster_with_messages();
     for line in ["peek q", "read q", "read q --follow --count 6"] {
         let mut partitions = column(&rows(&cluster, line), "partition");
         partitions.sort_unstable();
         assert_eq!(partitions, [0, 0, 1, 1, 2, 2], "{line}");
     }
     assert_eq!(
-        said(&cluster, "read q --count 3"),
+        stdout_of(&cluster, "read q --count 3"),
         "0:1\t\tm01\n0:2\t\tm02\n1:1\t\tm11\n"
     );
     assert!(
@@ -87,7 +87,7 @@ fn message_listings_cover_all_partitions_and_show_each_messages_partition() {
     assert_eq!(column(&rows(&cluster, "explain q"), "partition"), [0, 1, 2]);
 
     assert_eq!(
-        said(&cluster, "receive q --partition 1 --count 1"),
+        stdout_of(&cluster, "receive q --partition 1 --count 1"),
         "1:1\t\tm11\n"
     );
     let shown = row(&cluster, "queue show q");
@@ -106,7 +106,7 @@ fn message_listings_cover_all_partitions_and_show_each_messages_partition() {
         ),
         (&json!(3), &json!(1))
     );
-    let table = said(&cluster, "stat q");
+    let table = stdout_of(&cluster, "stat q");
     assert_eq!(
         table
             .lines()
@@ -119,7 +119,7 @@ fn message_listings_cover_all_partitions_and_show_each_messages_partition() {
     );
 
     // What `read` prints can be published again, and a plain queue shows no partitions.
-    let file = cluster.file("left", said(&cluster, "read q -o json"));
+    let file = cluster.file("left", stdout_of(&cluster, "read q -o json"));
     run(
         &cluster,
         &format!("publish plain --file {file} --format jsonl"),
@@ -136,7 +136,7 @@ fn message_listings_cover_all_partitions_and_show_each_messages_partition() {
 
 #[test]
 fn commands_that_take_a_position_require_the_partition_flag_on_a_partitioned_queue() {
-    let cluster = filled();
+    let cluster = cluster_with_messages();
     for line in [
         "peek q --from 2",
         "read q --from 2",
@@ -166,12 +166,12 @@ fn commands_that_take_a_position_require_the_partition_flag_on_a_partitioned_que
 
 #[test]
 fn modifying_commands_apply_to_all_partitions_unless_one_is_specified() {
-    let cluster = filled();
+    let cluster = cluster_with_messages();
     assert_eq!(
         row(&cluster, "copy q plain --partition 2 --to 1")["copied"],
         1
     );
-    assert_eq!(said(&cluster, "copy q plain"), "5 messages copied\n");
+    assert_eq!(stdout_of(&cluster, "copy q plain"), "5 messages copied\n");
     assert_eq!(row(&cluster, "copy q plain")["copied"], 0);
 
     run(&cluster, "receive q --count 6 --park").ok();
@@ -219,7 +219,7 @@ fn modifying_commands_apply_to_all_partitions_unless_one_is_specified() {
             .collect::<String>(),
     );
     let publish = format!("publish q --file {file} --key-field /n");
-    assert_eq!(said(&cluster, &publish), "30 messages stored\n");
+    assert_eq!(stdout_of(&cluster, &publish), "30 messages stored\n");
     assert_eq!(
         column(
             &rows(&cluster, "sub seek q default --to latest"),
@@ -242,7 +242,7 @@ fn modifying_commands_apply_to_all_partitions_unless_one_is_specified() {
         .find(|key| partition_of(key.as_bytes(), 3) == 2)
         .expect("a key");
     assert_eq!(
-        said(&cluster, &format!("request q hello --key {key}")),
+        stdout_of(&cluster, &format!("request q hello --key {key}")),
         "\"yes\"\n"
     );
     responder.wait().ok();
@@ -250,7 +250,7 @@ fn modifying_commands_apply_to_all_partitions_unless_one_is_specified() {
 
 #[test]
 fn each_partition_has_its_own_key_value_store() {
-    let cluster = filled();
+    let cluster = cluster_with_messages();
     let holder = cluster
         .command(&[
             "receive",
@@ -264,7 +264,7 @@ fn each_partition_has_its_own_key_value_store() {
         ])
         .start();
     let held = crate::harness::until("a delivery", s(60), || {
-        serde_json::from_str::<Value>(holder.said().lines().next()?).ok()
+        serde_json::from_str::<Value>(holder.output().lines().next()?).ok()
     });
     assert_eq!(column(&rows(&cluster, "consumers q"), "partition"), [2]);
     let ack = format!(
@@ -272,7 +272,7 @@ fn each_partition_has_its_own_key_value_store() {
         held["position"], held["token"]
     );
     run(&cluster, &format!("{ack} --partition 1")).fails(2, &["one partition"]);
-    let committed = said(&cluster, &format!("{ack} --put a=two --publish plain=x"));
+    let committed = stdout_of(&cluster, &format!("{ack} --put a=two --publish plain=x"));
     assert!(
         committed.starts_with("committed in partition 2; 1 stored in other partitions"),
         "{committed}"
@@ -299,7 +299,7 @@ fn each_partition_has_its_own_key_value_store() {
 
 #[test]
 fn adding_partitions_requires_the_remap_keys_flag() {
-    let cluster = filled();
+    let cluster = cluster_with_messages();
     run(&cluster, "queue update q --partitions 4 --ttl 1h")
         .fails(2, &["order", "Ids", "KV keys", "--remap-keys"]);
     run(
@@ -311,7 +311,7 @@ fn adding_partitions_requires_the_remap_keys_flag() {
     run(&cluster, "queue create q --partitions 2 --trace 1MiB")
         .fails(1, &["partitions=3 (you asked for 2)"]);
     let again = "queue create q --trace 1MiB";
-    assert!(said(&cluster, again).contains("exists with 3 partitions"));
+    assert!(stdout_of(&cluster, again).contains("exists with 3 partitions"));
     run(&cluster, &format!("{again} --partitions 1")).fails(1, &["3 partitions"]);
     run(&cluster, "queue create r --partitions 2 --rate 5").fails(2, &["--rate"]);
     run(&cluster, "queue create r --partitions 2 --auto-delete").fails(2, &["--auto-delete"]);
@@ -354,7 +354,7 @@ fn adding_partitions_requires_the_remap_keys_flag() {
 
 #[test]
 fn queue_show_warns_about_undelivered_dead_letters_per_partition() {
-    let cluster = filled();
+    let cluster = cluster_with_messages();
     run(&cluster, "queue create dead --partitions 3 --max-length 1").ok();
     run(&cluster, "queue update q --forward parked=dead").ok();
     for partition in [0, 2] {
@@ -378,7 +378,7 @@ fn queue_show_warns_about_undelivered_dead_letters_per_partition() {
 
 #[test]
 fn permission_error_for_adding_partitions_says_who_may_add_them() {
-    let cluster = filled();
+    let cluster = cluster_with_messages();
     let root = cluster.path("root");
     let team = cluster.path("team");
     run(
@@ -435,17 +435,17 @@ fn export_and_import_preserve_partition_counts_and_shard_placement() {
     );
     run(&old, "sub create q audit --namespace shop").ok();
     assert_eq!(shards(&old)[2]["partitions"], json!({ "shop": [0, 2] }));
-    let listed = said(&old, "shard list");
+    let listed = stdout_of(&old, "shard list");
     assert!(
         listed.contains("shop (partitions 0, 2)") && !listed.contains('@'),
         "{listed}"
     );
 
-    let exported = said(&old, "export");
+    let exported = stdout_of(&old, "export");
     let import = format!("import {}", new.file("definitions", &exported));
     assert!(run(&new, &import).ok().stderr.contains(FIRST_SHARD));
     assert_eq!(
-        (said(&new, "export"), &*said(&new, &import)),
+        (stdout_of(&new, "export"), &*stdout_of(&new, &import)),
         (exported, "0 changes made\n")
     );
     let placed = |name| row(&new, &format!("namespace show {name}"))["partition_shards"].clone();
@@ -494,7 +494,7 @@ fn an_unavailable_partition_is_reported_and_not_counted_as_empty() {
             "{verb}"
         );
     }
-    let shown = said(&cluster, "queue show q --timeout 2s");
+    let shown = stdout_of(&cluster, "queue show q --timeout 2s");
     assert!(
         shown.contains("unavailable: partition 1 of 2") && !shown.contains(" all "),
         "{shown}"
@@ -505,7 +505,7 @@ fn an_unavailable_partition_is_reported_and_not_counted_as_empty() {
         "{}",
         received.stderr
     );
-    assert!(said(&cluster, "explain q --timeout 2s").contains("partition 1: unavailable"));
+    assert!(stdout_of(&cluster, "explain q --timeout 2s").contains("partition 1: unavailable"));
 }
 
 #[test]
@@ -537,7 +537,7 @@ fn bench_commands_pass_verification_on_partitioned_queues_and_leave_no_data_behi
 
 #[test]
 fn offline_inspect_command_reads_one_partition_at_a_time() {
-    let mut cluster = filled();
+    let mut cluster = cluster_with_messages();
     cluster.node(0).stop();
     let inspect = format!("inspect {}", cluster.nodes()[0].data_dir.display());
     let subscriptions = row(&cluster, &inspect)["subscriptions"]
@@ -586,7 +586,7 @@ fn offline_inspect_command_prints_what_a_data_shard_has_in_transit() {
     let file = cluster.dir().join("waiting.jsonl");
     std::fs::write(
         &file,
-        said(&cluster, &format!("{inspect} --in-transit --queue q")),
+        stdout_of(&cluster, &format!("{inspect} --in-transit --queue q")),
     )
     .expect("a file");
     cluster.restart(0);
@@ -597,7 +597,7 @@ fn offline_inspect_command_prints_what_a_data_shard_has_in_transit() {
     )
     .ok();
     assert_eq!(
-        said(&cluster, "receive saved --count 2 --body"),
+        stdout_of(&cluster, "receive saved --count 2 --body"),
         "first\nsecond\n"
     );
 }

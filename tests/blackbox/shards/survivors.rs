@@ -229,7 +229,7 @@ fn recovered_node_gives_way_if_shard_0_has_gone_on_without_it() {
         cluster.node(0).start();
         cluster
             .node(0)
-            .wait_end(s(60))
+            .wait_exit(s(60))
             .fails(8, &["may hold the last copy"]);
         run(&cluster, "queue show second").ok();
     }
@@ -354,14 +354,14 @@ fn new_pod_keeps_the_data_that_a_recovery_left_out() {
     cluster.node(1).start();
     cluster
         .node(1)
-        .wait_end(s(30))
+        .wait_exit(s(30))
         .fails(8, &["may hold the last copy"]);
     // The node remembers this without any other member running.
     cluster.kill(0);
     cluster.node(1).start();
     cluster
         .node(1)
-        .wait_end(s(30))
+        .wait_exit(s(30))
         .fails(8, &["may hold the last copy"]);
     cluster.restart(0);
 
@@ -371,7 +371,7 @@ fn new_pod_keeps_the_data_that_a_recovery_left_out() {
     cluster.node(1).start();
     cluster
         .node(1)
-        .wait_end(s(30))
+        .wait_exit(s(30))
         .fails(1, &["restart the node"]);
     cluster.restart(1);
     until_voters(&cluster, 2);
@@ -391,7 +391,7 @@ fn data_node_that_was_removed_while_it_was_down_rejoins_in_a_new_pod() {
     cluster.node(3).start();
     cluster
         .node(3)
-        .wait_end(s(60))
+        .wait_exit(s(60))
         .fails(1, &["restart the node"]);
 }
 
