@@ -140,8 +140,8 @@ async fn overview(caller: Caller) -> Result<Response> {
     let mut unseen = 0;
     let mut sum = Stats::default();
     let add = |_: &Context, _: &str, sub: &Sub| {
-        queues = queues + 1;
-        unseen = unseen + sub.unseen;
+        queues += 1;
+        unseen += sub.unseen;
         sum = sum.plus(sub.stats);
     };
     let has_totals = walk(&caller, None, add).await?;

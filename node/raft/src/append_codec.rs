@@ -148,8 +148,8 @@ impl Buf for Pieces {
         while let Some(first) = self.pieces.front_mut() {
             let step = count.min(first.len());
             first.advance(step);
-            self.pieces_bytes = self.pieces_bytes - step;
-            count = count - step;
+            self.pieces_bytes -= step;
+            count -= step;
             if !first.is_empty() {
                 return;
             }

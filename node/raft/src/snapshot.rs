@@ -208,7 +208,7 @@ impl Sending {
             }
             self.throttle.pass(chunk.bytes.len() as u64).await;
             digest = digest.and(&chunk.bytes);
-            rows = rows + chunk.rows;
+            rows += chunk.rows;
             if self.marks.len() == RESUME_POINTS_MAX {
                 self.marks.pop_front();
             }

@@ -105,7 +105,7 @@ impl Service {
                 return Ok((deleted, false));
             };
             after = last.key.clone();
-            deleted = deleted + entries.len() as u64;
+            deleted += entries.len() as u64;
             let put = entries.into_iter().map(|one| Put {
                 key: one.key,
                 delete: true,

@@ -321,7 +321,7 @@ impl DataDir {
                 ..identity.clone()
             };
             identity::save(&self.0.path, *sequence + 1, &marked)?;
-            *sequence = *sequence + 1;
+            *sequence += 1;
             *identity = marked;
         }
         Ok(())

@@ -208,7 +208,7 @@ impl Summary {
         if let Ok(at) = self.subs.binary_search_by(|sub| sub.name.cmp(&part.name)) {
             let sub = &mut self.subs[at];
             sub.stats = sub.stats.plus(part.stats);
-            sub.unseen = sub.unseen + part.unseen;
+            sub.unseen += part.unseen;
         }
     }
 }

@@ -270,7 +270,7 @@ async fn overview(caller: Caller, Query(partial): Query<Partial>) -> Result<Json
         if all.attention.len() > 4 * ATTENTION_MAX {
             keep_worst(&mut all.attention);
         }
-        all.queues = all.queues + 1;
+        all.queues += 1;
         all.totals = all.totals.plus(to_queue_row(queue).stats);
         true
     };

@@ -128,7 +128,7 @@ impl Sub {
             {
                 self.grant_lease(position, consumer, now_ms, effects);
                 self.served_last = consumer;
-                *left = *left - 1;
+                *left -= 1;
             }
             return;
         }

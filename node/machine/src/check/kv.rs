@@ -37,8 +37,8 @@ pub(super) fn check(
         } = stored;
         let counts = counts.entry(namespace).or_default();
         let (keys, bytes) = counts.kv_counters(is_record);
-        *keys = *keys + 1;
-        *bytes = *bytes + (name.len() + value.len()) as u64;
+        *keys += 1;
+        *bytes += (name.len() + value.len()) as u64;
         counts.last_version = counts.last_version.max(version);
         if expires_ms != 0 {
             let name = KvKey::stored(&name).map_err(failed)?;

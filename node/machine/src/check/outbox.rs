@@ -43,7 +43,7 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
             let sum = pending.entry(of.source()).or_default();
             let inbound = if of.is_inbound() { count } else { 0 };
             *sum = (sum.0 + count, sum.1 + bytes, sum.2 + inbound);
-            messages = messages + count;
+            messages += count;
             *pins.entry(of.body()).or_default() += 1;
         }
         ensure(messages > 0 && messages == outbox.messages, || {

@@ -80,8 +80,8 @@ pub(super) fn write<S: Store>(
     } else {
         let is_record = tx.version >= OUTBOXES && put.key.starts_with(IDEMPOTENCY_PREFIX);
         let (keys, bytes) = counts.kv_counters(is_record);
-        *keys = *keys + 1;
-        *bytes = *bytes + size(&put.value);
+        *keys += 1;
+        *bytes += size(&put.value);
         match writer {
             Writer::Join { needs_quota: false } | Writer::Node(QuotaUse::Exempt) => {}
             Writer::Node(_) => check_reserve(tx.namespace(namespace)?, &counts)?,

@@ -36,7 +36,7 @@ pub(crate) fn set_sub_options<S: Store>(tx: &mut Tx<'_, S>, command: SetSubOptio
             burst: new.burst,
             concurrency: new.max_concurrency,
         });
-        sub.limits_revision = sub.limits_revision + 1;
+        sub.limits_revision += 1;
         sub.is_rethrottling = sub.throttled > 0;
     }
     match sub.has_options() {

@@ -313,8 +313,8 @@ impl RecordsBuilder {
                 if is_full {
                     break;
                 }
-                self.bytes = self.bytes + counted;
-                at = at + 1;
+                self.bytes += counted;
+                at += 1;
                 lengths.push(length as u32);
             }
             if lengths.is_empty() {

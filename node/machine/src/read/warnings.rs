@@ -198,7 +198,7 @@ fn read_rules(
     {
         found.push(row::decode(&key, value)?);
         from = Key::read(&key)?.next();
-        *left = *left - 1;
+        *left -= 1;
     }
     Ok(found)
 }

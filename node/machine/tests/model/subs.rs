@@ -194,7 +194,7 @@ pub fn update_queue(
         revision,
         routes: match ttl_ms % 4 {
             0 => routes((queue + 3) % 5),
-            1 => vec![">".into(); 1 + (ttl_ms % 3 > 0) as usize],
+            1 => vec![">".into(); 1 + usize::from(!ttl_ms.is_multiple_of(3))],
             _ => known.map_or_else(Vec::new, |row| row.routes.clone()),
         },
     })

@@ -463,8 +463,8 @@ fn how_long_a_row_access_takes() {
                 if name != "a tick after it" || time.as_millis() >= 12 {
                     println!("{name}: {rows} rows in {time:?}");
                 }
-                rows_all = rows_all + rows;
-                time_all = time_all + time;
+                rows_all += rows;
+                time_all += time;
                 longest = longest.max(time);
             },
         );

@@ -63,11 +63,10 @@ impl Service {
         source: Option<(&str, &str)>,
         span: Span,
     ) -> Result<Vec<Point>, QueryError> {
-        match source {
-            Some((queue, subscription)) => {
-                drop(self.stat(context, queue, subscription.into()).await?)
-            }
-            None => drop(self.query(context, [Need::Nothing], |_| Ok(())).await?),
+        if let Some((queue, subscription)) = source {
+            self.stat(context, queue, subscription.into()).await?;
+        } else {
+            self.query(context, [Need::Nothing], |_| Ok(())).await?;
         }
         let is_wanted = |name: &Name| {
             name.namespace == context.stored_namespace()

@@ -30,7 +30,8 @@ fn to_exchange(
     binding(
         vhost,
         source.as_str(),
-        (target.as_str(), true),
+        target.as_str(),
+        true,
         key.as_str(),
         &arguments.into(),
     )
@@ -330,7 +331,8 @@ impl Topology {
         binding(
             &self.shared.vhost,
             exchange.as_str(),
-            (name, false),
+            name,
+            false,
             key,
             &arguments.into(),
         )

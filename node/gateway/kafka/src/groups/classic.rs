@@ -311,7 +311,7 @@ impl LiveGroup {
             self.remove_without_rebalance(&id, Code::UnknownMemberId);
         }
         if self.group.members.is_empty() {
-            self.group.generation = self.group.generation + 1;
+            self.group.generation += 1;
             self.phase = Phase::Stable;
             (self.group.protocol, self.group.leader) = Default::default();
             return self.mark_dirty();

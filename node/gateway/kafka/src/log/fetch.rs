@@ -196,7 +196,7 @@ fn read_all(
                 .as_ref()
                 .map(|(_, records)| records.clone())
                 .unwrap_or_default();
-            bytes = bytes + records.len();
+            bytes += records.len();
             has_failed = has_failed || read.is_err();
             partitions.push(build!(PartitionData {
                 partition_index,

@@ -152,7 +152,7 @@ impl Source {
                 offset,
                 (token, Instant::now() + Duration::from_millis(left_ms)),
             );
-            acquired.count = acquired.count + 1;
+            acquired.count += 1;
             acquired.lease_ms = acquired.lease_ms.max(left_ms);
             let delivery_count = attempt.min(i16::MAX as u32) as i16;
             match acquired.ranges.last_mut() {
@@ -280,8 +280,8 @@ fn encoder(log: &LogInfo, bytes: usize, needs_one: bool, noted: LeaseList) -> En
             if size + one.message.len() > bytes && !(needs_one && fitting == 0) {
                 break;
             }
-            size = size + one.message.len();
-            fitting = fitting + 1;
+            size += one.message.len();
+            fitting += 1;
         }
         let mut writer = Writer::new(size, has_append_times);
         all[..fitting]

@@ -176,7 +176,7 @@ impl Writer {
                 attributes,
             }
         });
-        open.count = open.count + 1;
+        open.count += 1;
         open.latest_ms = open.latest_ms.max(time_ms);
         self.next = offset + 1;
         let time = zigzag(time_ms.wrapping_sub(open.time_ms));
