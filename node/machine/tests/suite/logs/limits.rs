@@ -314,7 +314,7 @@ fn compaction_spares_little_once_half_of_the_quota_is_used() {
     }];
     let value = "x".repeat(1 << 20);
     // Both quotas have space for the largest batch.
-    for (quota_mib, kept) in [(41, 20), (31, 15)] {
+    for (quota_mib, kept) in [(41, 20), (39, 19)] {
         let mut world = World::with_log(LogSettings {
             configs: configs.clone(),
             ..compacted()
