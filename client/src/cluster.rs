@@ -240,7 +240,7 @@ impl Cluster {
     /// Forces the named member to continue alone after the permanent loss of a majority of voters. Data held
     /// only by the lost members is lost, even if it was acknowledged. The other survivors rejoin by
     /// themselves, and keep their data shards. Returns before recovery completes, which takes a few seconds.
-    /// It has no effect if the member is the only voter already.
+    /// A repeat has no effect while the member is still the only voter.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_MEMBER`, or `MEMBER_UNFIT` if a majority of voters is

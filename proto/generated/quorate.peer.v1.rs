@@ -197,7 +197,7 @@ pub struct RelayResponse {
     /// For a probe with a join: the partition in this shard that has its record.
     #[prost(uint32, optional, tag = "7")]
     pub home: ::core::option::Option<u32>,
-    /// For a probe that a quota refuses: that quota.
+    /// For a probe or a relay that a quota refuses: that quota.
     #[prost(uint64, tag = "8")]
     pub limit: u64,
 }

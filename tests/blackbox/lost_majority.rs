@@ -124,3 +124,11 @@ fn producer_gets_an_error_when_forced_recovery_loses_its_confirmed_messages() {
         "none that a lost message had: {position}"
     );
 }
+
+#[test]
+fn healthy_single_node_is_not_recovered() {
+    let cluster = Cluster::start(1, &[]);
+    cluster
+        .quorate(&["cluster", "recover", "apply", "n1"])
+        .fails(1, &["MEMBER_UNFIT", "1 of 1 voters"]);
+}

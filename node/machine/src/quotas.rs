@@ -79,7 +79,11 @@ pub(crate) fn draining_allowance<S: Store>(
             .iter()
             .any(|one| one.queue.is_empty() || one.queue == EXCHANGES)
     };
-    if tx.version < JOINS || quota == 0 || stored <= quota || is_routed() {
+    // Keys and records outlive the messages, so a loop could add them forever.
+    let lasting = stored
+        .saturating_sub(counts.bytes)
+        .saturating_sub(counts.pinned_bytes);
+    if tx.version < JOINS || stored <= quota || lasting >= quota || is_routed() {
         return Ok(0);
     }
     let acks = command

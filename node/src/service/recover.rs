@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use quorate_machine::read;
 use quorate_raft::{Member, ask_to_recover, peers};
 
 use super::access::Need;
@@ -81,11 +82,11 @@ impl Service {
             .max_by_key(|one| one.id);
         let chosen = chosen.ok_or_else(|| self.no_member(context, name))?;
         // The node restarts for a recovery, so the caller may have missed the response and asked again.
-        if chosen.tail.is_some()
-            && survivors
-                .iter()
-                .all(|one| one.voter == (one.id == chosen.id))
-        {
+        let is_only_voter = survivors
+            .iter()
+            .all(|one| one.voter == (one.id == chosen.id));
+        let losses = read::data_loss_epoch(&self.shard(context)?.state().read());
+        if is_only_voter && chosen.tail.is_some() && losses.is_ok_and(|count| count > 0) {
             return Ok(());
         }
         if let Some(why) = why_unfit(chosen, &survivors) {

@@ -225,6 +225,44 @@ fn step_behind_a_fan_in_for_a_partition_that_is_down_is_held_up() {
 }
 
 #[test]
+fn held_fan_in_does_not_stall_its_target_while_its_source_is_down() {
+    let mut cluster = with_fragile_partition(1);
+    run(&cluster, "queue create short --partitions 3 --max-length 1").ok();
+    let client = cluster.client(s(60)).in_namespace("shop");
+    let short = client.queue::<u32>("short");
+    let message = |value| Message::new(value).partition(2);
+    runtime().block_on(async {
+        let first = client
+            .partition(2)
+            .transaction()
+            .publish(&short, message(0));
+        first.commit().await.expect("a commit");
+        let step = client.with_timeout(s(15)).partition(1).transaction();
+        let step = step
+            .publish(&short, message(1))
+            .fan_in("f", (0, 1), &short, message(2));
+        assert_eq!(
+            step.commit().await.expect_err("no arrival").reason(),
+            Some(&Reason::InTransit)
+        );
+        let home = client.partition(0).kv();
+        let is_decided = async { while home.get("fan-in/f").await.expect("a read").is_none() {} };
+        timeout(s(60), is_decided).await.expect("the step arrives");
+        [3, 4].into_iter().for_each(|index| cluster.kill(index));
+        let target = client.partition(2).queue::<u32>("short");
+        let mut consumer = target.consumer().attach().await.expect("a consumer");
+        for value in [0, 2] {
+            let next = timeout(s(60), consumer.next())
+                .await
+                .expect("a message in time");
+            let delivery = next.expect("no end").expect("a delivery");
+            assert_eq!(delivery.value, value);
+            delivery.ack().await.expect("it is held");
+        }
+    });
+}
+
+#[test]
 fn only_the_deletion_of_an_open_name_needs_every_shard() {
     let mut cluster = with_fragile_partition(2);
     let client = cluster.client(s(60)).in_namespace("shop");

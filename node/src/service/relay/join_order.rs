@@ -1,37 +1,29 @@
 //! Keeps a relayed step of a fan-in or an event in order with the other messages of its partition.
 //!
-//! Its message takes a detour through partition 0. So the step waits for earlier messages, and later steps
-//! with its queue and key wait for it. If earlier messages are stuck, the step goes ahead, because other
-//! names would stall behind it. Partition 0 then holds back only its message.
+//! Its message takes a detour through partition 0. So the step waits for earlier messages, and later steps with its queue and key wait for it. If earlier messages are stuck, the step goes ahead, because other names would stall behind it; see [`super::hold`].
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::ops::Range;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use prost::Message as _;
-use quorate_machine::command::{Cargo, Join, JoinKind, Parcel, Relay};
+use quorate_machine::command::Cargo;
 use quorate_machine::read::{self, Outbound};
 use quorate_machine::reply::Refusal;
-use quorate_raft::directory::RelayResponse;
 use quorate_terms::partitions::bind;
 use tokio::time::{Instant, timeout};
 
+use super::probe;
 use super::send::RETRY_MIN;
-use super::{Purpose, probe};
-use crate::service::Service;
 use crate::service::error::CommandError;
 use crate::service::served::Served;
 use crate::service::transactions::Transaction;
 
-/// An outbox whose target is silent is marked as blocked only later.
+/// Bounds the wait for a silent target, whose outbox is marked as blocked only later.
 const STUCK_AFTER: Duration = Duration::from_secs(2);
 /// Short, because the other transactions on the same stream wait too.
 const JOIN_WAIT: Duration = Duration::from_millis(50);
 const AWAITED_MAX: usize = 4096;
-/// In a question about waiting messages: those for any partition count.
-const ANY_TARGET: u32 = u32::MAX;
 
 /// When a transaction was first postponed for a relayed step, by the step's number.
 #[derive(Default)]
@@ -83,58 +75,6 @@ impl Served {
         outboxes.iter().flat_map(each).flatten().collect()
     }
 
-    /// The outboxes of a partition's messages, each with the first parcel that its target has not taken.
-    fn oldest_unsent(&self, namespace: &str) -> Vec<(Outbound, u64)> {
-        let state = self.shard.state().read();
-        let mut outboxes = read::outboxes(&state, Some(namespace)).unwrap_or_default();
-        outboxes.retain(|outbox| matches!(outbox.cargo, Cargo::Placed | Cargo::Unplaced));
-        let oldest = |outbox: Outbound| {
-            let number = read::first_parcel(&state, &outbox.key, self.taken(&outbox)).ok()??;
-            Some((outbox, number))
-        };
-        outboxes.into_iter().filter_map(oldest).collect()
-    }
-
-    /// Marks the steps whose messages could overtake earlier ones.
-    pub(super) fn mark_behind(&self, joins: &Outbound, steps: &mut [Parcel]) {
-        let unsent = self.oldest_unsent(&bind(&joins.namespace, joins.source));
-        for step in steps.iter_mut().filter(|_| !unsent.is_empty()) {
-            let join = Join::decode(step.messages.clone()).unwrap_or_default();
-            // A signal does not know its waiter's queue.
-            let concerns =
-                |outbox: &Outbound| join.kind() == JoinKind::Signal || outbox.queue == join.queue;
-            step.is_behind = !join.removes
-                && unsent
-                    .iter()
-                    .any(|(outbox, oldest)| *oldest < step.number && concerns(outbox));
-        }
-    }
-
-    /// Tells the oldest parcel that this partition still has for a queue. The question's `source` is the
-    /// partition that it would go to.
-    pub(super) async fn answer_oldest(
-        &self,
-        question: &Relay,
-    ) -> Result<RelayResponse, CommandError> {
-        // A new leader may not have applied the parcel yet.
-        self.shard.read(|_| ()).await?;
-        let mut unsent = self.oldest_unsent(&question.namespace);
-        unsent.retain(|(outbox, _)| {
-            outbox.queue == question.queue
-                && (outbox.cargo == Cargo::Unplaced
-                    || [outbox.target, ANY_TARGET].contains(&question.source))
-        });
-        let next = unsent
-            .iter()
-            .map(|(_, oldest)| *oldest)
-            .min()
-            .unwrap_or(u64::MAX);
-        Ok(RelayResponse {
-            next,
-            ..RelayResponse::default()
-        })
-    }
-
     /// Waits for the relayed steps that a transaction's messages would overtake. If they take long, the
     /// client has to send it again. Once they are stuck, a worker sets it aside and goes on with other keys.
     pub(super) async fn await_joins(
@@ -144,7 +84,7 @@ impl Served {
     ) -> Result<(), CommandError> {
         // An unknown namespace is refused later.
         let ahead = {
-            // The earlier message may be waiting for the place that this step frees.
+            // The earlier message may be waiting for the capacity that this step frees.
             let is_settled =
                 |queue: &String| all.settle.iter().any(|(settled, ..)| settled == queue);
             let keys = all
@@ -175,56 +115,5 @@ impl Served {
             }
         }
         Ok(())
-    }
-}
-
-impl Service {
-    /// Cuts a relay off before the first message of a step whose source still has earlier ones. Fails with
-    /// the reason if nothing is left.
-    pub(super) async fn hold_back(
-        &self,
-        served: &Served,
-        outbox: &Outbound,
-        parcels: &mut Vec<Parcel>,
-    ) -> Result<(), String> {
-        let mut answers = BTreeMap::new();
-        for at in 0..parcels.len() {
-            if !std::mem::take(&mut parcels[at].is_behind) {
-                continue;
-            }
-            let step = read::made_of(&served.shard.state().read(), parcels[at].number);
-            let Some((source, number)) = step.map_err(|e| e.to_string())? else {
-                continue;
-            };
-            if let Entry::Vacant(unknown) = answers.entry(source) {
-                unknown.insert(self.ask_oldest(outbox, source).await);
-            }
-            let cause = match &answers[&source] {
-                Ok(oldest) if *oldest > number => continue,
-                Ok(_) => "which has not relayed them yet".to_owned(),
-                Err(why) => format!("which does not answer: {why}"),
-            };
-            parcels.truncate(at);
-            let why = format!(
-                "a fan-in or an event waits for earlier messages of partition {source}, {cause}"
-            );
-            return if at == 0 { Err(why) } else { Ok(()) };
-        }
-        Ok(())
-    }
-
-    async fn ask_oldest(&self, outbox: &Outbound, source: u32) -> Result<u64, String> {
-        let question = Relay {
-            namespace: bind(&outbox.namespace, source),
-            source: if outbox.cargo == Cargo::Placed {
-                outbox.target
-            } else {
-                ANY_TARGET
-            },
-            cargo: Cargo::Placed.into(),
-            queue: outbox.queue.clone(),
-            ..Relay::default()
-        };
-        Ok(self.deliver(question, Purpose::Probe).await?.next)
     }
 }

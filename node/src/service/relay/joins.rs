@@ -183,10 +183,6 @@ impl Service {
         join: &Join,
     ) -> Result<RelayResponse, Silence> {
         let namespace = bind(namespace, partition);
-        let shard = self.0.directory.catalogue().shard_of(&namespace);
-        if served.relays.silent.is_skipped(shard) {
-            return Err(Silence::Down);
-        }
         let Message {
             id,
             key,
@@ -217,6 +213,19 @@ impl Service {
             parcels,
             ..Relay::default()
         };
+        self.ask_shard(served, command).await
+    }
+
+    /// Sends a probe, unless its shard is known to be down.
+    pub(super) async fn ask_shard(
+        &self,
+        served: &Served,
+        command: Relay,
+    ) -> Result<RelayResponse, Silence> {
+        let shard = self.0.directory.catalogue().shard_of(&command.namespace);
+        if served.relays.silent.is_skipped(shard) {
+            return Err(Silence::Down);
+        }
         let answer = timeout(probe::TIMEOUT, self.deliver(command, Purpose::Probe)).await;
         let Ok(Ok(answer)) = answer else {
             let has_majority = timeout(probe::TIMEOUT, self.0.directory.has_majority(shard)).await;

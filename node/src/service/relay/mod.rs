@@ -6,6 +6,7 @@
 //! (`onward`).
 
 mod health;
+mod hold;
 mod join_order;
 mod joins;
 mod onward;
@@ -15,7 +16,7 @@ mod send;
 mod silence;
 mod take;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -48,6 +49,8 @@ const WARNINGS_MAX: usize = 16;
 pub(super) struct Relays {
     /// Since when and why a target has accepted nothing, by outbox and target.
     blocked: Mutex<BTreeMap<(Bytes, u32), (Instant, String)>>,
+    /// The blocked outboxes whose target is at a quota.
+    at_quota: Mutex<BTreeSet<Bytes>>,
     /// Limits the relays in flight to each shard, so that a stalled one delays no other.
     turns: Mutex<BTreeMap<ShardId, Arc<Semaphore>>>,
     /// By outbox: partition 0 has taken the parcels below this number, and passes them on.

@@ -55,6 +55,7 @@ impl Service {
                 () = self.watch_partitions(&served) => {}
             }
             served.relays.blocked.lock().clear();
+            served.relays.at_quota.lock().clear();
             served.relays.taken.lock().clear();
         }
     }
@@ -91,6 +92,7 @@ impl Service {
             .blocked
             .lock()
             .retain(|(key, _), _| *key != outbox.key);
+        served.relays.at_quota.lock().remove(&outbox.key);
         served.relays.taken.lock().remove(&outbox.key);
         outbox.key
     }
@@ -190,11 +192,17 @@ impl Service {
             next,
             blocked,
             pending,
+            limit,
             ..
         } = answer.unwrap_or_else(|blocked| RelayResponse {
             blocked,
             ..RelayResponse::default()
         });
+        if limit == 0 {
+            served.relays.at_quota.lock().remove(&outbox.key);
+        } else {
+            served.relays.at_quota.lock().insert(outbox.key.clone());
+        }
         let key = (outbox.key.clone(), target);
         if blocked.is_empty() || numbers.get(1).is_some_and(|second| next >= *second) {
             served.relays.blocked.lock().remove(&key);

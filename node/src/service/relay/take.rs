@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_machine::command::{Cargo, Measured, Op, Relay};
 use quorate_machine::read;
-use quorate_machine::reply::Reply;
+use quorate_machine::reply::{Refusal, Reply};
 use quorate_machine::versions::JOINS;
 use quorate_raft::directory::RelayResponse;
 use quorate_simpoint::{Bug, planted};
@@ -142,6 +142,10 @@ impl Service {
                 "an earlier message has not arrived".into(),
             ));
         }
+        let limit = match blocked.as_deref() {
+            Some(Refusal::QuotaReached { limit, .. }) => *limit,
+            _ => 0,
+        };
         let blocked = blocked
             .map(|refusal| refusal.to_string())
             .unwrap_or_default();
@@ -149,6 +153,7 @@ impl Service {
             next,
             blocked,
             pending,
+            limit,
             ..RelayResponse::default()
         })
     }

@@ -189,3 +189,79 @@ async fn step_over_the_quota_adds_no_more_bytes_or_names_than_it_removes() {
     );
     one_name().commit().await.unwrap();
 }
+
+#[tokio::test]
+async fn fan_in_does_not_wait_for_messages_at_the_byte_quota() {
+    let (_cluster, client) = start(2).await;
+    create(&client, "next", 0).await;
+    let target = client.queue::<String>("next");
+    let quotas = Quotas {
+        bytes: 10_000,
+        ..Quotas::default()
+    };
+    client
+        .namespaces()
+        .update("default", quotas, None)
+        .await
+        .unwrap();
+    let keyed = |value: String| Message::new(value).key("k");
+    client
+        .transaction()
+        .put_json("result", &"x".repeat(8000))
+        .commit()
+        .await
+        .unwrap();
+    let step = client
+        .with_timeout(Duration::from_secs(1))
+        .partition(1)
+        .transaction();
+    let step = step.publish(&target, keyed("x".repeat(5000))).fan_in(
+        "f",
+        (0, 1),
+        &target,
+        keyed("done".into()),
+    );
+    assert_refused(step.commit().await, &Reason::InTransit);
+    // Its handler would delete the result, and so free the quota.
+    let mut consumer = target.consumer().attach().await.unwrap();
+    assert_eq!(within_timeout(consumer.next()).await.unwrap().unwrap().value, "done");
+}
+
+#[tokio::test]
+async fn loop_of_fan_ins_stops_when_its_keys_fill_the_quota() {
+    let (_cluster, client) = start(0).await;
+    let queue = client.queue::<String>("q");
+    let quotas = Quotas {
+        bytes: 100_000,
+        ..Quotas::default()
+    };
+    client
+        .namespaces()
+        .update("default", quotas, None)
+        .await
+        .unwrap();
+    let large = || Message::new("x".repeat(40_000)).key("k");
+    client
+        .transaction()
+        .publish(&queue, large())
+        .commit()
+        .await
+        .unwrap();
+    let mut consumer = queue.consumer().attach().await.unwrap();
+    for round in 0..10 {
+        let delivery = within_timeout(consumer.next()).await.unwrap().unwrap();
+        let name = round.to_string();
+        let step = client
+            .transaction()
+            .ack_lease("q", "", delivery.position, delivery.token);
+        let step = step.put_json(&name, &"x".repeat(30_000));
+        let step =
+            step.fan_in(&name, (0, 2), &queue, large())
+                .fan_in(&name, (1, 2), &queue, large());
+        if let Err(error) = step.commit().await {
+            assert_eq!(error.reason(), Some(&Reason::QuotaReached));
+            return;
+        }
+    }
+    panic!("the keys have three times the quota");
+}

@@ -1,0 +1,124 @@
+//! Holds the message of a relayed step in partition 0 until its source has relayed earlier messages.
+//!
+//! A held message also delays the rest of its outbox. It therefore waits only for messages whose obstacle would block that outbox too. It does not wait for a source that is down, nor for messages at the byte quota, from which it is exempt.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+use prost::Message as _;
+use quorate_machine::command::{Cargo, Join, Parcel, Relay};
+use quorate_machine::read::{self, Outbound};
+use quorate_raft::directory::RelayResponse;
+use quorate_terms::partitions::bind;
+
+use super::silence::Silence;
+use crate::service::Service;
+use crate::service::error::CommandError;
+use crate::service::served::Served;
+
+/// In a question: the held message has no partition yet, so only unplaced messages count.
+const UNPLACED: u32 = u32::MAX;
+
+impl Served {
+    /// The outboxes of a partition's messages, each with the first parcel that its target has not taken.
+    fn oldest_unsent(&self, namespace: &str) -> Vec<(Outbound, u64)> {
+        let state = self.shard.state().read();
+        let mut outboxes = read::outboxes(&state, Some(namespace)).unwrap_or_default();
+        outboxes.retain(|outbox| {
+            matches!(outbox.cargo, Cargo::Placed | Cargo::Unplaced)
+                && !self.relays.at_quota.lock().contains(&outbox.key)
+        });
+        let oldest = |outbox: Outbound| {
+            let number = read::first_parcel(&state, &outbox.key, self.taken(&outbox)).ok()??;
+            Some((outbox, number))
+        };
+        outboxes.into_iter().filter_map(oldest).collect()
+    }
+
+    /// Marks the steps whose messages could overtake earlier ones for the same queue.
+    pub(super) fn mark_behind(&self, joins: &Outbound, steps: &mut [Parcel]) {
+        let unsent = self.oldest_unsent(&bind(&joins.namespace, joins.source));
+        if unsent.is_empty() {
+            return;
+        }
+        for step in steps {
+            let join = Join::decode(step.messages.clone()).unwrap_or_default();
+            // Neither a removal nor a signal has a message of its own.
+            step.is_behind = !join.removes
+                && !join.queue.is_empty()
+                && unsent
+                    .iter()
+                    .any(|(outbox, oldest)| *oldest < step.number && outbox.queue == join.queue);
+        }
+    }
+
+    /// Returns in `next` the oldest parcel that this partition still has for a queue. The question's `source` is the held message's target.
+    pub(super) async fn answer_oldest(
+        &self,
+        question: &Relay,
+    ) -> Result<RelayResponse, CommandError> {
+        // A new leader may not have applied the parcel yet.
+        self.shard.read(|_| ()).await?;
+        let mut unsent = self.oldest_unsent(&question.namespace);
+        unsent.retain(|(outbox, _)| {
+            outbox.queue == question.queue
+                && (outbox.cargo == Cargo::Unplaced || outbox.target == question.source)
+        });
+        let oldest = unsent.iter().map(|(_, oldest)| *oldest).min();
+        Ok(RelayResponse {
+            next: oldest.unwrap_or(u64::MAX),
+            ..RelayResponse::default()
+        })
+    }
+}
+
+impl Service {
+    /// Truncates a relay before its first held message. Fails with the reason if nothing is left.
+    pub(super) async fn hold_back(
+        &self,
+        served: &Served,
+        outbox: &Outbound,
+        parcels: &mut Vec<Parcel>,
+    ) -> Result<(), String> {
+        let mut oldest_by_source = BTreeMap::new();
+        for at in 0..parcels.len() {
+            if !std::mem::take(&mut parcels[at].is_behind) {
+                continue;
+            }
+            let step = read::made_of(&served.shard.state().read(), parcels[at].number);
+            let Some((source, number)) = step.map_err(|e| e.to_string())? else {
+                continue;
+            };
+            if let Entry::Vacant(unknown) = oldest_by_source.entry(source) {
+                unknown.insert(self.ask_oldest(served, outbox, source).await);
+            }
+            if oldest_by_source[&source] < number {
+                parcels.truncate(at);
+                let why = format!(
+                    "a fan-in or an event waits for earlier messages of partition {source}"
+                );
+                return if at == 0 { Err(why) } else { Ok(()) };
+            }
+        }
+        Ok(())
+    }
+
+    async fn ask_oldest(&self, served: &Served, outbox: &Outbound, source: u32) -> u64 {
+        let question = Relay {
+            namespace: bind(&outbox.namespace, source),
+            source: if outbox.cargo == Cargo::Placed {
+                outbox.target
+            } else {
+                UNPLACED
+            },
+            cargo: Cargo::Placed.into(),
+            queue: outbox.queue.clone(),
+            ..Relay::default()
+        };
+        match self.ask_shard(served, question).await {
+            Ok(answer) => answer.next,
+            Err(Silence::Transient) => 0,
+            Err(Silence::Down) => u64::MAX,
+        }
+    }
+}
