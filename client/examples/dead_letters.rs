@@ -1,4 +1,5 @@
-//! Dead letters: a message that fails too often is parked in its queue, with the failure reasons, until you redrive or discard it.
+//! Dead letters: a message that fails too often is parked in its queue, with the failure reasons,
+//! until you redrive or discard it.
 //!
 //! Run it beside `quorate dev`: `cargo run -p quorate-client --example dead_letters`. It prints:
 //!

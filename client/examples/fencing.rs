@@ -1,4 +1,5 @@
-//! Fencing: a worker that stalls past its lease cannot overwrite what its successor wrote to a SQL table.
+//! Fencing: a worker that stalls past its lease cannot overwrite what its successor wrote to a SQL
+//! table.
 //!
 //! Run it beside `quorate dev`: `cargo run -p quorate-client --example fencing [FILE]`. It prints:
 //!
@@ -20,7 +21,8 @@ const SCHEMA: &str = "
     CREATE TABLE IF NOT EXISTS account (id TEXT PRIMARY KEY, balance INTEGER NOT NULL, token INTEGER NOT NULL);
     INSERT INTO account VALUES ('anna', 100, 0) ON CONFLICT DO NOTHING;";
 
-/// Deposits the amount, unless the row was written under this lease or a later one. Returns whether the deposit was made.
+/// Deposits the amount, unless the row was written under this lease or a later one. Returns whether
+/// the deposit was made.
 fn pay_in(database: &mut Connection, amount: &Delivery<i64>) -> rusqlite::Result<bool> {
     let transaction = database.transaction()?;
     let select = "SELECT balance FROM account WHERE id = ?";
@@ -40,7 +42,8 @@ async fn main() -> Result<(), Failure> {
     let mut database = Connection::open(std::env::args().nth(1).as_deref().unwrap_or(":memory:"))?;
     database.execute_batch(SCHEMA)?;
     let client = Client::from_env()?;
-    // Key order delivers an account's amounts one at a time, so the tokens written to its row only increase.
+    // Key order delivers an account's amounts one at a time, so the tokens written to its row only
+    // increase.
     let settings = SubscriptionSettings {
         order: DeliveryOrder::Key,
         lease: Some(Duration::from_secs(1)),
@@ -58,7 +61,8 @@ async fn main() -> Result<(), Failure> {
     first.set_credit(0); // this worker stalls and takes no more messages
 
     let mut second = amounts.consumer().attach().await?;
-    let delivery = second.next().await.ok_or("the end")??; // arrives once the first lease has expired
+    // Arrives once the first lease has expired.
+    let delivery = second.next().await.ok_or("the end")??;
     if pay_in(&mut database, &delivery)? {
         println!("the second worker: {} paid in", delivery.value);
     }

@@ -1,4 +1,6 @@
-//! A saga: an order is reserved, charged and shipped, or cancelled if the charge fails. Each step is one transaction that acknowledges its message, writes the order's status and publishes the next message.
+//! A saga: an order is reserved, charged and shipped, or cancelled if the charge fails. Each step
+//! is one transaction that acknowledges its message, writes the order's status and publishes the
+//! next message.
 //!
 //! Run it beside `quorate dev`: `cargo run -p quorate-client --example order_saga`. It prints:
 //!
@@ -19,7 +21,8 @@ struct Order {
     card: String,
 }
 
-/// Starts a transaction that sets the status. It commits only if nobody has changed the status meanwhile.
+/// Starts a transaction that sets the status. It commits only if nobody has changed the status
+/// meanwhile.
 async fn step(job: &Job<Order>, status: &str) -> Result<Transaction, Error> {
     let key = format!("order/{}", job.value.id);
     let seen = job.client().kv().get(&key).await?;
@@ -40,7 +43,7 @@ async fn reserve(job: Job<Order>) -> Result<Transaction, Error> {
 }
 
 async fn charge(job: Job<Order>) -> Result<Transaction, Error> {
-    let declined = job.value.card == "expired"; // the bank says so
+    let declined = job.value.card == "expired"; // stands in for the bank
     let (status, next) = if declined {
         ("declined", "saga-cancel")
     } else {

@@ -1,4 +1,5 @@
-//! Order by key: an account's payments are processed one at a time, even after failures, without blocking other accounts.
+//! Order by key: an account's payments are processed one at a time, even after failures, without
+//! blocking other accounts.
 //!
 //! Run it beside `quorate dev`: `cargo run -p quorate-client --example ordered_by_key`. It prints:
 //!
@@ -66,7 +67,8 @@ async fn main() -> Result<(), Error> {
             Ok(())
         }
     };
-    // A concurrency of 1 keeps the output deterministic. With more, accounts are processed in parallel.
+    // A concurrency of 1 keeps the output deterministic. With more, accounts are processed in
+    // parallel.
     payments
         .worker()
         .concurrency(1)

@@ -1,8 +1,9 @@
-//! An outbox: one PostgreSQL commit stores a booking and its message. A relay publishes the message exactly once, even if it is killed at any point.
+//! An outbox: one PostgreSQL commit stores a booking and its message. A relay publishes the message
+//! exactly once, even if it is killed at any point.
 //!
 //! Run it beside `quorate dev`, with a database in which it may create tables:
-//! `cargo run -p quorate-client --example outbox -F postgres-example 'host=localhost user=postgres'`.
-//! It prints:
+//! `cargo run -p quorate-client --example outbox -F postgres-example
+//! 'host=localhost user=postgres'`. It prints:
 //!
 //! ```text
 //! 2 messages published

@@ -1,4 +1,5 @@
-//! A queue used as a log: processed messages are retained for an hour, so they can be read again and a subscription can seek back to them.
+//! A queue used as a log: processed messages are retained for an hour, so they can be read again
+//! and a subscription can seek back to them.
 //!
 //! Run it beside `quorate dev`: `cargo run -p quorate-client --example replay`. It prints:
 //!

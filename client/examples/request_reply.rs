@@ -1,4 +1,5 @@
-//! Request and reply: the caller waits for a reply. Only one reply is accepted, however often the request is processed.
+//! Request and reply: the caller waits for a reply. Only one reply is accepted, however often the
+//! request is processed.
 //!
 //! Run it beside `quorate dev`: `cargo run -p quorate-client --example request_reply`. It prints:
 //!
@@ -28,7 +29,8 @@ async fn main() -> Result<(), Error> {
         .await?;
     let products = client.queue::<Product>("products");
 
-    // The ack and the reply are one transaction, so if two workers process a request, only one replies.
+    // The ack and the reply are one transaction, so if two workers process a request, only one
+    // replies.
     let answer = |job: Job<Product>| async move { job.reply(&(job.value.a * job.value.b)) };
     let worker = products.worker().start(answer);
     for (a, b) in [(6, 7), (12, 12)] {

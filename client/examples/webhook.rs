@@ -22,7 +22,8 @@ struct Event {
 
 const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// Called by the HTTP server, which responds with 200 to `Ok`, and with 500 to an error so that the sender retries. Returns whether the event is new.
+/// Called by the HTTP server, which responds with 200 to `Ok`, and with 500 to an error so that the
+/// sender retries. Returns whether the event is new.
 async fn accept(client: &Client, event: &Event) -> Result<bool, Error> {
     let key = format!("webhook/{}", event.id);
     let first = client

@@ -66,7 +66,7 @@ async fn main() -> Result<(), Error> {
             Ok(()) // acknowledged
         }
     };
-    // Each would be a process of its own, on a machine of its own.
+    // In production, each worker is a separate process.
     let first = photos
         .worker()
         .concurrency(2)

@@ -9,7 +9,8 @@ use tonic::Streaming;
 use crate::error::Error;
 use crate::status::{Verdict, classify};
 
-/// A backup stream, in the format that `quorate cluster restore` reads. Dropping it cancels the backup.
+/// A backup stream, in the format that `quorate cluster restore` reads. Dropping it cancels the
+/// backup.
 ///
 /// ```no_run
 /// # use quorate_client::Client;
@@ -25,7 +26,8 @@ use crate::status::{Verdict, classify};
 /// # }
 /// ```
 pub struct Backup {
-    /// Keeps the first error. Otherwise the stream would just end, and the backup would look complete.
+    /// Keeps the first error. Otherwise the stream would just end, and the backup would look
+    /// complete.
     answers: Result<Streaming<v1::BackupResponse>, Error>,
     timeout: Duration,
 }
@@ -38,12 +40,12 @@ impl Backup {
         }
     }
 
-    /// Returns the next chunk, or `None` when the backup is complete. The node waits at most a minute for the
-    /// client to read.
+    /// Returns the next chunk, or `None` when the backup is complete. The node waits at most a
+    /// minute for the client to read.
     ///
     /// # Errors
-    /// [`Error::Interrupted`] if the node aborted the backup, became unreachable, or sent nothing within the
-    /// client's timeout. Discard the partial backup in that case.
+    /// [`Error::Interrupted`] if the node aborted the backup, became unreachable, or sent nothing
+    /// within the client's timeout. Discard the partial backup in that case.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
         let answers = self.answers.as_mut().map_err(|error| error.clone())?;
         let error = match tokio::time::timeout(self.timeout, answers.message()).await {

@@ -16,16 +16,18 @@ use crate::queue::Queue;
 use crate::transaction::Transaction;
 
 impl<T, C> Queue<T, C> {
-    /// Returns the status of the message with this id in the subscription `default`; `None` if it is unknown.
+    /// Returns the status of the message with this id in the subscription `default`; `None` if it
+    /// is unknown.
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE` or `UNKNOWN_SUBSCRIPTION`; [`Error::NoLeader`].
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE` or `UNKNOWN_SUBSCRIPTION`;
+    /// [`Error::NoLeader`].
     pub async fn status(&self, id: &str) -> Result<Option<MessageStatus>, Error> {
         self.wait_in("", id, Duration::ZERO).await
     }
 
-    /// Like [`Queue::status`], but waits until the message is finished or parked. After `at_most` it returns
-    /// the current status. An unknown id returns at once.
+    /// Like [`Queue::status`], but waits until the message is finished or parked. After `at_most`
+    /// it returns the current status. An unknown id returns at once.
     ///
     /// # Errors
     /// Same as [`Queue::status`]; reason `INVALID` if the subscription keeps no statuses.
@@ -46,8 +48,9 @@ impl<T, C> Queue<T, C> {
         read(&self.core().calls, self.name(), subscription, id, at_most).await
     }
 
-    /// Cancels the message with this id in every subscription that has not finished with it. A handler that
-    /// works on it is cancelled, and cannot commit any more. Returns false if there is no such message.
+    /// Cancels the message with this id in every subscription that has not finished with it. A
+    /// handler that works on it is cancelled, and cannot commit any more. Returns false if there is
+    /// no such message.
     ///
     /// # Errors
     /// Same as [`Transaction::commit`].
@@ -73,8 +76,8 @@ impl Client {
     /// It also renews the lease. It is ignored if the message has no id, or no statuses are kept.
     ///
     /// # Errors
-    /// Reason `PRECONDITION_FAILED` if the lease has ended, for example because the message was cancelled.
-    /// Otherwise the same as [`Transaction::commit`].
+    /// Reason `PRECONDITION_FAILED` if the lease has ended, for example because the message was
+    /// cancelled. Otherwise the same as [`Transaction::commit`].
     pub async fn report_progress<T>(
         &self,
         delivery: &Delivery<T>,

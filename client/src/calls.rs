@@ -79,7 +79,8 @@ impl Caller {
         Instant::now() + self.timeout
     }
 
-    /// Sends a write to the leader. If an unanswered attempt may have been applied, the error reports an unknown outcome.
+    /// Sends a write to the leader. If an unanswered attempt may have been applied, the error
+    /// reports an unknown outcome.
     pub(crate) async fn change<Q: Unary>(&self, request: Q) -> Result<Q::Answer, Error> {
         let answer = self
             .at_leader(self.deadline(), Call::of(&request))
@@ -96,7 +97,9 @@ impl Caller {
         decode(answer.map_err(Failed::into_write_error)?).map_err(Error::unknown)
     }
 
-    /// [`Caller::change`] for a request that registers `credentials`. If the response is lost, it checks whether they work. A retry cannot tell, because creating the first user locks out the unauthenticated creator.
+    /// [`Caller::change`] for a request that registers `credentials`. If the response is lost, it
+    /// checks whether they work. A retry cannot tell, because creating the first user locks out the
+    /// unauthenticated creator.
     pub(crate) async fn register<Q: Unary>(
         &self,
         request: Q,
@@ -179,7 +182,8 @@ impl Caller {
             .collect()
     }
 
-    // Boxed here and below, so that the call is compiled once and does not enlarge every future that awaits it.
+    // Boxed here and below, so that the call is compiled once and does not enlarge every future
+    // that awaits it.
     fn at_leader(&self, deadline: Instant, call: Call) -> BoxFuture<'_, Result<Bytes, Failed>> {
         self.at_leader_with_timeout(deadline, ATTEMPT_FIRST, call)
     }

@@ -1,5 +1,5 @@
-//! The [`Client`] entry point and its builder. Handles that it creates share a [`Core`] and do not depend on
-//! this module.
+//! The [`Client`] entry point and its builder. Handles that it creates share a [`Core`] and do not
+//! depend on this module.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -121,7 +121,8 @@ impl Client {
         self.queue_with(name, Raw)
     }
 
-    /// Returns a handle to a queue whose bodies are values of `T` encoded by a custom [`crate::Codec`].
+    /// Returns a handle to a queue whose bodies are values of `T` encoded by a custom
+    /// [`crate::Codec`].
     pub fn queue_with<T, C>(&self, name: impl Into<String>, codec: C) -> Queue<T, C> {
         Queue::new(self.core.clone(), name.into(), codec)
     }
@@ -142,7 +143,9 @@ impl Client {
         Self::of(Core::new(calls, Arc::clone(&self.core.tracer)))
     }
 
-    /// Returns a client that is bound to one partition of the namespace. Consumers, reads, statistics, positions and the KV store all refer to that partition. Published messages are still routed by key, id or [`Message::partition`](crate::Message::partition). Cheap.
+    /// Returns a client that is bound to one partition of the namespace. Consumers, reads,
+    /// statistics, positions and the KV store all refer to that partition. Published messages are
+    /// still routed by key, id or [`Message::partition`](crate::Message::partition). Cheap.
     ///
     /// ```no_run
     /// # use quorate_client::{Client, Error, Peek};
@@ -173,8 +176,8 @@ impl Client {
         Self::of(self.core.unbound())
     }
 
-    /// Returns a client that is bound to the partition of a delivery, or this one if its queue has none. See
-    /// [`Job::local`].
+    /// Returns a client that is bound to the partition of a delivery, or this one if its queue has
+    /// none. See [`Job::local`].
     #[must_use]
     pub fn local_to<T>(&self, delivery: &Delivery<T>) -> Self {
         delivery
@@ -197,8 +200,9 @@ impl Client {
         Topology::new(self.core.calls.clone())
     }
 
-    /// Replaces the token or password of this client, its clones and its sessions with that of `other`, for
-    /// example before a token expires. Does nothing unless both were built with credentials.
+    /// Replaces the token or password of this client, its clones and its sessions with that of
+    /// `other`, for example before a token expires. Does nothing unless both were built with
+    /// credentials.
     pub fn adopt_credentials(&self, other: &Client) {
         self.core
             .calls
@@ -220,8 +224,8 @@ impl Client {
             .into()
     }
 
-    /// Reads the namespace's key-value store. Each partition has its own; an unbound client uses that of
-    /// partition 0.
+    /// Reads the namespace's key-value store. Each partition has its own; an unbound client uses
+    /// that of partition 0.
     pub fn kv(&self) -> Kv {
         Kv::new(self.core.calls.clone())
     }
@@ -238,7 +242,8 @@ impl Client {
         transaction
     }
 
-    /// Starts building a resumable, exactly-once copy of one queue's stored messages to another queue.
+    /// Starts building a resumable, exactly-once copy of one queue's stored messages to another
+    /// queue.
     pub fn copy(&self, from: &str, to: &str) -> Copying {
         Copying::new(self.core.clone(), from, to)
     }
@@ -258,8 +263,8 @@ impl Client {
         Users::new(self.core.calls.clone())
     }
 
-    /// Returns a client with a different per-call timeout, at least 1 ms. The timeout includes leader
-    /// discovery.
+    /// Returns a client with a different per-call timeout, at least 1 ms. The timeout includes
+    /// leader discovery.
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         let mut other = self.clone();
@@ -279,10 +284,11 @@ impl<T> Job<T> {
         Client::of(self.core().clone())
     }
 
-    /// Returns a client that is bound to this message's partition, or the worker's client if the queue has no
-    /// partitions. Use it for KV keys that belong to the message's key. A transaction of [`Job::client`]
-    /// cannot write keys beside a partitioned message, because a shared key would become one per partition.
-    /// Its transactions require the lease, like those of [`Job::transaction`].
+    /// Returns a client that is bound to this message's partition, or the worker's client if the
+    /// queue has no partitions. Use it for KV keys that belong to the message's key. A transaction
+    /// of [`Job::client`] cannot write keys beside a partitioned message, because a shared key
+    /// would become one per partition. Its transactions require the lease, like those of
+    /// [`Job::transaction`].
     ///
     /// ```no_run
     /// # use quorate_client::{Error, Job, Transaction};
@@ -301,8 +307,8 @@ impl<T> Job<T> {
         }
     }
 
-    /// Creates a job for unit-testing a handler; assert on the handler's return value. If the handler calls
-    /// the cluster, pass a client of a test cluster. Otherwise any client works.
+    /// Creates a job for unit-testing a handler; assert on the handler's return value. If the
+    /// handler calls the cluster, pass a client of a test cluster. Otherwise any client works.
     ///
     /// ```
     /// use quorate_client::{Client, Delivery, Job, Outcome};
@@ -354,8 +360,9 @@ pub struct ClientBuilder {
 }
 
 impl ClientBuilder {
-    /// Sets the bootstrap endpoints: any nodes of the cluster, as `http://host:port`, or `https://host:port`
-    /// for TLS. The client discovers the leader and the other members. Default `http://127.0.0.1:7400`.
+    /// Sets the bootstrap endpoints: any nodes of the cluster, as `http://host:port`, or
+    /// `https://host:port` for TLS. The client discovers the leader and the other members. Default
+    /// `http://127.0.0.1:7400`.
     #[must_use]
     pub fn endpoints(mut self, endpoints: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.endpoints = endpoints.into_iter().map(Into::into).collect();
@@ -390,16 +397,16 @@ impl ClientBuilder {
         self
     }
 
-    /// Authenticates with a bearer token. By default no credentials are sent, which works until the first
-    /// user is created.
+    /// Authenticates with a bearer token. By default no credentials are sent, which works until the
+    /// first user is created.
     #[must_use]
     pub fn token(mut self, token: impl Into<String>) -> Self {
         self.credentials = Some(CredentialSource::Token(token.into()));
         self
     }
 
-    /// Authenticates with a token read from a file, which must be readable only by its owner and group. The
-    /// file is reloaded when it changes.
+    /// Authenticates with a token read from a file, which must be readable only by its owner and
+    /// group. The file is reloaded when it changes.
     #[must_use]
     pub fn token_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.credentials = Some(CredentialSource::TokenFile(path.into()));
@@ -430,8 +437,8 @@ impl ClientBuilder {
     /// Builds the client without connecting.
     ///
     /// # Errors
-    /// [`Error::Config`] if an endpoint is invalid or none is given, TLS and plaintext endpoints are mixed, a
-    /// certificate or token is unusable, or the timeout is zero.
+    /// [`Error::Config`] if an endpoint is invalid or none is given, TLS and plaintext endpoints
+    /// are mixed, a certificate or token is unusable, or the timeout is zero.
     pub fn build(self) -> Result<Client, Error> {
         let mut addresses = Vec::with_capacity(self.endpoints.len());
         for endpoint in &self.endpoints {

@@ -14,8 +14,8 @@ use crate::error::Error;
 /// Allows for the second that a replica waits for unresponsive members.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Inspects and manages cluster members. Any node serves status requests; the leader handles membership
-/// changes.
+/// Inspects and manages cluster members. Any node serves status requests; the leader handles
+/// membership changes.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error};
@@ -38,9 +38,10 @@ impl Cluster {
         }
     }
 
-    /// Returns a handle whose [`members`](Self::members), [`transfer_leader`](Self::transfer_leader),
-    /// [`survivors`](Self::survivors), [`recover`](Self::recover), [`compact`](Self::compact),
-    /// [`scrub`](Self::scrub) and [`audit`](Self::audit) concern this shard instead of shard 0.
+    /// Returns a handle whose [`members`](Self::members),
+    /// [`transfer_leader`](Self::transfer_leader), [`survivors`](Self::survivors),
+    /// [`recover`](Self::recover), [`compact`](Self::compact), [`scrub`](Self::scrub) and
+    /// [`audit`](Self::audit) concern this shard instead of shard 0.
     #[must_use]
     pub fn shard(&self, id: u32) -> Self {
         Self {
@@ -51,15 +52,16 @@ impl Cluster {
     /// Returns the nodes and shards, the moves under way and the planned ones.
     ///
     /// # Errors
-    /// [`Error::NoLeader`] if no endpoint responds within the client's timeout; [`Error::Protocol`] from a
-    /// server without shards.
+    /// [`Error::NoLeader`] if no endpoint responds within the client's timeout; [`Error::Protocol`]
+    /// from a server without shards.
     pub async fn layout(&self) -> Result<Layout, Error> {
         Ok(Layout::from_wire(
             self.calls.read_anywhere(v1::ShardsRequest {}).await?,
         ))
     }
 
-    /// Starts moving a replica of a data shard to another node. [`layout`](Self::layout) shows the progress.
+    /// Starts moving a replica of a data shard to another node. [`layout`](Self::layout) shows the
+    /// progress.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_SHARD`, `UNKNOWN_MEMBER`, `MEMBER_UNFIT` or
@@ -73,7 +75,8 @@ impl Cluster {
         self.calls.at_shard(0).change(request).await.map(drop)
     }
 
-    /// Pauses or resumes balancing of replicas and leaders. Lost and leaving nodes are still replaced.
+    /// Pauses or resumes balancing of replicas and leaders. Lost and leaving nodes are still
+    /// replaced.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `PERMISSION_DENIED`; [`Error::NoLeader`].
@@ -85,7 +88,8 @@ impl Cluster {
             .map(drop)
     }
 
-    /// Starts or stops moving all data shard replicas off a node. [`remove`](Self::remove) also starts it.
+    /// Starts or stops moving all data shard replicas off a node. [`remove`](Self::remove) also
+    /// starts it.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_MEMBER`, `MEMBER_UNFIT` or `PERMISSION_DENIED`;
@@ -101,8 +105,8 @@ impl Cluster {
             .map(drop)
     }
 
-    /// Recreates a data shard on the named node after the permanent loss of all its replicas. The shard
-    /// starts from a backup that was restored on that node, or else empty.
+    /// Recreates a data shard on the named node after the permanent loss of all its replicas. The
+    /// shard starts from a backup that was restored on that node, or else empty.
     ///
     /// # Errors
     /// Same as [`move_shard`](Self::move_shard); `MEMBER_UNFIT` also while a replica is reachable.
@@ -139,13 +143,13 @@ impl Cluster {
             .collect())
     }
 
-    /// Transfers leadership to the named member or, with `None`, to the member with the longest log among
-    /// those with healthy disks. Returns the new leader's name once it has taken over.
+    /// Transfers leadership to the named member or, with `None`, to the member with the longest log
+    /// among those with healthy disks. Returns the new leader's name once it has taken over.
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `UNKNOWN_MEMBER`, or `MEMBER_UNFIT` if the member is not a voter or
-    /// does not take over in time; [`Error::NoLeader`]; [`Error::Unknown`] if no leader was known: check the
-    /// current leader before retrying.
+    /// [`Error::Refused`] with reason `UNKNOWN_MEMBER`, or `MEMBER_UNFIT` if the member is not a
+    /// voter or does not take over in time; [`Error::NoLeader`]; [`Error::Unknown`] if no leader
+    /// was known: check the current leader before retrying.
     pub async fn transfer_leader(&self, to: Option<&str>) -> Result<String, Error> {
         let seen = self.members().await?;
         let leader = seen
@@ -164,13 +168,13 @@ impl Cluster {
         Ok(done.name)
     }
 
-    /// Drains a member before shutdown: it avoids leadership, and its HTTP health check reports not ready.
-    /// Returns when it is no longer the leader, or after 3 s if no other member took over. The drain lasts
-    /// until [`undrain`](Self::undrain) or until the member's process exits.
+    /// Drains a member before shutdown: it avoids leadership, and its HTTP health check reports not
+    /// ready. Returns when it is no longer the leader, or after 3 s if no other member took over.
+    /// The drain lasts until [`undrain`](Self::undrain) or until the member's process exits.
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `UNKNOWN_MEMBER`, or `MEMBER_UNFIT` if the member is unreachable;
-    /// [`Error::NoLeader`] if no endpoint responds within the client's timeout.
+    /// [`Error::Refused`] with reason `UNKNOWN_MEMBER`, or `MEMBER_UNFIT` if the member is
+    /// unreachable; [`Error::NoLeader`] if no endpoint responds within the client's timeout.
     pub async fn drain(&self, name: &str) -> Result<(), Error> {
         self.set_drained(name, true).await
     }
@@ -191,14 +195,14 @@ impl Cluster {
         self.calls.read_anywhere(request).await.map(drop)
     }
 
-    /// Permanently removes a member. Its data becomes unusable and its id is never reused. A node with the
-    /// same name and an empty data directory may join later. A node with replicas of data shards is removed
-    /// when they have moved: repeat the call after [`Error::OutOfTime`].
+    /// Permanently removes a member. Its data becomes unusable and its id is never reused. A node
+    /// with the same name and an empty data directory may join later. A node with replicas of data
+    /// shards is removed when they have moved: repeat the call after [`Error::OutOfTime`].
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `UNKNOWN_MEMBER`, or `QUORUM_AT_RISK` if too few other members are
-    /// reachable to form a quorum; [`Error::NoLeader`]; [`Error::Unknown`], with reason `UNKNOWN_MEMBER` if
-    /// an earlier attempt of this call may have removed the member.
+    /// [`Error::Refused`] with reason `UNKNOWN_MEMBER`, or `QUORUM_AT_RISK` if too few other
+    /// members are reachable to form a quorum; [`Error::NoLeader`]; [`Error::Unknown`], with reason
+    /// `UNKNOWN_MEMBER` if an earlier attempt of this call may have removed the member.
     pub async fn remove(&self, name: &str) -> Result<(), Error> {
         let request = v1::RemoveMemberRequest {
             name: name.to_owned(),
@@ -206,17 +210,19 @@ impl Cluster {
         self.calls.at_shard(0).change(request).await.map(drop)
     }
 
-    /// Lists each member's reachability and log position, to choose one for [`recover`](Self::recover).
+    /// Lists each member's reachability and log position, to choose one for
+    /// [`recover`](Self::recover).
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `PERMISSION_DENIED`; [`Error::NoLeader`] if no endpoint responds within
-    /// the client's timeout.
+    /// [`Error::Refused`] with reason `PERMISSION_DENIED`; [`Error::NoLeader`] if no endpoint
+    /// responds within the client's timeout.
     pub async fn survivors(&self) -> Result<Vec<Survivor>, Error> {
         let (_, seen) = self.newest_view().await?;
         Ok(seen.members.into_iter().map(Survivor::from_wire).collect())
     }
 
-    /// Returns the address of the replica with the longest log, and its view of the survivors. A lagging replica may not know the members that have the newest data.
+    /// Returns the address of the replica with the longest log, and its view of the survivors. A
+    /// lagging replica may not know the members that have the newest data.
     async fn newest_view(&self) -> Result<(Option<Address>, v1::RecoverResponse), Error> {
         // This call retries and reports errors.
         let any = self
@@ -237,15 +243,15 @@ impl Cluster {
         Ok(newest.map_or((None, any), |(node, view)| (Some(node), view)))
     }
 
-    /// Forces the named member to continue alone after the permanent loss of a majority of voters. Data held
-    /// only by the lost members is lost, even if it was acknowledged. The other survivors rejoin by
-    /// themselves, and keep their data shards. Returns before recovery completes, which takes a few seconds.
-    /// A repeat has no effect while the member is still the only voter.
+    /// Forces the named member to continue alone after the permanent loss of a majority of voters.
+    /// Data held only by the lost members is lost, even if it was acknowledged. The other survivors
+    /// rejoin by themselves, and keep their data shards. Returns before recovery completes, which
+    /// takes a few seconds. A repeat has no effect while the member is still the only voter.
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `UNKNOWN_MEMBER`, or `MEMBER_UNFIT` if a majority of voters is
-    /// reachable, the member is unreachable, or another member has a longer log; [`Error::NoLeader`] if no
-    /// endpoint responds within the client's timeout.
+    /// [`Error::Refused`] with reason `UNKNOWN_MEMBER`, or `MEMBER_UNFIT` if a majority of voters
+    /// is reachable, the member is unreachable, or another member has a longer log;
+    /// [`Error::NoLeader`] if no endpoint responds within the client's timeout.
     pub async fn recover(&self, name: &str) -> Result<(), Error> {
         let request = v1::RecoverRequest {
             name: name.to_owned(),
@@ -256,12 +262,12 @@ impl Cluster {
         }
     }
 
-    /// Starts a backup of everything acknowledged before the call. `bytes_per_second` limits the transfer
-    /// rate; the minimum is 65,536.
+    /// Starts a backup of everything acknowledged before the call. `bytes_per_second` limits the
+    /// transfer rate; the minimum is 65,536.
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `PERMISSION_DENIED`; [`Error::NoLeader`]; [`Error::OutOfTime`] while
-    /// two other backups are running.
+    /// [`Error::Refused`] with reason `PERMISSION_DENIED`; [`Error::NoLeader`];
+    /// [`Error::OutOfTime`] while two other backups are running.
     pub async fn backup(&self, bytes_per_second: Option<u64>) -> Result<Backup, Error> {
         let request = v1::BackupRequest {
             bytes_per_second: bytes_per_second.unwrap_or(0),
@@ -285,14 +291,14 @@ impl Cluster {
         ))
     }
 
-    /// Compacts a member's state file, returning free pages to the file system. The member avoids leadership
-    /// meanwhile. Waits for completion without a timeout and returns the bytes freed. Dropping the future
-    /// does not stop the compaction.
+    /// Compacts a member's state file, returning free pages to the file system. The member avoids
+    /// leadership meanwhile. Waits for completion without a timeout and returns the bytes freed.
+    /// Dropping the future does not stop the compaction.
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `UNKNOWN_MEMBER`, or `MEMBER_UNFIT` if the member is unreachable, lacks
-    /// disk space for a copy of its state, or is running other maintenance; [`Error::NoLeader`] if no
-    /// endpoint responds.
+    /// [`Error::Refused`] with reason `UNKNOWN_MEMBER`, or `MEMBER_UNFIT` if the member is
+    /// unreachable, lacks disk space for a copy of its state, or is running other maintenance;
+    /// [`Error::NoLeader`] if no endpoint responds.
     pub async fn compact(&self, name: &str) -> Result<u64, Error> {
         let request = v1::CompactRequest {
             name: name.to_owned(),
@@ -306,9 +312,9 @@ impl Cluster {
         }
     }
 
-    /// Checks a member's log and state for corruption; the member exits if it finds any. `bytes_per_second`
-    /// limits the read rate; the minimum is 65,536. Waits for completion without a timeout and returns the
-    /// bytes checked.
+    /// Checks a member's log and state for corruption; the member exits if it finds any.
+    /// `bytes_per_second` limits the read rate; the minimum is 65,536. Waits for completion without
+    /// a timeout and returns the bytes checked.
     ///
     /// # Errors
     /// Same as [`compact`](Self::compact).
@@ -331,8 +337,9 @@ impl Cluster {
     /// Fetches a member's settings, recent log output and metrics directly from its client address.
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `PERMISSION_DENIED`; [`Error::NoLeader`] if the member does not respond
-    /// within the client's timeout; [`Error::Protocol`] if a different node responds at that address.
+    /// [`Error::Refused`] with reason `PERMISSION_DENIED`; [`Error::NoLeader`] if the member does
+    /// not respond within the client's timeout; [`Error::Protocol`] if a different node responds at
+    /// that address.
     pub async fn diagnose(&self, member: &Member) -> Result<Diagnosis, Error> {
         let elsewhere = || {
             Error::Protocol(format!(
@@ -361,8 +368,8 @@ impl Cluster {
         }
     }
 
-    /// Returns audit events since a time in Unix milliseconds, oldest first, optionally for one user only.
-    /// The cluster keeps the last 100,000 events.
+    /// Returns audit events since a time in Unix milliseconds, oldest first, optionally for one
+    /// user only. The cluster keeps the last 100,000 events.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `PERMISSION_DENIED`; [`Error::NoLeader`].
@@ -386,8 +393,8 @@ impl Cluster {
         }
     }
 
-    /// Returns the active data format version and the versions that each member can read and write, as seen
-    /// by one node.
+    /// Returns the active data format version and the versions that each member can read and write,
+    /// as seen by one node.
     ///
     /// # Errors
     /// [`Error::NoLeader`] if no endpoint responds within the client's timeout.
@@ -396,13 +403,13 @@ impl Cluster {
         Ok(Versions::from_wire(seen))
     }
 
-    /// Raises the active data format version to `to` or, with `None`, to the highest that every member can
-    /// read and write. Returns the resulting version. This is irreversible: binaries that cannot read the
-    /// version can no longer participate.
+    /// Raises the active data format version to `to` or, with `None`, to the highest that every
+    /// member can read and write. Returns the resulting version. This is irreversible: binaries
+    /// that cannot read the version can no longer participate.
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `VERSION_NOT_READ` if a member does not support the version or is
-    /// unreachable; [`Error::NoLeader`]; [`Error::Unknown`], which is safe to retry.
+    /// [`Error::Refused`] with reason `VERSION_NOT_READ` if a member does not support the version
+    /// or is unreachable; [`Error::NoLeader`]; [`Error::Unknown`], which is safe to retry.
     pub async fn raise_version(&self, to: Option<u32>) -> Result<u32, Error> {
         let request = v1::RaiseVersionRequest {
             to: to.unwrap_or(0),

@@ -87,7 +87,8 @@ pub trait Connector: Send + Sync + 'static {
     /// Any connection error. The client tries other endpoints and retries this one later.
     fn connect(&self, host: &str, port: u16) -> BoxFuture<'static, io::Result<BoxedIo>>;
 
-    /// Whether connections stay within the process. Those get small flow-control windows, which saves memory.
+    /// Whether connections stay within the process. Those get small flow-control windows, which
+    /// saves memory.
     fn is_in_process(&self) -> bool {
         false
     }
@@ -121,7 +122,8 @@ impl Connector for TcpConnector {
 pub(crate) struct Address(Arc<str>);
 
 impl Address {
-    /// Reads `http://host:port`, `https://host:port`, `host:port` or `[v6]:port`; the port defaults to 7400.
+    /// Reads `http://host:port`, `https://host:port`, `host:port` or `[v6]:port`; the port defaults
+    /// to 7400.
     pub(crate) fn parse(text: &str) -> Result<Self, Error> {
         let bad = |why: &str| Error::Config(format!("invalid endpoint {text:?}: {why}"));
         let bare = text

@@ -1,7 +1,7 @@
 //! Copies the stored messages of one queue to another, exactly once.
 //!
-//! Progress is checkpointed in the transaction that publishes the copies, so an interrupted run resumes after
-//! the last copied message.
+//! Progress is checkpointed in the transaction that publishes the copies, so an interrupted run
+//! resumes after the last copied message.
 
 use std::future::Future;
 use std::ops::Range;
@@ -35,20 +35,21 @@ const BATCHES_PER_SECOND: u32 = 10;
 /// A predicate on stored messages.
 type Predicate = Box<dyn FnMut(&StoredMessage) -> bool + Send>;
 
-/// Builder that copies a queue's stored messages, acknowledged or not, to another queue exactly once. The
-/// source queue is unchanged.
+/// Builder that copies a queue's stored messages, acknowledged or not, to another queue exactly
+/// once. The source queue is unchanged.
 ///
-/// A copy keeps the key, id, headers, subject, priority and delivery time of the original. Its TTL restarts.
-/// A message whose id already exists in the target queue is not stored again. Cancelled and expired messages
-/// are copied like acknowledged ones, as long as the source stores them.
+/// A copy keeps the key, id, headers, subject, priority and delivery time of the original. Its TTL
+/// restarts. A message whose id already exists in the target queue is not stored again. Cancelled
+/// and expired messages are copied like acknowledged ones, as long as the source stores them.
 ///
-/// Progress is checkpointed in the KV key `copy/FROM/TO`, or [`Copying::progress_key`]. The next run, in any
-/// process, resumes after the last copied message, however the previous run ended. Delete the key to copy
-/// everything again. Copying also restarts if the target queue was deleted and recreated.
+/// Progress is checkpointed in the KV key `copy/FROM/TO`, or [`Copying::progress_key`]. The next
+/// run, in any process, resumes after the last copied message, however the previous run ended.
+/// Delete the key to copy everything again. Copying also restarts if the target queue was deleted
+/// and recreated.
 ///
-/// A partitioned source is copied partition by partition, or only in the partition of a bound client. The
-/// key is always in partition 0, and has the position of each. [`Copying::take_while`] and
-/// [`Copying::missed`] then apply to each partition, and the positions in [`Copied`] are sums.
+/// A partitioned source is copied partition by partition, or only in the partition of a bound
+/// client. The key is always in partition 0, and has the position of each. [`Copying::take_while`]
+/// and [`Copying::missed`] then apply to each partition, and the positions in [`Copied`] are sums.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error};
@@ -153,14 +154,16 @@ impl Copying {
         self
     }
 
-    /// Copies only messages that match the predicate. Filtering runs in the client, so use [`Copying::since`]
-    /// to avoid transferring all of a long queue. Give each filter its own [`Copying::progress_key`].
+    /// Copies only messages that match the predicate. Filtering runs in the client, so use
+    /// [`Copying::since`] to avoid transferring all of a long queue. Give each filter its own
+    /// [`Copying::progress_key`].
     pub fn filter(mut self, is_one: impl FnMut(&StoredMessage) -> bool + Send + 'static) -> Self {
         self.is_one = Box::new(is_one);
         self
     }
 
-    /// Stops before the first message that does not match the predicate. Default: at the end of the queue.
+    /// Stops before the first message that does not match the predicate. Default: at the end of the
+    /// queue.
     pub fn take_while(
         mut self,
         goes_on: impl FnMut(&StoredMessage) -> bool + Send + 'static,
@@ -186,8 +189,8 @@ impl Copying {
         self.copied
     }
 
-    /// Positions that the last run could not copy, because the source no longer stored them. After 1,000
-    /// ranges, the last one also spans the positions between further gaps.
+    /// Positions that the last run could not copy, because the source no longer stored them. After
+    /// 1,000 ranges, the last one also spans the positions between further gaps.
     pub fn missed(&self) -> &[Range<u64>] {
         &self.missed
     }
@@ -204,14 +207,16 @@ impl Copying {
     /// Copies up to the end of the source queue.
     ///
     /// # Errors
-    /// [`Error::Config`] if source and target are the same or the rate is 0; [`Error::Refused`] with reason
-    /// `UNKNOWN_QUEUE`, or `PRECONDITION_FAILED` if a concurrent run uses the same progress key; the errors
-    /// of [`Transaction::commit`]. Running again never copies a message twice.
+    /// [`Error::Config`] if source and target are the same or the rate is 0; [`Error::Refused`]
+    /// with reason `UNKNOWN_QUEUE`, or `PRECONDITION_FAILED` if a concurrent run uses the same
+    /// progress key; the errors of [`Transaction::commit`]. Running again never copies a message
+    /// twice.
     pub async fn run(&mut self) -> Result<(), Error> {
         self.run_until(std::future::pending::<()>()).await.map(drop)
     }
 
-    /// Like [`Copying::run`], but stops early when `stop` resolves. Returns whether the copy completed.
+    /// Like [`Copying::run`], but stops early when `stop` resolves. Returns whether the copy
+    /// completed.
     ///
     /// # Errors
     /// Same as [`Copying::run`].
@@ -249,7 +254,8 @@ impl Copying {
     ) -> Result<bool, Error> {
         let mut reader = run.reader(self, source);
         loop {
-            // Stop only between transactions, since an interrupted one would have an unknown outcome.
+            // Stop only between transactions, since an interrupted one would have an unknown
+            // outcome.
             let next = tokio::select! {
                 biased;
                 _ = &mut stop => return Ok(false),

@@ -20,7 +20,8 @@ pub(crate) struct Core {
     pub(crate) tracer: Arc<dyn Tracer>,
 }
 
-/// Transaction sessions and partition counts, shared between a client and its partition-bound clients.
+/// Transaction sessions and partition counts, shared between a client and its partition-bound
+/// clients.
 #[derive(Default)]
 struct NamespaceState {
     /// The session that deduplicates the transactions of an unbound client.

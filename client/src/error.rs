@@ -7,7 +7,8 @@ use quorate_terms::partitions::PARTITIONS_MAX;
 
 pub use crate::reason::Reason;
 
-/// A client error. [`Error::retryable`] says whether to retry, and [`Error::action`] suggests a fix.
+/// A client error. [`Error::retryable`] says whether to retry, and [`Error::action`] suggests a
+/// fix.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, Reason};
@@ -56,7 +57,8 @@ pub enum Error {
         /// Position of the message.
         position: u64,
     },
-    /// The connection was lost after a settle was sent: either it was applied or the lease was lost.
+    /// The connection was lost after a settle was sent: either it was applied or the lease was
+    /// lost.
     #[error(
         "connection lost before the response: message {position} may or may not have been settled"
     )]
@@ -64,9 +66,10 @@ pub enum Error {
         /// Position of the message.
         position: u64,
     },
-    /// The request was sent but got no response, so it may or may not have been applied. For messages, reopen
-    /// the producer session by name and check `last_seq`. If [`Error::is_committed`], it was applied, and
-    /// only its arrival in another partition is unconfirmed.
+    /// The request was sent but got no response, so it may or may not have been applied. For
+    /// messages, reopen the producer session by name and check `last_seq`. If
+    /// [`Error::is_committed`], it was applied, and only its arrival in another partition is
+    /// unconfirmed.
     #[error("{}", describe_unknown(cause))]
     Unknown {
         /// The reason there was no response, or the error of a later attempt.
@@ -79,8 +82,8 @@ pub enum Error {
         /// The error of the earlier message.
         cause: Box<Error>,
     },
-    /// The cluster lost confirmed messages of this producer, and everything sent after them: it was recovered
-    /// from a member that did not have them, after the permanent loss of a majority.
+    /// The cluster lost confirmed messages of this producer, and everything sent after them: it was
+    /// recovered from a member that did not have them, after the permanent loss of a majority.
     #[error("the cluster lost the last {count} confirmed messages of this producer")]
     Lost {
         /// Number of confirmed messages lost.
@@ -89,8 +92,8 @@ pub enum Error {
     /// A value could not be encoded; nothing was sent.
     #[error("the value cannot be encoded: {0}")]
     Encode(String),
-    /// A body could not be decoded. The message is redelivered when its lease expires; to settle it instead,
-    /// handle the [`crate::ReceiveError`] before converting it.
+    /// A body could not be decoded. The message is redelivered when its lease expires; to settle it
+    /// instead, handle the [`crate::ReceiveError`] before converting it.
     #[error("the body of message {position} cannot be decoded: {problem}")]
     Decode {
         /// Position of the message.
@@ -210,8 +213,8 @@ impl Error {
             .filter(|count| (1..=PARTITIONS_MAX).contains(count))
     }
 
-    /// Whether the request is committed, but did not reach another partition within the timeout. It arrives
-    /// when that partition is available, so do not repeat it.
+    /// Whether the request is committed, but did not reach another partition within the timeout. It
+    /// arrives when that partition is available, so do not repeat it.
     pub fn is_committed(&self) -> bool {
         self.reason() == Some(&Reason::InTransit)
     }
@@ -288,8 +291,8 @@ pub struct Refusal {
     pub action: String,
     /// Whether retrying the same request later may succeed.
     pub retry: bool,
-    /// Machine-readable details, such as `field`, `queue`, `limit` and `found`. docs/protocol.md lists the
-    /// keys for each reason.
+    /// Machine-readable details, such as `field`, `queue`, `limit` and `found`. docs/protocol.md
+    /// lists the keys for each reason.
     pub details: Details,
     /// With [`Reason::PreconditionFailed`], the transaction's failed precondition.
     pub unmet: Option<Unmet>,
@@ -366,8 +369,8 @@ pub enum Unmet {
     Require {
         /// Zero-based index of the requirement, in the order added.
         nth: usize,
-        /// The actual value: the key's version, the queue's last position, the subscription's length, or the
-        /// position of the message that is not leased.
+        /// The actual value: the key's version, the queue's last position, the subscription's
+        /// length, or the position of the message that is not leased.
         found: u64,
     },
     /// A lease to be settled is stale.

@@ -18,14 +18,16 @@ use crate::message::Message;
 use crate::queue::Queue;
 use crate::transaction::{self, Committed, Transaction};
 
-/// Name of the header in which the message of [`Transaction::wait_for_event`] carries the event, as JSON.
+/// Name of the header in which the message of [`Transaction::wait_for_event`] carries the event, as
+/// JSON.
 pub const EVENT: &str = EVENT_HEADER;
 
 /// What a step of a fan-in or an event did. See [`Transaction::commit_with_outcomes`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StepOutcome {
-    /// It completed the fan-in, or brought an event and its waiter together. The message is published.
+    /// It completed the fan-in, or brought an event and its waiter together. The message is
+    /// published.
     Delivered,
     /// It is recorded, and waits for other children, for its signal or for its waiter.
     Kept,
@@ -65,9 +67,9 @@ impl StepOutcome {
 }
 
 impl Transaction {
-    /// Marks child `index` (from 0) of the fan-in `name` as done. The transaction that completes all `of`
-    /// children, at most 100,000, publishes its `message`. A repeated child has no effect. The children may
-    /// run in any queue and partition.
+    /// Marks child `index` (from 0) of the fan-in `name` as done. The transaction that completes
+    /// all `of` children, at most 100,000, publishes its `message`. A repeated child has no effect.
+    /// The children may run in any queue and partition.
     ///
     /// The state is in the key `fan-in/NAME`, which expires seven days after completion.
     ///
@@ -97,9 +99,9 @@ impl Transaction {
         self.with_join(JoinKind::Child, format!("{FAN_IN_PREFIX}{name}"), join)
     }
 
-    /// Gives the fan-in `name`, which has `of` children, a timeout. If it is incomplete by then, this
-    /// `message` of at most 45 KiB is published instead of the children's, and later children are
-    /// [late](StepOutcome::Late). [`Delivery::timed_out`] recognises the message.
+    /// Gives the fan-in `name`, which has `of` children, a timeout. If it is incomplete by then,
+    /// this `message` of at most 45 KiB is published instead of the children's, and later children
+    /// are [late](StepOutcome::Late). [`Delivery::timed_out`] recognises the message.
     ///
     /// Add it to the transaction that publishes the children. Only a fan-in's first timeout counts.
     ///
@@ -138,11 +140,12 @@ impl Transaction {
         self.with_join(JoinKind::Timeout, format!("{FAN_IN_PREFIX}{name}"), join)
     }
 
-    /// Publishes `message` once: when the event `name` is [signalled](Self::signal), or else after `timeout`.
-    /// [`Delivery::event`] tells which. An event that was signalled up to seven days earlier counts.
+    /// Publishes `message` once: when the event `name` is [signalled](Self::signal), or else after
+    /// `timeout`. [`Delivery::event`] tells which. An event that was signalled up to seven days
+    /// earlier counts.
     ///
-    /// The state is in the key `event/NAME`. A name has one waiter. The message gets the id `event/NAME`, and
-    /// has at most 45 KiB.
+    /// The state is in the key `event/NAME`. A name has one waiter. The message gets the id
+    /// `event/NAME`, and has at most 45 KiB.
     pub fn wait_for_event<T, C: Codec<T>>(
         self,
         name: &str,
@@ -158,7 +161,8 @@ impl Transaction {
         }
         // A message that was passed on may carry an earlier event.
         message.meta.headers.retain(|(name, _)| name != EVENT);
-        // A custom id could collide with another message, which would deduplicate this one or be cancelled in its place.
+        // A custom id could collide with another message, which would deduplicate this one or be
+        // cancelled in its place.
         let own_id = std::mem::replace(&mut message.meta.id, key.clone());
         let refuse = |what| {
             Err(Error::Config(format!(
@@ -185,8 +189,8 @@ impl Transaction {
         )
     }
 
-    /// Signals the event `name` with a JSON value of at most 4 KiB, from any partition. Only the first signal
-    /// counts. [`Transaction::commit_with_outcomes`] tells whether it came in time.
+    /// Signals the event `name` with a JSON value of at most 4 KiB, from any partition. Only the
+    /// first signal counts. [`Transaction::commit_with_outcomes`] tells whether it came in time.
     pub fn signal(self, name: &str, value: &impl Serialize) -> Self {
         let event = json::encode(value).and_then(|event| match event.len() {
             ..=EVENT_BYTES_MAX => Ok(String::from_utf8_lossy(&event).into_owned()),
@@ -267,14 +271,15 @@ fn millis(timeout: Duration) -> u64 {
 }
 
 impl<T> Delivery<T> {
-    /// Whether the timeout of [`Transaction::wait_for_event`] or [`Transaction::fan_in_timeout`] published
-    /// this message.
+    /// Whether the timeout of [`Transaction::wait_for_event`] or [`Transaction::fan_in_timeout`]
+    /// published this message.
     pub fn timed_out(&self) -> bool {
         let is_timer = self.meta.id.starts_with(EVENT_PREFIX) && self.meta.header(EVENT).is_none();
         is_timer || self.meta.header(TIMEOUT_HEADER).is_some()
     }
 
-    /// The event for which [`Transaction::wait_for_event`] published this message; `None` after a timeout.
+    /// The event for which [`Transaction::wait_for_event`] published this message; `None` after a
+    /// timeout.
     ///
     /// # Errors
     /// [`Error::WrongType`].

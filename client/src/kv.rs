@@ -12,11 +12,12 @@ use tokio::time::Instant;
 use crate::calls::Caller;
 use crate::error::Error;
 
-/// Maximum wait of one long poll, below the attempt timeout for a hung node. Longer waits poll again.
+/// Maximum wait of one long poll, below the attempt timeout for a hung node. Longer waits poll
+/// again.
 pub(crate) const WAIT_MAX: Duration = Duration::from_millis(700);
 
-/// The namespace's key-value store, which holds small values written by [transactions](crate::Transaction).
-/// Reads are linearizable.
+/// The namespace's key-value store, which holds small values written by
+/// [transactions](crate::Transaction). Reads are linearizable.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error};
@@ -47,7 +48,8 @@ pub struct Kv {
 pub struct KvEntry {
     /// The key.
     pub key: String,
-    /// Increases with every write in the namespace. Pass it to [`crate::Transaction::require_version`].
+    /// Increases with every write in the namespace. Pass it to
+    /// [`crate::Transaction::require_version`].
     pub version: u64,
     /// The value.
     pub value: Bytes,
@@ -126,8 +128,8 @@ impl Kv {
         })
     }
 
-    /// Lists up to 1000 keys that start with `prefix` and sort after `after`, in byte order. Also returns
-    /// whether more follow.
+    /// Lists up to 1000 keys that start with `prefix` and sort after `after`, in byte order. Also
+    /// returns whether more follow.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `INVALID`; [`Error::NoLeader`].
@@ -145,10 +147,13 @@ impl Kv {
         ))
     }
 
-    /// Deletes the keys that start with `prefix`, and returns how many. It is not atomic: keys are deleted in batches, and one that is written meanwhile may or may not be. Schedules and AMQP policies are kept.
+    /// Deletes the keys that start with `prefix`, and returns how many. It is not atomic: keys are
+    /// deleted in batches, and one that is written meanwhile may or may not be. Schedules and AMQP
+    /// policies are kept.
     ///
     /// # Errors
-    /// Those of [`Kv::list`], and [`Error::Unknown`]. Some keys may be deleted then; repeat the call.
+    /// Those of [`Kv::list`], and [`Error::Unknown`]. Some keys may be deleted then; repeat the
+    /// call.
     pub async fn delete_prefix(&self, prefix: &str) -> Result<u64, Error> {
         let mut deleted = 0;
         let mut after = String::new();
@@ -178,8 +183,9 @@ impl Kv {
         }
     }
 
-    /// Waits up to `at_most` for the key's entry to satisfy `wanted`; `None` represents an absent key. On
-    /// timeout, returns the current entry even if it does not match. Rapid updates may skip versions.
+    /// Waits up to `at_most` for the key's entry to satisfy `wanted`; `None` represents an absent
+    /// key. On timeout, returns the current entry even if it does not match. Rapid updates may skip
+    /// versions.
     ///
     /// ```no_run
     /// # use std::time::Duration;
@@ -210,8 +216,8 @@ impl Kv {
         Ok(seen)
     }
 
-    /// Waits up to `at_most` for the key's version to differ from `version`; 0 waits for the key to exist.
-    /// Returns the current entry.
+    /// Waits up to `at_most` for the key's version to differ from `version`; 0 waits for the key to
+    /// exist. Returns the current entry.
     ///
     /// # Errors
     /// Same as [`Kv::get`].

@@ -1,7 +1,7 @@
 //! Typed Rust client for Quorate, a Raft-replicated message broker.
 //!
-//! Give the client any nodes of the cluster. It discovers the leader, follows leader changes, and retries
-//! unanswered requests without duplicating or losing messages.
+//! Give the client any nodes of the cluster. It discovers the leader, follows leader changes, and
+//! retries unanswered requests without duplicating or losing messages.
 //!
 //! ```no_run
 //! use futures::StreamExt as _;
@@ -32,9 +32,9 @@
 //! # }
 //! ```
 //!
-//! Most consumers are best written as a [`Worker`], which runs a handler for each message, concurrently but
-//! within the subscription's ordering. The handler's return value settles the message. A returned
-//! [`Transaction`] commits atomically with the acknowledgement.
+//! Most consumers are best written as a [`Worker`], which runs a handler for each message,
+//! concurrently but within the subscription's ordering. The handler's return value settles the
+//! message. A returned [`Transaction`] commits atomically with the acknowledgement.
 //!
 //! ```no_run
 //! # use quorate_client::{Client, Error, Job, Transaction};
@@ -50,12 +50,12 @@
 //! # }
 //! ```
 //!
-//! Producer and consumer sessions survive disconnects and leader changes. See [`Producer`] for the behaviour
-//! on timeout. A [`Consumer`] resumes its unsettled leases, and messages that the application still holds are
-//! not delivered twice.
+//! Producer and consumer sessions survive disconnects and leader changes. See [`Producer`] for the
+//! behaviour on timeout. A [`Consumer`] resumes its unsettled leases, and messages that the
+//! application still holds are not delivered twice.
 //!
-//! The same code works on a [partitioned](Queues::create_partitioned) queue. Positions, lease tokens and KV
-//! keys then belong to one partition; see [`Client::partition`] and [`Job::local`].
+//! The same code works on a [partitioned](Queues::create_partitioned) queue. Positions, lease
+//! tokens and KV keys then belong to one partition; see [`Client::partition`] and [`Job::local`].
 #![warn(missing_docs)]
 // Public docs must not link to private items.
 #![deny(rustdoc::private_intra_doc_links)]

@@ -6,11 +6,12 @@ use bytes::{Bytes, BytesMut};
 use prost::Message as _;
 use quorate_proto::v1;
 
-/// Holds the explicit partition of an outgoing message, since [`Meta`] cannot gain a field. It is not sent.
+/// Holds the explicit partition of an outgoing message, since [`Meta`] cannot gain a field. It is
+/// not sent.
 const PARTITION: &str = "quorate-partition";
 
-/// A message to publish. Limits: id and subject 256 bytes each, key 1 KiB, 64 headers totalling 64 KiB, body
-/// 16 MiB.
+/// A message to publish. Limits: id and subject 256 bytes each, key 1 KiB, 64 headers totalling 64
+/// KiB, body 16 MiB.
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -56,11 +57,11 @@ pub struct Meta {
     pub headers: Vec<(String, Bytes)>,
     /// Delay between publishing and delivery, with millisecond precision; at most 10 years.
     pub delay: Option<Duration>,
-    /// Earliest delivery time by the cluster clock, with millisecond precision. Cannot be combined with
-    /// `delay`.
+    /// Earliest delivery time by the cluster clock, with millisecond precision. Cannot be combined
+    /// with `delay`.
     pub deliver_at: Option<SystemTime>,
-    /// Time to live, counted from when the message becomes due, with millisecond precision; at most 10 years.
-    /// `None` uses the queue's TTL.
+    /// Time to live, counted from when the message becomes due, with millisecond precision; at most
+    /// 10 years. `None` uses the queue's TTL.
     pub ttl: Option<Duration>,
     /// Priority from 0 to 127 (highest). Must be 0 unless the queue has priorities enabled.
     pub priority: u8,
@@ -83,8 +84,8 @@ impl Meta {
             .ok()
     }
 
-    /// Sets or removes the explicit partition. It is kept in `headers`, as `quorate-partition`, until the
-    /// message is encoded.
+    /// Sets or removes the explicit partition. It is kept in `headers`, as `quorate-partition`,
+    /// until the message is encoded.
     pub fn set_partition(&mut self, partition: Option<u32>) {
         self.headers.retain(|(name, _)| name != PARTITION);
         self.headers
@@ -101,8 +102,8 @@ impl<T> Message<T> {
         }
     }
 
-    /// Sets the deduplication id. While the queue has an unfinished message with this id, another is not
-    /// stored.
+    /// Sets the deduplication id. While the queue has an unfinished message with this id, another
+    /// is not stored.
     #[must_use]
     pub fn id(mut self, id: impl Into<String>) -> Self {
         self.meta.id = id.into();
@@ -144,8 +145,8 @@ impl<T> Message<T> {
         self
     }
 
-    /// Sets the time to live, counted from when the message becomes due. A message does not expire while it
-    /// is leased.
+    /// Sets the time to live, counted from when the message becomes due. A message does not expire
+    /// while it is leased.
     #[must_use]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.meta.ttl = Some(ttl);
@@ -159,7 +160,8 @@ impl<T> Message<T> {
         self
     }
 
-    /// Sets the partition. By default the key decides, then the id. A queue without partitions ignores it.
+    /// Sets the partition. By default the key decides, then the id. A queue without partitions
+    /// ignores it.
     ///
     /// ```
     /// let message = quorate_client::Message::new("flush").partition(3);

@@ -15,8 +15,8 @@ use crate::error::Error;
 use crate::kv::WAIT_MAX;
 use crate::partitioned::{each, retry_until_defined};
 
-/// The status of the latest message with a given id, in one subscription. A finished message has a status only for
-/// [`SubscriptionOptions::keep_status`](crate::SubscriptionOptions::keep_status).
+/// The status of the latest message with a given id, in one subscription. A finished message has a
+/// status only for [`SubscriptionOptions::keep_status`](crate::SubscriptionOptions::keep_status).
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -170,7 +170,8 @@ pub(crate) async fn read(
     ))
     .await?
     {
-        // A waiter's message moves to its own partition on a signal or timeout, so the first scan may miss it.
+        // A waiter's message moves to its own partition on a signal or timeout, so the first scan
+        // may miss it.
         None if id.starts_with(EVENT_PREFIX) => {
             Box::pin(read_any(
                 calls,

@@ -1,4 +1,5 @@
-//! Moves parked messages: each is atomically published to another queue and removed from its subscription.
+//! Moves parked messages: each is atomically published to another queue and removed from its
+//! subscription.
 
 use bytes::Bytes;
 use quorate_terms::limits::FORWARD_HEADER_PREFIX;
@@ -16,13 +17,14 @@ const BATCH_MESSAGES: usize = 100;
 /// Maximum body bytes per transaction. A single message may exceed it.
 const BATCH_BYTES: usize = 1024 * 1024;
 
-/// Builder that moves parked messages to another queue, such as a dead-letter queue for review. Each message
-/// is published and removed from its subscription in one transaction, so it is never lost or duplicated.
+/// Builder that moves parked messages to another queue, such as a dead-letter queue for review.
+/// Each message is published and removed from its subscription in one transaction, so it is never
+/// lost or duplicated.
 ///
-/// The message keeps its key, subject, headers and content type, and is due immediately. Its origin and
-/// failure reason are added in the same headers as for a [`Forward`](crate::Forward) rule, with
-/// `forwarded-on` set to `moved`. Messages that it blocked, including those parked with its key, are not
-/// moved and become deliverable.
+/// The message keeps its key, subject, headers and content type, and is due immediately. Its origin
+/// and failure reason are added in the same headers as for a [`Forward`](crate::Forward) rule, with
+/// `forwarded-on` set to `moved`. Messages that it blocked, including those parked with its key,
+/// are not moved and become deliverable.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, Selector};
@@ -89,13 +91,14 @@ impl Moving {
         self.moved
     }
 
-    /// Moves the parked messages in position order. Messages that are redriven or discarded concurrently are
-    /// skipped. Partitions are moved one after the other; a selector with positions needs a bound client.
+    /// Moves the parked messages in position order. Messages that are redriven or discarded
+    /// concurrently are skipped. Partitions are moved one after the other; a selector with
+    /// positions needs a bound client.
     ///
     /// # Errors
-    /// [`Error::Config`] if source and target are the same and the body is unchanged (redrive instead);
-    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE` or `UNKNOWN_SUBSCRIPTION`; the errors of
-    /// [`Transaction::commit`]. Messages that were not moved stay parked.
+    /// [`Error::Config`] if source and target are the same and the body is unchanged (redrive
+    /// instead); [`Error::Refused`] with reason `UNKNOWN_QUEUE` or `UNKNOWN_SUBSCRIPTION`; the
+    /// errors of [`Transaction::commit`]. Messages that were not moved stay parked.
     pub async fn run(&mut self) -> Result<(), Error> {
         if self.from == self.to && self.body.is_none() {
             return Err(Error::Config(

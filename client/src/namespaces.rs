@@ -109,7 +109,8 @@ impl Occupation {
     }
 }
 
-/// Manages namespaces. To select the namespace that a client uses, see [`crate::ClientBuilder::namespace`].
+/// Manages namespaces. To select the namespace that a client uses, see
+/// [`crate::ClientBuilder::namespace`].
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, Quotas};
@@ -136,8 +137,8 @@ impl Namespaces {
     /// Creates a namespace.
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `NAMESPACE_EXISTS`, `INVALID`, `PERMISSION_DENIED` or `LIMIT_REACHED`;
-    /// [`Error::NoLeader`]; [`Error::Unknown`].
+    /// [`Error::Refused`] with reason `NAMESPACE_EXISTS`, `INVALID`, `PERMISSION_DENIED` or
+    /// `LIMIT_REACHED`; [`Error::NoLeader`]; [`Error::Unknown`].
     pub async fn create(&self, name: &str, quotas: Quotas) -> Result<(), Error> {
         let request = v1::CreateNamespaceRequest {
             name: name.to_owned(),
@@ -147,9 +148,9 @@ impl Namespaces {
         self.calls.change(request).await.map(drop)
     }
 
-    /// Creates a namespace outside shard 0, and returns its shard. The cluster may form a new shard for it,
-    /// which takes about two seconds. For `partitions` above 1 it then calls [`Namespaces::add_partitions`].
-    /// Needs format version 6.
+    /// Creates a namespace outside shard 0, and returns its shard. The cluster may form a new shard
+    /// for it, which takes about two seconds. For `partitions` above 1 it then calls
+    /// [`Namespaces::add_partitions`]. Needs format version 6.
     ///
     /// # Errors
     /// Same as [`Namespaces::create`].
@@ -193,9 +194,10 @@ impl Namespaces {
         Ok(shard)
     }
 
-    /// Gives a namespace at least this many partitions, up to 1024. Partitions from number `shards` on share
-    /// the shards of earlier ones: 1 keeps all in the shard of partition 0, and 0 means the maximum of 64.
-    /// Each new shard takes about two seconds. Idempotent, and only for cluster administrators.
+    /// Gives a namespace at least this many partitions, up to 1024. Partitions from number `shards`
+    /// on share the shards of earlier ones: 1 keeps all in the shard of partition 0, and 0 means
+    /// the maximum of 64. Each new shard takes about two seconds. Idempotent, and only for cluster
+    /// administrators.
     ///
     /// ```no_run
     /// # use quorate_client::{Client, Error};
@@ -205,9 +207,9 @@ impl Namespaces {
     /// ```
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE`, `INVALID`, `PERMISSION_DENIED` or `LIMIT_REACHED`;
-    /// [`Error::OutOfTime`] if none was added within the client's timeout; [`Error::NoLeader`];
-    /// [`Error::Unknown`]. The partitions that were added remain.
+    /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE`, `INVALID`, `PERMISSION_DENIED` or
+    /// `LIMIT_REACHED`; [`Error::OutOfTime`] if none was added within the client's timeout;
+    /// [`Error::NoLeader`]; [`Error::Unknown`]. The partitions that were added remain.
     pub async fn add_partitions(
         &self,
         name: &str,
@@ -258,8 +260,8 @@ impl Namespaces {
             .collect())
     }
 
-    /// Returns the shards of a namespace's partitions that have no leader, as far as one node knows. It is
-    /// always empty in a cluster without data shards.
+    /// Returns the shards of a namespace's partitions that have no leader, as far as one node
+    /// knows. It is always empty in a cluster without data shards.
     ///
     /// # Errors
     /// Same as [`Namespaces::locate`].
@@ -273,12 +275,12 @@ impl Namespaces {
             .leaderless)
     }
 
-    /// Replaces a namespace's quotas if its revision equals `revision`; `None` skips the check. Returns the
-    /// new revision. Lowering a quota does not remove existing resources.
+    /// Replaces a namespace's quotas if its revision equals `revision`; `None` skips the check.
+    /// Returns the new revision. Lowering a quota does not remove existing resources.
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE`, `REVISION_CHANGED` or `PERMISSION_DENIED`;
-    /// [`Error::NoLeader`]; [`Error::Unknown`].
+    /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE`, `REVISION_CHANGED` or
+    /// `PERMISSION_DENIED`; [`Error::NoLeader`]; [`Error::Unknown`].
     pub async fn update(
         &self,
         name: &str,
@@ -303,8 +305,8 @@ impl Namespaces {
         Ok(self.details(name).await?.keys)
     }
 
-    /// Sets the quotas on keys and on idempotency keys. `None` keeps one, and 0 restores its default.
-    /// [`Namespaces::update`] keeps both. Needs format version 6.
+    /// Sets the quotas on keys and on idempotency keys. `None` keeps one, and 0 restores its
+    /// default. [`Namespaces::update`] keeps both. Needs format version 6.
     ///
     /// # Errors
     /// Same as [`Namespaces::update`].
@@ -340,8 +342,8 @@ impl Namespaces {
             .map(drop)
     }
 
-    /// Counts this client's connection against the quotas of a namespace and of its user, even while it has
-    /// no consumer. A gateway does that for each of its own clients.
+    /// Counts this client's connection against the quotas of a namespace and of its user, even
+    /// while it has no consumer. A gateway does that for each of its own clients.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `QUOTA_REACHED`, `UNAUTHENTICATED` or `PERMISSION_DENIED`;
@@ -397,7 +399,8 @@ impl Namespaces {
         Ok(found)
     }
 
-    /// Like [`Namespaces::list`], with each namespace's shard. Succeeds even if a shard does not respond.
+    /// Like [`Namespaces::list`], with each namespace's shard. Succeeds even if a shard does not
+    /// respond.
     ///
     /// # Errors
     /// [`Error::NoLeader`].
@@ -422,7 +425,8 @@ impl Namespaces {
     /// Returns a namespace with its quotas and usage.
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE` or `PERMISSION_DENIED`; [`Error::NoLeader`].
+    /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE` or `PERMISSION_DENIED`;
+    /// [`Error::NoLeader`].
     pub async fn show(&self, name: &str) -> Result<Namespace, Error> {
         self.fetch(name).await.map(namespace_from_wire)
     }

@@ -13,8 +13,8 @@ use crate::producer::ProducerBuilder;
 use crate::transaction::Transaction;
 use crate::worker::Worker;
 
-/// A handle to a queue of values of type `T`, encoded by `C`. Cheap to clone. Creating a handle does not
-/// check that the queue exists.
+/// A handle to a queue of values of type `T`, encoded by `C`. Cheap to clone. Creating a handle
+/// does not check that the queue exists.
 ///
 /// ```no_run
 /// # use serde::{Deserialize, Serialize};

@@ -1,6 +1,7 @@
 //! Pluggable source of randomness for session names, tokens and retry jitter.
 
-/// A source of random bytes. The default uses the operating system; simulations supply a seeded one.
+/// A source of random bytes. The default uses the operating system; simulations supply a seeded
+/// one.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, Random};

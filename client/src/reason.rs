@@ -112,7 +112,8 @@ reasons! {
     UnknownMember = "UNKNOWN_MEMBER",
     /// Removing the member would lose the quorum.
     QuorumAtRisk = "QUORUM_AT_RISK",
-    /// A member does not support the requested data format version, or has not confirmed that it does.
+    /// A member does not support the requested data format version, or has not confirmed that it
+    /// does.
     VersionNotRead = "VERSION_NOT_READ",
     /// The member is unreachable or not eligible for the operation.
     MemberUnfit = "MEMBER_UNFIT",
@@ -138,7 +139,8 @@ reasons! {
     CrossPartition = "CROSS_PARTITION",
     /// The namespace has fewer partitions than the queue needs.
     TooFewPartitions = "TOO_FEW_PARTITIONS",
-    /// The request is committed, but another partition has not taken its messages or its definition yet.
+    /// The request is committed, but another partition has not taken its messages or its definition
+    /// yet.
     InTransit = "IN_TRANSIT",
 }
 

@@ -1,4 +1,5 @@
-//! Asks followers to redirect to the leader, or to forward calls to a leader that this client cannot reach.
+//! Asks followers to redirect to the leader, or to forward calls to a leader that this client
+//! cannot reach.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +22,8 @@ struct Unreachable {
 }
 
 impl Redirects {
-    /// Asks followers to forward calls to the leader at `address`. Returns whether that is a change.
+    /// Asks followers to forward calls to the leader at `address`. Returns whether that is a
+    /// change.
     pub(crate) fn set_unreachable(&self, address: &str) -> bool {
         let mut unreachable = self.0.lock();
         let is_new = unreachable

@@ -1,8 +1,8 @@
 //! Request-reply messaging in which at most one reply is accepted.
 //!
-//! The requester generates a KV key and sends it in a header. The consumer writes the reply to that key in
-//! the transaction that acknowledges the request, so only the holder of the current lease can reply. No setup
-//! or cleanup is needed: both request and reply expire by TTL.
+//! The requester generates a KV key and sends it in a header. The consumer writes the reply to that
+//! key in the transaction that acknowledges the request, so only the holder of the current lease
+//! can reply. No setup or cleanup is needed: both request and reply expire by TTL.
 
 use std::time::Duration;
 
@@ -37,19 +37,20 @@ const PROBE_DELAY: Duration = Duration::from_millis(50);
 const TTL_MIN: Duration = Duration::from_millis(1);
 /// Minimum publish timeout, even if the request has less time left.
 const PUBLISH_MIN: Duration = Duration::from_secs(1);
-/// A request is not retried on another partition once full ones have rejected this many of its bytes.
+/// A request is not retried on another partition once full ones have rejected this many of its
+/// bytes.
 const RESENT_BYTES_MAX: usize = 1 << 20;
 
 impl<T, C: Codec<T>> Queue<T, C> {
-    /// Publishes a request and waits up to `at_most`, with millisecond precision, for the reply. The consumer
-    /// replies with [`Transaction::reply`]. The request's TTL is the time that is left when it is sent.
-    /// Publishing is retried for that time, or one second if that is longer. The reply is a JSON value of
-    /// at most 64 KiB.
+    /// Publishes a request and waits up to `at_most`, with millisecond precision, for the reply.
+    /// The consumer replies with [`Transaction::reply`]. The request's TTL is the time that is left
+    /// when it is sent. Publishing is retried for that time, or one second if that is longer. The
+    /// reply is a JSON value of at most 64 KiB.
     ///
     /// # Errors
-    /// [`Error::OutOfTime`] if no reply arrives in time: the request may have been processed, or may still be
-    /// in progress. The errors of [`Transaction::commit`] if publishing fails; [`Error::WrongType`] if the
-    /// reply cannot be decoded as `R`.
+    /// [`Error::OutOfTime`] if no reply arrives in time: the request may have been processed, or
+    /// may still be in progress. The errors of [`Transaction::commit`] if publishing fails;
+    /// [`Error::WrongType`] if the reply cannot be decoded as `R`.
     pub async fn request<R: DeserializeOwned>(
         &self,
         message: impl Into<Message<T>>,
@@ -82,7 +83,8 @@ impl<T, C: Codec<T>> Queue<T, C> {
         Ok(self.request_entry(message.into(), at_most).await?.value)
     }
 
-    /// The partitions that can take a request, in the order of preference. Empty if the queue has none.
+    /// The partitions that can take a request, in the order of preference. Empty if the queue has
+    /// none.
     async fn candidates(&self, meta: &Meta, end: Instant) -> Result<Vec<u32>, Error> {
         let core = with_deadline(end, self.core());
         let partitions = core.counts().get(&core.calls, self.name()).await?;
@@ -193,8 +195,8 @@ fn with_deadline(end: Instant, core: &Core) -> Core {
     limited
 }
 
-/// Removes the first candidate that answers a read. A publish cannot serve as the probe: one that has no
-/// answer may still be stored.
+/// Removes the first candidate that answers a read. A publish cannot serve as the probe: one that
+/// has no answer may still be stored.
 async fn take_reachable(core: &Core, candidates: &mut Vec<u32>, key: &str) -> Result<u32, Error> {
     let probe = |(index, partition): (usize, u32)| {
         Box::pin(async move {
@@ -243,10 +245,11 @@ impl<T> Delivery<T> {
 }
 
 impl Transaction {
-    /// Acknowledges a request and replies with a JSON value of at most 64 KiB. The transaction fails if the
-    /// lease is stale or a reply already exists. A message that expects no reply is only acknowledged, and so
-    /// is one that names a key outside `reply/`. It fails with `CROSS_PARTITION` if the requester waits in
-    /// another partition than the delivery's, as after forwarding.
+    /// Acknowledges a request and replies with a JSON value of at most 64 KiB. The transaction
+    /// fails if the lease is stale or a reply already exists. A message that expects no reply is
+    /// only acknowledged, and so is one that names a key outside `reply/`. It fails with
+    /// `CROSS_PARTITION` if the requester waits in another partition than the delivery's, as after
+    /// forwarding.
     pub fn reply<T>(self, delivery: &Delivery<T>, answer: &impl Serialize) -> Self {
         let mut acked = if self.acks(delivery) {
             self

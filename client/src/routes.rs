@@ -1,10 +1,10 @@
-//! Sends each call to its shard. Every shard has a [`ShardRouter`] with connections of its own, so a stalled
-//! shard delays no other.
+//! Sends each call to its shard. Every shard has a [`ShardRouter`] with connections of its own, so
+//! a stalled shard delays no other.
 //!
 //! A namespace is assumed to be in shard 0 until a node answers `WRONG_SHARD`.
 //!
-//! A server limits the streams of a connection, and each partition needs its own. So the partitions of a
-//! shard are spread over several routers.
+//! A server limits the streams of a connection, and each partition needs its own. So the partitions
+//! of a shard are spread over several routers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -96,7 +96,8 @@ impl Router {
             .await
     }
 
-    /// [`Router::call`] for attempts that keep a stream open on their channel, or that need a custom timeout for the first attempt.
+    /// [`Router::call`] for attempts that keep a stream open on their channel, or that need a
+    /// custom timeout for the first attempt.
     pub(crate) async fn call_linked<T, F, Fut>(
         &self,
         deadline: Instant,
@@ -193,7 +194,9 @@ impl Router {
         self.current().no_leader(started)
     }
 
-    /// Starts the member refresh. Call it only after a success, or a wrong password would be retried forever. New routers copy their addresses from the first, so that one is refreshed too.
+    /// Starts the member refresh. Call it only after a success, or a wrong password would be
+    /// retried forever. New routers copy their addresses from the first, so that one is refreshed
+    /// too.
     fn refresh_members_periodically(&self) {
         self.shared.first.refresh_members_periodically();
         self.current().refresh_members_periodically();
@@ -232,7 +235,8 @@ impl Router {
         };
         let mut homes = self.shared.homes.lock();
         if homes.get(name).is_none_or(|(known, _)| *known != shard) {
-            // Assign lanes by count instead of by partition number, since a shard may have only every 64th partition.
+            // Assign lanes by count instead of by partition number, since a shard may have only
+            // every 64th partition.
             let neighbours = homes
                 .iter()
                 .filter(|(other, home)| home.0 == shard && other.contains('@'));

@@ -14,8 +14,9 @@ use crate::queue::Queue;
 
 /// A cron expression in a time zone.
 ///
-/// At daylight saving changes, a skipped time fires at the first moment after the gap, and a repeated time
-/// fires once. Schedules that fire hourly or more often continue through both changes.
+/// At daylight saving changes, a skipped time fires at the first moment after the gap, and a
+/// repeated time fires once. Schedules that fire hourly or more often continue through both
+/// changes.
 ///
 /// ```
 /// use quorate_client::Cron;
@@ -31,8 +32,8 @@ pub struct Cron {
     pub expression: String,
     /// IANA time zone name. Default `UTC`.
     pub time_zone: String,
-    /// Skips occurrences missed by more than a minute because the cluster had no leader or no space. By
-    /// default, one message is published for all missed occurrences.
+    /// Skips occurrences missed by more than a minute because the cluster had no leader or no
+    /// space. By default, one message is published for all missed occurrences.
     pub skip_missed: bool,
 }
 
@@ -70,8 +71,8 @@ pub struct Schedule {
     pub cron: Cron,
     /// Target queue.
     pub queue: String,
-    /// Message to publish. Each occurrence adds the headers `quorate-schedule` (the schedule name) and
-    /// `quorate-schedule-due-ms` (the scheduled time in Unix milliseconds, as decimal digits).
+    /// Message to publish. Each occurrence adds the headers `quorate-schedule` (the schedule name)
+    /// and `quorate-schedule-due-ms` (the scheduled time in Unix milliseconds, as decimal digits).
     pub message: Message<Bytes>,
     /// Next occurrence by the cluster clock; `None` if there is none.
     pub next: Option<SystemTime>,
@@ -79,8 +80,8 @@ pub struct Schedule {
     pub last: Option<SystemTime>,
 }
 
-/// Manages a namespace's schedules. Each occurrence publishes exactly one message, even across leader
-/// changes.
+/// Manages a namespace's schedules. Each occurrence publishes exactly one message, even across
+/// leader changes.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Cron, Error};
@@ -101,14 +102,14 @@ impl Schedules {
         Self { calls }
     }
 
-    /// Creates or replaces a schedule. Safe to call at every startup: the next occurrence is unchanged unless
-    /// the expression or time zone changes. The message is limited to 60 KiB and cannot have an id or a
-    /// delivery time. The schedule publishes only while the user may publish to the queue; see
-    /// [`Schedules::problems`].
+    /// Creates or replaces a schedule. Safe to call at every startup: the next occurrence is
+    /// unchanged unless the expression or time zone changes. The message is limited to 60 KiB and
+    /// cannot have an id or a delivery time. The schedule publishes only while the user may publish
+    /// to the queue; see [`Schedules::problems`].
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `INVALID`, `PERMISSION_DENIED`, `LIMIT_REACHED` or `NO_SPACE`;
-    /// [`Error::NoLeader`]; [`Error::Unknown`], which is safe to retry.
+    /// [`Error::Refused`] with reason `INVALID`, `PERMISSION_DENIED`, `LIMIT_REACHED` or
+    /// `NO_SPACE`; [`Error::NoLeader`]; [`Error::Unknown`], which is safe to retry.
     pub async fn put<T, C: Codec<T>>(
         &self,
         name: &str,
@@ -138,7 +139,8 @@ impl Schedules {
         )
     }
 
-    /// Deletes a schedule; succeeds if it does not exist. Messages that it already published remain.
+    /// Deletes a schedule; succeeds if it does not exist. Messages that it already published
+    /// remain.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `INVALID` or `PERMISSION_DENIED`; [`Error::NoLeader`];
@@ -151,8 +153,8 @@ impl Schedules {
         self.calls.change(request).await.map(drop)
     }
 
-    /// Lists the schedules on whose queue the authenticated user has a permission, sorted by name. A
-    /// message is empty unless the user set it or may read the queue.
+    /// Lists the schedules on whose queue the authenticated user has a permission, sorted by name.
+    /// A message is empty unless the user set it or may read the queue.
     ///
     /// # Errors
     /// [`Error::NoLeader`].
@@ -164,8 +166,8 @@ impl Schedules {
             .collect()
     }
 
-    /// The listed schedules that cannot publish, by name, each with the cause: a missing queue, an owner who
-    /// lost the permission, or the refusal of the last attempt.
+    /// The listed schedules that cannot publish, by name, each with the cause: a missing queue, an
+    /// owner who lost the permission, or the refusal of the last attempt.
     ///
     /// # Errors
     /// [`Error::NoLeader`].

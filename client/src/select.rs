@@ -23,8 +23,8 @@ use crate::message::Meta;
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Filter {
-    /// Subject pattern of dot-separated tokens, such as `orders.*.created` or `orders.>`. `*` matches one
-    /// token, and a final `>` matches one or more. Empty matches any subject.
+    /// Subject pattern of dot-separated tokens, such as `orders.*.created` or `orders.>`. `*`
+    /// matches one token, and a final `>` matches one or more. Empty matches any subject.
     pub subject: String,
     /// Required headers and their exact values; at most 16.
     pub headers: Vec<(String, Bytes)>,

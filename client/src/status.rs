@@ -181,7 +181,8 @@ fn redirect_to(leader_addr: &str, leader_name: &str) -> Verdict {
     Verdict::Redirect { leader, answer }
 }
 
-/// Classifies a status without Quorate's details, which comes from the transport or from another kind of server.
+/// Classifies a status without Quorate's details, which comes from the transport or from another
+/// kind of server.
 fn classify_transport_error(status: &Status) -> Verdict {
     if status.message().contains("grpc-status header missing") {
         let answer = format!(

@@ -11,7 +11,8 @@ use crate::partitioned::{change_all, read_all};
 use crate::select::{Selector, Start};
 use crate::settings::{SubscriptionOptions, SubscriptionSettings};
 
-/// Manages the subscriptions of one queue. An empty name means `default`, except when creating or deleting.
+/// Manages the subscriptions of one queue. An empty name means `default`, except when creating or
+/// deleting.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, Filter, Start, SubscriptionSettings};
@@ -35,13 +36,13 @@ impl Subscriptions {
         Self { calls, queue }
     }
 
-    /// Creates a subscription. Idempotent: `created` is false if an identical one exists, regardless of its
-    /// progress.
+    /// Creates a subscription. Idempotent: `created` is false if an identical one exists,
+    /// regardless of its progress.
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`, `INVALID`, `SUBSCRIPTION_EXISTS` (with different
-    /// settings), `OUT_OF_RANGE` (the start position) or `LIMIT_REACHED`; [`Error::NoLeader`];
-    /// [`Error::Unknown`].
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`, `INVALID`, `SUBSCRIPTION_EXISTS` (with
+    /// different settings), `OUT_OF_RANGE` (the start position) or `LIMIT_REACHED`;
+    /// [`Error::NoLeader`]; [`Error::Unknown`].
     pub async fn create(
         &self,
         name: &str,
@@ -90,8 +91,8 @@ impl Subscriptions {
     }
 
     /// Replaces a subscription's settings and filter if `revision` matches the current one from
-    /// [`Subscriptions::list`]; 0 skips the check. `order` and `per_key_inflight` cannot be changed. Returns
-    /// the new revision.
+    /// [`Subscriptions::list`]; 0 skips the check. `order` and `per_key_inflight` cannot be
+    /// changed. Returns the new revision.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`, `UNKNOWN_SUBSCRIPTION`, `INVALID` or
@@ -162,8 +163,8 @@ impl Subscriptions {
     /// Deletes a subscription and its progress.
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`, `UNKNOWN_SUBSCRIPTION` or `LAST_SUBSCRIPTION`;
-    /// [`Error::NoLeader`]; [`Error::Unknown`].
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`, `UNKNOWN_SUBSCRIPTION` or
+    /// `LAST_SUBSCRIPTION`; [`Error::NoLeader`]; [`Error::Unknown`].
     pub async fn delete(&self, name: &str) -> Result<(), Error> {
         let request = v1::DeleteSubscriptionRequest {
             namespace: self.calls.namespace(),
@@ -176,8 +177,8 @@ impl Subscriptions {
     /// Pauses delivery until [`Subscriptions::resume`]. Existing leases remain valid.
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE` or `UNKNOWN_SUBSCRIPTION`; [`Error::NoLeader`];
-    /// [`Error::Unknown`].
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE` or `UNKNOWN_SUBSCRIPTION`;
+    /// [`Error::NoLeader`]; [`Error::Unknown`].
     pub async fn pause(&self, name: &str) -> Result<(), Error> {
         self.set_paused(name, true).await
     }
@@ -200,10 +201,11 @@ impl Subscriptions {
         self.calls.change(request).await.map(drop)
     }
 
-    /// Moves a subscription to a new start and revokes its leases. Earlier messages count as done; the rest
-    /// are delivered as if new. Returns the position from which delivery continues.
+    /// Moves a subscription to a new start and revokes its leases. Earlier messages count as done;
+    /// the rest are delivered as if new. Returns the position from which delivery continues.
     ///
-    /// On a partitioned queue it moves every partition and returns 0. A position needs a bound client.
+    /// On a partitioned queue it moves every partition and returns 0. A position needs a bound
+    /// client.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`, `UNKNOWN_SUBSCRIPTION` or `OUT_OF_RANGE`;
@@ -230,12 +232,13 @@ impl Subscriptions {
         })
     }
 
-    /// Lists a subscription's consumers in the order they attached; an empty name means `default`. In `total`
-    /// order, the first one receives all messages. A consumer of a partitioned queue is listed once for each
-    /// partition.
+    /// Lists a subscription's consumers in the order they attached; an empty name means `default`.
+    /// In `total` order, the first one receives all messages. A consumer of a partitioned queue is
+    /// listed once for each partition.
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE` or `UNKNOWN_SUBSCRIPTION`; [`Error::NoLeader`].
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE` or `UNKNOWN_SUBSCRIPTION`;
+    /// [`Error::NoLeader`].
     pub async fn consumers(&self, name: &str) -> Result<Vec<ConsumerStat>, Error> {
         let request = |namespace| v1::ConsumersRequest {
             namespace,
@@ -249,11 +252,12 @@ impl Subscriptions {
             .collect())
     }
 
-    /// Explains why delivery is stalled or limited, most severe reason first. The list is empty only while
-    /// messages are being delivered. An empty name means `default`.
+    /// Explains why delivery is stalled or limited, most severe reason first. The list is empty
+    /// only while messages are being delivered. An empty name means `default`.
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE` or `UNKNOWN_SUBSCRIPTION`; [`Error::NoLeader`].
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE` or `UNKNOWN_SUBSCRIPTION`;
+    /// [`Error::NoLeader`].
     pub async fn explain(&self, name: &str) -> Result<Vec<Obstacle>, Error> {
         let request = |namespace| v1::ExplainRequest {
             namespace,
@@ -266,9 +270,9 @@ impl Subscriptions {
         ))
     }
 
-    /// Requeues parked messages at their original positions and resets their attempt counts. `per_second`
-    /// limits the rate; 0 means no limit. Partitions share the rate, with at least one message a second each.
-    /// There, a selector with positions needs a bound client.
+    /// Requeues parked messages at their original positions and resets their attempt counts.
+    /// `per_second` limits the rate; 0 means no limit. Partitions share the rate, with at least one
+    /// message a second each. There, a selector with positions needs a bound client.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`, `UNKNOWN_SUBSCRIPTION` or `INVALID`;

@@ -39,7 +39,8 @@ impl Tls {
         self
     }
 
-    /// Sets the client certificate for mutual TLS. The key file must be readable only by its owner and group.
+    /// Sets the client certificate for mutual TLS. The key file must be readable only by its owner
+    /// and group.
     pub fn identity(mut self, cert: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
         self.identity = Some(Identity {
             cert: cert.into(),
@@ -48,7 +49,8 @@ impl Tls {
         self
     }
 
-    /// Builds TLS settings from optional CA, certificate and key paths. Returns `None` if all are absent.
+    /// Builds TLS settings from optional CA, certificate and key paths. Returns `None` if all are
+    /// absent.
     ///
     /// # Errors
     /// [`Error::Config`] if only one of the certificate and the key is given.

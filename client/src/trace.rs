@@ -1,7 +1,9 @@
-//! Distributed tracing: propagates W3C trace context from publisher to handler in two message headers.
+//! Distributed tracing: propagates W3C trace context from publisher to handler in two message
+//! headers.
 //!
 //! The format follows <https://www.w3.org/TR/trace-context/>, level 1. `traceparent` is
-//! `00-TRACE_ID-PARENT_ID-FLAGS` in lower-case hexadecimal, and `tracestate` is passed through unchanged.
+//! `00-TRACE_ID-PARENT_ID-FLAGS` in lower-case hexadecimal, and `tracestate` is passed through
+//! unchanged.
 
 use std::fmt;
 use std::future::Future;
@@ -17,7 +19,8 @@ pub const TRACEPARENT: &str = "traceparent";
 /// Name of the W3C header with vendor-specific trace data.
 pub const TRACESTATE: &str = "tracestate";
 
-/// Maximum `tracestate` to propagate, in bytes. A longer one is dropped, as the W3C recommendation allows.
+/// Maximum `tracestate` to propagate, in bytes. A longer one is dropped, as the W3C recommendation
+/// allows.
 const STATE_BYTES_MAX: usize = 512;
 
 tokio::task_local! {
@@ -26,9 +29,9 @@ tokio::task_local! {
 
 /// A W3C trace context: a trace id and the current span.
 ///
-/// Messages published while a context is [current](TraceContext::scope) carry it, and a [`crate::Worker`]
-/// makes a message's context current for its handler. Once started, a trace therefore propagates from queue
-/// to queue automatically:
+/// Messages published while a context is [current](TraceContext::scope) carry it, and a
+/// [`crate::Worker`] makes a message's context current for its handler. Once started, a trace
+/// therefore propagates from queue to queue automatically:
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, TraceContext};
@@ -151,9 +154,10 @@ fn parse(text: &str) -> Option<TraceContext> {
     })
 }
 
-/// Connects the client to a tracing library: supplies the context for published messages and receives the
-/// context of consumed ones. The default uses [`TraceContext::scope`]; set another with
-/// [`crate::ClientBuilder::tracer`]. This example bridges to OpenTelemetry through `tracing-opentelemetry`:
+/// Connects the client to a tracing library: supplies the context for published messages and
+/// receives the context of consumed ones. The default uses [`TraceContext::scope`]; set another
+/// with [`crate::ClientBuilder::tracer`]. This example bridges to OpenTelemetry through
+/// `tracing-opentelemetry`:
 ///
 #[doc = concat!("```\n", include_str!("../tests/suite/otel.rs"), "```")]
 pub trait Tracer: Send + Sync + 'static {

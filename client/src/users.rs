@@ -32,7 +32,8 @@ pub enum Permission {
     Redrive,
     /// Create, change, purge and delete queues and subscriptions.
     Manage,
-    /// All permissions in a namespace. If granted on all namespaces, also manage users and cluster members.
+    /// All permissions in a namespace. If granted on all namespaces, also manage users and cluster
+    /// members.
     Admin,
 }
 
@@ -70,8 +71,8 @@ pub struct Grant {
     pub namespace: String,
     /// Type of resource that the pattern matches.
     pub resource: Resource,
-    /// For queues and keys, an exact name or a prefix followed by `*`. For subjects, a pattern with the same
-    /// syntax as queue routes.
+    /// For queues and keys, an exact name or a prefix followed by `*`. For subjects, a pattern with
+    /// the same syntax as queue routes.
     pub pattern: String,
     /// The permissions granted, without duplicates.
     pub permissions: Vec<Permission>,
@@ -100,8 +101,8 @@ pub struct User {
     pub grants: Vec<Grant>,
 }
 
-/// A secret bearer token for authentication. The client generates it, and the cluster stores only its hash.
-/// Save the token before registering it, so that it survives a lost response.
+/// A secret bearer token for authentication. The client generates it, and the cluster stores only
+/// its hash. Save the token before registering it, so that it survives a lost response.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error};
@@ -197,8 +198,8 @@ pub struct NewUser {
     pub grants: Vec<Grant>,
 }
 
-/// Manages users. The first user must be an administrator. Once it exists, every call must authenticate; see
-/// [`crate::ClientBuilder::token`].
+/// Manages users. The first user must be an administrator. Once it exists, every call must
+/// authenticate; see [`crate::ClientBuilder::token`].
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error};
@@ -233,8 +234,9 @@ impl Users {
     /// Creates a user.
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `USER_EXISTS`, `INVALID`, `PERMISSION_DENIED`, `LIMIT_REACHED`, or
-    /// `LAST_ADMIN` if the first user is not an administrator; [`Error::NoLeader`]; [`Error::Unknown`].
+    /// [`Error::Refused`] with reason `USER_EXISTS`, `INVALID`, `PERMISSION_DENIED`,
+    /// `LIMIT_REACHED`, or `LAST_ADMIN` if the first user is not an administrator;
+    /// [`Error::NoLeader`]; [`Error::Unknown`].
     pub async fn create(&self, name: &str, user: NewUser) -> Result<(), Error> {
         let token = user
             .token
@@ -260,8 +262,8 @@ impl Users {
     /// Adds permissions to a user.
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `UNKNOWN_USER`, `INVALID` or `PERMISSION_DENIED`; [`Error::NoLeader`];
-    /// [`Error::Unknown`].
+    /// [`Error::Refused`] with reason `UNKNOWN_USER`, `INVALID` or `PERMISSION_DENIED`;
+    /// [`Error::NoLeader`]; [`Error::Unknown`].
     pub async fn grant(&self, user: &str, grant: Grant) -> Result<(), Error> {
         let grant = vec![self.to_wire(grant)];
         self.update(v1::UpdateUserRequest {
@@ -339,12 +341,12 @@ impl Users {
         }
     }
 
-    /// Registers a token for a user. `ttl` is its lifetime, with millisecond precision; `None` means until
-    /// revoked.
+    /// Registers a token for a user. `ttl` is its lifetime, with millisecond precision; `None`
+    /// means until revoked.
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `UNKNOWN_USER`, `INVALID` or `PERMISSION_DENIED`; [`Error::NoLeader`];
-    /// [`Error::Unknown`].
+    /// [`Error::Refused`] with reason `UNKNOWN_USER`, `INVALID` or `PERMISSION_DENIED`;
+    /// [`Error::NoLeader`]; [`Error::Unknown`].
     pub async fn add_token(
         &self,
         user: &str,
@@ -399,7 +401,8 @@ impl Users {
         Ok(user.map(|user| (user_from_wire(user), by)))
     }
 
-    /// Checks whether a user has a permission on the named queue, subject or key in the client's namespace.
+    /// Checks whether a user has a permission on the named queue, subject or key in the client's
+    /// namespace.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_USER` or `PERMISSION_DENIED`; [`Error::NoLeader`].
@@ -449,8 +452,8 @@ impl Users {
 }
 
 impl Grant {
-    /// Creates a grant on queues in the client's namespace. The pattern is an exact name or a prefix followed
-    /// by `*`.
+    /// Creates a grant on queues in the client's namespace. The pattern is an exact name or a
+    /// prefix followed by `*`.
     pub fn queue(
         pattern: impl Into<String>,
         permissions: impl IntoIterator<Item = Permission>,

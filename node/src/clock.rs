@@ -1,14 +1,16 @@
-//! The wall clock, behind a trait so that tests and the simulator can replace it. This module and `random`
-//! are the only ones that read the system's time and randomness.
+//! The wall clock, behind a trait so that tests and the simulator can replace it. This module and
+//! `random` are the only ones that read the system's time and randomness.
 
 use std::time::Duration;
 
 /// The wall clock towards which a leader slews replicated time.
 pub trait Clock: Send + Sync + 'static {
-    /// Milliseconds since 1970. It may jump; `shards/proposal/time.rs` describes how replicated time handles that.
+    /// Milliseconds since 1970. It may jump; `shards/proposal/time.rs` describes how replicated
+    /// time handles that.
     fn now_ms(&self) -> u64;
 
-    /// How far a test has advanced this clock since the node started. Replicated time follows immediately, as if that much time had passed. Always zero for a real clock.
+    /// How far a test has advanced this clock since the node started. Replicated time follows
+    /// immediately, as if that much time had passed. Always zero for a real clock.
     fn skipped(&self) -> Duration {
         Duration::ZERO
     }

@@ -1,5 +1,5 @@
-//! A node's nondeterministic dependencies, such as clock, randomness, network and disk. The simulator
-//! substitutes its own.
+//! A node's nondeterministic dependencies, such as clock, randomness, network and disk. The
+//! simulator substitutes its own.
 
 use std::sync::Arc;
 
@@ -33,7 +33,8 @@ pub struct Components {
     pub traces: Option<Arc<dyn Traces>>,
     /// Fetches the backup that a new cluster begins with, if this node founds one.
     pub first_backup: Option<Arc<dyn Fn() -> BackupBytes + Send + Sync>>,
-    /// The format versions that this build reads and writes: [`Versions::OWN`], unless a test simulates another release.
+    /// The format versions that this build reads and writes: [`Versions::OWN`], unless a test
+    /// simulates another release.
     pub versions: Versions,
     /// The commit that the program was built from, for the version metric.
     pub commit: &'static str,

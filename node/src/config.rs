@@ -31,25 +31,30 @@ pub struct Config {
     pub peer_addr: String,
     /// `host:port` of the HTTP port, for health probes and metrics.
     pub http_addr: String,
-    /// `host:port` for the AMQP gateway, which takes its listener with [`crate::Node::take_amqp_port`].
+    /// `host:port` for the AMQP gateway, which takes its listener with
+    /// [`crate::Node::take_amqp_port`].
     pub amqp_addr: Option<String>,
     /// The ports of the Kafka gateway, which takes them with [`crate::Node::take_kafka_ports`].
     pub kafka: KafkaListeners,
     /// Settings of the HTTP API, which is served on `http_addr`.
     pub http: crate::http::Settings,
-    /// `host:port` at which clients reach the node, if it differs from the listen address, as behind a load balancer or in a container.
+    /// `host:port` at which clients reach the node, if it differs from the listen address, as
+    /// behind a load balancer or in a container.
     pub advertise_client_addr: Option<String>,
     /// `host:port` at which peers reach the node, if it differs from the listen address.
     pub advertise_peer_addr: Option<String>,
-    /// The names and peer addresses of the cluster's initial members, in id order. May be empty for a node that is already a member.
+    /// The names and peer addresses of the cluster's initial members, in id order. May be empty for
+    /// a node that is already a member.
     pub bootstrap: Vec<(String, String)>,
     /// Peer addresses of members, to which a new node sends its join request.
     pub join: Vec<String>,
-    /// Whether to set aside a data directory that is damaged or has lost its log, and join as a new member.
+    /// Whether to set aside a data directory that is damaged or has lost its log, and join as a new
+    /// member.
     pub rejoin: bool,
     /// The UID of the node's Kubernetes pod, if any.
     pub pod_uid: Option<String>,
-    /// While this node leads, it triggers compaction on a member whose state has more than this many bytes of free pages, and more free pages than used ones. 0 disables it.
+    /// While this node leads, it triggers compaction on a member whose state has more than this
+    /// many bytes of free pages, and more free pages than used ones. 0 disables it.
     pub compact_above_bytes: u64,
     /// Zones, data nodes and the placement of data shards.
     pub sharding: Sharding,
@@ -61,7 +66,8 @@ pub struct Config {
     pub unanswered_bytes_max: usize,
     /// The limit on client connections. At the limit, a new connection evicts the longest-idle one.
     pub client_connections_max: usize,
-    /// File descriptors available beyond the clients' share. Replicas that need more reduce that share.
+    /// File descriptors available beyond the clients' share. Replicas that need more reduce that
+    /// share.
     pub spare_descriptors: usize,
     /// Per-user limits on this node.
     pub user_limits: service::UserLimits,
@@ -69,15 +75,21 @@ pub struct Config {
     pub metrics_subscriptions_max: usize,
     /// The memory limit for partially received requests, in bytes.
     pub half_read_bytes_max: usize,
-    /// Publishes and other writes that add data are rejected when the volume of the log or the state has fewer free bytes than this. Unused pages in their files count as free. The reserve is for operations that free space.
+    /// Publishes and other writes that add data are rejected when the volume of the log or the
+    /// state has fewer free bytes than this. Unused pages in their files count as free. The reserve
+    /// is for operations that free space.
     pub disk_reserve_bytes: u64,
-    /// The maximum size of the log's map and of each state's, in bytes. It is only reserved, not allocated.
+    /// The maximum size of the log's map and of each state's, in bytes. It is only reserved, not
+    /// allocated.
     pub map_bytes_max: u64,
     /// The limit on log bytes queued for writing, which bounds memory use while the disk hangs.
     pub log_queue_bytes: u64,
     /// Certificates; without them nothing is encrypted.
     pub tls: Option<Tls>,
-    /// The hash of the first token ([`Secret::hash`](crate::service::access::credentials::Secret::hash)). While there are no users, this token grants full access and all other callers are rejected. With `None`, everyone has full access until then.
+    /// The hash of the first token
+    /// ([`Secret::hash`](crate::service::access::credentials::Secret::hash)). While there are no
+    /// users, this token grants full access and all other callers are rejected. With `None`,
+    /// everyone has full access until then.
     pub first_token: Option<[u8; 32]>,
     /// The issuer whose JWTs are accepted.
     pub jwt: Option<service::access::jwt::Issuer>,
@@ -102,10 +114,12 @@ pub const MAP_BYTES_MIN: u64 = 16 * 1024 * 1024;
 pub const MAP_BYTES_MAX: u64 = 16 << 40;
 /// The minimum disk reserve, in bytes.
 pub const DISK_RESERVE_BYTES_MIN: u64 = 1024 * 1024;
-/// The minimum time after which a log counts as stalled. It spans two checks; otherwise every write would look like a stall.
+/// The minimum time after which a log counts as stalled. It spans two checks; otherwise every write
+/// would look like a stall.
 pub const LOG_STALL_AFTER_MIN: Duration = Duration::from_millis(500);
 
-/// The valid range of `raft.election_ms_max`. A shorter timeout expires before any network round trip, and a longer one replaces a dead leader too late.
+/// The valid range of `raft.election_ms_max`. A shorter timeout expires before any network round
+/// trip, and a longer one replaces a dead leader too late.
 pub const ELECTION_TIMEOUT_MS: std::ops::RangeInclusive<u64> = 20..=60_000;
 
 /// An invalid setting.
@@ -366,12 +380,14 @@ impl Config {
         })
     }
 
-    /// Whether the bootstrap list names this node. If not, the node joins the listed members, so all nodes can share the same settings.
+    /// Whether the bootstrap list names this node. If not, the node joins the listed members, so
+    /// all nodes can share the same settings.
     pub fn is_a_first_member(&self) -> bool {
         self.bootstrap.iter().any(|(name, _)| *name == self.name)
     }
 
-    /// Checks that this node's peer address matches its bootstrap entry, by which the other initial members find it.
+    /// Checks that this node's peer address matches its bootstrap entry, by which the other initial
+    /// members find it.
     pub(crate) fn check_founding(&self) -> Result<(), Invalid> {
         let is_listed = |addr| {
             self.bootstrap
@@ -417,7 +433,10 @@ impl Config {
         self.join.iter().chain(listed).cloned().collect()
     }
 
-    /// The peer address to advertise: the configured one, else the bootstrap entry, else the listen address (`None` if that is a wildcard). The bootstrap list dates from the first start, so a node that now listens on another port of a specific host has moved, and advertises its listen address.
+    /// The peer address to advertise: the configured one, else the bootstrap entry, else the listen
+    /// address (`None` if that is a wildcard). The bootstrap list dates from the first start, so a
+    /// node that now listens on another port of a specific host has moved, and advertises its
+    /// listen address.
     pub fn advertised_peer_addr(&self, bound_port: u16) -> Option<String> {
         if self.advertise_peer_addr.is_some() {
             return self.advertise_peer_addr.clone();

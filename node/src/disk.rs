@@ -1,5 +1,5 @@
-//! Derives storage limits from the configuration, refreshes free-space statistics, and stops the node if its
-//! data directory disappears.
+//! Derives storage limits from the configuration, refreshes free-space statistics, and stops the
+//! node if its data directory disappears.
 
 use std::time::Duration;
 
@@ -17,13 +17,16 @@ use crate::shards::{FIRST, ShardId};
 
 /// How often to check the data directory and its volume.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// Limits a transaction to this fraction (1/n) of its map, because it needs new pages before it frees the old ones.
+/// Limits a transaction to this fraction (1/n) of its map, because it needs new pages before it
+/// frees the old ones.
 const MAP_DIVISOR: u64 = 16;
 
-/// The state gets this fraction (1/n) of the disk reserve, because settles and deletes mostly need log space.
+/// The state gets this fraction (1/n) of the disk reserve, because settles and deletes mostly need
+/// log space.
 const STATE_RESERVE_DIVISOR: u64 = 4;
 
-/// The divisor for a shard's buffer sizes. A node has many data shards, so each gets smaller buffers.
+/// The divisor for a shard's buffer sizes. A node has many data shards, so each gets smaller
+/// buffers.
 fn buffer_divisor(shard: ShardId) -> u64 {
     if shard == FIRST { 1 } else { 4 }
 }
@@ -153,7 +156,8 @@ async fn on_disk_thread<T: Send + 'static>(
     result.await.unwrap_or(Err(Error::Closed))
 }
 
-/// Until `stop`, refreshes the free-space statistics and stops the node if its data directory disappears.
+/// Until `stop`, refreshes the free-space statistics and stops the node if its data directory
+/// disappears.
 pub(crate) fn watch(
     dir: &DataDir,
     replica: &Replica,

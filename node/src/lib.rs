@@ -7,14 +7,15 @@
 //!   └─ edge/ ◀─ service/ ◀─ shards/delivery/ ◀─ effects ─ state machine ─ quorate-machine: apply() ──▶ state
 //! ```
 //!
-//! Publish path: a protocol front end (`edge`) decodes the request, [`service`] authenticates and validates
-//! it, [`shards::proposal`] batches it into a log entry, and `quorate-raft` replicates and applies the entry.
+//! Publish path: a protocol front end (`edge`) decodes the request, [`service`] authenticates and
+//! validates it, [`shards::proposal`] batches it into a log entry, and `quorate-raft` replicates
+//! and applies the entry.
 //!
-//! Delivery path: the state machine assigns the message to a consumer, [`shards::delivery`] notifies the
-//! consumer's stream, [`service`] reads the body, and the front end sends it.
+//! Delivery path: the state machine assigns the message to a consumer, [`shards::delivery`]
+//! notifies the consumer's stream, [`service`] reads the body, and the front end sends it.
 //!
-//! [`node`] wires the components together. All nondeterminism is behind [`clock`], [`random`], the transport
-//! and the disk runner.
+//! [`node`] wires the components together. All nondeterminism is behind [`clock`], [`random`], the
+//! transport and the disk runner.
 
 pub mod backups;
 pub mod clock;

@@ -86,8 +86,10 @@ impl Drop for Started {
 }
 
 impl Node {
-    /// Starts a node, and returns once it is a working member. A new node first waits for the other nodes in its `bootstrap` list.
-    // Boxed here and below, so that the future is compiled once in this crate instead of in every caller.
+    /// Starts a node, and returns once it is a working member. A new node first waits for the other
+    /// nodes in its `bootstrap` list.
+    // Boxed here and below, so that the future is compiled once in this crate instead of in every
+    // caller.
     pub fn start(
         config: Config,
         parts: Components,
@@ -112,7 +114,8 @@ impl Node {
         let (started, budget) =
             listen_and_serve(&config, &parts, &ports, incarnation, found, adopt, join).await?;
         if buggify("node/node/asked_while_starting") {
-            // On real threads, the servers handle requests while startup continues. This delay lets such a request arrive in simulation.
+            // On real threads, the servers handle requests while startup continues. This delay lets
+            // such a request arrive in simulation.
             tokio::time::sleep(2 * HELLO_TIMEOUT).await;
         }
         let formation = Formation {
@@ -251,7 +254,8 @@ impl Node {
     pub async fn drain(&self) {
         self.draining.cancel();
         self.base.peer_api.drain_all(true).await;
-        // Entries in flight are answered once the next leader commits them, which needs the peer port.
+        // Entries in flight are answered once the next leader commits them, which needs the peer
+        // port.
         let _ = tokio::time::timeout(FINISH_TIMEOUT, self.base.service.join()).await;
     }
 
@@ -302,12 +306,14 @@ fn open_dir(config: &Config, parts: &Components) -> Result<DataDir, StartError> 
     Ok(dir)
 }
 
-/// Marks the node as ready once its replicas have applied everything that was committed when it started.
+/// Marks the node as ready once its replicas have applied everything that was committed when it
+/// started.
 async fn mark_ready_when_caught_up(base: Base, dir: DataDir, first: Option<Shard>, keeper: Keeper) {
     let directory = base.service.directory();
     let note_pod = || pod::record_uid(&dir, base.config.pod_uid.as_deref());
     match &first {
-        // The node learned of its removal before this start. As the only voter of its own history, it would not poll again.
+        // The node learned of its removal before this start. As the only voter of its own history,
+        // it would not poll again.
         Some(first) if left_out::is_marked(dir.path()) => return first.replica.end_as_removed(),
         Some(first) => {
             cluster::caught_up(first.replica.me(), &first.replica, &base.parts.transport).await;
@@ -342,7 +348,8 @@ async fn mark_ready_when_caught_up(base: Base, dir: DataDir, first: Option<Shard
     }
 }
 
-/// Starts the servers. Binds all addresses first, so that a port in use is the first error reported.
+/// Starts the servers. Binds all addresses first, so that a port in use is the first error
+/// reported.
 async fn listen_and_serve(
     config: &Config,
     parts: &Components,

@@ -1,14 +1,17 @@
 //! Decides whether a removed member may rejoin when Kubernetes has kept its volume.
 //!
-//! A node exits when it learns that it was removed. Kubernetes then restarts the container, but the node must
-//! not rejoin, because its pod may be about to be deleted. A newly created pod means that the node is wanted
-//! again. To distinguish the two cases, a member records its pod UID in the data directory.
+//! A node exits when it learns that it was removed. Kubernetes then restarts the container, but the
+//! node must not rejoin, because its pod may be about to be deleted. A newly created pod means that
+//! the node is wanted again. To distinguish the two cases, a member records its pod UID in the data
+//! directory.
 
 use quorate_storage::{DataDir, Error, left_out};
 
 use crate::config::Config;
 
-/// For a node that was removed and has shut down: clears its replica of shard 0 if it was a member in another pod. Returns whether it did, in which case the node joins as a new member at its next start.
+/// For a node that was removed and has shut down: clears its replica of shard 0 if it was a member
+/// in another pod. Returns whether it did, in which case the node joins as a new member at its next
+/// start.
 ///
 /// # Errors
 /// The directory cannot be cleared.
@@ -37,6 +40,7 @@ pub fn begin_anew(config: &Config) -> Result<bool, Error> {
 /// Records the UID of the pod in which the node is a member.
 pub(crate) fn record_uid(dir: &DataDir, uid: Option<&str>) {
     if let Some(Err(e)) = uid.map(|uid| dir.note_pod(uid)) {
-        tracing::warn!("failed to record the pod UID: {e}"); // the node would rejoin after a removal
+        // The node would rejoin after a removal.
+        tracing::warn!("failed to record the pod UID: {e}");
     }
 }

@@ -1,5 +1,5 @@
-//! Adds TLS to a node's transports, with separate certificate requirements for the client, peer and HTTP
-//! ports.
+//! Adds TLS to a node's transports, with separate certificate requirements for the client, peer and
+//! HTTP ports.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -161,7 +161,8 @@ impl Transport for MutualTls {
 
 type HandshakeResult = (u64, io::Result<BoxedIo>);
 
-/// A listener that yields connections after their TLS handshake. Handshakes run concurrently, so a slow one blocks no other.
+/// A listener that yields connections after their TLS handshake. Handshakes run concurrently, so a
+/// slow one blocks no other.
 struct Handshakes {
     listener: Box<dyn Listener>,
     acceptor: Arc<Acceptor>,
@@ -225,7 +226,8 @@ impl Listener for Handshakes {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<BoxedIo>> {
         Box::pin(async move {
             loop {
-                // Cancel-safe: pending handshakes and unaccepted connections survive a dropped call.
+                // Cancel-safe: pending handshakes and unaccepted connections survive a dropped
+                // call.
                 tokio::select! {
                     biased;
                     Some((number, result)) = self.pending.next() => {

@@ -1,8 +1,8 @@
 //! The gRPC codec: protobuf, with a limit on the number of fields in a request.
 //!
-//! An empty nested message takes two bytes on the wire and about a hundred once decoded, so 17 MiB could
-//! expand to a GiB before any limit is checked. The fields are therefore counted in the raw bytes before
-//! decoding.
+//! An empty nested message takes two bytes on the wire and about a hundred once decoded, so 17 MiB
+//! could expand to a GiB before any limit is checked. The fields are therefore counted in the raw
+//! bytes before decoding.
 
 use std::marker::PhantomData;
 
@@ -12,7 +12,8 @@ use tonic::Status;
 use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic_prost::{ProstCodec, ProstDecoder};
 
-/// The maximum parts of a request: its fields and their fields. A transaction at all its limits has fewer than half as many.
+/// The maximum parts of a request: its fields and their fields. A transaction at all its limits has
+/// fewer than half as many.
 pub const REQUEST_PARTS_MAX: usize = 20 * 1024;
 
 /// The limit on a message type's parts: [`REQUEST_PARTS_MAX`] if clients send it.

@@ -1,5 +1,5 @@
-//! Serves all unary RPCs through one instantiation of tonic's request handling, with boxed messages. tonic
-//! would otherwise be compiled again for each RPC's pair of types.
+//! Serves all unary RPCs through one instantiation of tonic's request handling, with boxed
+//! messages. tonic would otherwise be compiled again for each RPC's pair of types.
 
 use std::any::Any;
 

@@ -1,4 +1,5 @@
-//! Quorate's wire protocol: the code generated from the `.proto` files in `proto/`, and the gRPC [`codec`].
+//! Quorate's wire protocol: the code generated from the `.proto` files in `proto/`, and the gRPC
+//! [`codec`].
 //!
 //! [`v1`] is the public API, stable within its version. [`peer::v1`] is used only between nodes.
 // Generated code: the .proto files carry the documentation.
@@ -46,13 +47,15 @@ pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!("../generated/descriptors.
 /// The `domain` of every `google.rpc.ErrorInfo` that a Quorate server attaches to a status.
 pub const ERROR_DOMAIN: &str = "quorate";
 
-/// A request with this header gets `NOT_LEADER` from a follower, instead of being forwarded to the leader.
+/// A request with this header gets `NOT_LEADER` from a follower, instead of being forwarded to the
+/// leader.
 pub const REDIRECT_HEADER: &str = "quorate-redirect";
 
-/// The `host:port` of a leader that the client cannot reach. While that node leads, followers forward the
-/// request despite [`REDIRECT_HEADER`].
+/// The `host:port` of a leader that the client cannot reach. While that node leads, followers
+/// forward the request despite [`REDIRECT_HEADER`].
 pub const UNREACHABLE_HEADER: &str = "quorate-unreachable";
 
-/// The id of the shard that a request is for. Without it, a request is for shard 0, and one for a namespace
-/// in another shard gets `CLIENT_TOO_OLD`. A wrong id gets `WRONG_SHARD`, with the right one in `shard`.
+/// The id of the shard that a request is for. Without it, a request is for shard 0, and one for a
+/// namespace in another shard gets `CLIENT_TOO_OLD`. A wrong id gets `WRONG_SHARD`, with the right
+/// one in `shard`.
 pub const SHARD_HEADER: &str = "quorate-shard";

@@ -1,7 +1,8 @@
 //! Unary gRPC calls, identified by their request type.
 //!
-//! A generated client instantiates tonic's code, and the caller's retry logic, once per method. A caller that
-//! encodes the request itself and sends it with [`Encoded`] instantiates them only once.
+//! A generated client instantiates tonic's code, and the caller's retry logic, once per method. A
+//! caller that encodes the request itself and sends it with [`Encoded`] instantiates them only
+//! once.
 
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;

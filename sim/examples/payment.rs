@@ -1,13 +1,13 @@
 //! A payment workflow with a bug that needs a leader change to appear, and its fix.
 //!
-//! A shop publishes orders to a queue, and a cashier consumes them and charges the customer. The shop waits
-//! 300 ms for each publish to be confirmed. After a timeout it cannot know whether the order was stored,
-//! because the leader may have failed before responding.
+//! A shop publishes orders to a queue, and a cashier consumes them and charges the customer. The
+//! shop waits 300 ms for each publish to be confirmed. After a timeout it cannot know whether the
+//! order was stored, because the leader may have failed before responding.
 //!
-//! - `broken` resends the order from a new producer. If the first attempt was stored, the customer pays
-//!   twice.
-//! - `fixed` reopens its producer session by name. The session reports how many orders it has stored, so the
-//!   shop resumes with the first missing one.
+//! - `broken` resends the order from a new producer. If the first attempt was stored, the customer
+//!   pays twice.
+//! - `fixed` reopens its producer session by name. The session reports how many orders it has
+//!   stored, so the shop resumes with the first missing one.
 //!
 //! ```text
 //! cargo run --manifest-path sim/Cargo.toml --example payment -- broken 100

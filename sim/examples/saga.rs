@@ -1,8 +1,10 @@
-//! An order saga of three transactions: reserve, charge and ship. Despite worker kills, node crashes and
-//! network partitions, every order completes exactly once, and stock, statuses and queues stay consistent.
+//! An order saga of three transactions: reserve, charge and ship. Despite worker kills, node
+//! crashes and network partitions, every order completes exactly once, and stock, statuses and
+//! queues stay consistent.
 //!
-//! Each step acknowledges the previous step's message, writes the order's status and publishes the next
-//! step's message in a single log entry. A worker that crashes has done either all of that or none of it.
+//! Each step acknowledges the previous step's message, writes the order's status and publishes the
+//! next step's message in a single log entry. A worker that crashes has done either all of that or
+//! none of it.
 //!
 //! The `broken` variant uses three separate calls instead of a transaction.
 //!
@@ -169,7 +171,8 @@ async fn step_as_transaction(job: &Job<Order>, step: usize) -> Result<Transactio
         .put_json("stock", &left))
 }
 
-/// The broken variant: runs the step as separate calls, so a crash can leave it half done. The worker acknowledges afterwards.
+/// The broken variant: runs the step as separate calls, so a crash can leave it half done. The
+/// worker acknowledges afterwards.
 async fn step_as_separate_calls(job: &Job<Order>, step: usize) -> Result<(), Error> {
     let client = job.client();
     let id = job.value.id;

@@ -1,7 +1,8 @@
-//! The history of a simulation: a chronological record of client calls, responses and message deliveries.
+//! The history of a simulation: a chronological record of client calls, responses and message
+//! deliveries.
 //!
-//! The simulation is single-threaded, so the recorded order is the real order. If one call's response is
-//! recorded before another call's start, the two did not overlap.
+//! The simulation is single-threaded, so the recorded order is the real order. If one call's
+//! response is recorded before another call's start, the two did not overlap.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -29,7 +30,8 @@ pub struct Who {
     pub actor: u32,
 }
 
-/// How a consumer settles a lease. Durations are in milliseconds; `None` uses the subscription's default.
+/// How a consumer settles a lease. Durations are in milliseconds; `None` uses the subscription's
+/// default.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum How {
     /// Acknowledges the message.
@@ -50,7 +52,8 @@ pub(crate) fn is_keyed(queue: &str) -> bool {
     queue.starts_with("keyed-")
 }
 
-/// Whether the history records every publish to this queue. Other checks cover the remaining queues.
+/// Whether the history records every publish to this queue. Other checks cover the remaining
+/// queues.
 pub(crate) fn is_followed(queue: &str) -> bool {
     !queue.starts_with("model-") && !queue.starts_with("flow-")
 }

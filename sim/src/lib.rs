@@ -1,7 +1,8 @@
-//! Deterministic simulation of Quorate. Real nodes and clients run in one thread, and a seed controls their
-//! network, disks and clocks.
+//! Deterministic simulation of Quorate. Real nodes and clients run in one thread, and a seed
+//! controls their network, disks and clocks.
 //!
-//! To test your own application, build a [`Simulation`] and run it over many seeds with [`explore()`].
+//! To test your own application, build a [`Simulation`] and run it over many seeds with
+//! [`explore()`].
 
 #[cfg(not(tokio_unstable))]
 compile_error!(
@@ -40,7 +41,8 @@ pub use violation::{Sort, Violation};
 #[doc(hidden)]
 pub use workload::trial;
 
-/// Creates a temporary directory for a simulation's disks, in memory if possible. Dropping it removes the directory.
+/// Creates a temporary directory for a simulation's disks, in memory if possible. Dropping it
+/// removes the directory.
 fn scratch() -> std::io::Result<tempfile::TempDir> {
     let memory = std::path::Path::new("/dev/shm");
     let mut builder = tempfile::Builder::new();

@@ -1,5 +1,5 @@
-//! The operator of a simulated cluster, who prepares its layout, changes it during the faults, and repairs
-//! it. The operator uses the client host that later drains the queues.
+//! The operator of a simulated cluster, who prepares its layout, changes it during the faults, and
+//! repairs it. The operator uses the client host that later drains the queues.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;

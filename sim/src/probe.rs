@@ -1,6 +1,6 @@
-//! Implements the callbacks that Quorate's code makes into the simulator. They decide when to take a rare
-//! code path or enable a deliberate bug, charge simulated CPU time, and record memory use and applied log
-//! entries.
+//! Implements the callbacks that Quorate's code makes into the simulator. They decide when to take
+//! a rare code path or enable a deliberate bug, charge simulated CPU time, and record memory use
+//! and applied log entries.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -13,7 +13,8 @@ use quorate_simpoint::{Applied, Bug, Component, Probe};
 use crate::plan::Profile;
 use crate::seed::Rng;
 
-/// The CPU cost of reading or writing a row: tree lookups, a checksum and a copy. A million messages that fall due together take about 3.5 s of one core, at about two rows each.
+/// The CPU cost of reading or writing a row: tree lookups, a checksum and a copy. A million
+/// messages that fall due together take about 3.5 s of one core, at about two rows each.
 const ROW_COST: Duration = Duration::from_micros(2);
 /// The CPU cost of encoding, decoding, hashing and copying 1000 bytes.
 const KILOBYTE_COST: Duration = Duration::from_nanos(1500);
@@ -203,7 +204,8 @@ impl Probe for Points {
         (self.clock_ms)()
     }
 
-    /// Two runs in three limit the rows per entry. The limit is fixed for the whole run, because every node must defer the same work.
+    /// Two runs in three limit the rows per entry. The limit is fixed for the whole run, because
+    /// every node must defer the same work.
     fn entry_rows(&self) -> Option<u64> {
         let mut rng = Rng::new(self.seed, "machine/entry_rows");
         let drawn = (!rng.percent(33)).then(|| *rng.pick(&[30, 100, 300, 4000]));
@@ -262,7 +264,8 @@ impl Probe for Points {
     }
 }
 
-/// Parses a data directory's path. `…/n2/3` is the second node's third process, and `…/n2/3/shards/1` one of its data shards.
+/// Parses a data directory's path. `…/n2/3` is the second node's third process, and
+/// `…/n2/3/shards/1` one of its data shards.
 fn origin(dir: &std::path::Path) -> Option<Origin> {
     let data_dir = dir
         .parent()

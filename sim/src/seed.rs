@@ -1,7 +1,7 @@
 //! The simulator's seeded random number generator (SplitMix64).
 //!
-//! Each component derives its own sequence from the seed and a name, so using an extra random number in one
-//! component does not affect the others.
+//! Each component derives its own sequence from the seed and a name, so using an extra random
+//! number in one component does not affect the others.
 
 /// The output function of SplitMix64.
 pub(crate) fn mix(state: u64) -> u64 {

@@ -1,5 +1,5 @@
-//! Reduces a failing simulation's faults to a small subset that still fails, by delta debugging (Zeller,
-//! Hildebrandt: "Simplifying and isolating failure-inducing input", 2002).
+//! Reduces a failing simulation's faults to a small subset that still fails, by delta debugging
+//! (Zeller, Hildebrandt: "Simplifying and isolating failure-inducing input", 2002).
 
 /// Removes ever smaller groups from `kept`, as long as the rest fails.
 pub(crate) fn shrink<T: Clone + PartialEq, E>(

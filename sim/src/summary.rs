@@ -26,8 +26,8 @@ pub enum Verdict {
 }
 
 impl Verdict {
-    /// Returns the exit code: 0 clean, 10 safety, 11 liveness, 12 crash, 13 nondeterminism, 14 unjudged. Code
-    /// 2 is reserved for usage errors.
+    /// Returns the exit code: 0 clean, 10 safety, 11 liveness, 12 crash, 13 nondeterminism, 14
+    /// unjudged. Code 2 is reserved for usage errors.
     pub fn exit_code(self) -> u8 {
         match self {
             Verdict::Clean => 0,

@@ -48,7 +48,8 @@ impl Drop for Guard {
     }
 }
 
-/// Starts tracing: everything to standard output, or else only what `RUST_LOG` selects to standard error.
+/// Starts tracing: everything to standard output, or else only what `RUST_LOG` selects to standard
+/// error.
 pub(crate) fn start(everything: bool) -> Guard {
     let builder = tracing_subscriber::fmt()
         .with_timer(SimulatedTime)

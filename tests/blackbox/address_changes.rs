@@ -50,7 +50,8 @@ fn members_change_address_one_by_one_and_all_at_once() {
     cluster.converge();
     cluster.quorate(&["publish", "q", "two"]).ok();
 
-    // All nodes move at once, so every stored address is stale. One seed is enough to find the rest.
+    // All nodes move at once, so every stored address is stale. One seed is enough to find the
+    // rest.
     (0..3).for_each(|node| assert_eq!(cluster.node(node).stop(), 0));
     (0..3).for_each(|node| cluster.node(node).relocate());
     let meeting_place = vec!["--join".to_owned(), cluster.nodes()[1].peer_addr.clone()];

@@ -1,4 +1,5 @@
-//! Tests restoring a lost cluster from a backup without reusing positions or tokens (guarantees P4 and P14).
+//! Tests restoring a lost cluster from a backup without reusing positions or tokens (guarantees P4
+//! and P14).
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -37,7 +38,8 @@ pub fn ballast(cluster: &Cluster, megabytes: usize) {
         .ok();
 }
 
-/// Publishes 1, 2, 3 … to two queues, one transaction per number, and records the last confirmed number.
+/// Publishes 1, 2, 3 … to two queues, one transaction per number, and records the last confirmed
+/// number.
 async fn publish_counter(client: Client, acknowledged: Arc<AtomicU64>) -> Result<(), Error> {
     let [left, right] = ["left", "right"].map(|name| client.raw_queue(name));
     for n in 1.. {
@@ -316,7 +318,8 @@ fn new_cluster_starts_from_a_scheduled_s3_backup() {
     }
     cluster.start_all();
     assert_eq!(cluster.stat("ballast", "length"), 90);
-    // The first node loses its disk with `--restore-from` still set. It must rejoin instead of creating a second cluster.
+    // The first node loses its disk with `--restore-from` still set. It must rejoin instead of
+    // creating a second cluster.
     cluster.kill(0);
     fs::remove_dir_all(data_dir_of(&cluster, 0)).expect("it is removed");
     cluster.quorate(&["publish", "ballast", "later"]).ok();
@@ -371,7 +374,8 @@ fn a_scheduled_backup_that_fails_is_counted_and_tried_again() {
         .ok();
 }
 
-/// Old backups must stay readable. `tests/blackbox/golden/` has one per format version, and they are never regenerated.
+/// Old backups must stay readable. `tests/blackbox/golden/` has one per format version, and they
+/// are never regenerated.
 #[test]
 fn backup_in_format_version_1_can_be_restored() {
     let mut cluster = Cluster::prepare(1, &[]);

@@ -1,4 +1,5 @@
-//! Tests that stalled consumers and idle streams use bounded client and server memory (guarantee P12).
+//! Tests that stalled consumers and idle streams use bounded client and server memory (guarantee
+//! P12).
 
 use std::process::{Child, Command, Stdio};
 use std::thread;
@@ -27,7 +28,8 @@ const BODY: usize = 16 * 1024;
 const BACKLOG: u64 = 160 * MIB;
 const MEMORY_BOUND: u64 = 80 * MIB;
 
-/// A process's resident anonymous memory in bytes. Mapped files are excluded, since they are page cache.
+/// A process's resident anonymous memory in bytes. Mapped files are excluded, since they are page
+/// cache.
 pub fn anonymous_memory(pid: u32) -> u64 {
     proc_status_bytes(pid, "RssAnon:")
 }
@@ -215,7 +217,8 @@ const LARGE: usize = 8 * MIB as usize;
 /// Enough readers to request four times the budget for large responses.
 const READERS: usize = 48;
 
-/// Starts a node with one large message. Also returns its memory use, a client, and a request that follows the queue.
+/// Starts a node with one large message. Also returns its memory use, a client, and a request that
+/// follows the queue.
 fn one_large_message(
     runtime: &Runtime,
     compression: Compression,
@@ -349,7 +352,8 @@ struct Padding {
     bytes: Bytes,
 }
 
-/// Sends `first` with padding, and leaves the stream open. Returns the response if it starts with a message.
+/// Sends `first` with padding, and leaves the stream open. Returns the response if it starts with a
+/// message.
 async fn call_padded(
     channel: &mut Channel,
     path: &str,

@@ -1,5 +1,5 @@
-//! Injects each kind of process, disk and network fault under load, and checks the client history. Set
-//! `CHAOS_ROUNDS` for more than one round.
+//! Injects each kind of process, disk and network fault under load, and checks the client history.
+//! Set `CHAOS_ROUNDS` for more than one round.
 
 use std::collections::BTreeMap;
 use std::thread::sleep;
@@ -19,10 +19,12 @@ const FLAGS: [&str; 5] = [
     "4MiB",
 ];
 
-/// A fault's name and a function that injects it into a victim node. The function heals the fault before it returns.
+/// A fault's name and a function that injects it into a victim node. The function heals the fault
+/// before it returns.
 type Fault<'a> = (&'a str, &'a dyn Fn(&mut Cluster, usize));
 
-/// Injects the faults in turn, targeting the leader on every other pass. Checks the history and prints the publish gaps.
+/// Injects the faults in turn, targeting the leader on every other pass. Checks the history and
+/// prints the publish gaps.
 fn run_faults(cluster: &mut Cluster, load: Load, faults: &[Fault<'_>]) {
     let rounds =
         std::env::var("CHAOS_ROUNDS").map_or(faults.len(), |text| text.parse().expect("a number"));

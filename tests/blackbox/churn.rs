@@ -7,11 +7,13 @@ use crate::harness::Cluster;
 
 /// The number of warm-up rounds in which the files grow to their steady size.
 const WARMUP_ROUNDS: usize = 4;
-/// The minimum number of rounds. A slow machine runs more, until the traffic is twice the log's size.
+/// The minimum number of rounds. A slow machine runs more, until the traffic is twice the log's
+/// size.
 const ROUNDS: usize = 12;
 const MIB: u64 = 1 << 20;
 
-/// Publishes and acknowledges a few hundred thousand messages. The log must reuse its segments, and the state database its pages.
+/// Publishes and acknowledges a few hundred thousand messages. The log must reuse its segments, and
+/// the state database its pages.
 #[test]
 #[ignore = "full tier: slow"]
 fn disk_usage_stops_growing_under_steady_publishing_and_consuming() {
@@ -37,7 +39,8 @@ fn disk_usage_stops_growing_under_steady_publishing_and_consuming() {
             "--size",
             "1KiB",
         ];
-        // The rate is fixed because it determines how much the log grows between two checks of its size.
+        // The rate is fixed because it determines how much the log grows between two checks of its
+        // size.
         let time = ["--seconds", "1", "--warmup", "0s", "--rate", "8000"];
         let report = cluster.json(&[&["bench", "pipeline"], &load[..], &time].concat());
         assert_eq!(report["verified"], true, "{report}");

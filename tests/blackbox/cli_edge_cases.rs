@@ -10,7 +10,8 @@ use serde_json::json;
 
 use crate::harness::{Cluster, Command, QUORATE, Terminal, runtime, s, until};
 
-/// A killed consumer's session lingers, but must get no deliveries. Nothing would process them, and with short leases they would fail repeatedly.
+/// A killed consumer's session lingers, but must get no deliveries. Nothing would process them, and
+/// with short leases they would fail repeatedly.
 #[test]
 fn killed_consumer_is_assigned_no_more_messages() {
     let cluster = Cluster::start(1, &[]);
@@ -23,7 +24,8 @@ fn killed_consumer_is_assigned_no_more_messages() {
             (cluster.stat(order, "consumers") == 1).then_some(())
         });
         consumer.kill();
-        let mut keys = (0..).map(|key| format!("k{key}")); // one key would block behind its first message
+        // One key would block behind its first message.
+        let mut keys = (0..).map(|key| format!("k{key}"));
         let mut publish = || {
             drop(
                 cluster
@@ -166,7 +168,8 @@ async fn receive_command_with_no_ack_holds_its_leases_until_exit() {
     assert_eq!(peek()["state"], "ready");
 }
 
-/// Ids that would be rounded, subjects that no pattern matches, and ambiguous times and durations are rejected with a suggested fix.
+/// Ids that would be rounded, subjects that no pattern matches, and ambiguous times and durations
+/// are rejected with a suggested fix.
 #[test]
 fn ambiguous_ids_subjects_times_and_durations_are_rejected() {
     let cluster = Cluster::start(1, &[]);

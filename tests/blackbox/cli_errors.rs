@@ -116,7 +116,8 @@ fn misspelt_subcommands_options_and_values_get_suggestions() {
     }
 }
 
-/// With `-o json`, an error is one object on standard error. Standard output stays empty and the exit codes are unchanged.
+/// With `-o json`, an error is one object on standard error. Standard output stays empty and the
+/// exit codes are unchanged.
 #[test]
 fn errors_are_json_when_json_output_is_requested() {
     let cluster = with_queues();

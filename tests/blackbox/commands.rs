@@ -665,7 +665,8 @@ fn bench_command_reports_verified_results_and_deletes_its_queues() {
     );
 }
 
-/// Settings come from flags, environment variables and a file. `--print-config` shows the source of each.
+/// Settings come from flags, environment variables and a file. `--print-config` shows the source of
+/// each.
 #[test]
 fn serve_prints_where_its_settings_come_from() {
     let cluster = Cluster::prepare(1, &[]);

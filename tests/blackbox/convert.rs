@@ -12,7 +12,8 @@ use quorate_proto::v1::{self, consumer_client::ConsumerClient, state_client::Sta
 
 use crate::harness::{Cluster, root, runtime};
 
-/// Unpacks three data directories written by that release into `old/`. `how` says how it ended: `stopped`, `killed`, or `refused` (killed after a command that exceeds today's limits).
+/// Unpacks three data directories written by that release into `old/`. `how` says how it ended:
+/// `stopped`, `killed`, or `refused` (killed after a command that exceeds today's limits).
 pub fn unpack(how: &str, dir: &Path) -> PathBuf {
     let archive = root().join(format!("tests/blackbox/golden/lmdb-{how}.tar.gz"));
     assert!(

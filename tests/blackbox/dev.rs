@@ -278,7 +278,8 @@ fn ephemeral_dev_cluster_runs_three_nodes_and_cleans_up() {
     assert_eq!(left(), 0, "and gone when it has ended");
 }
 
-/// Concurrent clusters with `--port-base 0` get distinct ports, and keep their data when the ports change.
+/// Concurrent clusters with `--port-base 0` get distinct ports, and keep their data when the ports
+/// change.
 #[test]
 fn concurrent_dev_clusters_choose_distinct_ports() {
     let scratch = tempfile::tempdir().expect("a temporary directory");

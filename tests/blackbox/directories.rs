@@ -1,11 +1,13 @@
-//! Tests startup checks on data directories, addresses and bootstrap lists, and a full state database.
+//! Tests startup checks on data directories, addresses and bootstrap lists, and a full state
+//! database.
 
 use std::fs;
 use std::path::Path;
 
 use crate::harness::{Cluster, Node, identity, orders, s, until};
 
-/// Starts a stopped node and asserts that it exits with code 1 and prints every string in `expected`.
+/// Starts a stopped node and asserts that it exits with code 1 and prints every string in
+/// `expected`.
 fn assert_start_fails(cluster: &mut Cluster, index: usize, expected: &[&str]) {
     let refused = cluster.node(index).start_expecting_exit();
     refused.fails(1, expected);
@@ -232,7 +234,8 @@ fn invalid_bootstrap_list_is_rejected() {
     );
 }
 
-/// When the database is full (`MDB_MAP_FULL`), publishes are rejected. The node stays up and recovers once space is freed.
+/// When the database is full (`MDB_MAP_FULL`), publishes are rejected. The node stays up and
+/// recovers once space is freed.
 #[test]
 fn full_state_database_rejects_publishes_without_crashing() {
     fill_and_drain(&orders::file(20_000));

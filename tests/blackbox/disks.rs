@@ -1,5 +1,5 @@
-//! Tests disks that vanish, fill up or hang. The node must report the problem, use bounded memory, stop on
-//! request and recover when the disk does.
+//! Tests disks that vanish, fill up or hang. The node must report the problem, use bounded memory,
+//! stop on request and recover when the disk does.
 
 use std::fs;
 use std::time::Duration;
@@ -17,7 +17,8 @@ fn remove(dir: &std::path::Path) {
     });
 }
 
-/// P1, P8: no write to deleted files is acknowledged. Another node takes over within seconds, and this one rejoins as a new member.
+/// P1, P8: no write to deleted files is acknowledged. Another node takes over within seconds, and
+/// this one rejoins as a new member.
 #[test]
 fn node_exits_with_a_distinct_code_when_its_directory_is_removed() {
     let mut cluster = Cluster::start(3, &[]);
@@ -75,7 +76,8 @@ fn fail_first_message(cluster: &Cluster, reason: &str) -> String {
         .stdout
 }
 
-/// P11: clients can never fill a small disk. They get an error with the free space and the reserve, operations that free space still work, and publishing then resumes.
+/// P11: clients can never fill a small disk. They get an error with the free space and the reserve,
+/// operations that free space still work, and publishing then resumes.
 #[test]
 #[ignore = "full tier: needs root"]
 fn nearly_full_disk_causes_publishes_to_be_rejected_until_space_is_freed() {
@@ -90,7 +92,8 @@ fn nearly_full_disk_causes_publishes_to_be_rejected_until_space_is_freed() {
     let lines = cluster.file("lines", format!("{}\n", "b".repeat(8_000)).repeat(500));
     let mut tries = 0;
     for round in 0..3 {
-        // The log drops purged data only when space runs low, so the first rejection may be temporary. Keep publishing to fill that space too.
+        // The log drops purged data only when space runs low, so the first rejection may be
+        // temporary. Keep publishing to fill that space too.
         let [publish, create] = until(
             "8 MB stored, and then refusals of a publish and a new queue",
             s(120),
@@ -132,7 +135,8 @@ fn nearly_full_disk_causes_publishes_to_be_rejected_until_space_is_freed() {
     }
 }
 
-/// P11, P14: another process fills the disk completely. No node exits, no data is lost, SIGTERM works, and the cluster resumes once space is freed.
+/// P11, P14: another process fills the disk completely. No node exits, no data is lost, SIGTERM
+/// works, and the cluster resumes once space is freed.
 #[test]
 #[ignore = "full tier: needs root"]
 fn nodes_survive_their_disk_being_filled_by_another_process() {

@@ -10,7 +10,8 @@ use crate::harness::pages::{bin, blocks, fenced};
 use crate::harness::root;
 use crate::harness::{Cluster, Command, Running, ports, s, until};
 
-/// Pages whose commands are all run verbatim by `features.rs`, `guide.rs`, `tls.rs`, `http_api/`, `tests/chaos/`, the simulator's `explore.rs` or this file.
+/// Pages whose commands are all run verbatim by `features.rs`, `guide.rs`, `tls.rs`, `http_api/`,
+/// `tests/chaos/`, the simulator's `explore.rs` or this file.
 const FULLY_TESTED_PAGES: [&str; 12] = [
     "docs/chaos.md",
     "docs/http.md",
@@ -25,9 +26,11 @@ const FULLY_TESTED_PAGES: [&str; 12] = [
     "docs/members.md",
     "docs/security.md",
 ];
-/// Prefixes of the commands that `readme.rs` and the simulator's `sim/tests/suite/commands.rs` run. `tests/chart/suite/pages.rs` checks the Kubernetes commands against the chart.
+/// Prefixes of the commands that `readme.rs` and the simulator's `sim/tests/suite/commands.rs` run.
+/// `tests/chart/suite/pages.rs` checks the Kubernetes commands against the chart.
 const TESTED_PREFIXES: [&str; 11] = [
-    "quorate chaos --seeds 20 --worker 'python worker.py' -- python check.py", // as in docs/chaos.md
+    // As in docs/chaos.md.
+    "quorate chaos --seeds 20 --worker 'python worker.py' -- python check.py",
     "curl http://localhost:7402/v1/",
     "helm ",
     "kubectl ",
@@ -39,7 +42,8 @@ const TESTED_PREFIXES: [&str; 11] = [
     "cargo run --manifest-path sim/Cargo.toml --example payment -- ",
     "cargo run --manifest-path sim/Cargo.toml --example saga -- ",
 ];
-/// Commands that are run manually because they take half an hour or more, or need other brokers. The file paired with each must exist.
+/// Commands that are run manually because they take half an hour or more, or need other brokers.
+/// The file paired with each must exist.
 const MANUAL_COMMANDS: [(&str, &str); 5] = [
     ("bench/all.sh --runs 2", "bench/all.sh"),
     (

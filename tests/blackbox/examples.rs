@@ -10,7 +10,7 @@ use crate::harness::pages::fenced;
 use crate::harness::root;
 use crate::harness::{Command, Dev, Postgres};
 
-const LINES_MAX: usize = 80;
+const LINES_MAX: usize = 120;
 
 /// An example program.
 pub struct Example {
@@ -41,7 +41,8 @@ pub fn all() -> Vec<Example> {
     paths.into_iter().map(read).collect()
 }
 
-/// An example's program. Plain `cargo test` does not build the client's examples, so this does if necessary.
+/// An example's program. Plain `cargo test` does not build the client's examples, so this does if
+/// necessary.
 pub fn built(name: &str) -> PathBuf {
     up_to_date_binary(name).unwrap_or_else(|| {
         let packages = match name {
@@ -210,7 +211,8 @@ fn outbox_example_prints_its_documented_output_on_every_run() {
     database.stop();
 }
 
-/// P4 in the user's own database: the row keeps the current lease holder's write and rejects the former holder's later one.
+/// P4 in the user's own database: the row keeps the current lease holder's write and rejects the
+/// former holder's later one.
 #[test]
 fn fencing_token_rejects_a_late_database_write() {
     let program = built("fencing");

@@ -4,7 +4,8 @@ use bytes::Bytes;
 
 use crate::harness::{Cluster, Node, runtime, s};
 
-/// P8 for a producer session opened before the failure. The simulator's `failover` drill bounds the time.
+/// P8 for a producer session opened before the failure. The simulator's `failover` drill bounds the
+/// time.
 #[test]
 fn publishes_succeed_when_the_leader_is_killed_or_frozen() {
     let mut cluster = Cluster::start(3, &[]);

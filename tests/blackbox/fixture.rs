@@ -1,4 +1,5 @@
-//! The fixture for the help examples and JSON schema tests: an `orders` queue and related resources.
+//! The fixture for the help examples and JSON schema tests: an `orders` queue and related
+//! resources.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -60,7 +61,12 @@ pub async fn reset_namespaces(client: &Client, examples: &str) {
     }
 }
 
-/// Recreates the fixture. If the cluster already had it, positions and tokens continue from their old values. `orders` is key-ordered and has the subscriptions `default`, `billing` and `audit`. It holds messages 1 and 2 with the key `anna`, 3 with `bert`, 4 to 6 without a key, and 7 and 8 due in an hour. Message 1 is parked in `default` and `billing`. `payments`, `shipping` and `dead` are plain, empty queues. There are also the keys `order/1` and `order/2`, and the schedule `nightly`, which publishes to `orders` on 1 January.
+/// Recreates the fixture. If the cluster already had it, positions and tokens continue from their
+/// old values. `orders` is key-ordered and has the subscriptions `default`, `billing` and `audit`.
+/// It holds messages 1 and 2 with the key `anna`, 3 with `bert`, 4 to 6 without a key, and 7 and 8
+/// due in an hour. Message 1 is parked in `default` and `billing`. `payments`, `shipping` and
+/// `dead` are plain, empty queues. There are also the keys `order/1` and `order/2`, and the
+/// schedule `nightly`, which publishes to `orders` on 1 January.
 pub async fn reset(client: &Client) {
     clear(client).await;
     let default_subscription = SubscriptionSettings {
@@ -127,7 +133,8 @@ pub async fn reset(client: &Client) {
         .expect("a schedule");
 }
 
-/// Creates the administrator `ada`, the user `shop`, their token files and a password file. Skips whatever `examples` create themselves.
+/// Creates the administrator `ada`, the user `shop`, their token files and a password file. Skips
+/// whatever `examples` create themselves.
 pub async fn create_users(endpoints: &str, dir: &Path, examples: &str) {
     let client = |token: &str| {
         let builder = Client::builder()
@@ -227,7 +234,8 @@ async fn park_first(client: &Client, subscription: &str) {
     consumer.detach().await.expect("the session ends");
 }
 
-/// Leases the first message of `audit` until both results are dropped. Requires a new cluster, where the token is 1.
+/// Leases the first message of `audit` until both results are dropped. Requires a new cluster,
+/// where the token is 1.
 pub async fn lease_first_message(client: &Client) -> (Consumer<Bytes, Raw>, Delivery<Bytes>) {
     let mut consumer = attach(client, "audit").await;
     let delivery = consumer.next().await.expect("no end").expect("a delivery");

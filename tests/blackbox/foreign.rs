@@ -1,5 +1,5 @@
-//! Runs `tests/foreign`, a Python client based only on `docs/protocol.md` and the `.proto` files, while the
-//! leader crashes or hangs. Its results are compared with the queues' contents.
+//! Runs `tests/foreign`, a Python client based only on `docs/protocol.md` and the `.proto` files,
+//! while the leader crashes or hangs. Its results are compared with the queues' contents.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -12,7 +12,8 @@ use serde_json::{Value, json};
 use crate::harness::root;
 use crate::harness::{Cluster, Command, Running, python, runtime, s, until};
 
-/// The Python interpreter of a virtual environment with `requirements.txt` installed. It is created on first use.
+/// The Python interpreter of a virtual environment with `requirements.txt` installed. It is created
+/// on first use.
 fn python() -> PathBuf {
     static PYTHON: LazyLock<PathBuf> =
         LazyLock::new(|| python::installed("tests/foreign/requirements.txt", "foreign-python"));
@@ -241,7 +242,8 @@ fn check_transact(report: &Value, cluster: &Cluster) {
     );
 }
 
-/// Checks that the leader failure lost and duplicated nothing, and that each position holds the message sent.
+/// Checks that the leader failure lost and duplicated nothing, and that each position holds the
+/// message sent.
 fn check_stream(done: &Value, cluster: &Cluster) {
     let sent = done["sent"].as_u64().expect("a figure");
     assert!(

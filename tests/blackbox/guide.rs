@@ -1,5 +1,5 @@
-//! Checks the guide, recipes and migration pages: their commands must run, and their Rust snippets and
-//! manifest must match the examples.
+//! Checks the guide, recipes and migration pages: their commands must run, and their Rust snippets
+//! and manifest must match the examples.
 
 use std::fs;
 
@@ -55,7 +55,8 @@ fn recipes_and_migration_guides_run_as_written() {
     run(pages.into());
 }
 
-/// Runs the pages' commands with two changes: `dev` is ephemeral and uses free ports, and the examples are prebuilt.
+/// Runs the pages' commands with two changes: `dev` is ephemeral and uses free ports, and the
+/// examples are prebuilt.
 fn run(mut pages: Vec<(&str, Vec<Block>)>) {
     for block in pages.iter_mut().flat_map(|(_, blocks)| blocks) {
         for call in block

@@ -13,7 +13,8 @@ use crate::shards::with_shard_on;
 const WIDTH: usize = 80;
 /// How many polls to wait before interrupting a command that prints nothing and never exits.
 const QUIET_POLLS: u32 = 100;
-/// Pages whose examples mention specific positions or tokens. A recreated queue never reuses these, so each page needs a new cluster.
+/// Pages whose examples mention specific positions or tokens. A recreated queue never reuses these,
+/// so each page needs a new cluster.
 const POSITION_PAGES: [&str; 6] = [
     "quorate parked move",
     "quorate transact",
@@ -26,7 +27,8 @@ const POSITION_PAGES: [&str; 6] = [
 const RECOVER_PAGE: &str = "quorate cluster recover apply";
 const MOVE_PAGE: &str = "quorate shard move";
 const REFOUND_PAGE: &str = "quorate shard refound";
-/// This benchmark would time out next to the shards and the stopped node that other examples leave behind.
+/// This benchmark would time out next to the shards and the stopped node that other examples leave
+/// behind.
 const BENCH_PAGE: &str = "quorate bench pipeline";
 /// These commands query every member, so they run before the examples that remove one.
 const NEED_ALL_MEMBERS: [&str; 5] = [
@@ -98,7 +100,8 @@ fn every_help_page_has_examples_and_lists_command_options_before_global_options(
 #[ignore = "full tier: slow"]
 fn every_help_example_runs() {
     let mut pages = pages();
-    // One example relies on key versions starting at 1, so it runs first. Removing a member runs last.
+    // One example relies on key versions starting at 1, so it runs first. Removing a member runs
+    // last.
     let turn = |page: &Page| match page.name().as_str() {
         "quorate kv delete" => 0,
         name if NEED_ALL_MEMBERS.iter().any(|verb| name.starts_with(verb)) => 1,
@@ -326,7 +329,8 @@ fn free_addr() -> String {
     format!("127.0.0.1:{}", ports::free())
 }
 
-/// Interrupts a server once it is ready. Any other command is interrupted once it prints something or has been quiet for a while.
+/// Interrupts a server once it is ready. Any other command is interrupted once it prints something
+/// or has been quiet for a while.
 fn interrupt_after_output(running: &Running, serves: bool) {
     let mut polls = 0;
     until("something to interrupt", s(60), || {

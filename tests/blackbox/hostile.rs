@@ -1,4 +1,5 @@
-//! Tests that unfinished requests and silent connections cannot exhaust a node (guarantees P8 and P12).
+//! Tests that unfinished requests and silent connections cannot exhaust a node (guarantees P8 and
+//! P12).
 
 use std::io::Read as _;
 use std::net::TcpStream;
@@ -11,12 +12,14 @@ use crate::bounds::{MIB, anonymous_memory};
 use crate::harness::wire::request;
 use crate::harness::{Cluster, runtime, s, until};
 
-/// Partial requests may use 128 MiB. The rest allows for unread connection buffers and other overhead.
+/// Partial requests may use 128 MiB. The rest allows for unread connection buffers and other
+/// overhead.
 const HALF_SENT_BOUND: u64 = 200 * MIB;
 /// The size of a large request whose last byte is never sent.
 pub const LARGE_REQUEST_BYTES: usize = 16 * 1024 * 1024;
 
-/// Sends all but the last byte of a `length`-byte transaction request, and returns the error message.
+/// Sends all but the last byte of a `length`-byte transaction request, and returns the error
+/// message.
 pub async fn half_send(mut channel: Channel, length: usize) -> String {
     let piece = Bytes::from(vec![0; 64 * 1024]);
     let mut header = vec![0];
@@ -54,8 +57,8 @@ fn half_sent_requests_use_bounded_memory_and_do_not_block_other_clients() {
             .collect();
         let mut peak = 0;
         let began = std::time::Instant::now();
-        // Calls that get no memory are rejected, some after a wait of 5 s. Small requests are served
-        // meanwhile.
+        // Calls that get no memory are rejected, some after a wait of 5 s. Small requests are
+        // served meanwhile.
         until("half of the calls to be rejected", s(60), || {
             peak = peak.max(anonymous_memory(node).saturating_sub(before));
             cluster.quorate(&["publish", "q", "small"]).ok();
@@ -69,7 +72,8 @@ fn half_sent_requests_use_bounded_memory_and_do_not_block_other_clients() {
         assert!(peak < HALF_SENT_BOUND, "the node took {} MiB", peak / MIB);
         let mut refused = 0;
         for call in calls {
-            // Calls that were granted memory have over a minute left. The others have been rejected by now.
+            // Calls that were granted memory have over a minute left. The others have been rejected
+            // by now.
             if call.is_finished() {
                 let message = call.await.expect("no panic");
                 assert!(message.contains("partially%20received"), "{message}");

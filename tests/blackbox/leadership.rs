@@ -40,7 +40,8 @@ fn leadership_transfers_to_the_requested_node() {
         .fails(1, &["UNKNOWN_MEMBER", "n9"]);
 }
 
-/// A drained node gives up leadership and reports that it is not ready. If all nodes are drained, one still leads.
+/// A drained node gives up leadership and reports that it is not ready. If all nodes are drained,
+/// one still leads.
 #[test]
 fn drained_node_leads_only_if_no_other_node_can() {
     let mut cluster = Cluster::start(3, &[]);
@@ -117,7 +118,8 @@ fn node_without_a_majority_is_live_but_not_ready() {
     }
 }
 
-/// Restarts each node once the previous one is ready, as a rolling update does. A concurrent producer must see no error. The simulator's `failover` drill bounds the pause.
+/// Restarts each node once the previous one is ready, as a rolling update does. A concurrent
+/// producer must see no error. The simulator's `failover` drill bounds the pause.
 #[test]
 fn rolling_restart_causes_no_client_errors() {
     let mut cluster = Cluster::start(3, &[]);
@@ -154,7 +156,8 @@ fn rolling_restart_causes_no_client_errors() {
     assert_eq!(cluster.stat("q", "length"), count);
 }
 
-/// All pods of a stateful set share their settings, so pods that are not in the bootstrap list join instead. The highest ordinals leave the cluster before their pods are deleted.
+/// All pods of a stateful set share their settings, so pods that are not in the bootstrap list join
+/// instead. The highest ordinals leave the cluster before their pods are deleted.
 #[test]
 fn cluster_formed_from_identical_pods_shrinks_by_removing_the_highest_ordinals() {
     let mut cluster = Cluster::prepare(0, &[]);

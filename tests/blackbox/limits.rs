@@ -63,7 +63,8 @@ fn anonymous_memory(pid: u32) -> u64 {
         * 1024
 }
 
-/// A producer keeps sending to a full queue: 10,000 messages of 3 KiB, or 30 MB. Each rejection leaves a sequence gap for the batches behind it.
+/// A producer keeps sending to a full queue: 10,000 messages of 3 KiB, or 30 MB. Each rejection
+/// leaves a sequence gap for the batches behind it.
 #[test]
 fn publishes_rejected_before_proposal_do_not_grow_the_raft_log() {
     let cluster = Cluster::start(3, &[]);
@@ -101,7 +102,8 @@ fn publishes_rejected_before_proposal_do_not_grow_the_raft_log() {
     assert_eq!(cluster.stat("q", "length"), 1);
 }
 
-/// Sends batches 1 to `batches`, `times` times over. Returns the counts of `QUEUE_FULL` and `SEQUENCE_GAP` rejections.
+/// Sends batches 1 to `batches`, `times` times over. Returns the counts of `QUEUE_FULL` and
+/// `SEQUENCE_GAP` rejections.
 async fn publish_to_full_queue(address: &str, times: u64, batches: u64) -> (u64, u64) {
     let (requests, stream) = mpsc::channel(64);
     let open = wire::OpenProducer {
@@ -305,7 +307,8 @@ async fn start_with_short_messages(dir: &Path, bytes: usize) -> Vec<Node> {
         .expect("three nodes")
 }
 
-/// A leader stops with an error if an entry is too large to replicate. The others continue without that entry.
+/// A leader stops with an error if an entry is too large to replicate. The others continue without
+/// that entry.
 #[test]
 fn leader_exits_on_an_entry_too_large_for_its_followers() {
     let scratch = tempfile::tempdir().expect("a temporary directory");

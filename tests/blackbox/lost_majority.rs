@@ -6,7 +6,8 @@ use serde_json::json;
 
 use crate::harness::{Cluster, runtime, s, until};
 
-/// P14: a command recovers the cluster, the possible data loss is reported, and new members can join.
+/// P14: a command recovers the cluster, the possible data loss is reported, and new members can
+/// join.
 #[test]
 fn surviving_node_recovers_the_cluster_and_accepts_new_members() {
     let mut cluster = Cluster::start(3, &[]);
@@ -55,7 +56,8 @@ fn surviving_node_recovers_the_cluster_and_accepts_new_members() {
         "{audit}"
     );
 
-    // The lost nodes are rejected if they return with their old data. They can join with an empty directory.
+    // The lost nodes are rejected if they return with their old data. They can join with an empty
+    // directory.
     for index in lost {
         cluster.node(index).start();
         cluster

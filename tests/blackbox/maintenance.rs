@@ -277,7 +277,8 @@ fn offline_inspection_reads_past_corruption() {
     }
 }
 
-/// A member that awaits its snapshot knows no members yet, so it must leave status requests to other nodes.
+/// A member that awaits its snapshot knows no members yet, so it must leave status requests to
+/// other nodes.
 #[test]
 fn new_member_receiving_a_throttled_snapshot_does_not_report_a_lost_quorum() {
     let mut cluster = Cluster::start(1, &["--snapshot-rate", "1MiB"]);

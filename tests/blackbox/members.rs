@@ -143,7 +143,8 @@ fn duplicate_node_name_is_rejected() {
         .fails(2, &["peer-addr", "wildcard"]);
 }
 
-/// A removed pod restarts its container, which must not rejoin. A pod created after the removal may rejoin, whatever is on its volume.
+/// A removed pod restarts its container, which must not rejoin. A pod created after the removal may
+/// rejoin, whatever is on its volume.
 #[test]
 fn removed_member_can_rejoin_only_after_its_pod_is_recreated() {
     let mut cluster = Cluster::start(3, &[]);

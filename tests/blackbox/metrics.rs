@@ -111,7 +111,8 @@ fn every_node_exports_the_documented_metrics() {
         figure(r#"quorate_refused_batches_total{reason="QUEUE_FULL"}"#),
         1.0
     );
-    // One for the purge, and one for the command's follow-up check whether only a partition lacks the queue.
+    // One for the purge, and one for the command's follow-up check whether only a partition lacks
+    // the queue.
     assert_eq!(
         figure(r#"quorate_refused_calls_total{reason="UNKNOWN_QUEUE"}"#),
         2.0

@@ -1,10 +1,12 @@
-//! Tests moving parked (dead-lettered) messages to another queue, or republishing them with a new body.
+//! Tests moving parked (dead-lettered) messages to another queue, or republishing them with a new
+//! body.
 
 use serde_json::Value;
 
 use crate::harness::Cluster;
 
-/// Creates a key-ordered queue in which one failure parks the key, and fails the first message of `anna`.
+/// Creates a key-ordered queue in which one failure parks the key, and fails the first message of
+/// `anna`.
 fn park_first_order(cluster: &Cluster) {
     let create = [
         "queue",
@@ -65,7 +67,8 @@ fn receive(cluster: &Cluster, queue: &str) -> String {
         .stdout
 }
 
-/// The moved message carries its failure history, and the messages that it blocked are delivered in order.
+/// The moved message carries its failure history, and the messages that it blocked are delivered in
+/// order.
 #[test]
 fn moving_a_parked_message_records_its_origin_and_unblocks_the_source_queue() {
     let cluster = Cluster::start(1, &[]);

@@ -102,7 +102,8 @@ fn namespace_is_isolated_and_limited_by_quotas() {
                 .length
         };
         assert_eq!((length(&client).await, length(&shop).await), (0, 1000));
-        // More streams on the same connection are allowed, but a second connection exceeds the quota.
+        // More streams on the same connection are allowed, but a second connection exceeds the
+        // quota.
         let other = Client::builder()
             .endpoints(cluster.endpoints().split(','))
             .namespace("shop")

@@ -1,5 +1,5 @@
-//! A hostile client takes bounded memory (P12). The simulator's `neighbours` drill checks that others keep
-//! their rate.
+//! A hostile client takes bounded memory (P12). The simulator's `neighbours` drill checks that
+//! others keep their rate.
 
 use std::io::Write as _;
 use std::net::TcpStream;
@@ -195,7 +195,8 @@ fn rate_under_attack(cluster: &Cluster, attack: Attack, flags: &[&str]) -> f64 {
     })
 }
 
-/// Stalled readers and connection floods must not exhaust the node's send buffers or accept backlog.
+/// Stalled readers and connection floods must not exhaust the node's send buffers or accept
+/// backlog.
 #[test]
 #[ignore = "full tier: slow"]
 fn hostile_client_cannot_exhaust_node_memory_or_lock_out_a_publisher() {

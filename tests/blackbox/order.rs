@@ -1,4 +1,5 @@
-//! Tests for message loss, duplication and reordering while leaders, consumers or all nodes are killed.
+//! Tests for message loss, duplication and reordering while leaders, consumers or all nodes are
+//! killed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -10,7 +11,8 @@ use serde_json::Value;
 use crate::harness::{Cluster, Running, orders, s, until};
 use crate::sessions::{body, peek_all, publish_until_killed};
 
-/// How many messages to publish between leader kills: enough to fill the window, but few enough that three kills fit into the input.
+/// How many messages to publish between leader kills: enough to fill the window, but few enough
+/// that three kills fit into the input.
 const STEP: u64 = 2_000;
 const KILLS: u64 = 3;
 
@@ -54,15 +56,24 @@ fn published_file_is_intact_after_three_failovers() {
     cluster.converge();
 }
 
-/// P3, P4: with two consumers on a totally ordered queue, messages are first acknowledged in input order even if one consumer dies.
+/// P3, P4: with two consumers on a totally ordered queue, messages are first acknowledged in input
+/// order even if one consumer dies.
 ///
-/// Acknowledgements cannot be observed directly, so the test checks something stronger. Each line that `receive` prints has its lease token, and a subscription's tokens always increase. Sorting both consumers' lines by token therefore gives the order in which the state machine granted the leases. The checks are:
+/// Acknowledgements cannot be observed directly, so the test checks something stronger. Each line
+/// that `receive` prints has its lease token, and a subscription's tokens always increase. Sorting
+/// both consumers' lines by token therefore gives the order in which the state machine granted the
+/// leases. The checks are:
 ///
 /// * Each file is sorted by token, because a consumer prints and acknowledges its leases in order.
 /// * No token appears in both files, so no lease had two holders (P4).
-/// * The messages' first leases, sorted by token, have positions 1, 2, 3, …. So no message was delivered before an earlier one.
-/// * The same holds for their last leases. Only a message's last lease can have been acknowledged, because a new lease requires the previous one to have ended, and a consumer acknowledges in order. So no message was done before an earlier one (P3): a message leased again after a later one was done would have the greater last token.
-/// * The survivor repeats only what the dead consumer printed but did not acknowledge, which its credit limits.
+/// * The messages' first leases, sorted by token, have positions 1, 2, 3, …. So no message was
+///   delivered before an earlier one.
+/// * The same holds for their last leases. Only a message's last lease can have been acknowledged,
+///   because a new lease requires the previous one to have ended, and a consumer acknowledges in
+///   order. So no message was done before an earlier one (P3): a message leased again after a later
+///   one was done would have the greater last token.
+/// * The survivor repeats only what the dead consumer printed but did not acknowledge, which its
+///   credit limits.
 #[test]
 fn total_order_is_preserved_when_one_of_two_consumers_dies() {
     let mut cluster = Cluster::start(3, &[]);
@@ -102,7 +113,8 @@ fn total_order_is_preserved_when_one_of_two_consumers_dies() {
     cluster.converge();
 }
 
-/// P1, P2: after all nodes are killed at once, every confirmed message is at the position in its receipt.
+/// P1, P2: after all nodes are killed at once, every confirmed message is at the position in its
+/// receipt.
 #[test]
 fn confirmed_publishes_survive_killing_all_nodes() {
     let mut cluster = Cluster::start(3, &[]);
@@ -139,7 +151,8 @@ fn confirmed_publishes_survive_killing_all_nodes() {
             let found = all.get(*position as usize - 1).map(|(_, text)| text);
             assert_eq!(found, Some(text), "P1: what was confirmed at {position}");
         }
-        // A single producer sent the messages in order, so the stored ones must be a prefix of those sent.
+        // A single producer sent the messages in order, so the stored ones must be a prefix of
+        // those sent.
         let sent = (1..).map(|number| body(round, number));
         let of_round: Vec<&String> = all[stored..].iter().map(|(_, text)| text).collect();
         assert!(
@@ -152,7 +165,9 @@ fn confirmed_publishes_survive_killing_all_nodes() {
         stored = all.len();
         assert_eq!(cluster.stat("orders", "length"), stored as u64);
         assert_eq!(cluster.stat("orders", "last_position"), stored as u64);
-        // A leader may have replicated entries that it had not stored itself. If it resumed its old term after a crash, different entries would get the same index and term, and the replicas would diverge. So it must be elected again.
+        // A leader may have replicated entries that it had not stored itself. If it resumed its old
+        // term after a crash, different entries would get the same index and term, and the replicas
+        // would diverge. So it must be elected again.
         let status = cluster.converge();
         assert!(
             status.iter().all(|replica| replica.term > term),
@@ -162,7 +177,9 @@ fn confirmed_publishes_survive_killing_all_nodes() {
     }
 }
 
-/// Runs `publish --file` and kills the leader three times, each with a full window in flight. After each election the publisher is paused while the dead node restarts, so that all kills fall within one run however fast the machine is. `paused` is called during each pause.
+/// Runs `publish --file` and kills the leader three times, each with a full window in flight. After
+/// each election the publisher is paused while the dead node restarts, so that all kills fall
+/// within one run however fast the machine is. `paused` is called during each pause.
 fn publish_through_kills(
     cluster: &mut Cluster,
     input: &str,
@@ -199,7 +216,8 @@ fn wait_for_growth(cluster: &Cluster, target: u64) {
     });
 }
 
-/// Waits until half of the messages published so far are done. Returns the index of the active consumer's file.
+/// Waits until half of the messages published so far are done. Returns the index of the active
+/// consumer's file.
 fn until_half_done(cluster: &Cluster, files: &[impl AsRef<Path>]) -> usize {
     until("half of it to be done", s(120), || {
         let stat = cluster.json(&["stat", "orders"]);
@@ -223,7 +241,8 @@ struct Lease {
     body: String,
 }
 
-/// The leases in a file's complete lines, in order. A killed process may leave a partial line, which it has not acknowledged.
+/// The leases in a file's complete lines, in order. A killed process may leave a partial line,
+/// which it has not acknowledged.
 fn printed_leases(file: &Path) -> Vec<Lease> {
     let text = fs::read_to_string(file).expect("the output is text");
     let whole = &text[..text.rfind('\n').map_or(0, |end| end + 1)];

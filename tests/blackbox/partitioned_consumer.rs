@@ -61,7 +61,8 @@ async fn attach(client: &Client, queue: &str) -> Consumer {
     consumer.attach().await.expect("a session")
 }
 
-/// Receives messages until `end`, pausing for `each` after each one. Returns the time and token of each position's first delivery.
+/// Receives messages until `end`, pausing for `each` after each one. Returns the time and token of
+/// each position's first delivery.
 async fn receive_until(
     consumer: &mut Consumer,
     end: Instant,
@@ -84,7 +85,8 @@ async fn receive_until(
     taken
 }
 
-/// A disconnected consumer's messages go to another consumer once their leases expire. The first consumer still has most of them buffered, and must no longer yield them.
+/// A disconnected consumer's messages go to another consumer once their leases expire. The first
+/// consumer still has most of them buffered, and must no longer yield them.
 #[test]
 fn disconnected_consumer_stops_yielding_buffered_messages_once_their_leases_expire() {
     let cluster = Cluster::start(1, &[]);
@@ -132,7 +134,8 @@ fn disconnected_consumer_stops_yielding_buffered_messages_once_their_leases_expi
                 receive_until(&mut cut_off, end, LEASE / 12),
                 receive_until(&mut other, end, Duration::ZERO)
             );
-            // The original leases have the lowest tokens. If the client reaches the node by another route, it gets new leases, which it may yield.
+            // The original leases have the lowest tokens. If the client reaches the node by another
+            // route, it gets new leases, which it may yield.
             let first: BTreeMap<u64, (Instant, u64)> = late
                 .into_iter()
                 .filter(|(_, (_, token))| *token <= MESSAGES)
@@ -163,7 +166,8 @@ fn disconnected_consumer_stops_yielding_buffered_messages_once_their_leases_expi
                 cut_off.lost_count() > 0,
                 "{order:?}: what was over is counted"
             );
-            // With `total` order, the disconnected consumer stays the active one until its session ends.
+            // With `total` order, the disconnected consumer stays the active one until its session
+            // ends.
             assert!(
                 order == DeliveryOrder::Total || !theirs.is_empty(),
                 "they came to the other"

@@ -5,7 +5,8 @@ use serde_json::{Value, json};
 
 use crate::harness::{Cluster, s, until};
 
-/// The messages that `receive` prints for a subscription, without position, publish time, attempt and token.
+/// The messages that `receive` prints for a subscription, without position, publish time, attempt
+/// and token.
 fn received_messages(cluster: &Cluster, queue: &str, subscription: &str) -> Vec<Value> {
     let receive = [
         "receive",
@@ -420,7 +421,8 @@ fn queue_copy_matches_its_source_without_duplicates() {
         copy(&[]),
         "1 message copied; resumed after position 4, where an earlier run ended\n"
     );
-    // Each key filter tracks its own progress. Ids that the target already has are not stored again.
+    // Each key filter tracks its own progress. Ids that the target already has are not stored
+    // again.
     cluster
         .quorate(&["publish", "to", "other", "--id", "i"])
         .ok();
@@ -460,7 +462,8 @@ fn queue_copy_matches_its_source_without_duplicates() {
         .fails(1, &["UNKNOWN_QUEUE"]);
 }
 
-/// One run is killed and one is interrupted. Together with the final run, they copy each message once and in order.
+/// One run is killed and one is interrupted. Together with the final run, they copy each message
+/// once and in order.
 #[test]
 fn interrupted_copy_resumes() {
     let cluster = Cluster::start(3, &[]);

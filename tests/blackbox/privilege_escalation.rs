@@ -1,4 +1,5 @@
-//! Tests that users cannot exceed their grants indirectly, such as through schedules (guarantee P13).
+//! Tests that users cannot exceed their grants indirectly, such as through schedules (guarantee
+//! P13).
 
 use crate::harness::{Cluster, Output, s, until};
 

@@ -1,4 +1,5 @@
-//! Tests that writes fail without a majority, and that unknown outcomes are resolved when it returns.
+//! Tests that writes fail without a majority, and that unknown outcomes are resolved when it
+//! returns.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +35,8 @@ fn no_publish_is_confirmed_while_the_leader_and_a_follower_are_dead() {
     lose_the_majority(Outage::Dead, false);
 }
 
-/// P1, P5, P8, P11: takes down two of three nodes, checks that no publish is confirmed, and brings them back.
+/// P1, P5, P8, P11: takes down two of three nodes, checks that no publish is confirmed, and brings
+/// them back.
 fn lose_the_majority(outage: Outage, leader_stays: bool) {
     let mut cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
@@ -142,7 +144,8 @@ fn assert_publish_fails(cluster: &Cluster) -> Output {
     refused
 }
 
-/// Asserts that every confirmed message is stored once at its receipt's position, and the failed command's message at most once.
+/// Asserts that every confirmed message is stored once at its receipt's position, and the failed
+/// command's message at most once.
 fn assert_stored(all: &[(u64, String)], confirmed: &BTreeMap<String, u64>) {
     let mut unconfirmed = 0;
     for (index, (position, text)) in all.iter().enumerate() {

@@ -19,7 +19,8 @@ fn follower_behind_the_purged_log_catches_up_by_snapshot() {
     let seen = cluster.replica(away).last;
     assert_eq!(cluster.node(away).stop(), 0, "SIGTERM is an orderly end");
 
-    // Queued messages pin their log segments up to a limit, so send enough other traffic to exceed it.
+    // Queued messages pin their log segments up to a limit, so send enough other traffic to exceed
+    // it.
     let more = cluster.file("more.jsonl", orders::file(500));
     cluster
         .quorate(&["publish", "orders", "--file", &more])
@@ -79,7 +80,8 @@ fn follower_behind_the_purged_log_catches_up_by_snapshot() {
     );
 }
 
-/// P8: a node that lost its disk rejoins under a new id, because its votes and log are gone. The other members are not disturbed.
+/// P8: a node that lost its disk rejoins under a new id, because its votes and log are gone. The
+/// other members are not disturbed.
 #[test]
 fn a_node_whose_directory_was_emptied_comes_back_as_a_new_member() {
     let mut cluster = Cluster::start(3, &[]);
@@ -128,7 +130,8 @@ fn a_node_whose_directory_was_emptied_comes_back_as_a_new_member() {
     assert_eq!(received.stdout, "before\nafter\n");
 }
 
-/// A directory that kept its identity but lost its log is detected locally, without contacting any peer.
+/// A directory that kept its identity but lost its log is detected locally, without contacting any
+/// peer.
 #[test]
 fn node_that_lost_its_raft_log_refuses_to_start_under_its_old_id() {
     let mut cluster = Cluster::start(3, &[]);
@@ -175,7 +178,8 @@ fn node_that_lost_its_raft_log_refuses_to_start_under_its_old_id() {
     );
 }
 
-/// P11: a leader that finds corruption while replicating its log exits with an error. No follower receives corrupt bytes, and the other nodes have all the data.
+/// P11: a leader that finds corruption while replicating its log exits with an error. No follower
+/// receives corrupt bytes, and the other nodes have all the data.
 #[test]
 fn leader_with_a_corrupt_log_exits_without_data_loss() {
     let mut cluster = Cluster::start(3, &[]);

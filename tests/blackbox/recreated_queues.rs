@@ -8,9 +8,11 @@ use quorate_client::{
 
 use crate::harness::{Cluster, runtime, s};
 
-/// Attaches a consumer and returns it with its first delivery. Keeping the consumer makes it a slow worker instead of a dead one.
+/// Attaches a consumer and returns it with its first delivery. Keeping the consumer makes it a slow
+/// worker instead of a dead one.
 async fn take(client: &Client, subscription: &str) -> (Consumer<Bytes, Raw>, Delivery<Bytes>) {
-    // Otherwise it may reattach to the recreated subscription, and hold the message for a whole lease.
+    // Otherwise it may reattach to the recreated subscription, and hold the message for a whole
+    // lease.
     let consumer = client
         .raw_queue("pay")
         .consumer()
@@ -66,7 +68,8 @@ async fn create(client: &Client, queue: &str) {
         .expect("the name is free");
 }
 
-/// P4: after a subscription is recreated, only the current holder can settle the message. Tokens keep increasing, so fencing also rejects the former holder.
+/// P4: after a subscription is recreated, only the current holder can settle the message. Tokens
+/// keep increasing, so fencing also rejects the former holder.
 #[test]
 fn transaction_with_a_lease_from_before_the_subscription_was_recreated_is_rejected() {
     let cluster = Cluster::start(3, &[]);

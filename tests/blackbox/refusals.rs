@@ -1,5 +1,5 @@
-//! Tests that invalid requests have no effect and give a typed error, a suggested action and the correct exit
-//! code (guarantee P11).
+//! Tests that invalid requests have no effect and give a typed error, a suggested action and the
+//! correct exit code (guarantee P11).
 
 use bytes::Bytes;
 use quorate_client::{Error, Reason};
@@ -18,7 +18,8 @@ use crate::users::code;
 
 const MIB: usize = 1024 * 1024;
 
-/// The state that a rejected request must leave unchanged: every queue with its statistics and messages.
+/// The state that a rejected request must leave unchanged: every queue with its statistics and
+/// messages.
 fn snapshot_queues(cluster: &Cluster) -> Vec<Value> {
     let mut queues = cluster
         .quorate(&["queue", "list", "-o", "json"])

@@ -81,7 +81,8 @@ impl Pipeline {
         self.handled.lock().len()
     }
 
-    /// Stops the producer, lets the worker finish, and compares the messages sent, stored and handled.
+    /// Stops the producer, lets the worker finish, and compares the messages sent, stored and
+    /// handled.
     async fn finish(self, client: &Client, cluster: &Cluster) {
         self.should_stop.store(true, Ordering::SeqCst);
         let receipts = self.producing.await.expect("no send failed");
@@ -176,7 +177,8 @@ async fn produce(
     receipts.await.expect("all of them came")
 }
 
-/// Asserts that no message was started before its predecessors in `order`. Redeliveries are allowed, and their count is returned.
+/// Asserts that no message was started before its predecessors in `order`. Redeliveries are
+/// allowed, and their count is returned.
 fn assert_in_order(handled: &[(u64, u64)], order: DeliveryOrder) -> usize {
     let mut last: BTreeMap<String, u64> = BTreeMap::new();
     let mut again = 0;

@@ -18,7 +18,8 @@ async fn create(client: &Client, queue: &str, lease: Duration) {
         .expect("a queue");
 }
 
-/// Two workers receive the request. The current lease holder's reply is accepted and the other is rejected.
+/// Two workers receive the request. The current lease holder's reply is accepted and the other is
+/// rejected.
 #[test]
 fn redelivered_request_accepts_a_reply_only_from_the_current_lease_holder() {
     let cluster = Cluster::start(3, &[]);
@@ -87,7 +88,8 @@ fn unanswered_request_times_out_and_is_cleaned_up() {
     });
 }
 
-/// P6, P8: the leader dies while a request awaits its reply, and the next leader dies after the reply is committed.
+/// P6, P8: the leader dies while a request awaits its reply, and the next leader dies after the
+/// reply is committed.
 #[test]
 fn replies_and_transactions_survive_failovers() {
     let mut cluster = Cluster::start(3, &[]);
@@ -112,7 +114,8 @@ fn replies_and_transactions_survive_failovers() {
     let leader = cluster.leader();
     cluster.kill(leader);
     runtime.block_on(async {
-        // The commit is retried until it succeeds, and takes effect once even if a response is lost.
+        // The commit is retried until it succeeds, and takes effect once even if a response is
+        // lost.
         let answer = format!("answer to {}", delivery.value);
         let transaction = client
             .transaction()

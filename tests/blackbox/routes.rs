@@ -8,7 +8,8 @@ use serde_json::Value;
 use crate::harness::Cluster;
 use crate::harness::root;
 
-/// The routes that need no credentials, so that probes can call them, and the JSON fields that each returns.
+/// The routes that need no credentials, so that probes can call them, and the JSON fields that each
+/// returns.
 const OPEN: [(&str, &[&str]); 3] = [
     ("/livez", &["failing", "ok"]),
     ("/readyz", &["failing", "ok"]),

@@ -1,4 +1,5 @@
-//! Tests that input files, such as those saved on Windows, either parse correctly or give a clear error.
+//! Tests that input files, such as those saved on Windows, either parse correctly or give a clear
+//! error.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;

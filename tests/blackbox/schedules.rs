@@ -1,4 +1,5 @@
-//! Schedules on the command line. `node/testing` tests their times, and the simulator leader crashes.
+//! Schedules on the command line. `node/testing` tests their times, and the simulator leader
+//! crashes.
 
 use crate::harness::Cluster;
 

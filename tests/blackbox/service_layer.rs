@@ -370,7 +370,8 @@ impl Clock for SteppedClock {
     }
 }
 
-/// The first leader after an outage sees the same jump, but records it too quickly for a test to observe.
+/// The first leader after an outage sees the same jump, but records it too quickly for a test to
+/// observe.
 #[test]
 fn key_expiry_and_message_age_reflect_a_forward_clock_jump_immediately() {
     let dir = tempfile::TempDir::new().expect("a directory");

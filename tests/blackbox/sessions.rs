@@ -1,4 +1,5 @@
-//! Tests producer, consumer and reader sessions of the Rust client, and provides helpers for other tests.
+//! Tests producer, consumer and reader sessions of the Rust client, and provides helpers for other
+//! tests.
 
 use std::time::Duration;
 
@@ -16,7 +17,10 @@ pub fn body(round: u64, number: u64) -> String {
     )
 }
 
-/// Publishes with a full window, kills all nodes at once after about 1,000 receipts, and drops the producer. Returns the confirmed bodies and their positions in publish order, and whether a message was in flight. None may be in flight if this thread was descheduled just before the kill.
+/// Publishes with a full window, kills all nodes at once after about 1,000 receipts, and drops the
+/// producer. Returns the confirmed bodies and their positions in publish order, and whether a
+/// message was in flight. None may be in flight if this thread was descheduled just before the
+/// kill.
 pub fn publish_until_killed(
     cluster: &mut Cluster,
     queue: &str,
@@ -233,7 +237,8 @@ fn consumer_prefetch_exceeds_the_byte_limit_by_at_most_one_message() {
     });
 }
 
-/// P3: in a totally ordered queue, a released or retried message is redelivered before any later one.
+/// P3: in a totally ordered queue, a released or retried message is redelivered before any later
+/// one.
 #[test]
 fn totally_ordered_queue_redelivers_a_requeued_message_first() {
     let cluster = Cluster::start(1, &[]);
@@ -280,7 +285,8 @@ fn totally_ordered_queue_redelivers_a_requeued_message_first() {
             let attempt = next.attempt;
             match next.ack().await {
                 Ok(()) => seen.push((text, attempt)),
-                // It was leased before the retry of `a`, which revoked the lease. It is redelivered after `a`.
+                // It was leased before the retry of `a`, which revoked the lease. It is redelivered
+                // after `a`.
                 Err(Error::StaleLease { .. }) => {
                     assert!(text != "a" && seen.is_empty(), "{text} {seen:?}")
                 }

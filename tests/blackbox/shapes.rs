@@ -1,7 +1,7 @@
 //! Pins the keys and types of every subcommand's JSON output.
 //!
-//! A key that ends in `?` is optional, but must appear in at least one object of that subcommand. A type that
-//! ends in `|null` is nullable.
+//! A key that ends in `?` is optional, but must appear in at least one object of that subcommand. A
+//! type that ends in `|null` is nullable.
 
 mod extra_data;
 mod partitioned;
@@ -498,7 +498,8 @@ fn user_shapes() -> Vec<Pinned> {
     ]
 }
 
-/// Fails for a subcommand whose output is not pinned here, and for a pinned one that no longer exists.
+/// Fails for a subcommand whose output is not pinned here, and for a pinned one that no longer
+/// exists.
 #[test]
 fn every_json_command_has_a_pinned_schema() {
     let found: BTreeSet<String> = pages_with("output")

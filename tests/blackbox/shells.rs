@@ -43,7 +43,8 @@ fn bash_completes_subcommands_options_and_values() {
         ),
         ("quorate completions z", "z", &["zsh"]),
     ] {
-        // As bash calls it: the words, which one the cursor is in, what there is of it, and the word before.
+        // As bash calls it: the words, which one the cursor is in, what there is of it, and the
+        // word before.
         let before = line
             .strip_suffix(last)
             .unwrap_or(line)
@@ -105,7 +106,8 @@ fn every_subcommand_has_a_valid_man_page() {
         .fails(2, &["mkae", "quorate queue", "what to do:"]);
 }
 
-/// If `man` is installed, asserts that it renders the page without warnings and with the examples intact.
+/// If `man` is installed, asserts that it renders the page without warnings and with the examples
+/// intact.
 fn assert_renders(page: &Path, examples: &[String]) {
     if Command::of("sh", "", &["-c", "command -v man"]).run().code != 0 {
         return;

@@ -68,7 +68,8 @@ impl Secured {
         self.cluster.endpoints().replace("http://", "https://")
     }
 
-    /// A command that trusts the CA certificate `trusted` and presents the client certificate `own`.
+    /// A command that trusts the CA certificate `trusted` and presents the client certificate
+    /// `own`.
     fn command(&self, trusted: &str, own: Option<&str>, args: &[&str]) -> Command {
         let file = |name: String| self.dir.join(name);
         let command = Command::new(&self.endpoints(), args)
@@ -112,7 +113,8 @@ fn flags(dir: &Path, name: &str) -> Vec<String> {
     .to_vec()
 }
 
-/// Probes and Prometheus have no certificate. If client certificates are required and there are no users yet, they see node metrics but no queue metrics.
+/// Probes and Prometheus have no certificate. If client certificates are required and there are no
+/// users yet, they see node metrics but no queue metrics.
 #[test]
 fn metrics_hide_queue_names_from_clients_without_a_certificate() {
     assert_eq!(

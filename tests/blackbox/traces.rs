@@ -49,7 +49,8 @@ impl TraceService for Collector {
     }
 }
 
-/// Publishes a message within a span. One worker forwards it in a transaction, and another settles it.
+/// Publishes a message within a span. One worker forwards it in a transaction, and another settles
+/// it.
 async fn work(client: &Client) {
     let producer = client
         .raw_queue("orders")

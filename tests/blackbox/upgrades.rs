@@ -54,7 +54,8 @@ fn upgrade_under_load_can_be_rolled_back_until_it_is_finalized() {
     load.verify(&cluster);
 }
 
-/// `QUORATE_GOLDEN=write` adds the data directory and backup for a new version. Existing ones are never overwritten.
+/// `QUORATE_GOLDEN=write` adds the data directory and backup for a new version. Existing ones are
+/// never overwritten.
 #[test]
 fn node_starts_from_data_of_every_supported_version() {
     for version in Versions::OWN.reads_from..=Versions::OWN.reads_to {
@@ -190,7 +191,8 @@ fn cluster_upgrades_under_load_from_the_first_release_with_a_segmented_log() {
             assert_eq!(cluster.node(node).stop(), 0);
             cluster.node(node).set_program(&[program]);
             load.measure_gap(|| cluster.restart(node));
-            // Version 2 handles these differently, but both releases must agree until the upgrade is finalized.
+            // Version 2 handles these differently, but both releases must agree until the upgrade
+            // is finalized.
             run(&cluster, "publish ring x --header forwarded-for=shop").ok();
             run(&cluster, "schedule create daily ring x --cron @daily").ok();
         }
@@ -397,7 +399,8 @@ fn relays_fan_ins_and_events_of_format_version_6_finish_after_an_upgrade_under_l
         for partition in 0..3 {
             joins::begin_as_before_version_7(&client, partition).await;
         }
-        // Until version 7 is active, a new client finds the old records, and starts none outside partition 0.
+        // Until version 7 is active, a new client finds the old records, and starts none outside
+        // partition 0.
         let (_, outcomes) = client
             .transaction()
             .signal("paid-1", &1)

@@ -55,7 +55,8 @@ impl Decoder for RawCodec {
     }
 }
 
-/// Makes an RPC and returns its error code, or `Ok` if the first response arrives. Streaming RPCs get a single request, which looks the same on the wire as a unary call.
+/// Makes an RPC and returns its error code, or `Ok` if the first response arrives. Streaming RPCs
+/// get a single request, which looks the same on the wire as a unary call.
 pub async fn code(endpoint: &str, call: &str, request: &[u8], who: Option<&str>) -> Code {
     let channel = Endpoint::from_shared(endpoint.to_owned())
         .expect("an endpoint")
@@ -256,7 +257,8 @@ fn revoking_a_token_closes_its_streams() {
         .block_on(ada.users().revoke_token("ben", "first"))
         .expect("it is there");
     first.wait().fails(1, &["UNAUTHENTICATED"]);
-    // The second consumer has reconnected and continues under the next leader, which also rejects the revoked token.
+    // The second consumer has reconnected and continues under the next leader, which also rejects
+    // the revoked token.
     let seen = runtime
         .block_on(ada.cluster().members())
         .expect("the members");

@@ -1,5 +1,5 @@
-//! Tests that a node exits with an error on formats that it cannot read, using a fake leader from a newer
-//! release. `upgrades.rs` and the simulator cover mixed-version clusters.
+//! Tests that a node exits with an error on formats that it cannot read, using a fake leader from a
+//! newer release. `upgrades.rs` and the simulator cover mixed-version clusters.
 
 use std::sync::Arc;
 
@@ -29,7 +29,8 @@ struct FakeLeader {
 }
 
 impl FakeLeader {
-    /// Kills all nodes but one follower, and leads it in a later term. Also returns the follower's index.
+    /// Kills all nodes but one follower, and leads it in a later term. Also returns the follower's
+    /// index.
     fn of(cluster: &mut Cluster) -> (Self, usize) {
         cluster.quorate(&["queue", "create", "q"]).ok();
         cluster.converge();
@@ -226,7 +227,8 @@ fn node_exits_on_an_unknown_operation_instead_of_skipping_it() {
     );
 }
 
-/// P10: divergence is also detected in an idle cluster, which never reaches the checkpoint at every 64th entry.
+/// P10: divergence is also detected in an idle cluster, which never reaches the checkpoint at every
+/// 64th entry.
 #[test]
 fn node_with_a_diverged_state_digest_exits_even_without_new_log_entries() {
     let mut cluster = Cluster::start(3, &[]);
@@ -256,7 +258,8 @@ fn node_with_a_diverged_state_digest_exits_even_without_new_log_entries() {
         .fails(9, &["07070707"]);
 }
 
-/// A node exits when it learns that the cluster uses a version it cannot read, whether from a handshake or from a log entry.
+/// A node exits when it learns that the cluster uses a version it cannot read, whether from a
+/// handshake or from a log entry.
 #[test]
 fn node_exits_on_an_unsupported_format_version() {
     let mut cluster = Cluster::start(3, &[]);

@@ -254,7 +254,8 @@ fn watch_exits_when_its_output_pipe_closes() {
             stdout.read_exact(&mut [0; 8]).expect("a frame");
         }
         drop(stdout);
-        // With no queues there is nothing to write, but the command must still notice the closed pipe.
+        // With no queues there is nothing to write, but the command must still notice the closed
+        // pipe.
         let status = until("the end of the watch", s(10), || {
             child.try_wait().expect("a child can be waited for")
         });

@@ -1,5 +1,5 @@
-//! Tests that a wiped member catches up by snapshot in bounded memory, even if it crashes midway, and is
-//! listed only once afterwards (guarantees P8 and P12).
+//! Tests that a wiped member catches up by snapshot in bounded memory, even if it crashes midway,
+//! and is listed only once afterwards (guarantees P8 and P12).
 
 use std::fs;
 
@@ -17,7 +17,8 @@ const LIMIT: u64 = 256 * MIB;
 /// How much more anonymous memory the rejoining node may use than the others.
 const EXTRA_MEMORY_MAX: u64 = 64 * MIB;
 
-/// A process's resident anonymous memory in bytes. Mapped files are excluded, since they are page cache.
+/// A process's resident anonymous memory in bytes. Mapped files are excluded, since they are page
+/// cache.
 fn anonymous_memory(pid: u32) -> u64 {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("the process is there");
     let line = status

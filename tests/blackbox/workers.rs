@@ -1,4 +1,5 @@
-//! Tests workers: lease renewal, settlement according to the handler's result, and graceful shutdown.
+//! Tests workers: lease renewal, settlement according to the handler's result, and graceful
+//! shutdown.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -118,7 +119,8 @@ fn the_handler_of_a_revoked_lease_is_cancelled() {
     });
 }
 
-/// Running jobs finish and prefetched messages are released immediately. Jobs that exceed the grace period are released too.
+/// Running jobs finish and prefetched messages are released immediately. Jobs that exceed the grace
+/// period are released too.
 #[test]
 fn stopping_worker_finishes_running_jobs_and_releases_the_rest() {
     let cluster = Cluster::start(1, &[]);
@@ -198,7 +200,8 @@ fn stopping_worker_finishes_running_jobs_and_releases_the_rest() {
     });
 }
 
-/// Errors and panics count as failures with a reason. Undecodable messages are parked with a reason.
+/// Errors and panics count as failures with a reason. Undecodable messages are parked with a
+/// reason.
 #[test]
 fn worker_retries_failed_messages_but_parks_undecodable_ones() {
     let cluster = Cluster::start(1, &[]);
@@ -261,7 +264,8 @@ fn worker_retries_failed_messages_but_parks_undecodable_ones() {
     });
 }
 
-/// P6: a handler's transaction commits atomically with its acknowledgement. If it is rejected, the handler runs again.
+/// P6: a handler's transaction commits atomically with its acknowledgement. If it is rejected, the
+/// handler runs again.
 #[test]
 fn transaction_returned_by_a_handler_commits_atomically_with_the_ack() {
     const ORDERS: u64 = 40;
@@ -319,7 +323,8 @@ fn transaction_returned_by_a_handler_commits_atomically_with_the_ack() {
     });
 }
 
-/// With `key` order, the handlers for one key run sequentially even if several of its messages are leased at once.
+/// With `key` order, the handlers for one key run sequentially even if several of its messages are
+/// leased at once.
 #[test]
 fn handlers_for_the_same_key_run_sequentially() {
     const KEYS: u64 = 8;
@@ -377,7 +382,8 @@ fn handlers_for_the_same_key_run_sequentially() {
                         peak.fetch_max(at_once as u32, Ordering::SeqCst);
                         tokio::time::sleep(Duration::from_millis(2)).await;
                         busy.lock()[key] = false;
-                        // Every tenth message fails once, while later messages with its key are already leased.
+                        // Every tenth message fails once, while later messages with its key are
+                        // already leased.
                         if job.value.is_multiple_of(10) && job.attempt == 1 {
                             return Outcome::retry();
                         }
@@ -400,7 +406,8 @@ fn handlers_for_the_same_key_run_sequentially() {
     });
 }
 
-/// Two hundred orders update one key concurrently. A handler that loses a race runs again without a failed attempt.
+/// Two hundred orders update one key concurrently. A handler that loses a race runs again without a
+/// failed attempt.
 #[test]
 fn transaction_conflict_does_not_count_as_a_failed_attempt_by_default() {
     let cluster = Cluster::start(1, &[]);

@@ -1,5 +1,5 @@
-//! Tests what workers do with conflicts, backpressure and forgotten transactions, and their results, fan-ins
-//! and events.
+//! Tests what workers do with conflicts, backpressure and forgotten transactions, and their
+//! results, fan-ins and events.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};

@@ -1,4 +1,5 @@
-//! Benchmarks the state machine over an in-memory store: the cost of an entry without disk or network.
+//! Benchmarks the state machine over an in-memory store: the cost of an entry without disk or
+//! network.
 
 use std::hint::black_box;
 

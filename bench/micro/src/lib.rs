@@ -32,7 +32,8 @@ pub fn apply(store: &mut impl Store, entry: &Bytes) {
     );
 }
 
-/// An entry that creates queue `q` and the producer sessions, and attaches a consumer if `consumes`.
+/// An entry that creates queue `q` and the producer sessions, and attaches a consumer if
+/// `consumes`.
 pub fn setup(consumes: bool) -> Bytes {
     let namespace = "default".to_owned();
     let settings = Settings {

@@ -89,7 +89,8 @@ pub struct LoadArgs {
 }
 
 impl LoadArgs {
-    /// The generator's settings. It enforces the publish window itself, since not every client does.
+    /// The generator's settings. It enforces the publish window itself, since not every client
+    /// does.
     pub fn load(&self) -> Load {
         Load {
             producers: self.producers,

@@ -1,4 +1,5 @@
-//! NATS JetStream: a file stream with three replicas and work-queue retention, one durable pull consumer, and an explicit acknowledgement per message.
+//! NATS JetStream: a file stream with three replicas and work-queue retention, one durable pull
+//! consumer, and an explicit acknowledgement per message.
 
 use std::future::IntoFuture as _;
 use std::time::Duration;
@@ -21,7 +22,8 @@ use crate::broker::{Cluster, Confirm};
 const PREFETCH: usize = 256;
 /// Maximum deliveries taken at once.
 const CHUNK: usize = 64;
-/// The limit on unacknowledged messages across all consumers. The default of 1,000 would starve them.
+/// The limit on unacknowledged messages across all consumers. The default of 1,000 would starve
+/// them.
 const ACK_PENDING: i64 = 20_000;
 /// Longer than a confirmation takes at full load.
 const ACK_TIMEOUT: Duration = Duration::from_secs(30);

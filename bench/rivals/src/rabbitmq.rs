@@ -1,4 +1,5 @@
-//! RabbitMQ: a quorum queue with three members, persistent messages, publisher confirms, and one acknowledgement per message.
+//! RabbitMQ: a quorum queue with three members, persistent messages, publisher confirms, and one
+//! acknowledgement per message.
 
 use std::task::Poll;
 
@@ -165,7 +166,8 @@ impl Producer for Publisher {
                 other => bail!("not confirmed: {other:?}"),
             }
         });
-        // The first poll queues the message on the connection. Waiting until it is written would allow only one message per write.
+        // The first poll queues the message on the connection. Waiting until it is written would
+        // allow only one message per write.
         match poll!(&mut publishing) {
             Poll::Ready(outcome) => Ok(future::ready(outcome).boxed()),
             Poll::Pending => Ok(publishing),

@@ -21,7 +21,8 @@ pub(crate) struct Options {
 }
 
 pub(crate) fn client(options: Options) -> Result<Client, Error> {
-    // The environment describes one cluster. Its credentials must not reach another that the caller names.
+    // The environment describes one cluster. Its credentials must not reach another that the caller
+    // names.
     let from_env = options.endpoints.is_none();
     let env = |name| {
         std::env::var(name)

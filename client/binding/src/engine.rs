@@ -22,7 +22,8 @@ pub struct Engine {
     state: Arc<State>,
     runtime: Handle,
     closed: CancellationToken,
-    /// Held during a call. The runtime thread waits for it on waking, so that a batch goes out as one request.
+    /// Held during a call. The runtime thread waits for it on waking, so that a batch goes out as
+    /// one request.
     calling: Arc<Mutex<()>>,
 }
 
@@ -101,7 +102,8 @@ impl Engine {
         }
     }
 
-    /// Ends the thread and all calls, without waiting. Sessions that are still open expire on the server.
+    /// Ends the thread and all calls, without waiting. Sessions that are still open expire on the
+    /// server.
     pub fn close(&self) {
         self.closed.cancel();
         self.state.clear();
@@ -115,8 +117,8 @@ impl Drop for Engine {
 }
 
 impl Waiting {
-    /// Continues on the engine's thread. `done` is called exactly once, also if the call is aborted or the
-    /// engine closed.
+    /// Continues on the engine's thread. `done` is called exactly once, also if the call is aborted
+    /// or the engine closed.
     pub fn spawn(self, done: impl FnOnce(Reply) + Send + 'static) -> AbortHandle {
         let mut done = Once(Some(done));
         self.runtime

@@ -1,12 +1,13 @@
 //! The Rust client behind one call interface, which the Python and TypeScript clients share.
 //!
-//! A call has an operation, JSON arguments and a buffer of bytes; its reply has JSON and a buffer too. `ops`
-//! lists the operations and `wire` the encoding. With the suffix `@K`, an operation uses the client that is
-//! bound to partition K. The interface is private to this repository.
+//! A call has an operation, JSON arguments and a buffer of bytes; its reply has JSON and a buffer
+//! too. `ops` lists the operations and `wire` the encoding. With the suffix `@K`, an operation uses
+//! the client that is bound to partition K. The interface is private to this repository.
 //!
-//! Each [`Engine`] has a thread of its own, so sessions and leases stay alive while the host language is
-//! busy. A call runs on the caller's thread until it first has to wait. Calls therefore take effect in the
-//! order in which they were made, and one that need not wait costs no thread switch.
+//! Each [`Engine`] has a thread of its own, so sessions and leases stay alive while the host
+//! language is busy. A call runs on the caller's thread until it first has to wait. Calls therefore
+//! take effect in the order in which they were made, and one that need not wait costs no thread
+//! switch.
 
 mod connect;
 mod engine;

@@ -1,7 +1,7 @@
 //! Changes some settings of a queue or subscription, and keeps the others.
 //!
-//! The current settings are written in the form of `settings`, and the host's keys replace theirs. A `null`
-//! restores the default.
+//! The current settings are written in the form of `settings`, and the host's keys replace theirs.
+//! A `null` restores the default.
 
 use std::time::Duration;
 
@@ -18,7 +18,8 @@ use crate::wire::{Blob, parse, snake_case};
 
 pub(crate) type Changes = Map<String, Value>;
 
-/// Pairs of a setting and one that depends on it, and is removed with it. Changing the rate also resets the burst.
+/// Pairs of a setting and one that depends on it, and is removed with it. Changing the rate also
+/// resets the burst.
 const DEPENDENT: [(&str, &str); 4] = [
     ("max_attempts", "on_exhausted"),
     ("max_lag", "on_lag"),
@@ -27,7 +28,8 @@ const DEPENDENT: [(&str, &str); 4] = [
 ];
 
 pub(crate) async fn queue(client: &Client, name: &str, changes: &Changes) -> Result<(), Error> {
-    // Settings that were read can be written back, so the changes may include the current partition count.
+    // Settings that were read can be written back, so the changes may include the current partition
+    // count.
     let changes = &mut changes.clone();
     let wanted = changes
         .remove("partitions")
@@ -158,7 +160,8 @@ pub(crate) async fn options_on_create(
     }))
 }
 
-/// Applies the compression of a create call. Fails if the queue already has a different, non-default one.
+/// Applies the compression of a create call. Fails if the queue already has a different,
+/// non-default one.
 pub(crate) async fn compression_on_create(
     client: &Client,
     name: &str,

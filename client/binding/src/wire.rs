@@ -218,8 +218,9 @@ pub(crate) struct DeliveryInfo {
     pub(crate) published_at_ms: u64,
 }
 
-/// A delivered message. It is an array, which hosts parse faster than an object: position, token, attempt,
-/// time of publication, content type, body (always a span), id, key, subject, headers, priority, partition.
+/// A delivered message. It is an array, which hosts parse faster than an object: position, token,
+/// attempt, time of publication, content type, body (always a span), id, key, subject, headers,
+/// priority, partition.
 #[derive(Serialize)]
 pub(crate) struct Incoming<'a>(
     Big,

@@ -1,5 +1,5 @@
-//! Wakes rate-limited producers when a message is due. It uses a sleeping thread because the runtime's timer
-//! rounds up to a millisecond, which would be counted as broker latency.
+//! Wakes rate-limited producers when a message is due. It uses a sleeping thread because the
+//! runtime's timer rounds up to a millisecond, which would be counted as broker latency.
 
 use std::sync::{Arc, Weak};
 
@@ -11,7 +11,9 @@ use tokio::time::Instant;
 pub(crate) struct Alarms(Arc<Vec<Notify>>);
 
 impl Alarms {
-    /// Starts a thread that wakes each producer in turn when its next message is due, until all clones are dropped. Producers must wait on the same `due`: an early wake-up would delay a message by a whole interval.
+    /// Starts a thread that wakes each producer in turn when its next message is due, until all
+    /// clones are dropped. Producers must wait on the same `due`: an early wake-up would delay a
+    /// message by a whole interval.
     pub(crate) fn start(
         producers: u32,
         due: impl Fn(u32, u64) -> Instant + Send + 'static,

@@ -1,5 +1,5 @@
-//! Traits that connect the load generator to a broker. They are generic, not boxed, because they are called
-//! for every message.
+//! Traits that connect the load generator to a broker. They are generic, not boxed, because they
+//! are called for every message.
 
 use std::fmt::Display;
 use std::future::Future;
@@ -57,9 +57,9 @@ pub trait Consumer: Send + 'static {
     /// A received message and its acknowledgement handle.
     type Delivery: Send;
 
-    /// Waits for a message, then appends it and all buffered messages to `batch`, even if an error follows.
-    /// Returns false at the end of the stream; after an error, more messages may arrive. Cancel safe: a
-    /// dropped future adds and loses nothing.
+    /// Waits for a message, then appends it and all buffered messages to `batch`, even if an error
+    /// follows. Returns false at the end of the stream; after an error, more messages may arrive.
+    /// Cancel safe: a dropped future adds and loses nothing.
     fn next(
         &mut self,
         batch: &mut Vec<Self::Delivery>,
@@ -68,8 +68,8 @@ pub trait Consumer: Send + 'static {
     /// Body of a message.
     fn body(delivery: &Self::Delivery) -> &[u8];
 
-    /// The message's one-based queue position, if the broker reports it. Ordering is checked by position,
-    /// because a message may be delivered late or redelivered.
+    /// The message's one-based queue position, if the broker reports it. Ordering is checked by
+    /// position, because a message may be delivered late or redelivered.
     fn position(_delivery: &Self::Delivery) -> Option<u64> {
         None
     }
@@ -79,8 +79,8 @@ pub trait Consumer: Send + 'static {
         0
     }
 
-    /// The number of the message's key, if each producer's messages with that key must arrive in order,
-    /// across all consumers.
+    /// The number of the message's key, if each producer's messages with that key must arrive in
+    /// order, across all consumers.
     fn key(_delivery: &Self::Delivery) -> Option<u64> {
         None
     }
@@ -96,8 +96,8 @@ pub trait Consumer: Send + 'static {
         None
     }
 
-    /// Waits until all acknowledgements are confirmed, if the broker supports that, and returns the errors of
-    /// those that failed.
+    /// Waits until all acknowledgements are confirmed, if the broker supports that, and returns the
+    /// errors of those that failed.
     fn settle(&mut self) -> impl Future<Output = Result<Vec<Self::Error>, Self::Error>> + Send {
         async { Ok(Vec::new()) }
     }

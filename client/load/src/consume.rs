@@ -20,7 +20,8 @@ const PAUSE: Duration = Duration::from_millis(10);
 #[derive(Default)]
 pub(crate) struct Consumers {
     tasks: JoinSet<Tally>,
-    /// One stop signal per consumer. A shared channel, polled for every message, would contend on its lock.
+    /// One stop signal per consumer. A shared channel, polled for every message, would contend on
+    /// its lock.
     over: Vec<oneshot::Sender<()>>,
 }
 

@@ -108,7 +108,8 @@ impl Run {
         self.phase.clock
     }
 
-    /// Waits until the producers finish and every confirmed message is received, or deliveries time out.
+    /// Waits until the producers finish and every confirmed message is received, or deliveries time
+    /// out.
     pub async fn arrived(&mut self) {
         self.published
             .add(join(std::mem::take(&mut self.producers)).await);
@@ -170,7 +171,8 @@ impl Backlog {
         Ok(Self(run))
     }
 
-    /// Starts consumers. Each starts as soon as it connects, because some brokers deliver immediately.
+    /// Starts consumers. Each starts as soon as it connects, because some brokers deliver
+    /// immediately.
     ///
     /// # Errors
     /// Fails if a consumer cannot connect.

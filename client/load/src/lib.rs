@@ -1,9 +1,9 @@
-//! Broker-independent load generator. It measures throughput and latency, and verifies that every confirmed
-//! message is delivered. `quorate bench` and the broker comparison (`bench/rivals`) implement [`Broker`] and
-//! print the results.
+//! Broker-independent load generator. It measures throughput and latency, and verifies that every
+//! confirmed message is delivered. `quorate bench` and the broker comparison (`bench/rivals`)
+//! implement [`Broker`] and print the results.
 //!
-//! Each body starts with its producer, sequence number and send time. A [`Run`] lasts a fixed time, with or
-//! without consumers; a [`Backlog`] is published first and then drained.
+//! Each body starts with its producer, sequence number and send time. A [`Run`] lasts a fixed time,
+//! with or without consumers; a [`Backlog`] is published first and then drained.
 
 mod alarm;
 mod broker;

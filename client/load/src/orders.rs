@@ -27,7 +27,8 @@ const WORDS: &str =
 
 /// Bodies of one size: valid JSON, with the [`Payload`] in hexadecimal as the first field.
 pub struct Orders {
-    /// The bodies without their headers, concatenated. Generated in advance to keep the generator cheap.
+    /// The bodies without their headers, concatenated. Generated in advance to keep the generator
+    /// cheap.
     tails: Vec<u8>,
     tail_bytes: usize,
 }

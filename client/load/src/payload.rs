@@ -8,8 +8,8 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 /// Minimum body size: the producer, sequence number and send time.
 pub const BYTES_MIN: usize = 20;
 
-/// Bodies are taken in turn from a pool of this size. It is larger than the window of a fast compressor,
-/// which therefore finds no repetition in a batch.
+/// Bodies are taken in turn from a pool of this size. It is larger than the window of a fast
+/// compressor, which therefore finds no repetition in a batch.
 pub(crate) const POOL_BYTES: usize = 4 << 20;
 
 static NOISE: LazyLock<Vec<u8>> = LazyLock::new(|| {
@@ -75,7 +75,8 @@ impl Payload {
         header
     }
 
-    /// The index of this payload's body among `count` pooled ones. Each producer starts at a different offset.
+    /// The index of this payload's body among `count` pooled ones. Each producer starts at a
+    /// different offset.
     pub(crate) fn pool_index(self, count: usize) -> usize {
         (Noise(self.producer.into()).next().wrapping_add(self.seq) % count as u64) as usize
     }

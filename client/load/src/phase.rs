@@ -17,15 +17,15 @@ pub struct Load {
     pub producers: u32,
     /// Number of consumers, in scenarios that use them.
     pub consumers: u32,
-    /// Maximum unconfirmed messages per producer. `None` if the producer applies its own backpressure in
-    /// `send`.
+    /// Maximum unconfirmed messages per producer. `None` if the producer applies its own
+    /// backpressure in `send`.
     pub window: Option<u32>,
     /// Body size in bytes, at least [`crate::BYTES_MIN`].
     pub size: usize,
     /// Total messages per second across all producers; `None` means unlimited.
     pub rate: Option<u64>,
-    /// In runs with consumers, producers pause while this many messages are undelivered; `None` means no
-    /// limit.
+    /// In runs with consumers, producers pause while this many messages are undelivered; `None`
+    /// means no limit.
     pub waiting: Option<u32>,
     /// Warm-up time before measurement starts.
     pub warmup: Duration,
@@ -107,7 +107,8 @@ impl Phase {
         })
     }
 
-    /// When a message is due, if the load has a rate. Producers are staggered so that they do not send together.
+    /// When a message is due, if the load has a rate. Producers are staggered so that they do not
+    /// send together.
     pub(crate) fn due(&self, producer: u32, seq: u64) -> Option<Instant> {
         self.load
             .rate

@@ -42,7 +42,9 @@ pub(crate) async fn run<P: Producer>(
     tally
 }
 
-/// Sends until the load ends. With a rate, latency counts from when a message was due, even if the window was full, so a broker that falls behind shows it. Without a rate, it counts from when the message entered the window.
+/// Sends until the load ends. With a rate, latency counts from when a message was due, even if the
+/// window was full, so a broker that falls behind shows it. Without a rate, it counts from when the
+/// message entered the window.
 async fn send<P: Producer>(
     producer: &mut P,
     id: u32,
@@ -94,7 +96,8 @@ async fn send<P: Producer>(
     None
 }
 
-/// Acquires a permit, or returns false at the deadline. Usually one is free, and no timer is needed.
+/// Acquires a permit, or returns false at the deadline. Usually one is free, and no timer is
+/// needed.
 async fn acquire_permit(semaphore: &Semaphore, to: Instant) -> bool {
     let permit = match semaphore.try_acquire() {
         Ok(permit) => Some(permit),
@@ -106,7 +109,8 @@ async fn acquire_permit(semaphore: &Semaphore, to: Instant) -> bool {
     permit.map(|permit| permit.forget()).is_some()
 }
 
-/// Awaits confirmations in send order. Brokers confirm in nearly that order, and waiting only for the oldest is cheapest.
+/// Awaits confirmations in send order. Brokers confirm in nearly that order, and waiting only for
+/// the oldest is cheapest.
 async fn confirm<F, E>(
     id: u32,
     phase: &Phase,
@@ -143,7 +147,8 @@ async fn confirm<F, E>(
     }
 }
 
-/// Awaits `future`, and updates `now` only if it had to wait, so a burst of confirmations costs one clock read.
+/// Awaits `future`, and updates `now` only if it had to wait, so a burst of confirmations costs one
+/// clock read.
 async fn timed<F: Future + Unpin>(mut future: F, now: &mut Instant) -> F::Output {
     if let Some(output) = (&mut future).now_or_never() {
         return output;

@@ -133,8 +133,8 @@ impl Tracker {
 }
 
 impl Findings {
-    /// Whether every confirmed message was received exactly once and in order. One duplicate is allowed per
-    /// failed acknowledgement.
+    /// Whether every confirmed message was received exactly once and in order. One duplicate is
+    /// allowed per failed acknowledgement.
     pub fn exactly_once_in_order(&self, failed_settles: u64) -> bool {
         self.missing == 0 && self.repeated <= failed_settles && self.disordered == 0
     }

@@ -89,7 +89,8 @@ impl Posted {
     fn post(&self, tag: u64) {
         let mut tags = self.tags.lock();
         if tags.is_empty() {
-            let _ = (&self.sockets.1).write_all(&[0]); // cannot fail: the socket is empty and both ends are open
+            // Cannot fail: the socket is empty and both ends are open.
+            let _ = (&self.sockets.1).write_all(&[0]);
         }
         tags.push(tag);
     }

@@ -1,5 +1,5 @@
-//! Exposes `quorate_binding` to Python. The engine's thread never takes the interpreter lock, so a busy
-//! handler cannot delay a lease, and the interpreter can exit at any time.
+//! Exposes `quorate_binding` to Python. The engine's thread never takes the interpreter lock, so a
+//! busy handler cannot delay a lease, and the interpreter can exit at any time.
 
 mod call;
 mod process;
@@ -25,7 +25,8 @@ impl Engine {
         Ok(Self(ProcessLocal::new(engine)))
     }
 
-    /// Returns the reply `(ok, json, data)`, or a `Call`. When that is done, `tag` is posted to `inbox`.
+    /// Returns the reply `(ok, json, data)`, or a `Call`. When that is done, `tag` is posted to
+    /// `inbox`.
     #[pyo3(signature = (op, arguments, data, inbox=None, tag=0))]
     fn call<'py>(
         &self,

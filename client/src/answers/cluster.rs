@@ -156,8 +156,8 @@ pub enum DiskState {
     Ok,
     /// Free space is close to the reserve; the node hands over leadership.
     Low,
-    /// Free space is below the reserve; the node does not count toward the majority that must have free
-    /// space.
+    /// Free space is below the reserve; the node does not count toward the majority that must have
+    /// free space.
     Short,
     /// Writes are blocked until disk space is available.
     Waiting,
@@ -168,8 +168,8 @@ pub enum DiskState {
     Unknown,
 }
 
-/// Status reported by one replica. For an [unreachable](Role::Unreachable) replica, only the name, id and
-/// address are known. Indexes refer to its Raft log; 0 means none yet.
+/// Status reported by one replica. For an [unreachable](Role::Unreachable) replica, only the name,
+/// id and address are known. Indexes refer to its Raft log; 0 means none yet.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error};
@@ -210,10 +210,11 @@ pub struct ReplicaStatus {
     pub client_addr: String,
     /// Free space on the file system of the data directory.
     pub disk_free_bytes: u64,
-    /// Available space: the lowest of free disk space and the space left under the size limits of the log and
-    /// the state.
+    /// Available space: the lowest of free disk space and the space left under the size limits of
+    /// the log and the state.
     pub room_bytes: u64,
-    /// Part of the available space reserved for operations that free space, such as acknowledgements.
+    /// Part of the available space reserved for operations that free space, such as
+    /// acknowledgements.
     pub reserve_bytes: u64,
     /// Disk health.
     pub disk: DiskState,
@@ -221,14 +222,15 @@ pub struct ReplicaStatus {
     pub log_stalled: Duration,
     /// Whether the member votes; false while a new member is catching up.
     pub voter: bool,
-    /// Whether the member is drained and avoids leadership; see [`Cluster::drain`](crate::Cluster::drain).
+    /// Whether the member is drained and avoids leadership; see
+    /// [`Cluster::drain`](crate::Cluster::drain).
     pub drained: bool,
-    /// Lower bound on how far the node's wall clock is ahead of the cluster clock, in milliseconds; 0 if the
-    /// skew is less than the request's round trip. A node that has just started and does not know the cluster
-    /// time yet compares with its own clock.
+    /// Lower bound on how far the node's wall clock is ahead of the cluster clock, in milliseconds;
+    /// 0 if the skew is less than the request's round trip. A node that has just started and does
+    /// not know the cluster time yet compares with its own clock.
     pub clock_ahead_ms: i64,
-    /// Number of disaster recoveries and restores known to this replica. Each may have lost acknowledged
-    /// data. See [`Cluster::recover`](crate::Cluster::recover).
+    /// Number of disaster recoveries and restores known to this replica. Each may have lost
+    /// acknowledged data. See [`Cluster::recover`](crate::Cluster::recover).
     pub data_loss_epoch: u64,
     /// Size of the state file.
     pub state_bytes: u64,

@@ -1,5 +1,5 @@
-//! Public response types. Each is converted from protobuf by its `from_wire`, so generated types never appear
-//! in the public API.
+//! Public response types. Each is converted from protobuf by its `from_wire`, so generated types
+//! never appear in the public API.
 
 mod cluster;
 mod kafka;

@@ -29,10 +29,11 @@ pub struct QueueInfo {
     pub default_subscription: Option<SubscriptionSettings>,
     /// Creation time, in Unix milliseconds (cluster clock).
     pub created_at_ms: u64,
-    /// Revision of the settings, which increases with every change. Pass it to [`crate::Queues::update`].
+    /// Revision of the settings, which increases with every change. Pass it to
+    /// [`crate::Queues::update`].
     pub revision: u64,
-    /// Statistics of the `default` subscription; `None` if it was deleted, and in the result of a create.
-    /// A Kafka topic without that subscription reports the messages that it retains.
+    /// Statistics of the `default` subscription; `None` if it was deleted, and in the result of a
+    /// create. A Kafka topic without that subscription reports the messages that it retains.
     pub stat: Option<QueueStat>,
 }
 
@@ -40,7 +41,8 @@ pub struct QueueInfo {
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct QueueDetails {
-    /// Settings, and statistics summed over the partitions. Statistics are absent if any partition is unavailable.
+    /// Settings, and statistics summed over the partitions. Statistics are absent if any partition
+    /// is unavailable.
     pub queue: QueueInfo,
     /// Number of its partitions; 0 if it is not partitioned.
     pub partitions: u32,
@@ -231,8 +233,9 @@ impl CreatedQueue {
 }
 
 impl QueueStat {
-    /// Adds the statistics of another partition. A consumer has a session in each, so `consumers` is the larger
-    /// number, like `oldest_age`. The positions and `applied_index` belong to one partition, and become 0.
+    /// Adds the statistics of another partition. A consumer has a session in each, so `consumers`
+    /// is the larger number, like `oldest_age`. The positions and `applied_index` belong to one
+    /// partition, and become 0.
     #[must_use]
     pub fn plus(self, other: QueueStat) -> QueueStat {
         Self {

@@ -49,8 +49,8 @@ pub struct SubscriptionInfo {
 pub struct ConsumerStat {
     /// The consumer's display name; empty if it has none.
     pub name: String,
-    /// False if the consumer is disconnected. It then receives nothing, and its session times out unless it
-    /// reconnects.
+    /// False if the consumer is disconnected. It then receives nothing, and its session times out
+    /// unless it reconnects.
     pub connected: bool,
     /// Number of messages leased to the consumer.
     pub leased: u64,
@@ -104,8 +104,8 @@ pub struct Unparked {
     pub job: Option<u64>,
 }
 
-/// A block reason: one cause of stalled or limited delivery. Times are in Unix milliseconds (cluster clock).
-/// Keys are empty unless the subscription is ordered by key.
+/// A block reason: one cause of stalled or limited delivery. Times are in Unix milliseconds
+/// (cluster clock). Keys are empty unless the subscription is ordered by key.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, Obstacle};
@@ -134,7 +134,8 @@ pub enum Obstacle {
         /// Time since which there has been no consumer.
         since_ms: u64,
     },
-    /// A consumer is disconnected. It receives nothing, and its messages are requeued when its session ends.
+    /// A consumer is disconnected. It receives nothing, and its messages are requeued when its
+    /// session ends.
     #[doc(alias = "Disconnected")]
     Away {
         /// The consumer's display name; empty if it has none.
@@ -167,8 +168,8 @@ pub enum Obstacle {
         /// Number of such messages.
         messages: u64,
     },
-    /// Messages are isolated because consumers crashed while holding them. Each is delivered only to an idle
-    /// consumer, and none is idle.
+    /// Messages are isolated because consumers crashed while holding them. Each is delivered only
+    /// to an idle consumer, and none is idle.
     #[doc(alias = "Isolated")]
     Alone {
         /// Position of the first isolated message.
@@ -274,7 +275,8 @@ pub enum Obstacle {
         /// When it times out, in Unix milliseconds; 0: never.
         until_ms: u64,
     },
-    /// Fan-in or event steps were committed while partition 0 could not check them, and were later rejected because they conflict with their records.
+    /// Fan-in or event steps were committed while partition 0 could not check them, and were later
+    /// rejected because they conflict with their records.
     StepRejected {
         /// The record key of the last rejected step.
         name: String,

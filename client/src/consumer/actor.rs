@@ -272,7 +272,8 @@ impl Actor {
         next
     }
 
-    /// Requests the server time if the last sample is older than `interval`. Returns when to check again.
+    /// Requests the server time if the last sample is older than `interval`. Returns when to check
+    /// again.
     fn sync(&mut self, interval: Duration) -> Instant {
         let since = self.shared.unsynced_for();
         if since >= interval {
@@ -295,7 +296,8 @@ impl Actor {
         };
         self.backoff.reset();
         match message {
-            // The consumer is detaching, so nobody can take these. Ending the session releases them.
+            // The consumer is detaching, so nobody can take these. Ending the session releases
+            // them.
             Some(Response::Deliveries(_))
                 if self.todo.detaching.is_some() && self.todo.settles.is_empty() => {}
             Some(Response::Deliveries(deliveries)) => self.shared.push(deliveries),
@@ -340,7 +342,8 @@ impl Actor {
                 Verdict::Final(error) => match error.reason() {
                     Some(Reason::UnknownConsumer) if self.todo.detach_sent => self.detached(),
                     Some(Reason::UnknownConsumer) if !self.restarts => End::Fatal(error),
-                    // The session name is random, so only a late attempt of our own can have fenced it. An ended session restarts under the same name, without its leases.
+                    // The session name is random, so only a late attempt of our own can have fenced
+                    // it. An ended session restarts under the same name, without its leases.
                     Some(
                         Reason::UnknownConsumer
                         | Reason::ConsumerFenced
@@ -480,7 +483,8 @@ impl PendingRequests {
         self.detaching.is_some() && !self.detach_sent && self.settles.is_empty()
     }
 
-    /// Whether the application awaits a response, which may be queued behind deliveries that it never takes.
+    /// Whether the application awaits a response, which may be queued behind deliveries that it
+    /// never takes.
     fn is_awaited(&self) -> bool {
         !self.waiters.is_empty() || self.detaching.is_some()
     }

@@ -1,4 +1,5 @@
-//! Prefetch buffer: tracks buffered and leased messages, and decides which can be delivered next in order.
+//! Prefetch buffer: tracks buffered and leased messages, and decides which can be delivered next in
+//! order.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -52,11 +53,14 @@ pub(super) enum LeaseState {
 struct Overdue {
     position: u64,
     key: Bytes,
-    /// By this time the server has expired the lease, unless a transaction settled it without the consumer's knowledge.
+    /// By this time the server has expired the lease, unless a transaction settled it without the
+    /// consumer's knowledge.
     late: Instant,
 }
 
-/// A message being returned to the server. A successful response lists the leases revoked with it. If the lease had already expired, a separate revocation reports them. That may arrive after the response, and behind stale deliveries.
+/// A message being returned to the server. A successful response lists the leases revoked with it.
+/// If the lease had already expired, a separate revocation reports them. That may arrive after the
+/// response, and behind stale deliveries.
 #[derive(Debug)]
 pub(super) struct Returned {
     pub(super) position: u64,
@@ -91,17 +95,20 @@ pub(super) struct State {
     pub(super) order: v1::Order,
     /// Messages are acknowledged before delivery, so the buffer survives the loss of a stream.
     pub(super) auto_ack: bool,
-    /// In `total` and `key` order: returned messages by token, until the leases revoked with them are known. Later messages in the same order are withheld meanwhile.
+    /// In `total` and `key` order: returned messages by token, until the leases revoked with them
+    /// are known. Later messages in the same order are withheld meanwhile.
     pub(super) returned: BTreeMap<u64, Returned>,
     /// Likewise for held leases that have expired: the leases behind them are about to be revoked.
     overdue: BTreeMap<u64, Overdue>,
     /// No held lease expires before this time.
     next_expiry: Option<Instant>,
-    /// Keys whose next message waits until the previous one has been processed. In `total` order, the empty key stands for all.
+    /// Keys whose next message waits until the previous one has been processed. In `total` order,
+    /// the empty key stands for all.
     pub(super) busy: BTreeSet<Bytes>,
     /// Estimate of the cluster time; `None` before the first attach.
     pub(super) lease_clock: Option<LeaseClock>,
-    /// Positions and tokens of buffered messages dropped for an expired lease. The consumer releases them.
+    /// Positions and tokens of buffered messages dropped for an expired lease. The consumer
+    /// releases them.
     pub(super) dropped: Vec<(u64, u64)>,
     /// Number of messages dropped that way, including those ordered behind them.
     pub(super) lost_count: u64,
@@ -183,7 +190,8 @@ impl State {
         matches!(self.order, v1::Order::Total | v1::Order::Key)
     }
 
-    /// Whether an earlier message in the same order is being returned, has expired, or is being processed.
+    /// Whether an earlier message in the same order is being returned, has expired, or is being
+    /// processed.
     fn is_blocked(&self, waiting: &Prefetched) -> bool {
         let behind =
             |position: u64, of: &Bytes| position < waiting.delivery.position && *of == waiting.key;
@@ -199,7 +207,8 @@ impl State {
                     || self.busy.contains(&waiting.key))
     }
 
-    /// Drops a message that another consumer may have by now. In an ordered subscription it also drops the messages behind it, which the server revokes with it.
+    /// Drops a message that another consumer may have by now. In an ordered subscription it also
+    /// drops the messages behind it, which the server revokes with it.
     fn drop_expired(&mut self, waiting: Prefetched) {
         let v1::Delivery {
             position, token, ..
@@ -300,7 +309,8 @@ impl State {
         self.next_expiry = Some(self.next_expiry.map_or(at, |before| before.min(at)));
     }
 
-    /// Whether buffered messages wait only for the server to confirm an expiry. If so, a timeout alone may unblock them.
+    /// Whether buffered messages wait only for the server to confirm an expiry. If so, a timeout
+    /// alone may unblock them.
     pub(super) fn is_overdue(&self) -> bool {
         let awaits_revocation = self
             .returned
@@ -337,7 +347,8 @@ impl State {
         }
     }
 
-    /// Clears expired leases when the stream changes. The server redelivers whatever is still leased.
+    /// Clears expired leases when the stream changes. The server redelivers whatever is still
+    /// leased.
     pub(super) fn forget_overdue(&mut self) {
         self.overdue.clear();
     }

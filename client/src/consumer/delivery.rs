@@ -11,12 +11,14 @@ use crate::error::Error;
 use crate::message::{Message, Meta};
 use crate::trace::TraceContext;
 
-/// A leased message. Settle it with [`ack`](Self::ack), [`retry`](Self::retry), [`release`](Self::release) or
-/// [`park`](Self::park), in a [`Transaction`](crate::Transaction::ack), or without waiting with
+/// A leased message. Settle it with [`ack`](Self::ack), [`retry`](Self::retry),
+/// [`release`](Self::release) or [`park`](Self::park), in a
+/// [`Transaction`](crate::Transaction::ack), or without waiting with
 /// [`settle_later`](Self::settle_later).
 ///
-/// If a delivery is dropped unsettled, a warning is logged and the message stays leased until the lease
-/// expires or the consumer detaches. [`leave`](Self::leave) does the same without the warning.
+/// If a delivery is dropped unsettled, a warning is logged and the message stays leased until the
+/// lease expires or the consumer detaches. [`leave`](Self::leave) does the same without the
+/// warning.
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -58,8 +60,8 @@ pub struct Delivery<T> {
 }
 
 impl<T> Delivery<T> {
-    /// Creates a mock delivery for tests. Every settle succeeds and the lease never expires. The position and
-    /// attempt are 1 unless the test changes them.
+    /// Creates a mock delivery for tests. Every settle succeeds and the lease never expires. The
+    /// position and attempt are 1 unless the test changes them.
     ///
     /// ```
     /// use quorate_client::{Delivery, Message};
@@ -104,14 +106,15 @@ impl<T> Delivery<T> {
         }
     }
 
-    /// The partition that its position and token belong to. `None` if the queue is not partitioned and the
-    /// client is not bound.
+    /// The partition that its position and token belong to. `None` if the queue is not partitioned
+    /// and the client is not bound.
     pub fn partition(&self) -> Option<u32> {
         self.lease.partition
     }
 
-    /// A conservative estimate of the remaining lease time: the lease cannot expire sooner. Zero if the lease
-    /// has expired, was lost or was settled. With auto-ack there is no lease, and this is [`Duration::MAX`].
+    /// A conservative estimate of the remaining lease time: the lease cannot expire sooner. Zero if
+    /// the lease has expired, was lost or was settled. With auto-ack there is no lease, and this is
+    /// [`Duration::MAX`].
     pub fn lease_left(&self) -> Duration {
         self.lease.left()
     }
@@ -121,16 +124,18 @@ impl<T> Delivery<T> {
         TraceContext::of(&self.meta)
     }
 
-    /// Acknowledges the message. Returns once the acknowledgement is on disk on a majority of nodes.
+    /// Acknowledges the message. Returns once the acknowledgement is on disk on a majority of
+    /// nodes.
     ///
     /// # Errors
-    /// [`Error::StaleLease`] if the lease had already ended; [`Error::SettleUnknown`] if the outcome is
-    /// unknown; [`Error::NoLeader`] if the request could not be sent in time.
+    /// [`Error::StaleLease`] if the lease had already ended; [`Error::SettleUnknown`] if the
+    /// outcome is unknown; [`Error::NoLeader`] if the request could not be sent in time.
     pub async fn ack(self) -> Result<(), Error> {
         self.settle(Outcome::Ack).await
     }
 
-    /// Reports a failure: counts an attempt and redelivers the message after the subscription's backoff.
+    /// Reports a failure: counts an attempt and redelivers the message after the subscription's
+    /// backoff.
     ///
     /// # Errors
     /// Same as [`Delivery::ack`].
@@ -166,7 +171,8 @@ impl<T> Delivery<T> {
         self.settle(Outcome::release()).await
     }
 
-    /// Requeues the message after the given delay, with millisecond precision, without counting an attempt.
+    /// Requeues the message after the given delay, with millisecond precision, without counting an
+    /// attempt.
     ///
     /// # Errors
     /// Same as [`Delivery::ack`].
@@ -174,8 +180,8 @@ impl<T> Delivery<T> {
         self.settle(Outcome::snooze(after)).await
     }
 
-    /// Returns the duration until `time` by the cluster clock, or zero if it has passed. Use it to pass an
-    /// absolute time to [`Outcome::retry_after`] or [`Outcome::snooze`].
+    /// Returns the duration until `time` by the cluster clock, or zero if it has passed. Use it to
+    /// pass an absolute time to [`Outcome::retry_after`] or [`Outcome::snooze`].
     ///
     /// ```no_run
     /// # use std::time::SystemTime;
@@ -192,7 +198,8 @@ impl<T> Delivery<T> {
         Duration::from_millis(u64::try_from(ms).unwrap_or(u64::MAX).saturating_sub(now_ms))
     }
 
-    /// Settles the message with any outcome. Returns once the outcome is on disk on a majority of nodes.
+    /// Settles the message with any outcome. Returns once the outcome is on disk on a majority of
+    /// nodes.
     ///
     /// # Errors
     /// Same as [`Delivery::ack`].
@@ -211,8 +218,8 @@ impl<T> Delivery<T> {
         self.lease.settle_later(outcome.into());
     }
 
-    /// Drops the delivery without settling it. The message is redelivered when the lease expires, which
-    /// counts as a failure, or when the consumer detaches.
+    /// Drops the delivery without settling it. The message is redelivered when the lease expires,
+    /// which counts as a failure, or when the consumer detaches.
     pub fn leave(self) {
         self.lease.leave();
     }
@@ -231,13 +238,14 @@ impl<T> Delivery<T> {
             }))
     }
 
-    /// Runs `work` and renews the lease each time half of it has elapsed. If the lease is lost anyway, the
-    /// future is dropped, because another consumer may have the message by then. The work does not start if
-    /// the lease has already expired, and does not resume if the process was suspended past the deadline.
+    /// Runs `work` and renews the lease each time half of it has elapsed. If the lease is lost
+    /// anyway, the future is dropped, because another consumer may have the message by then. The
+    /// work does not start if the lease has already expired, and does not resume if the process was
+    /// suspended past the deadline.
     ///
     /// # Errors
-    /// [`Error::StaleLease`] if the lease was revoked or expired, or the consumer ended, before the work
-    /// finished.
+    /// [`Error::StaleLease`] if the lease was revoked or expired, or the consumer ended, before the
+    /// work finished.
     pub async fn while_held<R>(&self, work: impl Future<Output = R>) -> Result<R, Error> {
         tokio::select! {
             biased;
@@ -247,8 +255,8 @@ impl<T> Delivery<T> {
         }
     }
 
-    /// Resolves when the lease is lost without being settled: the server revoked it, its session ended, or it
-    /// expired by the local clock ([`Delivery::lease_left`]).
+    /// Resolves when the lease is lost without being settled: the server revoked it, its session
+    /// ended, or it expired by the local clock ([`Delivery::lease_left`]).
     pub async fn revoked(&self) {
         self.lease.lost().await;
     }
@@ -298,7 +306,8 @@ impl<T> Delivery<T> {
         self.lease.pending_ack()
     }
 
-    /// Suppresses the warning about an unsettled drop, because other code is responsible for settling.
+    /// Suppresses the warning about an unsettled drop, because other code is responsible for
+    /// settling.
     pub(crate) fn allow_unsettled_drop(&self) {
         self.lease.allow_unsettled_drop();
     }

@@ -144,7 +144,8 @@ impl Group {
             group.start(&mut group.state.lock(), opener, Some(stream));
             if partitions > 0 {
                 group.resize(partitions);
-                // If this future is dropped, each session ends when its last command sender is dropped.
+                // If this future is dropped, each session ends when its last command sender is
+                // dropped.
                 if let Err(error) = group.others_attached().await {
                     let _ = group.detach().await; // otherwise the sessions time out
                     return Err(error);
@@ -228,7 +229,8 @@ impl Group {
         });
     }
 
-    /// Adjusts to the queue's partition count, which shrinks only if the queue was deleted and recreated.
+    /// Adjusts to the queue's partition count, which shrinks only if the queue was deleted and
+    /// recreated.
     pub(super) fn resize(&self, partitions: u32) {
         let mut state = self.state.lock();
         let count = partitions.max(1) as usize;
@@ -361,7 +363,8 @@ impl Group {
             .for_each(|session| session.send(Command::Discards(discards)));
     }
 
-    /// Sends a command to every session. Returns reply channels only for those that were ever attached: the others hold nothing and may be down for a long time.
+    /// Sends a command to every session. Returns reply channels only for those that were ever
+    /// attached: the others hold nothing and may be down for a long time.
     pub(super) fn broadcast<A>(
         &self,
         command: impl Fn(oneshot::Sender<A>) -> Command,
@@ -440,7 +443,8 @@ impl State {
                     self.taken(index);
                     return Poll::Ready(Some(Ok(taken)));
                 }
-                // The session's task has logged the error. It is not reported while another partition is connected.
+                // The session's task has logged the error. It is not reported while another
+                // partition is connected.
                 Poll::Ready(Some(Err(error))) if error.is_no_leader() || error.is_out_of_time() => {
                     if self.is_connected() {
                         continue;
@@ -467,13 +471,15 @@ impl State {
 
     fn taken(&mut self, index: usize) {
         self.next = index + 1;
-        // Withdraw the credit before the application can settle the message, or the partition would deliver again out of turn.
+        // Withdraw the credit before the application can settle the message, or the partition would
+        // deliver again out of turn.
         if self.turns.is_scarce() && self.turns.taken(index) {
             self.sessions[index].set_credit(0);
         }
     }
 
-    /// Whether the application holds its whole credit. Unless credit is scarce, the server enforces that limit.
+    /// Whether the application holds its whole credit. Unless credit is scarce, the server enforces
+    /// that limit.
     fn is_full(&self) -> bool {
         self.turns.is_scarce() && held(&self.loads()) >= self.turns.limit()
     }

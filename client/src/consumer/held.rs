@@ -57,10 +57,12 @@ impl SessionHandle {
         delivery.map(|delivery| (delivery, self.clone()))
     }
 
-    /// Releases messages dropped for an expired lease. The local estimate is early, so the server may still consider them leased. Releasing redelivers them at once and counts no failure.
+    /// Releases messages dropped for an expired lease. The local estimate is early, so the server
+    /// may still consider them leased. Releasing redelivers them at once and counts no failure.
     pub(super) fn give_back(&self, dropped: Vec<(u64, u64)>) {
         for (position, token) in dropped {
-            // If the task has ended, so has the session, and the server releases the message itself.
+            // If the task has ended, so has the session, and the server releases the message
+            // itself.
             let item = Item::give_back(position, token, self.timeout);
             let _ = self.commands.send(Command::Settle(item));
         }
@@ -214,7 +216,8 @@ impl Held {
         answer
     }
 
-    /// Withholds the messages ordered behind a returned message at once, without waiting for the server's response.
+    /// Withholds the messages ordered behind a returned message at once, without waiting for the
+    /// server's response.
     fn block_later_messages(&self, outcome: v1::Outcome) {
         // A park may park the whole key, or block what is behind it.
         if matches!(
@@ -231,7 +234,8 @@ impl Held {
         Item::new(self.position, self.token, how, self.common.timeout, reply)
     }
 
-    /// Requests that the lease end `by` from now. The default is the subscription's lease duration at attach time.
+    /// Requests that the lease end `by` from now. The default is the subscription's lease duration
+    /// at attach time.
     pub(super) fn extend(&self, by: Option<Duration>) -> oneshot::Receiver<Result<(), Error>> {
         self.request_settle(SettleAction::extend(Some(by.unwrap_or(self.common.lease))))
     }
@@ -265,7 +269,9 @@ impl Held {
         }
     }
 
-    /// Resolves when the lease expires by the local clock; never if it was settled or released. Every poll reads the clock, because after a pause the timer fires only once the runtime gets to it.
+    /// Resolves when the lease expires by the local clock; never if it was settled or released.
+    /// Every poll reads the clock, because after a pause the timer fires only once the runtime gets
+    /// to it.
     pub(super) async fn expired(&self) {
         let shared = &self.common.shared;
         let sleep = tokio::time::sleep_until(Instant::now());
@@ -320,7 +326,8 @@ impl Held {
             let answer = tokio::time::timeout_at(until(), self.extend(None)).await;
             match answer {
                 Ok(Ok(Ok(()))) => next = asked_at + lease / 2,
-                // Without a leader no other consumer gets the message either, so retry until the lease expires.
+                // Without a leader no other consumer gets the message either, so retry until the
+                // lease expires.
                 Ok(Ok(Err(error))) if error.is_no_leader() || error.is_out_of_time() => {
                     let left = until().saturating_duration_since(Instant::now());
                     next = Instant::now() + (left / RETRY_DIVISOR).max(RETRY_MIN);

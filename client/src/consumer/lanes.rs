@@ -1,4 +1,5 @@
-//! Serializes handlers for ordered subscriptions: one at a time in `total` order, one per key in `key` order.
+//! Serializes handlers for ordered subscriptions: one at a time in `total` order, one per key in
+//! `key` order.
 
 use std::sync::Arc;
 
@@ -7,7 +8,8 @@ use bytes::Bytes;
 use super::delivery::Delivery;
 use super::shared::SessionBuffer;
 
-/// A set of messages that are processed serially: all of them in `total` order, those of one key in `key` order. A session delivers nothing from an occupied lane.
+/// A set of messages that are processed serially: all of them in `total` order, those of one key in
+/// `key` order. A session delivers nothing from an occupied lane.
 pub(crate) struct Lane(Arc<SessionBuffer>, Bytes);
 
 impl Lane {
@@ -26,8 +28,8 @@ impl Drop for Stalled {
 }
 
 impl<T> Delivery<T> {
-    /// Counts this many leases of its partition as stalled. That partition then delivers nothing while the
-    /// application holds `held_max` of its leases.
+    /// Counts this many leases of its partition as stalled. That partition then delivers nothing
+    /// while the application holds `held_max` of its leases.
     pub(crate) fn stall(&self, leases: usize, held_max: usize) -> Stalled {
         let shared = self.lease.shared();
         shared.begin_stall(leases, held_max);

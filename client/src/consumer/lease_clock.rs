@@ -1,14 +1,15 @@
 //! Estimates lease deadlines on the local clock, never later than the cluster's deadline.
 //!
-//! Each frame carries the server time (`now_ms`) and the lease time remaining at that moment. The frame's
-//! arrival time is no guide, because it may have been buffered for as long as either side was paused or
-//! partitioned. A request/response pair gives a safe bound: when the request was sent, the server time had
-//! not yet reached the response's `now_ms`, whatever the network delay.
+//! Each frame carries the server time (`now_ms`) and the lease time remaining at that moment. The
+//! frame's arrival time is no guide, because it may have been buffered for as long as either side
+//! was paused or partitioned. A request/response pair gives a safe bound: when the request was
+//! sent, the server time had not yet reached the response's `now_ms`, whatever the network delay.
 //!
-//! From then on, server time runs at 0.9 to 1.1 times the local rate (the leader slews toward its wall clock
-//! by no more than that). A deadline `d` after `now_ms` is therefore reached no sooner than `d * 10 / 11`
-//! after the request was sent. A consumer that has had no response for one lease duration sends an empty
-//! settle, which writes no log entry. This keeps the estimate less than a fifth of a lease early.
+//! From then on, server time runs at 0.9 to 1.1 times the local rate (the leader slews toward its
+//! wall clock by no more than that). A deadline `d` after `now_ms` is therefore reached no sooner
+//! than `d * 10 / 11` after the request was sent. A consumer that has had no response for one lease
+//! duration sends an empty settle, which writes no log entry. This keeps the estimate less than a
+//! fifth of a lease early.
 
 use std::time::Duration;
 
@@ -24,7 +25,8 @@ pub(super) struct LeaseDeadline {
 }
 
 impl LeaseDeadline {
-    /// A lease that ends `length` after the server applies a request sent at `asked`. The apply time is unknown, so `late` is accurate only if the response is fast.
+    /// A lease that ends `length` after the server applies a request sent at `asked`. The apply
+    /// time is unknown, so `late` is accurate only if the response is fast.
     pub(super) fn extended(asked: Instant, length: Duration) -> Self {
         Self {
             early: asked + early(length),
@@ -66,7 +68,9 @@ impl LeaseClock {
         }
     }
 
-    /// The deadline of a lease that had `left_ms` left at `now_ms`, according to a frame received at `read`. It never lasts longer than the frame says, even if the server time has jumped forward.
+    /// The deadline of a lease that had `left_ms` left at `now_ms`, according to a frame received
+    /// at `read`. It never lasts longer than the frame says, even if the server time has jumped
+    /// forward.
     pub(super) fn due_in(&self, now_ms: u64, left_ms: u64, read: Instant) -> LeaseDeadline {
         let estimated = self.due(now_ms.saturating_add(left_ms));
         let left = Duration::from_millis(left_ms);
@@ -76,7 +80,9 @@ impl LeaseClock {
         }
     }
 
-    /// Whether this sample is more precise than a later one whose response was slow. It is not if the later sample is further ahead than this one allows, because then the server time has jumped forward.
+    /// Whether this sample is more precise than a later one whose response was slow. It is not if
+    /// the later sample is further ahead than this one allows, because then the server time has
+    /// jumped forward.
     pub(super) fn is_more_precise_than(&self, later: &Self) -> bool {
         let reached = self.due(later.now_ms).early;
         later.asked < reached && reached <= later.received_at

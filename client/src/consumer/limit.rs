@@ -13,10 +13,11 @@ use tonic::{Status, Streaming};
 /// How often a consumer that has stopped reading checks the limit.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// Limits prefetched messages; see [`ConsumerBuilder::buffer_limit`](super::ConsumerBuilder::buffer_limit).
+/// Limits prefetched messages; see
+/// [`ConsumerBuilder::buffer_limit`](super::ConsumerBuilder::buffer_limit).
 pub trait BufferLimit: Send + Sync {
-    /// Whether the consumer may read more from the server. `is_awaited`: the application waits for a response
-    /// that may be behind further messages, and takes none meanwhile.
+    /// Whether the consumer may read more from the server. `is_awaited`: the application waits for
+    /// a response that may be behind further messages, and takes none meanwhile.
     fn has_room(&self, is_awaited: bool) -> bool;
 
     /// Charges received bytes to the limit. The returned guard is dropped with the last of them.

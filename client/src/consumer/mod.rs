@@ -1,4 +1,5 @@
-//! The consumer API: receives and settles messages. Each message is leased to at most one consumer at a time.
+//! The consumer API: receives and settles messages. Each message is leased to at most one consumer
+//! at a time.
 
 mod actor;
 mod buffer;
@@ -107,8 +108,8 @@ impl<T, C> ConsumerBuilder<T, C> {
         self
     }
 
-    /// Sets the prefetch limit: the maximum number of unsettled messages, 0 to 65,536. Default 256. Use
-    /// [`credit_bytes`](Self::credit_bytes) to bound memory.
+    /// Sets the prefetch limit: the maximum number of unsettled messages, 0 to 65,536. Default 256.
+    /// Use [`credit_bytes`](Self::credit_bytes) to bound memory.
     #[doc(alias = "prefetch")]
     #[must_use]
     pub fn credit(mut self, messages: u32) -> Self {
@@ -116,8 +117,8 @@ impl<T, C> ConsumerBuilder<T, C> {
         self
     }
 
-    /// Sets the prefetch limit in bytes, at most 4 GiB. Delivery pauses at the limit, which may be exceeded
-    /// by one message. Default 64 MiB.
+    /// Sets the prefetch limit in bytes, at most 4 GiB. Delivery pauses at the limit, which may be
+    /// exceeded by one message. Default 64 MiB.
     #[must_use]
     pub fn credit_bytes(mut self, bytes: u64) -> Self {
         self.credit_bytes = bytes;
@@ -138,14 +139,16 @@ impl<T, C> ConsumerBuilder<T, C> {
         self
     }
 
-    /// Makes it the subscription's only consumer. A conflict fails the later attach with reason `IN_USE`.
+    /// Makes it the subscription's only consumer. A conflict fails the later attach with reason
+    /// `IN_USE`.
     pub fn exclusive(mut self) -> Self {
         self.role = v1::ConsumerRole::Exclusive;
         self
     }
 
-    /// Makes it fail with reason `UNKNOWN_CONSUMER` if its subscription is deleted while it is connected. By
-    /// default it attaches again, and continues if the subscription has been recreated by then.
+    /// Makes it fail with reason `UNKNOWN_CONSUMER` if its subscription is deleted while it is
+    /// connected. By default it attaches again, and continues if the subscription has been
+    /// recreated by then.
     pub fn until_deleted(mut self) -> Self {
         self.restarts = false;
         self
@@ -157,21 +160,23 @@ impl<T, C> ConsumerBuilder<T, C> {
         self
     }
 
-    /// Makes it get messages only while no consumer of a higher priority has credit left. Default 0. Ignored
-    /// before format version 6.
+    /// Makes it get messages only while no consumer of a higher priority has credit left. Default 0.
+    /// Ignored before format version 6.
     pub fn priority(mut self, priority: i32) -> Self {
         self.priority = priority;
         self
     }
 
-    /// Discards the messages that it parks, unless a forward rule or a dead-letter exchange takes the message. Ignored
-    /// before format version 6, and on a queue whose `x-quorate-on-reject` is `park`.
+    /// Discards the messages that it parks, unless a forward rule or a dead-letter exchange takes
+    /// the message. Ignored before format version 6, and on a queue whose `x-quorate-on-reject` is
+    /// `park`.
     pub fn discard_parked(mut self) -> Self {
         self.discards = true;
         self
     }
 
-    /// Stops reading from the server while `limit` has no room. The leases of unread messages may expire.
+    /// Stops reading from the server while `limit` has no room. The leases of unread messages may
+    /// expire.
     pub fn buffer_limit(mut self, limit: Arc<dyn BufferLimit>) -> Self {
         self.limit = Some(limit);
         self
@@ -186,9 +191,10 @@ impl<T, C> ConsumerBuilder<T, C> {
     /// Attaches to the subscription.
     ///
     /// # Errors
-    /// [`Error::Config`] if a setting is out of range; [`Error::Refused`] with reason `UNKNOWN_QUEUE`,
-    /// `UNKNOWN_SUBSCRIPTION`, `INVALID` or `LIMIT_REACHED`; [`Error::NoLeader`]; [`Error::Unknown`] if the
-    /// response was lost, in which case any session that was created times out.
+    /// [`Error::Config`] if a setting is out of range; [`Error::Refused`] with reason
+    /// `UNKNOWN_QUEUE`, `UNKNOWN_SUBSCRIPTION`, `INVALID` or `LIMIT_REACHED`; [`Error::NoLeader`];
+    /// [`Error::Unknown`] if the response was lost, in which case any session that was created
+    /// times out.
     pub async fn attach(self) -> Result<Consumer<T, C>, Error> {
         if self.credit > CREDIT_MAX {
             return Err(Error::Config(format!(
@@ -234,21 +240,22 @@ impl<T, C> ConsumerBuilder<T, C> {
 
 /// An attached consumer session; also a [`futures::Stream`] of its deliveries.
 ///
-/// The consumer reconnects automatically after a disconnect or leader change. Each [`Delivery`] that the
-/// application holds stays valid if the session still has its lease, and is not delivered twice. A settle
-/// whose response was lost is resent, and fails with [`Error::SettleUnknown`] if its outcome cannot be
-/// determined.
+/// The consumer reconnects automatically after a disconnect or leader change. Each [`Delivery`]
+/// that the application holds stays valid if the session still has its lease, and is not delivered
+/// twice. A settle whose response was lost is resent, and fails with [`Error::SettleUnknown`] if
+/// its outcome cannot be determined.
 ///
 /// A message with an expired lease is never delivered, even after a process pause or network stall.
 /// Prefetched messages that are not taken in time are requeued ([`Consumer::lost_count`]).
 ///
-/// On a partitioned queue it has a session in each partition, also in those that are added later, and divides
-/// its credit among them. Each gets at least 1. If the total exceeds the credit, the application still holds no more than the credit, and the surplus is released without counting an attempt. A partition that is unavailable does not
-/// stop the others, and delays a detach by seconds unless it has unsettled messages. Attaching needs
-/// partition 0.
+/// On a partitioned queue it has a session in each partition, also in those that are added later,
+/// and divides its credit among them. Each gets at least 1. If the total exceeds the credit, the
+/// application still holds no more than the credit, and the surplus is released without counting an
+/// attempt. A partition that is unavailable does not stop the others, and delays a detach by
+/// seconds unless it has unsettled messages. Attaching needs partition 0.
 ///
-/// Dropping the consumer stops it immediately, and the server releases its leases after the session timeout.
-/// [`Consumer::detach`] shuts down gracefully and releases them at once.
+/// Dropping the consumer stops it immediately, and the server releases its leases after the session
+/// timeout. [`Consumer::detach`] shuts down gracefully and releases them at once.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error};
@@ -277,9 +284,9 @@ pub struct Consumer<T, C> {
 impl<T, C: Codec<T>> Consumer<T, C> {
     /// Waits for the next delivery. After a fatal error, which is returned once, it returns `None`.
     ///
-    /// [`Error::NoLeader`] means that the session has been disconnected for the client's timeout. The
-    /// consumer keeps reconnecting, so the caller may continue. A message whose body cannot be decoded is
-    /// returned, with its lease, as [`ReceiveError::Undecodable`].
+    /// [`Error::NoLeader`] means that the session has been disconnected for the client's timeout.
+    /// The consumer keeps reconnecting, so the caller may continue. A message whose body cannot be
+    /// decoded is returned, with its lease, as [`ReceiveError::Undecodable`].
     ///
     /// Cancel safe: a dropped future loses no delivery.
     pub async fn next(&mut self) -> Option<Result<Delivery<T>, ReceiveError>> {
@@ -374,13 +381,14 @@ impl<T, C> Consumer<T, C> {
         self.group.lease
     }
 
-    /// Number of partitions that it consumes from; 0 if the queue has none or the client is bound to one.
+    /// Number of partitions that it consumes from; 0 if the queue has none or the client is bound
+    /// to one.
     pub fn partitions(&self) -> u32 {
         self.group.partitions()
     }
 
-    /// Extends the leases of prefetched messages that are at least half expired. If messages wait in the
-    /// buffer for longer than a lease, call this several times per lease duration. A
+    /// Extends the leases of prefetched messages that are at least half expired. If messages wait
+    /// in the buffer for longer than a lease, call this several times per lease duration. A
     /// [`Worker`](crate::Worker) does so automatically.
     pub fn extend_untaken(&self) {
         for common in self.group.all() {
@@ -399,7 +407,8 @@ impl<T, C> Consumer<T, C> {
                     *timeout,
                     None,
                 );
-                let _ = commands.send(Command::Settle(item)); // an ended session has nothing to extend
+                // An ended session has nothing to extend.
+                let _ = commands.send(Command::Settle(item));
             }
         }
     }
@@ -434,14 +443,15 @@ impl<T, C> Consumer<T, C> {
         self.group.set_discards(discards);
     }
 
-    /// Sets the credit to 0 and makes the consumer [passive](ConsumerBuilder::passive). It keeps its leases.
-    /// Returns when that is in force, the session has ended, or the client's timeout has passed.
+    /// Sets the credit to 0 and makes the consumer [passive](ConsumerBuilder::passive). It keeps
+    /// its leases. Returns when that is in force, the session has ended, or the client's timeout
+    /// has passed.
     pub async fn retire(&self) {
         self.group.retire().await;
     }
 
-    /// Takes the failures of background settles recorded since they were last taken. Does not wait for
-    /// pending settles.
+    /// Takes the failures of background settles recorded since they were last taken. Does not wait
+    /// for pending settles.
     pub fn failures(&self) -> Vec<FailedSettle> {
         self.group
             .all()
@@ -455,15 +465,16 @@ impl<T, C> Consumer<T, C> {
         self.group.sum(SessionBuffer::settled_count)
     }
 
-    /// Number of prefetched messages skipped because their lease had expired by the local clock, or because
-    /// they followed such a message in order. This happens after a long pause or disconnect, or when the
-    /// application consumes too slowly. The messages are redelivered to this or another consumer.
+    /// Number of prefetched messages skipped because their lease had expired by the local clock, or
+    /// because they followed such a message in order. This happens after a long pause or
+    /// disconnect, or when the application consumes too slowly. The messages are redelivered to
+    /// this or another consumer.
     pub fn lost_count(&self) -> u64 {
         self.group.sum(SessionBuffer::lost_count)
     }
 
-    /// Waits for all pending settles, then returns the failures of background settles since the last call. At
-    /// most 65,536 failures are kept.
+    /// Waits for all pending settles, then returns the failures of background settles since the
+    /// last call. At most 65,536 failures are kept.
     ///
     /// # Errors
     /// [`Error::Closed`] if the consumer has ended.
@@ -480,11 +491,13 @@ impl<T, C> Consumer<T, C> {
         }
     }
 
-    /// Waits for pending settles, then ends the session and immediately releases its remaining leases.
+    /// Waits for pending settles, then ends the session and immediately releases its remaining
+    /// leases.
     ///
     /// # Errors
-    /// [`Error::NoLeader`] if the request could not be sent to a leader in time; [`Error::Unknown`] if it was
-    /// sent but got no response. The leases are then released by the session timeout at the latest.
+    /// [`Error::NoLeader`] if the request could not be sent to a leader in time; [`Error::Unknown`]
+    /// if it was sent but got no response. The leases are then released by the session timeout at
+    /// the latest.
     pub async fn detach(self) -> Result<(), Error> {
         self.group.detach().await
     }

@@ -7,8 +7,8 @@ use quorate_terms::failure;
 
 use crate::error::Error;
 
-/// The outcome with which a leased message is settled. Reasons are truncated to 256 bytes, stored with the
-/// message and shown by [`crate::Queues::peek`].
+/// The outcome with which a leased message is settled. Reasons are truncated to 256 bytes, stored
+/// with the message and shown by [`crate::Queues::peek`].
 ///
 /// ```
 /// use std::time::Duration;
@@ -31,8 +31,8 @@ pub enum Outcome {
         /// Failure reason; may be empty.
         reason: String,
     },
-    /// Requeues the message without counting an attempt, after `after`, or immediately if `None`. In an
-    /// ordered subscription, later messages wait for it.
+    /// Requeues the message without counting an attempt, after `after`, or immediately if `None`.
+    /// In an ordered subscription, later messages wait for it.
     Release {
         /// Redelivery delay, with millisecond precision; at least 1 ms.
         after: Option<Duration>,
@@ -79,7 +79,8 @@ impl Outcome {
         }
     }
 
-    /// Sets the reason of an [`Outcome::Retry`] or [`Outcome::Park`]. Has no effect on other outcomes.
+    /// Sets the reason of an [`Outcome::Retry`] or [`Outcome::Park`]. Has no effect on other
+    /// outcomes.
     #[must_use]
     pub fn because(self, why: impl Into<String>) -> Self {
         match self {
@@ -92,8 +93,9 @@ impl Outcome {
         }
     }
 
-    /// Adds a stack trace to the reason of an [`Outcome::Retry`] or [`Outcome::Park`]. It is truncated to
-    /// 4096 bytes, and shown by [`crate::MessageStatus`] and the console. Set the reason first.
+    /// Adds a stack trace to the reason of an [`Outcome::Retry`] or [`Outcome::Park`]. It is
+    /// truncated to 4096 bytes, and shown by [`crate::MessageStatus`] and the console. Set the
+    /// reason first.
     #[must_use]
     pub fn with_stack(mut self, stack: &str) -> Self {
         if let Self::Retry { reason, .. } | Self::Park { reason } = &mut self {

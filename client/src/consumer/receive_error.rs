@@ -3,8 +3,8 @@
 use super::undecodable::Undecodable;
 use crate::error::Error;
 
-/// An error returned instead of a delivery. Converting it to an [`Error`], as `?` does, drops an undecodable
-/// message, which is then redelivered when its lease expires.
+/// An error returned instead of a delivery. Converting it to an [`Error`], as `?` does, drops an
+/// undecodable message, which is then redelivered when its lease expires.
 ///
 /// ```no_run
 /// # use quorate_client::{Consumer, Error, Json, ReceiveError};

@@ -1,5 +1,5 @@
-//! A resumed session gets its leases again. A transaction, which has its own stream, can acknowledge one
-//! while that copy is in flight or buffered. The application must not see the copy.
+//! A resumed session gets its leases again. A transaction, which has its own stream, can
+//! acknowledge one while that copy is in flight or buffered. The application must not see the copy.
 
 use std::collections::BTreeSet;
 

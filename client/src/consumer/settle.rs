@@ -29,7 +29,8 @@ pub(super) struct Item {
     pub(super) uncertain: bool,
     /// The caller's reply channel; `None` for a background settle.
     pub(super) reply: Option<oneshot::Sender<Result<(), Error>>>,
-    /// The client released the message on its own, so a failure is not reported. The release is not resent on a new stream, which redelivers the message if it is still leased.
+    /// The client released the message on its own, so a failure is not reported. The release is not
+    /// resent on a new stream, which redelivers the message if it is still leased.
     pub(super) quiet: bool,
     /// When the settle was requested.
     asked: Instant,
@@ -73,7 +74,8 @@ impl Item {
         }
     }
 
-    /// Whether the settle may be deferred: no caller awaits the response, and no consumer awaits the message.
+    /// Whether the settle may be deferred: no caller awaits the response, and no consumer awaits
+    /// the message.
     fn can_wait(&self) -> bool {
         self.reply.is_none() && self.outcome == v1::Outcome::Ack
     }
@@ -107,7 +109,8 @@ pub(super) struct Settles {
     waiting: VecDeque<Item>,
     sent: BTreeMap<u64, Sent>,
     next_id: u64,
-    /// An empty settle fetches the server time. These fields say whether one is due, and hold the id and send time of the one in flight.
+    /// An empty settle fetches the server time. These fields say whether one is due, and hold the
+    /// id and send time of the one in flight.
     ask: bool,
     asked: Option<(u64, Instant)>,
 }
@@ -165,7 +168,8 @@ impl Settles {
         let take = self.waiting.len().min(limit);
         let mut items: Vec<Item> = self.waiting.drain(..take).collect();
         let first = items.first()?;
-        // Sorting lets out-of-order acks merge into ranges. Mixed outcomes keep their order, because a retry before an ack may differ from one after it.
+        // Sorting lets out-of-order acks merge into ranges. Mixed outcomes keep their order,
+        // because a retry before an ack may differ from one after it.
         if first.outcome == v1::Outcome::Ack
             && items.iter().all(|item| item.outcome == v1::Outcome::Ack)
         {
@@ -228,7 +232,8 @@ impl Settles {
                 v1::Outcome::Extend if result.is_ok() => {
                     let due =
                         LeaseDeadline::extended(item.asked, Duration::from_millis(item.delay_ms));
-                    // A lease may be extended twice in one settle, and each caller needs its answer.
+                    // A lease may be extended twice in one settle, and each caller needs its
+                    // answer.
                     extended.push((due, item));
                     continue;
                 }
@@ -311,7 +316,9 @@ impl Settles {
     }
 }
 
-/// Maps each item's token to its rejection, if any. Positions would be ambiguous, because a message may have been leased again. Uses range lookups, since there may be thousands of items and rejections.
+/// Maps each item's token to its rejection, if any. Positions would be ambiguous, because a message
+/// may have been leased again. Uses range lookups, since there may be thousands of items and
+/// rejections.
 fn rejections_by_token<'a>(
     items: &[Item],
     refused: &'a [v1::SettleRefused],
@@ -344,7 +351,8 @@ fn fail(item: Item, error: &dyn Fn() -> Error, shared: &SessionBuffer) {
     finish(item, Err(error), shared);
 }
 
-/// A resent settle is rejected as stale if its first attempt was applied. Its outcome is therefore unknown, unless the lease was redelivered in between.
+/// A resent settle is rejected as stale if its first attempt was applied. Its outcome is therefore
+/// unknown, unless the lease was redelivered in between.
 fn rejection_error(item: &Item, wire: Option<v1::Refusal>, shared: &SessionBuffer) -> Error {
     let refusal = refusal(wire);
     let position = item.position;

@@ -1,4 +1,5 @@
-//! State shared by the consumer task and the application: prefetched deliveries and held lease tokens.
+//! State shared by the consumer task and the application: prefetched deliveries and held lease
+//! tokens.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -36,7 +37,8 @@ pub(crate) struct Place {
     pub(crate) partition: OnceLock<u32>,
 }
 
-/// A session's buffer behind a lock, with its wakers. Bounded by the credit, since the server sends no more than that.
+/// A session's buffer behind a lock, with its wakers. Bounded by the credit, since the server sends
+/// no more than that.
 #[derive(Debug, Default)]
 pub(super) struct SessionBuffer {
     pub(super) place: Place,
@@ -113,7 +115,9 @@ impl SessionBuffer {
         popped
     }
 
-    /// Returns the positions and tokens of prefetched messages whose lease is half expired and needs extending. Their deadlines stay unchanged until [`SessionBuffer::extended`] confirms the extension.
+    /// Returns the positions and tokens of prefetched messages whose lease is half expired and
+    /// needs extending. Their deadlines stay unchanged until [`SessionBuffer::extended`] confirms
+    /// the extension.
     pub(super) fn renew(&self, lease: Duration) -> Vec<(u64, u64)> {
         let now = Instant::now();
         let mut state = self.state.lock();
@@ -165,7 +169,8 @@ impl SessionBuffer {
         })
     }
 
-    /// Occupies the lane of this key, so that its messages are processed serially. Returns `None` if the key has no lane.
+    /// Occupies the lane of this key, so that its messages are processed serially. Returns `None`
+    /// if the key has no lane.
     pub(super) fn occupy(&self, key: &Bytes) -> Option<Bytes> {
         let mut state = self.state.lock();
         let lane = state.lane(key)?;
@@ -212,7 +217,8 @@ impl SessionBuffer {
         self.state.lock().auto_ack
     }
 
-    /// Whether the buffer can take more. The credit bounds leased messages, but only this check bounds auto-acked ones.
+    /// Whether the buffer can take more. The credit bounds leased messages, but only this check
+    /// bounds auto-acked ones.
     pub(super) fn has_capacity(&self, credit: u32) -> bool {
         let state = self.state.lock();
         !state.auto_ack || state.ready.len() < credit.max(1) as usize
@@ -324,7 +330,9 @@ impl SessionBuffer {
         }
     }
 
-    /// Drops revoked messages from the buffer, and marks held ones as lost. In `total` order a revocation also covers all later leases: the server reports them one run at a time, and none may be delivered in between.
+    /// Drops revoked messages from the buffer, and marks held ones as lost. In `total` order a
+    /// revocation also covers all later leases: the server reports them one run at a time, and none
+    /// may be delivered in between.
     pub(super) fn revoke(&self, revoked: &v1::Revoked) {
         let tokens = tokens(revoked);
         let mut state = self.state.lock();
@@ -340,7 +348,8 @@ impl SessionBuffer {
         self.wake(); // messages behind it may be unblocked
     }
 
-    /// Drops the leases that were revoked with a message that this consumer returned. New leases of the same messages may already be buffered.
+    /// Drops the leases that were revoked with a message that this consumer returned. New leases of
+    /// the same messages may already be buffered.
     pub(super) fn revoke_with(&self, all: &[v1::Revoked]) {
         if !all.is_empty() {
             let gone = |delivery: &v1::Delivery| {
@@ -372,7 +381,8 @@ impl SessionBuffer {
         }
     }
 
-    /// Unblocks the messages behind a settled one: either the server has reported the leases revoked with it, or the settle failed.
+    /// Unblocks the messages behind a settled one: either the server has reported the leases
+    /// revoked with it, or the settle failed.
     pub(super) fn answered(&self, token: u64) {
         let mut state = self.state.lock();
         state.resolved(token);
@@ -383,7 +393,8 @@ impl SessionBuffer {
         }
     }
 
-    /// Records that a dropped message had expired on the server too. The leases behind it were revoked with it, and their deliveries may still arrive before the revocation.
+    /// Records that a dropped message had expired on the server too. The leases behind it were
+    /// revoked with it, and their deliveries may still arrive before the revocation.
     pub(super) fn refused(&self, token: u64) {
         let mut state = self.state.lock();
         match state.returned.get_mut(&token) {
@@ -397,7 +408,8 @@ impl SessionBuffer {
         }
     }
 
-    /// Starts on a new stream, requested at `asked`. Prefetched messages are redelivered if they are still leased.
+    /// Starts on a new stream, requested at `asked`. Prefetched messages are redelivered if they
+    /// are still leased.
     pub(super) fn attached(&self, attached: &v1::Attached, asked: Instant) {
         let mut state = self.state.lock();
         state.forget_overdue();
@@ -419,7 +431,8 @@ impl SessionBuffer {
         state.error = None;
     }
 
-    /// Drops prefetched messages after the stream was lost, since another consumer may have them by the time they are taken.
+    /// Drops prefetched messages after the stream was lost, since another consumer may have them by
+    /// the time they are taken.
     pub(super) fn lost(&self) {
         let mut state = self.state.lock();
         if !state.auto_ack {
@@ -464,7 +477,8 @@ impl SessionBuffer {
         self.state.lock().connected
     }
 
-    /// Whether the token was redelivered on this stream, which proves that its lease was valid when the session resumed.
+    /// Whether the token was redelivered on this stream, which proves that its lease was valid when
+    /// the session resumed.
     pub(super) fn was_redelivered(&self, token: u64) -> bool {
         self.state.lock().again.contains(&token)
     }

@@ -414,7 +414,8 @@ async fn expired_lease_on_a_key_ordered_queue_drops_only_later_messages_with_tha
     assert_eq!(shared.lost_count(), 2);
 }
 
-/// The server revokes the leases behind an expired one, but the local clock detects the expiry first.
+/// The server revokes the leases behind an expired one, but the local clock detects the expiry
+/// first.
 #[tokio::test(start_paused = true)]
 async fn lease_that_expires_during_processing_blocks_later_messages() {
     let longer = |delivery| v1::Delivery {

@@ -15,7 +15,8 @@ use crate::connect::{Channel, MESSAGE_BYTES_MAX};
 use crate::router::{Failed, Leader};
 use crate::routes::Router;
 
-/// Capacity of the request queue. Small, so that settles merge into longer ranges while the transport is busy.
+/// Capacity of the request queue. Small, so that settles merge into longer ranges while the
+/// transport is busy.
 const REQUESTS_QUEUED: usize = 2;
 
 /// An attached stream.

@@ -5,8 +5,8 @@ use bytes::Bytes;
 use super::delivery::Delivery;
 use crate::error::Error;
 
-/// A leased message whose body could not be decoded. [`Undecodable::take`] it and settle it; otherwise it is
-/// redelivered when its lease expires.
+/// A leased message whose body could not be decoded. [`Undecodable::take`] it and settle it;
+/// otherwise it is redelivered when its lease expires.
 ///
 /// ```no_run
 /// # use quorate_client::{Consumer, Error, Json, ReceiveError};

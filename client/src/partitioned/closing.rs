@@ -17,7 +17,8 @@ pub(crate) struct Closing<'a> {
     pub(crate) idle: BoxFuture<'a, ()>,
 }
 
-/// Waits for all sessions to end. An idle session that takes too long is left to expire, provided that another has ended.
+/// Waits for all sessions to end. An idle session that takes too long is left to expire, provided
+/// that another has ended.
 pub(crate) async fn close_all(sessions: Vec<Closing<'_>>) -> Result<(), Error> {
     let any_ended = &watch::Sender::new(false);
     let mut all = Vec::new();
@@ -25,7 +26,8 @@ pub(crate) async fn close_all(sessions: Vec<Closing<'_>>) -> Result<(), Error> {
         let expendable = async move {
             idle.await;
             tokio::time::sleep(GRACE).await;
-            let _ = any_ended.subscribe().wait_for(|ended| *ended).await; // the sender outlives this
+            // The sender outlives this.
+            let _ = any_ended.subscribe().wait_for(|ended| *ended).await;
         };
         all.push(async move {
             tokio::select! {

@@ -1,8 +1,8 @@
 //! Common code for partitioned queues: discovering the partitions and calling each of them.
 //!
-//! A call first goes out as for an unpartitioned queue. If the queue has partitions, the server refuses it
-//! and says how many, so unpartitioned queues cost no extra call. Producers, consumers and readers keep one
-//! session for each partition in their own modules.
+//! A call first goes out as for an unpartitioned queue. If the queue has partitions, the server
+//! refuses it and says how many, so unpartitioned queues cost no extra call. Producers, consumers
+//! and readers keep one session for each partition in their own modules.
 
 mod closing;
 mod turns;
@@ -36,7 +36,8 @@ const DEFINITION_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of cached partition counts.
 const COUNTS_MAX: usize = 1024;
 
-/// The partition of a key in a queue with this many partitions. Kafka's Java client computes the same.
+/// The partition of a key in a queue with this many partitions. Kafka's Java client computes the
+/// same.
 ///
 /// ```
 /// assert_eq!(quorate_client::partition_of(b"foobar", 9), 0);
@@ -71,7 +72,8 @@ pub(crate) fn lacks_definition(error: &Error) -> bool {
     )
 }
 
-/// Reads how many partitions a queue has; 0 if it has none, which is also what an older server says.
+/// Reads how many partitions a queue has; 0 if it has none, which is also what an older server
+/// says.
 pub(crate) async fn count(calls: &Caller, queue: &str, deadline: Instant) -> Result<u32, Error> {
     let namespace = calls.namespace();
     let name = queue.into();
@@ -114,7 +116,8 @@ impl Counts {
         let partitions = match known {
             Some((partitions, until)) if Instant::now() < until => return Ok(partitions),
             Some((partitions, _)) => {
-                // Leave most of the timeout to the operation itself, even while partition 0 is down.
+                // Leave most of the timeout to the operation itself, even while partition 0 is
+                // down.
                 let deadline = Instant::now() + RECOUNT_TIMEOUT.min(calls.timeout / 4);
                 Box::pin(count(&calls.unbound(), queue, deadline))
                     .await
@@ -145,7 +148,8 @@ pub(crate) fn each(calls: &Caller, partitions: u32) -> impl Iterator<Item = Call
     (0..partitions).map(|partition| calls.partition(partition))
 }
 
-/// Makes a call in one partition, and retries while the partition may still be waiting for a definition.
+/// Makes a call in one partition, and retries while the partition may still be waiting for a
+/// definition.
 pub(crate) async fn retry_until_defined<T, F: Future<Output = Result<T, Error>>>(
     calls: Caller,
     call: impl Fn(Caller) -> F,
@@ -180,7 +184,8 @@ pub(crate) async fn read_all<Q: Unary>(
     try_join_all(each(calls, partitions).map(|calls| retry_until_defined(calls, read))).await
 }
 
-/// Changes a queue, or each of its partitions. `request` gets the namespace and the number of requests.
+/// Changes a queue, or each of its partitions. `request` gets the namespace and the number of
+/// requests.
 pub(crate) async fn change_all<Q: Unary>(
     calls: &Caller,
     request: impl Fn(String, u32) -> Q,

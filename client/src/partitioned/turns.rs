@@ -1,8 +1,8 @@
 //! Divides a consumer's credit among partitions. Does no I/O.
 //!
-//! Every partition needs some credit, or its messages would never arrive. With many partitions that is more
-//! than the consumer has. A surplus that persists is then released, and the partitions that have messages take
-//! turns. Those without messages keep their credit, so nothing has to poll them.
+//! Every partition needs some credit, or its messages would never arrive. With many partitions that
+//! is more than the consumer has. A surplus that persists is then released, and the partitions that
+//! have messages take turns. Those without messages keep their credit, so nothing has to poll them.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -122,8 +122,8 @@ impl Turns {
         !self.waiting.is_empty() || self.surplus_since.is_some()
     }
 
-    /// Ends and begins turns. Returns the partitions whose buffered messages are to be released. `next` is
-    /// the partition that the application takes from next.
+    /// Ends and begins turns. Returns the partitions whose buffered messages are to be released.
+    /// `next` is the partition that the application takes from next.
     pub(crate) fn step(&mut self, loads: &[Load], next: usize, now: Instant) -> Vec<usize> {
         let used: usize = loads.iter().map(|load| load.held + load.buffered).sum();
         if used <= self.limit() {

@@ -210,7 +210,8 @@ impl Actor {
                 }
                 () = &mut timer, if lingers || self.ledger.is_empty() => {
                     if !lingers {
-                        return End::Reopen { pause: false }; // reopening keeps the idle session alive
+                        // Reopening keeps the idle session alive.
+                        return End::Reopen { pause: false };
                     }
                 }
                 _ = tick.tick(), if !self.ledger.is_empty() => {
@@ -225,7 +226,8 @@ impl Actor {
         }
     }
 
-    /// Sets the timer to the end of the linger, or else to the session's next keepalive. Returns whether a batch is lingering.
+    /// Sets the timer to the end of the linger, or else to the session's next keepalive. Returns
+    /// whether a batch is lingering.
     fn set_timer(&self, mut timer: Pin<&mut Sleep>, used: Instant) -> bool {
         let lingers_until = self
             .ledger
@@ -316,7 +318,8 @@ impl Actor {
                 Some(
                     Reason::ProducerFenced | Reason::UnknownProducer | Reason::ReceiptForgotten,
                 ) => Err(Self::session_lost(error)),
-                // The batch was stored on an earlier stream and only its receipt is rejected, so its sequence numbers are used up.
+                // The batch was stored on an earlier stream and only its receipt is rejected, so
+                // its sequence numbers are used up.
                 _ if self.ledger.is_stored(first_seq) => {
                     self.last_rejection = Some(format!("the leader returned: {error}"));
                     Err(if error.retryable() {
@@ -433,7 +436,8 @@ impl Actor {
         End::Closed
     }
 
-    /// A late attempt of our own may have fenced this stream. Resuming the session shows whether it did.
+    /// A late attempt of our own may have fenced this stream. Resuming the session shows whether it
+    /// did.
     fn session_lost(error: Error) -> End {
         match error.reason() {
             Some(Reason::ProducerFenced) => End::Reopen { pause: true },

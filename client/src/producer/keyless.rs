@@ -1,6 +1,8 @@
 //! Spreads messages without a key over the partitions that are neither down nor full.
 //!
-//! A message that was sent to a silent partition may be stored there, so it cannot move. A session therefore gets keyless messages only once it is connected. A message that a full partition rejects was not stored, so it can go to another one.
+//! A message that was sent to a silent partition may be stored there, so it cannot move. A session
+//! therefore gets keyless messages only once it is connected. A message that a full partition
+//! rejects was not stored, so it can go to another one.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -108,7 +110,8 @@ impl Table {
         }
     }
 
-    /// Chooses the partition for a keyless message. Each batch moves on to the next of the best-suited partitions.
+    /// Chooses the partition for a keyless message. Each batch moves on to the next of the
+    /// best-suited partitions.
     pub(super) fn rotate(&mut self, limits: BatchLimits, now: Instant) -> u32 {
         let BatchLimits {
             messages,
@@ -151,7 +154,8 @@ impl Sessions {
         waiting.await.is_ok()
     }
 
-    /// Opens all sessions after one has failed to connect, so that the others in its shard add no further wait.
+    /// Opens all sessions after one has failed to connect, so that the others in its shard add no
+    /// further wait.
     pub(super) fn open_all(&self) {
         let mut table = self.table.lock();
         for partition in 0..table.partitions {
@@ -205,7 +209,8 @@ pub(super) struct Detour {
 }
 
 impl Detour {
-    /// The message keeps its place in the window of its first session, so that a flush waits for it.
+    /// The message keeps its place in the window of its first session, so that a flush waits for
+    /// it.
     pub(super) fn start(self, item: Item, refusal: Error) {
         let Some(sessions) = self.sessions.upgrade() else {
             return drop(item.reply.send(Err(refusal)));

@@ -18,7 +18,8 @@ use crate::error::Error;
 pub(super) struct Item {
     /// The encoded message.
     pub(super) message: Bytes,
-    /// Permits of the byte window that it holds. With 0, it counts against another session's window.
+    /// Permits of the byte window that it holds. With 0, it counts against another session's
+    /// window.
     pub(super) share: u32,
     pub(super) submitted_at: Instant,
     pub(super) deadline: Instant,
@@ -53,11 +54,13 @@ impl Freed {
     }
 }
 
-/// Consecutive messages that are sent and confirmed together. A batch is resent whole, never regrouped.
+/// Consecutive messages that are sent and confirmed together. A batch is resent whole, never
+/// regrouped.
 struct Batch {
     first_seq: u64,
     items: Vec<Item>,
-    /// Whether the batch may have been stored. For batches sent before the session was last opened, [`Ledger::stored`] decides.
+    /// Whether the batch may have been stored. For batches sent before the session was last opened,
+    /// [`Ledger::stored`] decides.
     ever_sent: bool,
     /// Rejected on this stream because of an earlier gap; resent on the next stream.
     gap: bool,
@@ -80,7 +83,9 @@ pub(super) struct Ledger {
     unanswered: usize,
     /// Highest sequence number with a receipt.
     confirmed: u64,
-    /// Highest sequence number stored when the session was last opened. Messages up to here are stored even without a receipt. Later ones are not, and the new epoch fences any still in flight.
+    /// Highest sequence number stored when the session was last opened. Messages up to here are
+    /// stored even without a receipt. Later ones are not, and the new epoch fences any still in
+    /// flight.
     stored: u64,
     limits: BatchLimits,
     /// The size of `waiting` in bytes, and how many of its first messages a flush waits for.
@@ -97,7 +102,8 @@ pub(super) struct BatchLimits {
     pub(super) bytes: usize,
     /// How long an incomplete batch waits for more messages.
     pub(super) linger: Duration,
-    /// The in-flight window, in messages and bytes. Once it is full no more can arrive, so lingering is pointless.
+    /// The in-flight window, in messages and bytes. Once it is full no more can arrive, so
+    /// lingering is pointless.
     pub(super) window: (usize, usize),
 }
 
@@ -234,7 +240,9 @@ impl Ledger {
         })
     }
 
-    /// Prepares to resend all unanswered batches on a new stream, given that the session has stored everything up to `last_seq`. Stored batches keep their sequence numbers. Those after a rejected batch are renumbered to close the gap.
+    /// Prepares to resend all unanswered batches on a new stream, given that the session has stored
+    /// everything up to `last_seq`. Stored batches keep their sequence numbers. Those after a
+    /// rejected batch are renumbered to close the gap.
     pub(super) fn rewind(&mut self, last_seq: u64) {
         self.sent = 0;
         self.unanswered = 0;
@@ -264,7 +272,8 @@ impl Ledger {
         (self.confirmed + 1..=self.stored).contains(&first_seq)
     }
 
-    /// Plants [`Bug::ClientResendsUnderNewSeq`]: renumbers every batch after `stored`, even if it is stored.
+    /// Plants [`Bug::ClientResendsUnderNewSeq`]: renumbers every batch after `stored`, even if it
+    /// is stored.
     pub(super) fn renumber_after(&mut self, stored: u64) {
         let mut next = stored + 1;
         for batch in &mut self.batches {
@@ -273,7 +282,8 @@ impl Ledger {
         }
     }
 
-    /// Completes the messages of a receipt. Returns `None` if it does not match what was sent. A duplicate receipt changes nothing.
+    /// Completes the messages of a receipt. Returns `None` if it does not match what was sent. A
+    /// duplicate receipt changes nothing.
     pub(super) fn confirm(&mut self, receipt: &v1::Receipt) -> Option<Freed> {
         let count: u64 = receipt
             .positions
@@ -306,7 +316,8 @@ impl Ledger {
         Some(freed)
     }
 
-    /// Fails permanently rejected messages with `error`, which leaves a gap until [`Ledger::rewind`]. Only for batches that are not [stored](Ledger::is_stored).
+    /// Fails permanently rejected messages with `error`, which leaves a gap until
+    /// [`Ledger::rewind`]. Only for batches that are not [stored](Ledger::is_stored).
     pub(super) fn refuse(&mut self, first_seq: u64, count: u64, error: &Error) -> Option<Freed> {
         let mut freed = Freed::default();
         for mut item in self
@@ -324,7 +335,9 @@ impl Ledger {
         Some(freed)
     }
 
-    /// Splits batches that were rejected for one invalid message. Each message is resent alone on the next stream, so that the valid ones are stored. Returns `None` if they do not match what was sent.
+    /// Splits batches that were rejected for one invalid message. Each message is resent alone on
+    /// the next stream, so that the valid ones are stored. Returns `None` if they do not match what
+    /// was sent.
     pub(super) fn split_rejected(&mut self, first_seq: u64, count: u64) -> Option<()> {
         let at = self
             .batches
@@ -386,7 +399,8 @@ impl Ledger {
         Some(taken)
     }
 
-    /// Fails the batches that are stored but in transit: the oldest, which the server reported, and those already stored when the session was last opened.
+    /// Fails the batches that are stored but in transit: the oldest, which the server reported, and
+    /// those already stored when the session was last opened.
     pub(super) fn fail_in_transit(&mut self, cause: &Error) {
         let last = self
             .batches
@@ -404,7 +418,8 @@ impl Ledger {
         }
     }
 
-    /// Fails all messages. Sent ones get an unknown outcome, unless the error says that they are not stored. Unsent ones get `error` itself.
+    /// Fails all messages. Sent ones get an unknown outcome, unless the error says that they are
+    /// not stored. Unsent ones get `error` itself.
     pub(super) fn fail(&mut self, error: &Error) {
         for batch in self.batches.drain(..) {
             let error = match batch.ever_sent

@@ -91,17 +91,17 @@ impl<T, C> ProducerBuilder<T, C> {
         }
     }
 
-    /// Sets the session name, 1 to 128 bytes, unique in the namespace. Reopening a session fences its
-    /// previous holder, and [`Producer::last_seq`] reports how many messages were stored. Default: a random
-    /// name.
+    /// Sets the session name, 1 to 128 bytes, unique in the namespace. Reopening a session fences
+    /// its previous holder, and [`Producer::last_seq`] reports how many messages were stored.
+    /// Default: a random name.
     #[must_use]
     pub fn session(mut self, name: impl Into<String>) -> Self {
         self.session = Some(name.into());
         self
     }
 
-    /// Sets the idle time after which the session expires, 1 s to 30 days. Default one hour. An open producer
-    /// keeps its session alive, so this limits how long the process may be down.
+    /// Sets the idle time after which the session expires, 1 s to 30 days. Default one hour. An
+    /// open producer keeps its session alive, so this limits how long the process may be down.
     #[must_use]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = Some(ttl);
@@ -115,39 +115,43 @@ impl<T, C> ProducerBuilder<T, C> {
         self
     }
 
-    /// Sets the maximum unconfirmed bytes in flight, at least 1. A single message may exceed it. Default
-    /// 64 MiB.
+    /// Sets the maximum unconfirmed bytes in flight, at least 1. A single message may exceed it.
+    /// Default 64 MiB.
     #[must_use]
     pub fn window_bytes(mut self, bytes: usize) -> Self {
         self.window_bytes = bytes;
         self
     }
 
-    /// Sets the maximum messages per batch, 1 to 4096. Default 256. Messages sent while the connection is
-    /// busy are batched; the producer waits for a batch to fill only if [`linger`](Self::linger) is set.
+    /// Sets the maximum messages per batch, 1 to 4096. Default 256. Messages sent while the
+    /// connection is busy are batched; the producer waits for a batch to fill only if
+    /// [`linger`](Self::linger) is set.
     #[must_use]
     pub fn batch_messages(mut self, messages: usize) -> Self {
         self.batch_messages = messages;
         self
     }
 
-    /// Sets the maximum batch size, 1 byte to 16 MiB. A single message may exceed it. Default 256 KiB.
+    /// Sets the maximum batch size, 1 byte to 16 MiB. A single message may exceed it. Default 256
+    /// KiB.
     #[must_use]
     pub fn batch_bytes(mut self, bytes: usize) -> Self {
         self.batch_bytes = bytes;
         self
     }
 
-    /// Sets how long a message waits for its batch to fill, 0 to 10 s. Default 0. Higher values reduce the
-    /// cost per message and add latency. [`Producer::flush`] and [`Producer::close`] send immediately.
+    /// Sets how long a message waits for its batch to fill, 0 to 10 s. Default 0. Higher values
+    /// reduce the cost per message and add latency. [`Producer::flush`] and [`Producer::close`]
+    /// send immediately.
     #[must_use]
     pub fn linger(mut self, linger: Duration) -> Self {
         self.linger = linger;
         self
     }
 
-    /// Stops the producer at the first rejected message: all later messages fail with [`Error::Behind`] and
-    /// are not stored. By default, only the rejected messages fail and later ones are stored.
+    /// Stops the producer at the first rejected message: all later messages fail with
+    /// [`Error::Behind`] and are not stored. By default, only the rejected messages fail and later
+    /// ones are stored.
     #[must_use]
     pub fn end_with_refusal(mut self, ends: bool) -> Self {
         self.ends_with_refusal = ends;
@@ -178,8 +182,8 @@ impl<T, C: Codec<T>> ProducerBuilder<T, C> {
     ///
     /// # Errors
     /// [`Error::Config`] if a setting is out of range; [`Error::Refused`] with reason `INVALID`,
-    /// `UNKNOWN_NAMESPACE` or `LIMIT_REACHED`; [`Error::NoLeader`]; [`Error::Unknown`] if the response was
-    /// lost, in which case any session that was created expires.
+    /// `UNKNOWN_NAMESPACE` or `LIMIT_REACHED`; [`Error::NoLeader`]; [`Error::Unknown`] if the
+    /// response was lost, in which case any session that was created expires.
     pub async fn open(self) -> Result<Producer<T, C>, Error> {
         self.check()?;
         let Core { calls, tracer, .. } = self.core;
@@ -232,19 +236,20 @@ impl<T, C: Codec<T>> ProducerBuilder<T, C> {
     }
 }
 
-/// An idempotent producer session. Messages are stored exactly once, in the order of the `send` calls, across
-/// disconnects and leader changes.
+/// An idempotent producer session. Messages are stored exactly once, in the order of the `send`
+/// calls, across disconnects and leader changes.
 ///
-/// If a message is not confirmed within the client's timeout after `send`, the producer fails. That message
-/// and all later ones fail in order, with [`Error::Unknown`] if they were sent and otherwise with the cause,
-/// so no message is stored after a gap. The producer also fails if the receipt for a stored message cannot be
-/// recovered because its queue was deleted. Reopen the session by name to find out how many messages were
-/// stored.
+/// If a message is not confirmed within the client's timeout after `send`, the producer fails. That
+/// message and all later ones fail in order, with [`Error::Unknown`] if they were sent and
+/// otherwise with the cause, so no message is stored after a gap. The producer also fails if the
+/// receipt for a stored message cannot be recovered because its queue was deleted. Reopen the
+/// session by name to find out how many messages were stored.
 ///
-/// On a partitioned queue all of this holds for each partition, which has its own session and window. If one
-/// fails, the others go on. A named session, or one that ends with a refusal, instead sends everything
-/// through partition 0, which is slower. Messages without a key avoid partitions that are down or full. If
-/// the queue gains partitions, the producer follows within seconds, and the server relays meanwhile.
+/// On a partitioned queue all of this holds for each partition, which has its own session and
+/// window. If one fails, the others go on. A named session, or one that ends with a refusal,
+/// instead sends everything through partition 0, which is slower. Messages without a key avoid
+/// partitions that are down or full. If the queue gains partitions, the producer follows within
+/// seconds, and the server relays meanwhile.
 ///
 /// Dropping the producer stops it immediately and leaves the session to expire on the server.
 /// [`Producer::close`] shuts down gracefully.
@@ -285,9 +290,9 @@ impl<T, C: Codec<T>> Producer<T, C> {
     /// Queues a message for sending, waiting while the in-flight window is full. Await the returned
     /// [`Pending`] to get the receipt.
     ///
-    /// Messages are ordered by the first poll of this future. A future that is polled once and then left idle
-    /// keeps its place and blocks later sends. Cancel safe: if the future is dropped, the message is not
-    /// sent.
+    /// Messages are ordered by the first poll of this future. A future that is polled once and then
+    /// left idle keeps its place and blocks later sends. Cancel safe: if the future is dropped, the
+    /// message is not sent.
     ///
     /// ```no_run
     /// # use quorate_client::{Error, Json, Producer};
@@ -349,7 +354,8 @@ impl<T, C: Codec<T>> Producer<T, C> {
             .unwrap_or(u32::MAX)
             .min(self.window_bytes);
         let slot = shared.messages.acquire().await.map_err(closed)?;
-        // A batch ends when the runtime makes the sender yield, so charge each message to Tokio's coop budget only once.
+        // A batch ends when the runtime makes the sender yield, so charge each message to Tokio's
+        // coop budget only once.
         let byte_permits = unconstrained(shared.bytes.acquire_many(share))
             .await
             .map_err(closed)?;
@@ -383,7 +389,8 @@ impl<T, C> Producer<T, C> {
         &self.session
     }
 
-    /// Number of messages that earlier holders of the session had stored when this producer opened it.
+    /// Number of messages that earlier holders of the session had stored when this producer opened
+    /// it.
     pub fn last_seq(&self) -> u64 {
         self.last_seq
     }
@@ -396,8 +403,8 @@ impl<T, C> Producer<T, C> {
     /// Waits until every message sent so far is confirmed or has failed.
     ///
     /// # Errors
-    /// The error with which the producer failed. The rejection of an individual message is reported only by
-    /// its [`Pending`].
+    /// The error with which the producer failed. The rejection of an individual message is reported
+    /// only by its [`Pending`].
     pub async fn flush(&self) -> Result<(), Error> {
         self.sessions.flush().await
     }
@@ -406,9 +413,9 @@ impl<T, C> Producer<T, C> {
     ///
     /// # Errors
     /// The errors of [`Producer::flush`]; [`Error::Refused`] with reason `PRODUCER_FENCED`;
-    /// [`Error::NoLeader`] if the close could not be sent to a leader in time; [`Error::Unknown`] if it was
-    /// sent but got no response. In the last two cases all messages have been flushed and the session expires
-    /// on its own.
+    /// [`Error::NoLeader`] if the close could not be sent to a leader in time; [`Error::Unknown`]
+    /// if it was sent but got no response. In the last two cases all messages have been flushed and
+    /// the session expires on its own.
     pub async fn close(self) -> Result<(), Error> {
         self.sessions.close().await
     }

@@ -1,6 +1,7 @@
 //! Adopts a higher partition count without reordering any key.
 //!
-//! Until the producer adopts it, the server relays misrouted messages and confirms them on arrival. So the producer switches only when all its messages are confirmed.
+//! Until the producer adopts it, the server relays misrouted messages and confirms them on arrival.
+//! So the producer switches only when all its messages are confirmed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +16,8 @@ use crate::random;
 
 /// Minimum interval between attempts triggered by relayed messages.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// How long new messages are held back while earlier ones drain. After that the old count is kept for now.
+/// How long new messages are held back while earlier ones drain. After that the old count is kept
+/// for now.
 const DRAIN_MAX: Duration = Duration::from_secs(1);
 /// The lifetime of the session that only asks for the count.
 const PROBE_TTL_MS: u64 = 1000;
@@ -39,7 +41,8 @@ impl Recount {
 }
 
 impl Sessions {
-    /// Refreshes the partition count in the background, if that is due or a relay on `session` suggests that it has grown.
+    /// Refreshes the partition count in the background, if that is due or a relay on `session`
+    /// suggests that it has grown.
     pub(super) fn follow_raises(
         self: &Arc<Self>,
         table: &mut Table,
@@ -74,7 +77,8 @@ impl Sessions {
         });
     }
 
-    /// Switches to the current partition count. Returns `None` if a partition did not respond in time.
+    /// Switches to the current partition count. Returns `None` if a partition did not respond in
+    /// time.
     async fn follow(&self, is_raised: bool) -> Option<()> {
         let known = self.table.lock().partitions;
         if !is_raised && recount(&self.settings.calls, &self.settings.queue).await? <= known {
@@ -98,7 +102,8 @@ impl Sessions {
         Some(())
     }
 
-    /// Reads the count from a probe session, which gets it only once all partitions have it, and 0 before.
+    /// Reads the count from a probe session, which gets it only once all partitions have it, and 0
+    /// before.
     async fn settled_count(&self) -> Option<u32> {
         let calls = &self.settings.calls;
         let name = random::name(calls.router.random());

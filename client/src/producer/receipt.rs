@@ -21,10 +21,11 @@ use crate::error::Error;
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Receipt {
-    /// Position of the message in the queue, or in its partition. 0 if it was relayed there from another one.
+    /// Position of the message in the queue, or in its partition. 0 if it was relayed there from
+    /// another one.
     pub position: u64,
-    /// Whether the message was already stored, either by an attempt whose response was lost or under the same
-    /// message id.
+    /// Whether the message was already stored, either by an attempt whose response was lost or
+    /// under the same message id.
     pub duplicate: bool,
 }
 
@@ -78,9 +79,9 @@ impl Route {
 }
 
 impl Pending {
-    /// The message's partition; `None` if the queue has none, or if it is not known. Before the receipt it is
-    /// only the expected one, which is wrong if the count was just raised, or if a message without a key
-    /// meets a full partition. For the real one, await `&mut pending` first.
+    /// The message's partition; `None` if the queue has none, or if it is not known. Before the
+    /// receipt it is only the expected one, which is wrong if the count was just raised, or if a
+    /// message without a key meets a full partition. For the real one, await `&mut pending` first.
     pub fn partition(&self) -> Option<u32> {
         self.route.partition
     }
@@ -90,7 +91,8 @@ impl Future for Pending {
     type Output = Result<Receipt, Error>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        // Bypass the coop budget, so that a batch's receipts are all taken without yielding and one new batch fills the freed window.
+        // Bypass the coop budget, so that a batch's receipts are all taken without yielding and one
+        // new batch fills the freed window.
         let answer = ready!(Pin::new(&mut unconstrained(&mut self.receipt)).poll(cx));
         let confirmed = answer.unwrap_or_else(|_| Err(aborted()))?;
         self.route.confirm(&confirmed);
@@ -98,7 +100,8 @@ impl Future for Pending {
     }
 }
 
-/// The error for a lost reply. A session's task replies to everything before it ends, unless the producer was dropped.
+/// The error for a lost reply. A session's task replies to everything before it ends, unless the
+/// producer was dropped.
 pub(super) fn aborted() -> Error {
     Error::Closed("producer").unknown()
 }

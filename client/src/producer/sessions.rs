@@ -47,7 +47,8 @@ pub(super) struct Sessions {
     pub(super) settings: Settings,
     first: Arc<Session>,
     pub(super) table: Mutex<Table>,
-    /// Read-locked by a send from choosing its session until its message is queued. Write-locked to change the partition count.
+    /// Read-locked by a send from choosing its session until its message is queued. Write-locked to
+    /// change the partition count.
     pub(super) routing: RwLock<()>,
     /// A send need not be polled within the runtime.
     pub(super) runtime: Handle,
@@ -133,7 +134,8 @@ impl Sessions {
         }
         let is_keyless = partition.is_none();
         let partition = partition.unwrap_or_else(|| table.rotate(self.settings.limits, now));
-        // The server validates a partition beyond the known count, since the queue may have gained partitions.
+        // The server validates a partition beyond the known count, since the queue may have gained
+        // partitions.
         let entry = if partition < table.partitions {
             partition
         } else {
@@ -255,7 +257,8 @@ impl Session {
 
     async fn flush(&self, settings: &Settings) -> Result<(), Error> {
         let _ = self.commands.send(Command::Flush); // if the task has ended, so has the semaphore
-        // The semaphore is fair, so the whole window is acquired only after all earlier messages have completed.
+        // The semaphore is fair, so the whole window is acquired only after all earlier messages
+        // have completed.
         let all = self
             .shared
             .messages

@@ -1,5 +1,5 @@
-//! State shared by a producer and a session's task: the in-flight window, the session's health and its
-//! fatal error.
+//! State shared by a producer and a session's task: the in-flight window, the session's health and
+//! its fatal error.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -19,7 +19,8 @@ pub(super) struct SessionWindow {
     pub(super) failed: Mutex<Option<Error>>,
     /// Whether the session has a stream to a leader.
     pub(super) connected: watch::Sender<bool>,
-    /// The partition count that the server last used to relay a message, at least 1; 0 once it has been read.
+    /// The partition count that the server last used to relay a message, at least 1; 0 once it has
+    /// been read.
     relayed_by: AtomicU32,
 }
 

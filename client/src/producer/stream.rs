@@ -19,7 +19,8 @@ use crate::partitioned::{RECOUNT_TIMEOUT, count, lacks_definition};
 use crate::router::{Failed, Leader};
 use crate::routes::Router;
 
-/// Capacity of the request queue. Small, so that messages form larger batches while the transport is busy.
+/// Capacity of the request queue. Small, so that messages form larger batches while the transport
+/// is busy.
 const REQUESTS_QUEUED: usize = 2;
 /// Length of the random id of a session's holder.
 const HOLDER_BYTES: usize = 16;
@@ -88,7 +89,8 @@ impl Opener {
         }
     }
 
-    /// Makes later opens resume this session, which fails if another holder has opened it in between.
+    /// Makes later opens resume this session, which fails if another holder has opened it in
+    /// between.
     pub(super) fn resume(&mut self, opened: &v1::ProducerOpened) {
         self.request.resume = opened.producer;
     }

@@ -7,8 +7,8 @@ use crate::answers::{KafkaOffset, KafkaTransaction};
 use crate::error::Error;
 
 impl Queues {
-    /// Lists what Kafka consumer groups have committed, or one of them, sorted by group, topic and partition.
-    /// The flag says that the list was cut off at 20,000.
+    /// Lists what Kafka consumer groups have committed, or one of them, sorted by group, topic and
+    /// partition. The flag says that the list was cut off at 20,000.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE`; [`Error::NoLeader`].
@@ -32,7 +32,8 @@ impl Queues {
         ))
     }
 
-    /// Lists the open Kafka transactions, oldest first. The flag says that the list was cut off at 1,000.
+    /// Lists the open Kafka transactions, oldest first. The flag says that the list was cut off at
+    /// 1,000.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE`; [`Error::NoLeader`].
@@ -53,10 +54,12 @@ impl Queues {
         ))
     }
 
-    /// Aborts the transaction of a Kafka transactional id. Returns false if it has no undecided one.
+    /// Aborts the transaction of a Kafka transactional id. Returns false if it has no undecided
+    /// one.
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE` or `PERMISSION_DENIED`; [`Error::NoLeader`].
+    /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE` or `PERMISSION_DENIED`;
+    /// [`Error::NoLeader`].
     pub async fn abort_kafka_transaction(&self, id: &str) -> Result<bool, Error> {
         let request = v1::AbortKafkaTransactionRequest {
             namespace: self.calls.namespace(),

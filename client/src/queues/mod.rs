@@ -88,10 +88,10 @@ impl From<&str> for Which {
 
 /// Manages the queues of one namespace. Reads are linearizable.
 ///
-/// On a partitioned queue, statistics are sums of figures from different instants, and a partition that does
-/// not respond is an error. Anything that takes or returns positions ([`Queues::peek`], [`Queues::parked`],
-/// [`Queues::trace`], [`Which::At`], [`Start::Position`]) fails with `PARTITION_REQUIRED` unless the client
-/// is bound to a partition.
+/// On a partitioned queue, statistics are sums of figures from different instants, and a partition
+/// that does not respond is an error. Anything that takes or returns positions ([`Queues::peek`],
+/// [`Queues::parked`], [`Queues::trace`], [`Which::At`], [`Start::Position`]) fails with
+/// `PARTITION_REQUIRED` unless the client is bound to a partition.
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -116,12 +116,12 @@ impl Queues {
         Self { calls }
     }
 
-    /// Creates a queue. Idempotent: `created` is false if an identical queue exists, including one created by
-    /// an earlier attempt of this call whose response was lost.
+    /// Creates a queue. Idempotent: `created` is false if an identical queue exists, including one
+    /// created by an earlier attempt of this call whose response was lost.
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `INVALID`, `QUEUE_EXISTS` (with different settings) or `LIMIT_REACHED`;
-    /// [`Error::NoLeader`]; [`Error::Unknown`].
+    /// [`Error::Refused`] with reason `INVALID`, `QUEUE_EXISTS` (with different settings) or
+    /// `LIMIT_REACHED`; [`Error::NoLeader`]; [`Error::Unknown`].
     pub async fn create(
         &self,
         name: &str,
@@ -154,8 +154,8 @@ impl Queues {
         self.details(name).await?.complete()
     }
 
-    /// Checks a queue's forward rules and routes: for a deleted target, a cycle, or an owner who lost a
-    /// permission.
+    /// Checks a queue's forward rules and routes: for a deleted target, a cycle, or an owner who
+    /// lost a permission.
     ///
     /// # Errors
     /// Same as [`Queues::show`].
@@ -202,8 +202,8 @@ impl Queues {
     /// Deletes a queue and all its messages.
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`; [`Error::NoLeader`]; [`Error::Unknown`], with reason
-    /// `UNKNOWN_QUEUE` if an earlier attempt of this call may have deleted the queue.
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`; [`Error::NoLeader`]; [`Error::Unknown`],
+    /// with reason `UNKNOWN_QUEUE` if an earlier attempt of this call may have deleted the queue.
     pub async fn delete(&self, name: &str) -> Result<(), Error> {
         let request = v1::DeleteQueueRequest {
             namespace: self.calls.namespace(),
@@ -212,9 +212,9 @@ impl Queues {
         self.calls.change(request).await.map(drop)
     }
 
-    /// Replaces all queue-level settings if `revision` matches the current one from [`Queues::show`]; 0 skips
-    /// the check. Returns the new revision. To change the `default` subscription, use
-    /// [`crate::Subscriptions::update`].
+    /// Replaces all queue-level settings if `revision` matches the current one from
+    /// [`Queues::show`]; 0 skips the check. Returns the new revision. To change the `default`
+    /// subscription, use [`crate::Subscriptions::update`].
     ///
     /// ```no_run
     /// # use quorate_client::{Client, Error, QueueSettings};
@@ -227,8 +227,8 @@ impl Queues {
     /// ```
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`, `INVALID` or `REVISION_CHANGED`; [`Error::NoLeader`];
-    /// [`Error::Unknown`].
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`, `INVALID` or `REVISION_CHANGED`;
+    /// [`Error::NoLeader`]; [`Error::Unknown`].
     pub async fn update(
         &self,
         name: &str,
@@ -244,7 +244,8 @@ impl Queues {
         Ok(self.calls.change(request).await?.revision)
     }
 
-    /// Sets how the batches that are published from now on are stored. Returns whether that was a change.
+    /// Sets how the batches that are published from now on are stored. Returns whether that was a
+    /// change.
     ///
     /// ```no_run
     /// # use quorate_client::{Client, Compression, Error};
@@ -312,8 +313,8 @@ impl Queues {
     /// Cancels a delayed message that is not due yet.
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`, `UNKNOWN_MESSAGE` or `NOT_DELAYED` (the message is
-    /// already due); [`Error::NoLeader`]; [`Error::Unknown`].
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`, `UNKNOWN_MESSAGE` or `NOT_DELAYED` (the
+    /// message is already due); [`Error::NoLeader`]; [`Error::Unknown`].
     pub async fn cancel(&self, queue: &str, message: impl Into<Which>) -> Result<(), Error> {
         self.change_time(queue, message.into(), 0).await
     }
@@ -381,8 +382,8 @@ impl Queues {
         Ok(Peeked::from_wire(self.calls.read(request).await?))
     }
 
-    /// Returns one page of the parked messages that match a selector. Pass 0 as `from_position` for the first
-    /// page, then [`Peeked::next_position`] until it is 0.
+    /// Returns one page of the parked messages that match a selector. Pass 0 as `from_position` for
+    /// the first page, then [`Peeked::next_position`] until it is 0.
     ///
     /// # Errors
     /// Same as [`Queues::peek`].
@@ -411,8 +412,8 @@ impl Queues {
         Ok(page)
     }
 
-    /// Returns a message's history in chronological order: who published it, who leased it and how it was
-    /// settled. Requires [`crate::QueueSettings::trace_bytes`].
+    /// Returns a message's history in chronological order: who published it, who leased it and how
+    /// it was settled. Requires [`crate::QueueSettings::trace_bytes`].
     ///
     /// ```no_run
     /// # use quorate_client::{Client, Error};
@@ -425,8 +426,8 @@ impl Queues {
     /// ```
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`, `UNKNOWN_MESSAGE` (never published) or `INVALID`
-    /// (tracing is disabled); [`Error::NoLeader`].
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`, `UNKNOWN_MESSAGE` (never published) or
+    /// `INVALID` (tracing is disabled); [`Error::NoLeader`].
     pub async fn trace(&self, queue: &str, position: u64) -> Result<Vec<MessageEvent>, Error> {
         let deadline = self.calls.deadline();
         let mut events = Vec::new();
@@ -449,14 +450,15 @@ impl Queues {
         }
     }
 
-    /// Reads a queue's stored messages like a log, regardless of acknowledgements. Returns at most `count`
-    /// messages from `start`; 0 means no limit. With `follow`, waits for new messages at the end.
+    /// Reads a queue's stored messages like a log, regardless of acknowledgements. Returns at most
+    /// `count` messages from `start`; 0 means no limit. With `follow`, waits for new messages at
+    /// the end.
     pub fn read(&self, queue: &str, start: Start, count: u64, follow: bool) -> Reader {
         Reader::new(self.calls.clone(), queue, start, count, follow)
     }
 
-    /// Lists the namespace's producer sessions, sorted by name. Each partition has its own; an unbound client
-    /// lists those of partition 0.
+    /// Lists the namespace's producer sessions, sorted by name. Each partition has its own; an
+    /// unbound client lists those of partition 0.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE`; [`Error::NoLeader`].
@@ -485,7 +487,8 @@ impl Queues {
     /// Returns exact statistics of a subscription; an empty name means `default`.
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE` or `UNKNOWN_SUBSCRIPTION`; [`Error::NoLeader`].
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE` or `UNKNOWN_SUBSCRIPTION`;
+    /// [`Error::NoLeader`].
     pub async fn stat(&self, queue: &str, subscription: &str) -> Result<QueueStat, Error> {
         Ok(self.stat_with_transit(queue, subscription).await?.0)
     }

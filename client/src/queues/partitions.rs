@@ -15,9 +15,9 @@ use crate::partitioned::{count, each, read_all, retry_until_defined};
 use crate::settings::{NewQueue, QueueSettings, SubscriptionSettings};
 
 impl Queues {
-    /// Creates a queue with 2 to 1024 partitions; 0 or 1 creates a plain one. If the namespace has too few,
-    /// it calls [`Namespaces::add_partitions`] with `shards` (0 for the default), which needs a cluster
-    /// administrator. Idempotent, like [`Queues::create`].
+    /// Creates a queue with 2 to 1024 partitions; 0 or 1 creates a plain one. If the namespace has
+    /// too few, it calls [`Namespaces::add_partitions`] with `shards` (0 for the default), which
+    /// needs a cluster administrator. Idempotent, like [`Queues::create`].
     ///
     /// ```no_run
     /// # use quorate_client::{Client, DeliveryOrder, Error, Message, QueueSettings, SubscriptionSettings};
@@ -67,12 +67,13 @@ impl Queues {
         CreatedQueue::from_wire(created)
     }
 
-    /// Raises the number of a queue's partitions, also from none. Most keys then belong to another partition,
-    /// while their stored messages, ids and local KV keys stay, so `remap_keys` must confirm it. Order by key
-    /// holds only if the producers are stopped and the queue is drained first. `shards` is as for
-    /// [`Queues::create_partitioned`].
+    /// Raises the number of a queue's partitions, also from none. Most keys then belong to another
+    /// partition, while their stored messages, ids and local KV keys stay, so `remap_keys` must
+    /// confirm it. Order by key holds only if the producers are stopped and the queue is drained
+    /// first. `shards` is as for [`Queues::create_partitioned`].
     ///
-    /// Consumers and following readers find the new partitions within 5 s, or 30 s if there were none.
+    /// Consumers and following readers find the new partitions within 5 s, or 30 s if there were
+    /// none.
     ///
     /// ```no_run
     /// # use quorate_client::{Client, Error};
@@ -82,7 +83,8 @@ impl Queues {
     /// ```
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE` or `INVALID`; those of [`Namespaces::add_partitions`].
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE` or `INVALID`; those of
+    /// [`Namespaces::add_partitions`].
     pub async fn repartition(
         &self,
         name: &str,
@@ -145,7 +147,8 @@ impl Queues {
         count(&self.calls, name, self.calls.deadline()).await
     }
 
-    /// [`Queues::show`] with the number of partitions. It succeeds even if some of them do not respond.
+    /// [`Queues::show`] with the number of partitions. It succeeds even if some of them do not
+    /// respond.
     ///
     /// # Errors
     /// Same as [`Queues::show`].
@@ -160,8 +163,8 @@ impl Queues {
         Ok(details)
     }
 
-    /// [`Queues::list`] with the numbers of partitions. It succeeds even if some of them do not respond.
-    /// A partition that lacks a queue is unavailable with the reason `UNKNOWN_QUEUE`.
+    /// [`Queues::list`] with the numbers of partitions. It succeeds even if some of them do not
+    /// respond. A partition that lacks a queue is unavailable with the reason `UNKNOWN_QUEUE`.
     ///
     /// # Errors
     /// Same as [`Queues::list`].
@@ -192,8 +195,8 @@ impl Queues {
         Ok(all)
     }
 
-    /// [`Queues::stat`] with the number of messages that are committed, but have not reached their partition.
-    /// A bound client gets those that are leaving its partition.
+    /// [`Queues::stat`] with the number of messages that are committed, but have not reached their
+    /// partition. A bound client gets those that are leaving its partition.
     ///
     /// # Errors
     /// Same as [`Queues::stat`].

@@ -42,9 +42,9 @@ pub struct StoredMessage {
     pub position: u64,
     /// Publish time, in Unix milliseconds (cluster clock).
     pub published_at_ms: u64,
-    /// Positions between the previous message and this one that are no longer stored. With latest-per-key
-    /// retention, superseded messages are not listed, where they can be distinguished from messages deleted
-    /// for another reason.
+    /// Positions between the previous message and this one that are no longer stored. With
+    /// latest-per-key retention, superseded messages are not listed, where they can be
+    /// distinguished from messages deleted for another reason.
     pub missing: Vec<Range<u64>>,
     /// Id, key, subject, headers and other metadata. A rescheduled message has its current time in
     /// `deliver_at`.

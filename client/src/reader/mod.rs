@@ -24,8 +24,8 @@ const RETRY: Duration = Duration::from_millis(500);
 
 /// Reads a queue's stored messages in position order. Resumes automatically after a leader change.
 ///
-/// The partitions of a queue are interleaved, each in its own order. A following reader also finds those
-/// that are added later.
+/// The partitions of a queue are interleaved, each in its own order. A following reader also finds
+/// those that are added later.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, Start};
@@ -76,14 +76,14 @@ impl Reader {
         }
     }
 
-    /// Returns the next message, or `None` at the end. A following reader waits at the end of the queue
-    /// instead. Cancel safe.
+    /// Returns the next message, or `None` at the end. A following reader waits at the end of the
+    /// queue instead. Cancel safe.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`, `OUT_OF_RANGE` (a position beyond the end),
-    /// `PARTITION_REQUIRED` (a position in a partitioned queue) or `INVALID`; [`Error::NoLeader`] if no
-    /// leader is found within the client's timeout. After an error, the next call retries from the same
-    /// position.
+    /// `PARTITION_REQUIRED` (a position in a partitioned queue) or `INVALID`; [`Error::NoLeader`]
+    /// if no leader is found within the client's timeout. After an error, the next call retries
+    /// from the same position.
     pub async fn next(&mut self) -> Option<Result<StoredMessage, Error>> {
         while let Some(log) = &mut self.single {
             if let Poll::Ready(next) = log.try_next() {
@@ -126,14 +126,15 @@ impl Reader {
         None
     }
 
-    /// The partition of the last result of [`Reader::next`]; `None` if the queue is not partitioned.
+    /// The partition of the last result of [`Reader::next`]; `None` if the queue is not
+    /// partitioned.
     pub fn partition(&self) -> Option<u32> {
         self.last
     }
 
-    /// Positions after the last message read that are known to be no longer stored. Use it for trailing gaps,
-    /// which no [`StoredMessage::missing`] reports. On a partitioned queue it needs a bound client, and is
-    /// empty otherwise.
+    /// Positions after the last message read that are known to be no longer stored. Use it for
+    /// trailing gaps, which no [`StoredMessage::missing`] reports. On a partitioned queue it needs
+    /// a bound client, and is empty otherwise.
     pub fn missing(&self) -> impl Iterator<Item = Range<u64>> {
         self.single.iter().flat_map(Log::missing)
     }

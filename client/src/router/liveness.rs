@@ -19,7 +19,8 @@ use crate::silence::{ELECTION_POLL_INTERVAL, SILENCE};
 const CONGESTED_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often the other nodes are asked while a call is slow.
 const SLOW_CALL_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How often a node that forwards an idle stream is asked for the leader. It answers even if that is frozen.
+/// How often a node that forwards an idle stream is asked for the leader. It answers even if that
+/// is frozen.
 const FORWARDER_POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// A request for the members, shared by the streams of a channel.
@@ -89,8 +90,8 @@ impl ShardRouter {
         }
     }
 
-    /// Runs an attempt at `address` for at most `limit`, or until the others name a new leader. Without that,
-    /// each attempt at a frozen leader would wait twice as long as the one before.
+    /// Runs an attempt at `address` for at most `limit`, or until the others name a new leader.
+    /// Without that, each attempt at a frozen leader would wait twice as long as the one before.
     pub(super) async fn unless_replaced<T>(
         &self,
         address: &Address,
@@ -113,7 +114,8 @@ impl ShardRouter {
     fn await_replacement<'a>(&'a self, address: &'a Address) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let advertised = self.known.lock().advertised.clone();
-            // Without the advertised address, the leader that the others name could be this same node.
+            // Without the advertised address, the leader that the others name could be this same
+            // node.
             let Some(advertised) = &advertised else {
                 return pending().await;
             };
@@ -134,7 +136,8 @@ impl ShardRouter {
         })
     }
 
-    /// Resolves when a node names another leader. Nodes are polled independently, so that a second address of the silent node cannot delay the rest.
+    /// Resolves when a node names another leader. Nodes are polled independently, so that a second
+    /// address of the silent node cannot delay the rest.
     async fn await_successor(&self, suspect: Suspect<'_>, interval: Duration) -> Address {
         let poll = |other: Source| async move {
             loop {
@@ -212,7 +215,8 @@ impl ShardRouter {
         self.drop_old_channel(&current.address) && self.members_at(&current.address).await.is_some()
     }
 
-    /// Watches the leader of an idle stream, and resolves when it has been replaced. A leader that still responds is kept, whatever other nodes report.
+    /// Watches the leader of an idle stream, and resolves when it has been replaced. A leader that
+    /// still responds is kept, whatever other nodes report.
     pub(crate) async fn await_leader_change(&self, current: &Leader) {
         loop {
             match self.check(current).await {

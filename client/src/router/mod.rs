@@ -26,7 +26,8 @@ use crate::redirects::Redirects;
 use crate::status::{Verdict, classify, in_transit};
 use members::members;
 
-/// Timeout of the first attempt, so that a hung node cannot use up a whole call. It doubles after each timeout, since the cluster may just be slow.
+/// Timeout of the first attempt, so that a hung node cannot use up a whole call. It doubles after
+/// each timeout, since the cluster may just be slow.
 pub(crate) const ATTEMPT_FIRST: Duration = Duration::from_secs(1);
 /// Maximum timeout of an attempt.
 pub(crate) const ATTEMPT_MAX: Duration = Duration::from_secs(8);
@@ -43,7 +44,8 @@ pub(crate) struct ShardRouter {
     random: Arc<dyn Random>,
     known: Mutex<KnownNodes>,
     learning: Once,
-    /// The new leader that a slow call last found, and when. Locked by the call that is looking for one.
+    /// The new leader that a slow call last found, and when. Locked by the call that is looking for
+    /// one.
     successor: tokio::sync::Mutex<Option<(Instant, Address)>>,
 }
 
@@ -93,7 +95,8 @@ pub(crate) struct LeaderResponse<T> {
     pub(crate) leader: Leader,
 }
 
-/// A leader that responded. It records the channel too, because another host may have the address by now.
+/// A leader that responded. It records the channel too, because another host may have the address
+/// by now.
 #[derive(Clone)]
 pub(crate) struct Leader {
     pub(crate) lane: Lane,
@@ -112,7 +115,8 @@ pub(crate) struct Failed {
 }
 
 impl Failed {
-    /// The error to report for a write. Even if the last attempt was rejected, an earlier one may have been applied.
+    /// The error to report for a write. Even if the last attempt was rejected, an earlier one may
+    /// have been applied.
     pub(crate) fn into_write_error(self) -> Error {
         // `SHARDS_LAGGING` already says that the change is committed.
         let is_known = self.error.reason() == Some(&Reason::ShardsLagging);
@@ -182,7 +186,8 @@ impl ShardRouter {
         &*self.random
     }
 
-    /// Calls the leader until the call succeeds, fails permanently, or `deadline` passes. The first attempt times out after `attempt_timeout`.
+    /// Calls the leader until the call succeeds, fails permanently, or `deadline` passes. The first
+    /// attempt times out after `attempt_timeout`.
     pub(crate) async fn call<T, F, Fut>(
         &self,
         deadline: Instant,
@@ -202,7 +207,8 @@ impl ShardRouter {
         let attempt = |channel, link| attempt(channel, link).inspect_err(note);
         let result = self.attempts(deadline, attempt_timeout, attempt).await;
         let transit = transit.into_inner();
-        // An in-transit error proves the commit, so it takes precedence over the errors of later retries.
+        // An in-transit error proves the commit, so it takes precedence over the errors of later
+        // retries.
         result.map_err(|failed| Failed {
             error: transit.map_or(failed.error, |error| *error),
             ..failed
@@ -288,8 +294,9 @@ impl ShardRouter {
         }
     }
 
-    /// Records a failed attempt at `address` and chooses the next node. Returns whether a backoff may precede the retry, or the error if it is final.
-    /// `referrer` is the node that redirected to `address`, if `address` was then unreachable.
+    /// Records a failed attempt at `address` and chooses the next node. Returns whether a backoff
+    /// may precede the retry, or the error if it is final. `referrer` is the node that redirected
+    /// to `address`, if `address` was then unreachable.
     fn prepare_retry(
         &self,
         search: &mut Search,
@@ -328,7 +335,8 @@ impl ShardRouter {
         }
     }
 
-    /// Sends a read-only call to any node that responds. A slow node's attempt keeps running while the next nodes are tried. With `only`, no other node is tried.
+    /// Sends a read-only call to any node that responds. A slow node's attempt keeps running while
+    /// the next nodes are tried. With `only`, no other node is tried.
     pub(crate) async fn call_any<T, F, Fut>(
         &self,
         only: Option<Address>,
@@ -405,7 +413,8 @@ impl ShardRouter {
         self.record_failure(&leader.address, now_at, answer);
     }
 
-    /// Drops the channel to a node, unless it is recent, so that the next call reconnects. Returns whether it did.
+    /// Drops the channel to a node, unless it is recent, so that the next call reconnects. Returns
+    /// whether it did.
     fn drop_old_channel(&self, address: &Address) -> bool {
         let mut known = self.known.lock();
         let is_old = known
@@ -485,13 +494,15 @@ impl ShardRouter {
             known.addresses.push(leader.clone());
         }
         known.answers.insert(address.clone(), answer);
-        // Another task may have found the new leader meanwhile, so forget only the node that failed.
+        // Another task may have found the new leader meanwhile, so forget only the node that
+        // failed.
         if leader.is_some() || known.leader.as_ref() == Some(address) {
             known.leader = leader;
         }
     }
 
-    /// Asks followers to forward calls to the leader at `address`. Returns whether that is a change.
+    /// Asks followers to forward calls to the leader at `address`. Returns whether that is a
+    /// change.
     fn request_forwarding(&self, address: &Address) -> bool {
         let is_new = self.headers.redirects.set_unreachable(address.as_str());
         if is_new {

@@ -1,7 +1,8 @@
 //! The connections on which a client asks for a silent leader's successor.
 //!
-//! A client may reach the cluster only through a load balancer: from outside, or while DNS still caches a
-//! new pod's name as missing. Spare connections to the same address then lead to other nodes.
+//! A client may reach the cluster only through a load balancer: from outside, or while DNS still
+//! caches a new pod's name as missing. Spare connections to the same address then lead to other
+//! nodes.
 
 use std::collections::btree_map::Entry;
 use std::time::Duration;
@@ -62,7 +63,8 @@ impl ShardRouter {
         members_within(DIRECT_TIMEOUT, direct).await.is_some()
     }
 
-    /// The address for the next calls: the new leader or, if that is unreachable, the spare connection that named it.
+    /// The address for the next calls: the new leader or, if that is unreachable, the spare
+    /// connection that named it.
     pub(super) async fn route_to(&self, leader: Address, source: &Source) -> Address {
         let Source::Spare(spare) = source else {
             return leader;

@@ -1,7 +1,7 @@
 //! How long a committed transaction waits for its messages to reach other partitions.
 //!
-//! All transactions of a partition share its outboxes, so steps keep their order without waiting. The wait
-//! only keeps a later publish that enters at another partition from overtaking them.
+//! All transactions of a partition share its outboxes, so steps keep their order without waiting.
+//! The wait only keeps a later publish that enters at another partition from overtaking them.
 
 use quorate_proto::v1;
 use quorate_proto::v1::require::Condition;
@@ -13,7 +13,8 @@ use crate::error::{Error, Reason, Refusal};
 pub(super) enum Wait {
     /// A worker's commit, whose result nobody reads.
     Never,
-    /// A transaction with a lease that the application commits itself. A target that is down or full must not block its loop.
+    /// A transaction with a lease that the application commits itself. A target that is down or
+    /// full must not block its loop.
     UnlessBlocked,
     /// Until the timeout, and then it succeeds: the caller must learn which messages were skipped.
     UntilTimeout,
@@ -37,7 +38,8 @@ impl Wait {
         }
     }
 
-    /// The arrival mode to request. Only a retry waits for a blocked relay, and it does so outside the commit stream.
+    /// The arrival mode to request. Only a retry waits for a blocked relay, and it does so outside
+    /// the commit stream.
     pub(super) fn arrival(self, is_committed: bool) -> v1::Arrival {
         match self {
             Self::Never => v1::Arrival::Skip,

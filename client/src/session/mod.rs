@@ -1,8 +1,8 @@
 //! The producer session that makes a client's transactions idempotent.
 //!
-//! Each transaction has a unique sequence number. After an attempt gets no response, the session is reopened,
-//! which fences requests still in flight. The retry then either returns the result of the first attempt or is
-//! the only one applied.
+//! Each transaction has a unique sequence number. After an attempt gets no response, the session is
+//! reopened, which fences requests still in flight. The retry then either returns the result of the
+//! first attempt or is the only one applied.
 
 mod arrival;
 mod stream;
@@ -29,11 +29,15 @@ use arrival::Wait;
 
 /// Idle time after which the session expires, in milliseconds; longer than any caller retries.
 const TTL_MS: u64 = 10 * 60 * 1000;
-/// How far sequence numbers may run ahead of the oldest in flight; somewhat less than the cluster remembers.
+/// How far sequence numbers may run ahead of the oldest in flight; somewhat less than the cluster
+/// remembers.
 const SPAN_MAX: u64 = TRANSACTIONS_UNACKED_MAX - 96;
-/// Maximum times to open the session in one attempt. Another of our transactions may fence it each time.
+/// Maximum times to open the session in one attempt. Another of our transactions may fence it each
+/// time.
 const OPENINGS_MAX: usize = 4;
-/// First attempt timeout for a transaction that may publish to another partition; longer than the server's 2 s wait for the relay. Timing out earlier would reopen the session and fence all its other transactions.
+/// First attempt timeout for a transaction that may publish to another partition; longer than the
+/// server's 2 s wait for the relay. Timing out earlier would reopen the session and fence all its
+/// other transactions.
 const ATTEMPT_RELAYED: Duration = Duration::from_millis(2500);
 
 /// The session that deduplicates transactions. Opened on first use.
@@ -88,7 +92,8 @@ impl Drop for Number<'_> {
 struct Attempts {
     /// Producer id and epoch of the last attempt that got no response.
     unanswered: Option<(u64, u64)>,
-    /// The state machine rejected the last attempt, and earlier ones are fenced, so nothing was applied.
+    /// The state machine rejected the last attempt, and earlier ones are fenced, so nothing was
+    /// applied.
     refused: bool,
     /// The session has expired, so the outcome of an earlier attempt is lost.
     forgotten: bool,
@@ -192,7 +197,8 @@ impl Session {
         }
     }
 
-    /// Assigns the next sequence number, waiting while it would be too far ahead of the oldest in flight.
+    /// Assigns the next sequence number, waiting while it would be too far ahead of the oldest in
+    /// flight.
     async fn next_number(&self) -> Number<'_> {
         loop {
             let freed = self.freed.notified();
@@ -277,7 +283,8 @@ impl Session {
             };
             let status = match sent {
                 Ok(response) => return Ok(response),
-                // An older server has waited anyway. A worker needs only to know that it is committed.
+                // An older server has waited anyway. A worker needs only to know that it is
+                // committed.
                 Err(status) if wait == Wait::Never && in_transit(&status).is_some() => {
                     return Ok(v1::TransactResponse {
                         in_transit: true,
@@ -316,7 +323,8 @@ impl Session {
         ))
     }
 
-    /// Returns the producer id and epoch, and reopens the session if they equal `unusable`. With `keep`, an expired session is an error instead of being replaced.
+    /// Returns the producer id and epoch, and reopens the session if they equal `unusable`. With
+    /// `keep`, an expired session is an error instead of being replaced.
     async fn ensure_open(
         &self,
         channel: &Channel,

@@ -1,6 +1,8 @@
-//! Sends a session's transactions on a stream. Those that queue up while it is busy share a request.
+//! Sends a session's transactions on a stream. Those that queue up while it is busy share a
+//! request.
 //!
-//! Each transaction behaves like a unary call: the session and the router handle retries and redirects.
+//! Each transaction behaves like a unary call: the session and the router handle retries and
+//! redirects.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -95,7 +97,8 @@ impl Commits {
                 _ if status.code() == Code::Unimplemented => Some(Transport::Unary {
                     until: Instant::now() + STREAM_RETRY_INTERVAL,
                 }),
-                // The stream keeps the credentials that it was opened with. A new call uses the current ones.
+                // The stream keeps the credentials that it was opened with. A new call uses the
+                // current ones.
                 Verdict::Final(error) if error.reason() == Some(&Reason::Unauthenticated) => None,
                 // A node decides at the start of a stream whether it forwards it.
                 Verdict::Redirect { .. } | Verdict::Retry { busy: false, .. } => {

@@ -1,5 +1,5 @@
-//! Converts optional settings to and from protobuf. Zero means "default" on the wire, so an explicit zero is
-//! rejected here.
+//! Converts optional settings to and from protobuf. Zero means "default" on the wire, so an
+//! explicit zero is rejected here.
 
 use std::time::Duration;
 

@@ -8,8 +8,9 @@ use quorate_terms::limits::{NAME_BYTES_MAX, RATE_MAX, RATE_PERIOD_MS_MAX, TTL_MS
 use super::DeliveryOrder;
 use crate::error::Error;
 
-/// Options of a subscription; see [`Subscriptions::set_options`](crate::Subscriptions::set_options). The
-/// cluster enforces the limits across all consumers.
+/// Options of a subscription; see
+/// [`Subscriptions::set_options`](crate::Subscriptions::set_options). The cluster enforces the
+/// limits across all consumers.
 ///
 /// ```
 /// use std::time::Duration;
@@ -30,11 +31,13 @@ pub struct SubscriptionOptions {
     pub rate: u32,
     /// Requires `rate`. Zero means one second.
     pub rate_period: Duration,
-    /// Maximum burst of deliveries after an idle time. Requires `rate`. 0 means the rate's share of 100 ms, at least 1.
+    /// Maximum burst of deliveries after an idle time. Requires `rate`. 0 means the rate's share of
+    /// 100 ms, at least 1.
     pub burst: u32,
     /// Maximum messages leased at the same time; 0 means no limit.
     pub max_concurrency: u32,
-    /// Unless empty, the limits apply to each value of this header instead of the whole subscription.
+    /// Unless empty, the limits apply to each value of this header instead of the whole
+    /// subscription.
     pub limit_per: String,
 }
 
@@ -82,7 +85,8 @@ impl SubscriptionOptions {
         }
     }
 
-    /// Checks what the server would refuse, so that a subscription is not created without its options.
+    /// Checks what the server would refuse, so that a subscription is not created without its
+    /// options.
     ///
     /// # Errors
     /// [`Error::Config`], which names the option.

@@ -26,26 +26,28 @@ use crate::error::Error;
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueueSettings {
-    /// Time to live for messages without their own, counted from when they become due; at most 10 years.
-    /// Default: no expiry.
+    /// Time to live for messages without their own, counted from when they become due; at most 10
+    /// years. Default: no expiry.
     pub ttl: Option<Duration>,
     /// Enables message priorities. Cannot be combined with ordered subscriptions.
     pub priorities: bool,
     /// Maximum unfinished messages in any one subscription, at least 1. Default: no limit.
     pub max_length: Option<u64>,
-    /// Maximum encoded bytes of unfinished messages in any one subscription, at least 1. Default: no limit.
+    /// Maximum encoded bytes of unfinished messages in any one subscription, at least 1. Default:
+    /// no limit.
     pub max_bytes: Option<u64>,
-    /// Policy for a publish that would exceed `max_length` or `max_bytes`; requires one of them. Default
-    /// [`OnFull::Reject`].
+    /// Policy for a publish that would exceed `max_length` or `max_bytes`; requires one of them.
+    /// Default [`OnFull::Reject`].
     pub on_full: Option<OnFull>,
-    /// Retention policy. By default, messages are kept until every subscription is done with them. A time,
-    /// size or count rule without `until_done` also drops unread messages.
+    /// Retention policy. By default, messages are kept until every subscription is done with them.
+    /// A time, size or count rule without `until_done` also drops unread messages.
     pub retain: Retain,
-    /// Subject patterns bound to the queue, such as `orders.*.created` or `orders.>`; at most 16. The queue
-    /// receives messages published by [`crate::Transaction::route`] whose subject matches one of them.
+    /// Subject patterns bound to the queue, such as `orders.*.created` or `orders.>`; at most 16.
+    /// The queue receives messages published by [`crate::Transaction::route`] whose subject matches
+    /// one of them.
     pub routes: Vec<String>,
-    /// Size limit of the message history for [`crate::Queues::trace`], 64 KiB to 1 GiB. The oldest events are
-    /// dropped first. Default: tracing is disabled.
+    /// Size limit of the message history for [`crate::Queues::trace`], 64 KiB to 1 GiB. The oldest
+    /// events are dropped first. Default: tracing is disabled.
     pub trace_bytes: Option<u64>,
 }
 
@@ -121,12 +123,12 @@ impl From<SubscriptionSettings> for NewQueue {
     }
 }
 
-/// A queue's retention policy. It applies to whole publish batches. Every field except `until_done` is a
-/// limit, and a batch is deleted once it exceeds any limit that is set. With no limits, the policy is
-/// `until_done`.
+/// A queue's retention policy. It applies to whole publish batches. Every field except `until_done`
+/// is a limit, and a batch is deleted once it exceeds any limit that is set. With no limits, the
+/// policy is `until_done`.
 ///
-/// **A time, size or count limit alone also drops unread and leased messages.** Set `until_done` as well to
-/// keep them.
+/// **A time, size or count limit alone also drops unread and leased messages.** Set `until_done` as
+/// well to keep them.
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -141,18 +143,19 @@ impl From<SubscriptionSettings> for NewQueue {
 #[doc(alias = "Retention")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Retain {
-    /// Never deletes a message until every subscription is done with it. Finished messages are then kept for
-    /// replay while within the limits. If false, a batch is deleted as soon as it exceeds a limit, even if it
-    /// is unread or leased.
+    /// Never deletes a message until every subscription is done with it. Finished messages are then
+    /// kept for replay while within the limits. If false, a batch is deleted as soon as it exceeds
+    /// a limit, even if it is unread or leased.
     pub until_done: bool,
     /// Time limit: keeps a batch for this long after publishing, 1 ms to 10 years.
     pub age: Option<Duration>,
-    /// Size limit: keeps a batch until this many encoded bytes have been published after it; at least 1.
+    /// Size limit: keeps a batch until this many encoded bytes have been published after it; at
+    /// least 1.
     pub bytes: Option<u64>,
     /// Count limit: keeps a batch until this many messages have been published after it; at least 1.
     pub count: Option<u64>,
-    /// Log compaction: keeps the latest message of each key and rejects messages without a key. Fixed when
-    /// the queue is created.
+    /// Log compaction: keeps the latest message of each key and rejects messages without a key.
+    /// Fixed when the queue is created.
     pub latest_per_key: bool,
 }
 
@@ -173,7 +176,8 @@ impl Retain {
         }
     }
 
-    /// Keeps about this many bytes of the newest messages, and drops older ones even if they are unread.
+    /// Keeps about this many bytes of the newest messages, and drops older ones even if they are
+    /// unread.
     pub fn size(bytes: u64) -> Self {
         Self {
             bytes: Some(bytes),

@@ -21,13 +21,14 @@ use crate::select::Filter;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DeliveryOrder {
-    /// No ordering guarantee: consumers compete for messages. A requeued message keeps its position.
+    /// No ordering guarantee: consumers compete for messages. A requeued message keeps its
+    /// position.
     #[default]
     None,
     /// Strict queue order with a single active consumer; no message overtakes an earlier one.
     Total,
-    /// Strict order per key. Different keys are processed in parallel by any number of consumers. Messages
-    /// without a key are independent of each other.
+    /// Strict order per key. Different keys are processed in parallel by any number of consumers.
+    /// Messages without a key are independent of each other.
     Key,
     /// A value unknown to this client version, with its protobuf number. It is sent back unchanged.
     Other(i32),
@@ -83,8 +84,8 @@ pub enum OnFull {
     /// Rejects the publish with reason `QUEUE_FULL`.
     #[default]
     Reject,
-    /// Drops the oldest messages, even leased ones. A publish is rejected only if a single message is larger
-    /// than `max_bytes`.
+    /// Drops the oldest messages, even leased ones. A publish is rejected only if a single message
+    /// is larger than `max_bytes`.
     DropOldest,
     /// A value unknown to this client version, with its protobuf number. It is sent back unchanged.
     Other(i32),
@@ -113,29 +114,31 @@ pub struct SubscriptionSettings {
     pub order: DeliveryOrder,
     /// Lease duration (visibility timeout), 100 ms to 12 h. Default 30 s.
     pub lease: Option<Duration>,
-    /// Initial and maximum retry backoff, at most 30 days. The delay doubles with each failure. Default 1 s
-    /// to 60 s.
+    /// Initial and maximum retry backoff, at most 30 days. The delay doubles with each failure.
+    /// Default 1 s to 60 s.
     pub backoff: Option<(Duration, Duration)>,
     /// Maximum random reduction of a backoff, in percent; 0 to 100. Default 20.
     pub jitter_percent: Option<u8>,
-    /// Retry limit: a message is exhausted after this many failed attempts, at least 1. Default: unlimited.
+    /// Retry limit: a message is exhausted after this many failed attempts, at least 1. Default:
+    /// unlimited.
     pub max_attempts: Option<u32>,
     /// Policy for exhausted messages; requires `max_attempts`. Default [`OnExhausted::Park`].
     pub on_exhausted: Option<OnExhausted>,
-    /// Poison message limit: a message is also exhausted after this many consecutive consumers died while
-    /// holding it, 3 to 1,000,000. After the second death it is delivered in isolation, so that other
-    /// messages are not blamed. Default 5.
+    /// Poison message limit: a message is also exhausted after this many consecutive consumers died
+    /// while holding it, 3 to 1,000,000. After the second death it is delivered in isolation, so
+    /// that other messages are not blamed. Default 5.
     pub max_deaths: Option<u32>,
-    /// Maximum number of messages leased at once per key, 1 to 256. Requires [`DeliveryOrder::Key`] and is
-    /// fixed at creation. Default 1.
+    /// Maximum number of messages leased at once per key, 1 to 256. Requires [`DeliveryOrder::Key`]
+    /// and is fixed at creation. Default 1.
     pub per_key_inflight: Option<u32>,
-    /// Acknowledges messages before sending them (at-most-once delivery). A change applies to consumers that
-    /// attach afterwards.
+    /// Acknowledges messages before sending them (at-most-once delivery). A change applies to
+    /// consumers that attach afterwards.
     pub auto_ack: bool,
-    /// Maximum unfinished messages, at least 1, so that an abandoned subscription cannot fill the disk.
-    /// Default: no limit.
+    /// Maximum unfinished messages, at least 1, so that an abandoned subscription cannot fill the
+    /// disk. Default: no limit.
     pub max_lag: Option<u64>,
-    /// Policy for a publish that would exceed `max_lag`; requires `max_lag`. Default [`OnFull::Reject`].
+    /// Policy for a publish that would exceed `max_lag`; requires `max_lag`. Default
+    /// [`OnFull::Reject`].
     pub on_lag: Option<OnFull>,
     /// Selects the messages to deliver. Default: all messages.
     pub filter: Option<Filter>,

@@ -16,8 +16,8 @@ pub use types::{
     Binding, DeadLetter, DeclaredQueue, Exchange, ExchangeKind, QueueOptions, ReadyLimit,
 };
 
-/// Manages exchanges, bindings and queues with options. Any call may also fail with [`Error::NoLeader`], and
-/// a change with [`Error::Unknown`].
+/// Manages exchanges, bindings and queues with options. Any call may also fail with
+/// [`Error::NoLeader`], and a change with [`Error::Unknown`].
 ///
 /// ```no_run
 /// # use quorate_client::{Binding, Client, Error, Exchange, ExchangeKind, Message};
@@ -198,7 +198,8 @@ impl Topology {
         }
     }
 
-    /// Deletes an exchange with the bindings from and to it; with `if_unused`, only if none leads from it.
+    /// Deletes an exchange with the bindings from and to it; with `if_unused`, only if none leads
+    /// from it.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_EXCHANGE` or `IN_USE`.
@@ -235,7 +236,8 @@ impl Topology {
         self.bindings(exchange, false, false).await
     }
 
-    /// Lists the bindings from an exchange that route nothing, because no owner has the permissions for them.
+    /// Lists the bindings from an exchange that route nothing, because no owner has the permissions
+    /// for them.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_EXCHANGE`.

@@ -21,13 +21,16 @@ pub struct QueueOptions {
     pub expires: Option<Duration>,
     /// Exchanges cap message priorities at this value; 0 means no limit.
     pub max_priority: u8,
-    /// Header whose value exchanges use as the key of a message without one. If empty, they use the routing key.
+    /// Header whose value exchanges use as the key of a message without one. If empty, they use the
+    /// routing key.
     pub key_header: Option<String>,
     /// Header whose value exchanges use as the id of a message without one.
     pub id_header: Option<String>,
-    /// Where the `default` subscription sends messages that are parked, exhausted, expired or dropped.
+    /// Where the `default` subscription sends messages that are parked, exhausted, expired or
+    /// dropped.
     pub dead_letter: Option<DeadLetter>,
-    /// The queue's length limits apply to ready messages only. Needs format version 6, as do the next two.
+    /// The queue's length limits apply to ready messages only. Needs format version 6, as do the
+    /// next two.
     pub ready_limit: Option<ReadyLimit>,
     /// Only the oldest non-passive consumer of the `default` subscription gets messages. Fixed
     /// when the queue is created.
@@ -131,8 +134,8 @@ pub struct Exchange {
     pub alternate: Option<String>,
     /// At most 32, with 4 KiB in total.
     pub labels: BTreeMap<String, String>,
-    /// Messages that are published to it are delayed by their `x-delay` header, in milliseconds. Needs format
-    /// version 6.
+    /// Messages that are published to it are delayed by their `x-delay` header, in milliseconds.
+    /// Needs format version 6.
     pub delays: bool,
 }
 

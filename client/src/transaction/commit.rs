@@ -70,8 +70,8 @@ impl Transaction {
         } = parts;
         let only_removes = publish.is_empty() && put.is_empty() && joins.is_empty();
         let only_settles = only_removes && cancel.is_empty() && take_parked.is_empty();
-        // A session needs the permission to publish. A lease or a message ends only once, so these are safe
-        // without one.
+        // A session needs the permission to publish. A lease or a message ends only once, so these
+        // are safe without one.
         let without_session = || Box::pin(self.core.calls.change(parts.clone()));
         let transacting = async {
             if only_settles && settle.iter().any(|lease| lease.report.is_some()) {
@@ -112,7 +112,8 @@ pub(crate) fn results(done: v1::TransactResponse) -> (Committed, Skipped) {
     )
 }
 
-/// The server identifies a failed requirement by index, so add the key to the message. Also adds the details that classify backpressure.
+/// The server identifies a failed requirement by index, so add the key to the message. Also adds
+/// the details that classify backpressure.
 fn add_error_details(error: Error, require: &[v1::Require]) -> Error {
     let Error::Refused(mut refusal) = error else {
         return error;

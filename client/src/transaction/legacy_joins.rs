@@ -1,8 +1,8 @@
 //! Commits the steps of fan-ins and events on a cluster that has not activated format version 7.
 //!
-//! Each name has a JSON record in the key-value store. The commit reads the records, adds the writes and
-//! publishes that follow from them, and requires them to be unchanged. If one has changed, it starts again
-//! without involving the handler.
+//! Each name has a JSON record in the key-value store. The commit reads the records, adds the
+//! writes and publishes that follow from them, and requires them to be unchanged. If one has
+//! changed, it starts again without involving the handler.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -192,7 +192,8 @@ impl Transaction {
         Ok(None)
     }
 
-    /// The request with the operations that follow from the current records, and the outcome of each step.
+    /// The request with the operations that follow from the current records, and the outcome of
+    /// each step.
     async fn resolved(
         &self,
         checks_timers: bool,

@@ -32,16 +32,16 @@ use placement::Leases;
 
 /// Builder for a set of operations that [`Transaction::commit`] applies atomically.
 ///
-/// All operations use the client's namespace. Requirements are checked first; then leases are acknowledged,
-/// delayed messages cancelled, parked messages removed, messages published and keys written. If a requirement
-/// fails or a lease is stale, nothing is applied, and [`crate::Refusal::unmet`] identifies the failed
-/// precondition and the actual value.
+/// All operations use the client's namespace. Requirements are checked first; then leases are
+/// acknowledged, delayed messages cancelled, parked messages removed, messages published and keys
+/// written. If a requirement fails or a lease is stale, nothing is applied, and
+/// [`crate::Refusal::unmet`] identifies the failed precondition and the actual value.
 ///
-/// A transaction with a delivery of a partitioned queue runs in that delivery's partition. It may publish to
-/// any partition; those messages arrive exactly once, after the commit, and their receipts have position 0.
-/// It fails with `CROSS_PARTITION` if it has leases of two partitions. It also does if it has KV writes,
-/// requirements or cancels and its client is not bound to that partition; see
-/// `Job::local`.
+/// A transaction with a delivery of a partitioned queue runs in that delivery's partition. It may
+/// publish to any partition; those messages arrive exactly once, after the commit, and their
+/// receipts have position 0. It fails with `CROSS_PARTITION` if it has leases of two partitions. It
+/// also does if it has KV writes, requirements or cancels and its client is not bound to that
+/// partition; see `Job::local`.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Delivery, Error};
@@ -68,7 +68,8 @@ pub struct Transaction {
     pub(crate) leases: Leases,
     /// The first value that could not be encoded.
     pub(crate) build_error: Option<Error>,
-    /// Set on drop if the transaction has changes, so that its job can detect a forgotten transaction.
+    /// Set on drop if the transaction has changes, so that its job can detect a forgotten
+    /// transaction.
     pub(crate) forgotten: Option<Arc<AtomicBool>>,
     /// The leases that an explicit commit requires.
     pub(crate) jobs: Vec<JobLease>,
@@ -96,8 +97,9 @@ impl Drop for Transaction {
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Committed {
-    /// Receipts by queue, in the order the messages were added. Consecutive messages for the same queue share
-    /// an entry. Messages routed by subject have one entry per destination queue, sorted by queue name.
+    /// Receipts by queue, in the order the messages were added. Consecutive messages for the same
+    /// queue share an entry. Messages routed by subject have one entry per destination queue,
+    /// sorted by queue name.
     pub published: Vec<Placed>,
     /// New version of each key written or deleted, in order.
     pub versions: Vec<u64>,
@@ -129,7 +131,8 @@ pub struct Placed {
 pub enum Tolerance {
     /// Those that reach no queue.
     Unroutable,
-    /// Also those that a queue rejects, for example because it is full. Other queues still get them.
+    /// Also those that a queue rejects, for example because it is full. Other queues still get
+    /// them.
     Rejected,
 }
 
@@ -179,8 +182,9 @@ impl Transaction {
         }
     }
 
-    /// Drops the transaction on purpose. A handler that just drops a [`Job::transaction`](crate::Job) with
-    /// steps fails its message, because it probably forgot to return it.
+    /// Drops the transaction on purpose. A handler that just drops a
+    /// [`Job::transaction`](crate::Job) with steps fails its message, because it probably forgot to
+    /// return it.
     pub fn abandon(mut self) {
         self.forgotten = None;
     }
@@ -206,7 +210,8 @@ impl Transaction {
             .ok()
     }
 
-    /// Acknowledges a message. The caller keeps the delivery and can still retry it if the transaction fails.
+    /// Acknowledges a message. The caller keeps the delivery and can still retry it if the
+    /// transaction fails.
     pub fn ack<T>(mut self, delivery: &Delivery<T>) -> Self {
         let place = delivery.place();
         if place.queue.is_empty() {
@@ -234,8 +239,8 @@ impl Transaction {
     }
 
     /// Acknowledges a message with a JSON result of at most 64 KiB, which its
-    /// [`MessageStatus`](crate::MessageStatus) shows. The result is ignored if the message has no id, or its
-    /// subscription keeps no statuses.
+    /// [`MessageStatus`](crate::MessageStatus) shows. The result is ignored if the message has no
+    /// id, or its subscription keeps no statuses.
     pub fn ack_with_result<T>(self, delivery: &Delivery<T>, result: &impl Serialize) -> Self {
         let mut all = if self.acks(delivery) {
             self
@@ -254,9 +259,10 @@ impl Transaction {
         all
     }
 
-    /// Acknowledges a message by position and lease token, without a [`Delivery`]. An empty subscription
-    /// means `default`. The consumer does not learn of this acknowledgement, and may yield the message
-    /// again after a leader change; prefer [`ack`](Self::ack). A partitioned queue needs a bound client.
+    /// Acknowledges a message by position and lease token, without a [`Delivery`]. An empty
+    /// subscription means `default`. The consumer does not learn of this acknowledgement, and may
+    /// yield the message again after a leader change; prefer [`ack`](Self::ack). A partitioned
+    /// queue needs a bound client.
     pub fn ack_lease(mut self, queue: &str, subscription: &str, position: u64, token: u64) -> Self {
         let queue = queue.to_owned();
         let subscription = subscription.to_owned();
@@ -276,8 +282,8 @@ impl Transaction {
         self
     }
 
-    /// Publishes a JSON message to every queue with a route that matches its subject. The transaction fails
-    /// if no route matches.
+    /// Publishes a JSON message to every queue with a route that matches its subject. The
+    /// transaction fails if no route matches.
     pub fn route<T: Serialize>(self, message: Message<T>) -> Self {
         let body = json::encode(&message.value).map_err(Error::Encode);
         self.push("", body, "application/json", message.meta)
@@ -289,7 +295,8 @@ impl Transaction {
     }
 
     /// Publishes through an [exchange](super::Topology). The routing keys are the message's
-    /// `quorate-routing-key` headers, or else its subject. If `exchange` is empty, they name queues.
+    /// `quorate-routing-key` headers, or else its subject. If `exchange` is empty, they name
+    /// queues.
     pub fn publish_via(
         self,
         exchange: &str,
@@ -322,7 +329,8 @@ impl Transaction {
         all
     }
 
-    /// Adds a message for a queue or, if the name is empty, for the queues with a route for its subject.
+    /// Adds a message for a queue or, if the name is empty, for the queues with a route for its
+    /// subject.
     pub(crate) fn push(
         mut self,
         queue: &str,
@@ -355,13 +363,14 @@ impl Transaction {
         self
     }
 
-    /// Cancels a delayed message. The transaction fails if the message is already due or does not exist.
+    /// Cancels a delayed message. The transaction fails if the message is already due or does not
+    /// exist.
     pub fn cancel(self, queue: &str, message: impl Into<Which>) -> Self {
         self.cancel_one(queue, message.into(), false)
     }
 
-    /// Cancels a delayed message, such as a reminder that is no longer needed. If the message is already due
-    /// or does not exist, the rest of the transaction still commits.
+    /// Cancels a delayed message, such as a reminder that is no longer needed. If the message is
+    /// already due or does not exist, the rest of the transaction still commits.
     ///
     /// ```no_run
     /// # use quorate_client::{Client, Delivery, Error};
@@ -375,8 +384,8 @@ impl Transaction {
         self.cancel_one(queue, message.into(), true)
     }
 
-    /// Cancels a message in every subscription that has not finished with it, and revokes its leases. The
-    /// transaction fails if there is no such message.
+    /// Cancels a message in every subscription that has not finished with it, and revokes its
+    /// leases. The transaction fails if there is no such message.
     pub fn cancel_unfinished(self, queue: &str, message: impl Into<Which>) -> Self {
         let mut all = self.cancel(queue, message);
         all.parts
@@ -413,9 +422,9 @@ impl Transaction {
         self
     }
 
-    /// Removes a parked message from a subscription; an empty name means `default`. Messages that it blocked,
-    /// including those parked with its key, become deliverable. The transaction fails if the message is not
-    /// parked, or is parked only because of its key. To move many, use
+    /// Removes a parked message from a subscription; an empty name means `default`. Messages that
+    /// it blocked, including those parked with its key, become deliverable. The transaction fails
+    /// if the message is not parked, or is parked only because of its key. To move many, use
     /// [`Client::move_parked`](crate::Client::move_parked).
     ///
     /// ```no_run
@@ -500,8 +509,8 @@ impl Transaction {
         self.require_version(key, 0)
     }
 
-    /// Requires the last message published to the queue to have this position; 0 requires that none was ever
-    /// published.
+    /// Requires the last message published to the queue to have this position; 0 requires that none
+    /// was ever published.
     pub fn require_tail(self, queue: &str, position: u64) -> Self {
         self.require(Condition::Tail(v1::RequireTail {
             queue: queue.to_owned(),
@@ -509,7 +518,8 @@ impl Transaction {
         }))
     }
 
-    /// Requires the subscription (empty means `default`) to have fewer than `length` unfinished messages.
+    /// Requires the subscription (empty means `default`) to have fewer than `length` unfinished
+    /// messages.
     pub fn require_length_below(self, queue: &str, subscription: &str, length: u64) -> Self {
         let queue = queue.to_owned();
         let subscription = subscription.to_owned();
@@ -520,8 +530,8 @@ impl Transaction {
         }))
     }
 
-    /// Requires the delivery's lease to be still valid, without settling it. Use it for intermediate steps of
-    /// a long job.
+    /// Requires the delivery's lease to be still valid, without settling it. Use it for
+    /// intermediate steps of a long job.
     pub fn require_held<T>(mut self, delivery: &Delivery<T>) -> Self {
         self.leases.add(delivery);
         let place = delivery.place();
@@ -541,22 +551,22 @@ impl Transaction {
         self
     }
 
-    /// Commits the transaction. Attempts with a lost response are retried in the client's session, so the
-    /// transaction is applied at most once.
+    /// Commits the transaction. Attempts with a lost response are retried in the client's session,
+    /// so the transaction is applied at most once.
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `PRECONDITION_FAILED`, `UNKNOWN_MESSAGE`, `NOT_DELAYED`, `UNROUTABLE`,
-    /// `UNKNOWN_QUEUE`, `UNKNOWN_SUBSCRIPTION`, `QUEUE_FULL`, `LIMIT_REACHED`, `INVALID` or `NO_SPACE`:
-    /// nothing was applied. [`Error::Encode`]; [`Error::NoLeader`]; [`Error::Unknown`]: the transaction was
-    /// applied either completely or not at all. [`Error::StaleLease`] if it is a job's transaction, and the
-    /// job has lost its lease.
+    /// [`Error::Refused`] with reason `PRECONDITION_FAILED`, `UNKNOWN_MESSAGE`, `NOT_DELAYED`,
+    /// `UNROUTABLE`, `UNKNOWN_QUEUE`, `UNKNOWN_SUBSCRIPTION`, `QUEUE_FULL`, `LIMIT_REACHED`,
+    /// `INVALID` or `NO_SPACE`: nothing was applied. [`Error::Encode`]; [`Error::NoLeader`];
+    /// [`Error::Unknown`]: the transaction was applied either completely or not at all.
+    /// [`Error::StaleLease`] if it is a job's transaction, and the job has lost its lease.
     pub async fn commit(mut self) -> Result<Committed, Error> {
         // Boxed to keep the futures of callers small.
         Ok(results(Box::pin(self.commit_for_jobs()).await?).0)
     }
 
-    /// Commits, although some messages of [`Transaction::publish_via`] cannot be stored. It also succeeds
-    /// if messages are still in transit to another partition at the timeout.
+    /// Commits, although some messages of [`Transaction::publish_via`] cannot be stored. It also
+    /// succeeds if messages are still in transit to another partition at the timeout.
     ///
     /// # Errors
     /// As for [`Transaction::commit`].

@@ -82,8 +82,8 @@ impl Transaction {
         Ok(())
     }
 
-    /// Binds the transaction to partition 0 if its leases were taken before their queue got partitions.
-    /// Returns whether it is to be sent again.
+    /// Binds the transaction to partition 0 if its leases were taken before their queue got
+    /// partitions. Returns whether it is to be sent again.
     pub(super) fn follow_raise(&mut self, error: &Error) -> bool {
         let (Error::Refused(refusal), Some(partitions)) = (error, error.partitions()) else {
             return false;

@@ -28,12 +28,12 @@ use crate::transaction::Transaction;
 /// A worker whose handler receives several messages at once, such as rows for a bulk insert. See
 /// [`Worker::batches`].
 ///
-/// - A batch holds one or more messages in subscription order. Each worker handles one batch at a time; run
-///   more workers for parallelism. All messages of a batch are from one partition.
-/// - The handler's return value applies to the whole batch; see [`Handled`]. A transaction acknowledges every
-///   message in it.
-/// - If a batch fails, its messages are handled again in batches of one, so only the faulty ones count a
-///   failed attempt.
+/// - A batch holds one or more messages in subscription order. Each worker handles one batch at a
+///   time; run more workers for parallelism. All messages of a batch are from one partition.
+/// - The handler's return value applies to the whole batch; see [`Handled`]. A transaction
+///   acknowledges every message in it.
+/// - If a batch fails, its messages are handled again in batches of one, so only the faulty ones
+///   count a failed attempt.
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -57,9 +57,10 @@ pub struct Batches<T, C> {
 }
 
 impl<T, C> Worker<T, C> {
-    /// Calls the handler with up to `size` messages at once, 1 to 512. After its first message, a batch waits
-    /// up to `linger` for more, capped at a quarter of the lease; zero takes only what has already arrived.
-    /// [`Worker::concurrency`] then has no effect, and [`Worker::rate_limit`] counts calls.
+    /// Calls the handler with up to `size` messages at once, 1 to 512. After its first message, a
+    /// batch waits up to `linger` for more, capped at a quarter of the lease; zero takes only what
+    /// has already arrived. [`Worker::concurrency`] then has no effect, and [`Worker::rate_limit`]
+    /// counts calls.
     pub fn batches(self, size: usize, linger: Duration) -> Batches<T, C> {
         Batches {
             worker: self.concurrency(size),
@@ -159,7 +160,8 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
                 biased;
                 () = self.consumer.renewing_prefetched(&mut work) => {}
                 _ = &mut stop => {
-                    // Messages unfinished after the grace period are released when the session ends.
+                    // Messages unfinished after the grace period are released when the session
+                    // ends.
                     let work = self.consumer.renewing_prefetched(work);
                     let _ = tokio::time::timeout(self.grace(), work).await;
                     return Ok(());
@@ -168,7 +170,8 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         }
     }
 
-    /// Waits for the first message of a batch. Those of a stalled partition stay in the buffer meanwhile.
+    /// Waits for the first message of a batch. Those of a stalled partition stay in the buffer
+    /// meanwhile.
     async fn first(&mut self) -> Option<Result<Delivery<T>, ReceiveError>> {
         while !self.background.is_empty() {
             self.consumer.extend_untaken();
@@ -280,7 +283,8 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
                 await_cancelled(vec![ending], self.grace()).await;
             }
         }
-        // Wait for the settle, so that messages revoked with this one are known to be lost and are not started.
+        // Wait for the settle, so that messages revoked with this one are known to be lost and are
+        // not started.
         self.report_all(self.consumer.settled().await.unwrap_or_default());
         Some(())
     }

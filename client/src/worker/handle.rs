@@ -23,7 +23,8 @@ use crate::transaction::Transaction;
 const CONFLICTS_MAX: u32 = 20;
 /// How long it is postponed.
 const SNOOZE: Duration = Duration::from_secs(1);
-/// Bounds of the random backoff before a rerun. It doubles with each conflict, from the first value to the last.
+/// Bounds of the random backoff before a rerun. It doubles with each conflict, from the first value
+/// to the last.
 const PAUSE_FIRST: Duration = Duration::from_millis(10);
 const PAUSE_LAST: Duration = Duration::from_millis(500);
 
@@ -48,7 +49,8 @@ pub(super) struct Handling<T> {
 }
 
 impl<T> Handling<T> {
-    /// Runs the handler and applies its result. A transaction is committed before this returns; a settle is only queued. Returns the message if the handler must run again.
+    /// Runs the handler and applies its result. A transaction is committed before this returns; a
+    /// settle is only queued. Returns the message if the handler must run again.
     pub(super) async fn run(self, handler: impl Future<Output = Handled>) -> Option<WorkItem<T>> {
         let delivery = &self.message.delivery;
         // A handler panic fails the message, not the worker.
@@ -84,7 +86,8 @@ impl<T> Handling<T> {
         delivery.settle_shared(Outcome::release());
     }
 
-    /// Commits, retrying while there is backpressure. Returns the error, unless it succeeded or the lease is lost.
+    /// Commits, retrying while there is backpressure. Returns the error, unless it succeeded or the
+    /// lease is lost.
     async fn commit_with_backoff(&self, transaction: Transaction) -> Option<Error> {
         let delivery = &self.message.delivery;
         let mut acked = with_acks(transaction, std::slice::from_ref(delivery));
@@ -131,7 +134,8 @@ impl<T> Handling<T> {
         }
         if error.is_no_leader() || error.is_out_of_time() {
             tracing::warn!(%error, "transaction outcome unknown; releasing the lease");
-            // If the transaction was applied, the lease has ended and the release is rejected. Otherwise no attempt should be counted.
+            // If the transaction was applied, the lease has ended and the release is rejected.
+            // Otherwise no attempt should be counted.
             delivery.settle_shared(Outcome::release());
             return None;
         }
@@ -140,12 +144,14 @@ impl<T> Handling<T> {
         None
     }
 
-    /// Commits once. Renews the lease meanwhile if that may be slow: a fan-in may take many rounds, and a partition may wait for another.
+    /// Commits once. Renews the lease meanwhile if that may be slow: a fan-in may take many rounds,
+    /// and a partition may wait for another.
     async fn try_commit(&self, transaction: &mut Transaction) -> Result<(), Error> {
         let may_take_long =
             !transaction.parts.joins.is_empty() || self.message.delivery.partition().is_some();
         let renew = async {
-            let _ = self.message.delivery.while_held(pending::<()>()).await; // the commit reports a loss
+            // The commit reports a loss.
+            let _ = self.message.delivery.while_held(pending::<()>()).await;
             pending().await
         };
         tokio::select! {
@@ -155,7 +161,8 @@ impl<T> Handling<T> {
         }
     }
 
-    /// Schedules a rerun after a conflict or transient error. The delay is random, so that competing handlers do not collide again.
+    /// Schedules a rerun after a conflict or transient error. The delay is random, so that
+    /// competing handlers do not collide again.
     async fn schedule_rerun(self, why: String, has_stalled: bool) -> Option<WorkItem<T>> {
         let WorkItem {
             delivery,
@@ -165,7 +172,8 @@ impl<T> Handling<T> {
                     last,
                 },
         } = &self.message;
-        // A conflict names the version that it found, so the same text means that nothing has changed.
+        // A conflict names the version that it found, so the same text means that nothing has
+        // changed.
         if self.on_conflict == OnConflict::Retry || why.starts_with(CONFLICT) && why == *last {
             tracing::info!("retrying the message: {why}");
             delivery.settle_shared(Outcome::retry().because(why));
@@ -221,7 +229,8 @@ impl<T> Handling<T> {
     }
 }
 
-/// Adds the acknowledgements that a handler's transaction lacks. Its commit does not wait for relays.
+/// Adds the acknowledgements that a handler's transaction lacks. Its commit does not wait for
+/// relays.
 pub(super) fn with_acks<T>(
     mut transaction: Transaction,
     batch: &[Arc<Delivery<T>>],

@@ -16,10 +16,10 @@ use crate::transaction::{LENGTH_BELOW, NEVER_FITS, Transaction};
 /// | [`Transaction`] | Committed with the acknowledgement; if rejected, the message is retried. |
 /// | `Result<_, E>` | `Ok`: as above. `Err`: retried after the backoff, with the error as the reason. |
 ///
-/// After a transaction conflict or without a leader, the handler runs again and no attempt is counted. A
-/// conflict that repeats although nothing changed is a failure. [Backpressure](Error::is_backpressure) waits.
-/// This includes an `Err` that holds such an [`Error`], directly or as a `Box<dyn std::error::Error>` with or
-/// without `Send + Sync`.
+/// After a transaction conflict or without a leader, the handler runs again and no attempt is
+/// counted. A conflict that repeats although nothing changed is a failure.
+/// [Backpressure](Error::is_backpressure) waits. This includes an `Err` that holds such an
+/// [`Error`], directly or as a `Box<dyn std::error::Error>` with or without `Send + Sync`.
 ///
 /// ```
 /// use std::time::Duration;
@@ -47,7 +47,8 @@ pub enum Handled {
     Commit(Box<Transaction>),
     /// The handler failed for this reason. The message is retried after the backoff.
     Fail(String),
-    /// A conflict or transient error occurred, for this reason; see [`OnConflict`](crate::OnConflict).
+    /// A conflict or transient error occurred, for this reason; see
+    /// [`OnConflict`](crate::OnConflict).
     Again(String),
 }
 
@@ -55,8 +56,8 @@ pub enum Handled {
 pub(super) const CONFLICT: &str = "Conflict: ";
 
 impl Handled {
-    /// Runs the handler again, like [`Handled::Again`]. If the next run gives the same description, nothing
-    /// has changed, and the message fails with it.
+    /// Runs the handler again, like [`Handled::Again`]. If the next run gives the same description,
+    /// nothing has changed, and the message fails with it.
     pub fn conflict(description: impl Display) -> Self {
         Self::Again(format!("{CONFLICT}{description}"))
     }
@@ -111,8 +112,8 @@ impl<T: Into<Self>, E: Display + 'static> From<Result<T, E>> for Handled {
 }
 
 impl Error {
-    /// Whether a queue, a quota or the disk is full, or a [`Transaction::require_length_below`] is not met.
-    /// Nothing was applied, and the same request succeeds once capacity is available.
+    /// Whether a queue, a quota or the disk is full, or a [`Transaction::require_length_below`] is
+    /// not met. Nothing was applied, and the same request succeeds once capacity is available.
     pub fn is_backpressure(&self) -> bool {
         let refusal = match self {
             Self::Refused(refusal) => refusal,
@@ -136,7 +137,8 @@ fn as_client_error(error: &dyn Any) -> Option<&Error> {
     error.downcast_ref::<Error>().or_else(boxed).or_else(sent)
 }
 
-/// Whether the error is a conflict or a missing leader: nothing was applied, and a rerun may succeed.
+/// Whether the error is a conflict or a missing leader: nothing was applied, and a rerun may
+/// succeed.
 pub(super) fn is_conflict_or_no_leader(error: &Error) -> bool {
     match error {
         Error::NoLeader { .. } => true,

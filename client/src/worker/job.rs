@@ -35,7 +35,8 @@ pub struct Job<T> {
     running: Arc<Mutex<Option<oneshot::Sender<()>>>>,
 }
 
-/// Resolves when a handler has ended. A cancelled handler may continue on another thread, for as long as that holds the job.
+/// Resolves when a handler has ended. A cancelled handler may continue on another thread, for as
+/// long as that holds the job.
 pub(crate) struct HandlerExit(oneshot::Receiver<()>);
 
 impl HandlerExit {
@@ -63,7 +64,8 @@ impl<T> Job<T> {
         )
     }
 
-    /// Marks the handler as finished. If it dropped a transaction of this job, its acknowledgement becomes a failure.
+    /// Marks the handler as finished. If it dropped a transaction of this job, its acknowledgement
+    /// becomes a failure.
     pub(super) fn on_handler_return(&self, handled: Handled) -> Handled {
         self.running.lock().take();
         match handled {
@@ -77,13 +79,14 @@ impl<T> Job<T> {
         }
     }
 
-    /// Builds a transaction that acknowledges this message with a result, for the handler to return. See
-    /// [`Transaction::ack_with_result`].
+    /// Builds a transaction that acknowledges this message with a result, for the handler to
+    /// return. See [`Transaction::ack_with_result`].
     pub fn result(&self, result: &impl Serialize) -> Transaction {
         self.transaction().ack_with_result(&self.delivery, result)
     }
 
-    /// Reports the handler's progress; see [`Client::report_progress`](crate::Client::report_progress).
+    /// Reports the handler's progress; see
+    /// [`Client::report_progress`](crate::Client::report_progress).
     ///
     /// # Errors
     /// Same as that method.
@@ -93,8 +96,9 @@ impl<T> Job<T> {
             .await
     }
 
-    /// Starts building a transaction. If the handler returns it, it commits together with this message's
-    /// acknowledgement. If the handler commits it itself, it requires the message's lease.
+    /// Starts building a transaction. If the handler returns it, it commits together with this
+    /// message's acknowledgement. If the handler commits it itself, it requires the message's
+    /// lease.
     pub fn transaction(&self) -> Transaction {
         let mut transaction = Transaction::new(self.core.clone()).of_job(&self.delivery);
         transaction.forgotten = Some(self.forgotten.clone());

@@ -35,22 +35,25 @@ use run::Run;
 
 /// Maximum concurrent handlers.
 const CONCURRENCY_MAX: usize = 32_768;
-/// A worker that is stopped while it attaches waits this long, so that it can detach or report a refusal.
+/// A worker that is stopped while it attaches waits this long, so that it can detach or report a
+/// refusal.
 const ATTACH_GRACE: Duration = Duration::from_secs(2);
 
 /// Processes a subscription's messages: [`Worker::run`] calls a handler for each one.
 ///
-/// - Leases are renewed while a message waits for a handler and while the handler runs. If a lease is lost
-///   anyway, the handler is cancelled at its next `await`, because another consumer may have the message.
-/// - The handler's return value settles the message, or commits a transaction with the acknowledgement; see
-///   [`Handled`]. A panic counts as a failure.
-/// - A transaction conflict or an unavailable leader does not count as an attempt: the handler runs again
-///   ([`Worker::on_conflict`]).
-/// - Failures are logged and stored with the message. A warning is logged if a handler blocks its thread or
-///   runs for minutes.
-/// - One handler runs at a time in `total` order, and one per key in `key` order. After a retry or release,
-///   later messages in the same order wait for that message. After a cancellation or timeout, they wait for
-///   up to [`Worker::grace`] while a clone of the [`Job`] exists, such as in a blocking task.
+/// - Leases are renewed while a message waits for a handler and while the handler runs. If a lease
+///   is lost anyway, the handler is cancelled at its next `await`, because another consumer may
+///   have the message.
+/// - The handler's return value settles the message, or commits a transaction with the
+///   acknowledgement; see [`Handled`]. A panic counts as a failure.
+/// - A transaction conflict or an unavailable leader does not count as an attempt: the handler runs
+///   again ([`Worker::on_conflict`]).
+/// - Failures are logged and stored with the message. A warning is logged if a handler blocks its
+///   thread or runs for minutes.
+/// - One handler runs at a time in `total` order, and one per key in `key` order. After a retry or
+///   release, later messages in the same order wait for that message. After a cancellation or
+///   timeout, they wait for up to [`Worker::grace`] while a clone of the [`Job`] exists, such as in
+///   a blocking task.
 /// - The worker reconnects automatically after disconnects and leader changes.
 ///
 /// ```no_run
@@ -119,21 +122,23 @@ impl<T, C> Worker<T, C> {
         self
     }
 
-    /// Sets the maximum number of concurrent handlers, 1 to 32,768. Default 16. Ordering may allow fewer.
+    /// Sets the maximum number of concurrent handlers, 1 to 32,768. Default 16. Ordering may allow
+    /// fewer.
     pub fn concurrency(mut self, handlers: usize) -> Self {
         self.concurrency = handlers;
         self
     }
 
-    /// Sets how many extra messages are leased while all handlers are busy, 0 to 32,768. Default: the
-    /// concurrency. Prefetched messages are unavailable to other workers, so use 0 for slow handlers.
+    /// Sets how many extra messages are leased while all handlers are busy, 0 to 32,768. Default:
+    /// the concurrency. Prefetched messages are unavailable to other workers, so use 0 for slow
+    /// handlers.
     pub fn prefetch(mut self, messages: u32) -> Self {
         self.prefetch = Some(messages);
         self
     }
 
-    /// Sets the shutdown grace period, after which running handlers are cancelled. It also limits how long a
-    /// cancelled handler holds up its key. Default 15 s.
+    /// Sets the shutdown grace period, after which running handlers are cancelled. It also limits
+    /// how long a cancelled handler holds up its key. Default 15 s.
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace = grace;
         self
@@ -151,15 +156,15 @@ impl<T, C> Worker<T, C> {
         self
     }
 
-    /// Sets the handler timeout. A handler that exceeds it is cancelled and counts as failed. Default: no
-    /// timeout, with a warning after one minute.
+    /// Sets the handler timeout. A handler that exceeds it is cancelled and counts as failed.
+    /// Default: no timeout, with a warning after one minute.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.rules.timeout = Some(timeout);
         self
     }
 
-    /// Limits handler starts per second, 1 to 1,000,000, with bursts of up to a tenth of the limit. Reruns
-    /// count too. Default: unlimited.
+    /// Limits handler starts per second, 1 to 1,000,000, with bursts of up to a tenth of the limit.
+    /// Reruns count too. Default: unlimited.
     pub fn rate_limit(mut self, handlers_per_second: u32) -> Self {
         self.rate = Some(handlers_per_second);
         self
@@ -220,12 +225,12 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Worker<T, C> {
         }
     }
 
-    /// Runs until a fatal error occurs. Dropping the future cancels the handlers, and their messages are
-    /// released after the session timeout.
+    /// Runs until a fatal error occurs. Dropping the future cancels the handlers, and their
+    /// messages are released after the session timeout.
     ///
     /// # Errors
-    /// [`Error::Config`] if a setting is out of range; the errors of [`ConsumerBuilder::attach`]; any fatal
-    /// error of the [`crate::Consumer`].
+    /// [`Error::Config`] if a setting is out of range; the errors of [`ConsumerBuilder::attach`];
+    /// any fatal error of the [`crate::Consumer`].
     pub async fn run<H, F>(self, handler: H) -> Result<(), Error>
     where
         H: Fn(Job<T>) -> F,
@@ -234,9 +239,9 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Worker<T, C> {
         self.run_until(std::future::pending::<()>(), handler).await
     }
 
-    /// Runs until `stop` resolves, for example `tokio::signal::ctrl_c()`, then shuts down gracefully. No new
-    /// handlers start, prefetched messages are released immediately, running handlers get [`Worker::grace`]
-    /// to finish, and all messages are settled before this returns.
+    /// Runs until `stop` resolves, for example `tokio::signal::ctrl_c()`, then shuts down
+    /// gracefully. No new handlers start, prefetched messages are released immediately, running
+    /// handlers get [`Worker::grace`] to finish, and all messages are settled before this returns.
     ///
     /// # Errors
     /// Same as [`Worker::run`] and [`crate::Consumer::detach`].
@@ -265,7 +270,8 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Worker<T, C> {
     }
 }
 
-/// Handle to a worker running in the background. Dropping it starts a graceful shutdown without waiting.
+/// Handle to a worker running in the background. Dropping it starts a graceful shutdown without
+/// waiting.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, Job};
@@ -284,8 +290,8 @@ pub struct Working {
 }
 
 impl Working {
-    /// Stops the worker gracefully: running handlers get [`Worker::grace`] to finish. Waits until all
-    /// messages are settled.
+    /// Stops the worker gracefully: running handlers get [`Worker::grace`] to finish. Waits until
+    /// all messages are settled.
     ///
     /// # Errors
     /// The error with which the worker ended; see [`Worker::run`].
@@ -294,7 +300,8 @@ impl Working {
         self.task.await.unwrap_or(Err(Error::Closed("worker")))
     }
 
-    /// Whether the worker has exited on its own because of an error, which [`Working::stop`] returns.
+    /// Whether the worker has exited on its own because of an error, which [`Working::stop`]
+    /// returns.
     pub fn is_over(&self) -> bool {
         self.task.is_finished()
     }

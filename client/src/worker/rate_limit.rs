@@ -10,10 +10,12 @@ use crate::error::Error;
 const SECOND: Duration = Duration::from_secs(1);
 /// Maximum configurable rate, in handler starts per second.
 const RATE_MAX: u32 = 1_000_000;
-/// Unused starts from this long ago may be used in a burst, since timers are no finer than a millisecond.
+/// Unused starts from this long ago may be used in a burst, since timers are no finer than a
+/// millisecond.
 const BURST: Duration = Duration::from_millis(100);
 
-/// Spaces out handler starts with the generic cell rate algorithm (GCRA): each start advances the time of the next.
+/// Spaces out handler starts with the generic cell rate algorithm (GCRA): each start advances the
+/// time of the next.
 pub(super) struct RateLimiter {
     /// Interval between starts; `None` means unlimited.
     every: Option<Duration>,
@@ -57,7 +59,8 @@ impl RateLimiter {
         Some(due)
     }
 
-    /// Takes the next token, and waits until it is due. This gives reruns priority over new messages.
+    /// Takes the next token, and waits until it is due. This gives reruns priority over new
+    /// messages.
     pub(super) async fn acquire(&self) {
         if let Some(due) = self.take_token().filter(|due| *due > Instant::now()) {
             tokio::time::sleep_until(due).await;

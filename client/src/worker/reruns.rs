@@ -1,6 +1,8 @@
 //! Makes every rerun of a handler count against the rate limits.
 //!
-//! The worker's own limit is enforced locally. The subscription's limit counts leases, so under that limit a message is released and leased again for each rerun. Its conflict history is kept here meanwhile.
+//! The worker's own limit is enforced locally. The subscription's limit counts leases, so under
+//! that limit a message is released and leased again for each rerun. Its conflict history is kept
+//! here meanwhile.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,7 +18,8 @@ use crate::subscriptions::Subscriptions;
 /// How long the worker caches whether the subscription has a rate limit.
 const LIMIT_KNOWN_FOR: Duration = Duration::from_secs(5);
 const LIMIT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum records of released messages. If another worker gets the message, its record stays until it is evicted.
+/// Maximum records of released messages. If another worker gets the message, its record stays until
+/// it is evicted.
 const RELEASED_MAX: usize = 4096;
 
 /// The handler runs of one attempt that ended in a conflict or transient error.

@@ -16,15 +16,15 @@ pub enum OnUndecodable {
     /// Parks (dead-letters) the message with the decoding error as the reason.
     #[default]
     Park,
-    /// Retries the message with the decoding error as the reason, so that another worker can try to decode
-    /// it.
+    /// Retries the message with the decoding error as the reason, so that another worker can try to
+    /// decode it.
     Retry,
     /// Acknowledges the message, which discards it.
     Discard,
 }
 
-/// Policy for a transaction conflict, where another client changed something that the handler's transaction
-/// requires. Also applies when no leader is available.
+/// Policy for a transaction conflict, where another client changed something that the handler's
+/// transaction requires. Also applies when no leader is available.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, OnConflict};
@@ -35,9 +35,10 @@ pub enum OnUndecodable {
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnConflict {
-    /// Reruns the handler after a short random delay so that it reads current data, without counting an
-    /// attempt. After 20 consecutive conflicts, the message is postponed for one second. The same conflict
-    /// twice in a row means that nothing changed, and counts as a failure.
+    /// Reruns the handler after a short random delay so that it reads current data, without
+    /// counting an attempt. After 20 consecutive conflicts, the message is postponed for one
+    /// second. The same conflict twice in a row means that nothing changed, and counts as a
+    /// failure.
     #[default]
     RunAgain,
     /// Retries the message after the backoff, which counts an attempt.

@@ -1,4 +1,5 @@
-//! The worker's main loop: receives messages, spawns handlers and ensures that every message is settled.
+//! The worker's main loop: receives messages, spawns handlers and ensures that every message is
+//! settled.
 
 use std::collections::HashMap;
 use std::future::{Future, poll_fn};
@@ -76,7 +77,8 @@ pub(super) struct Run<T, C> {
 struct Running<T> {
     tasks: JoinSet<Option<WorkItem<T>>>,
     occupied: HashMap<Id, (Lane, HandlerExit)>,
-    /// Tasks that each vacate a cancelled handler's lane, once it has ended or the grace period is over.
+    /// Tasks that each vacate a cancelled handler's lane, once it has ended or the grace period is
+    /// over.
     cancelled: JoinSet<()>,
     grace: Duration,
 }
@@ -85,7 +87,8 @@ struct Running<T> {
 type Ended<T> = Result<(Id, Option<WorkItem<T>>), JoinError>;
 
 impl<T> Running<T> {
-    /// Cleans up after a handler task. If the handler must run again, returns its message and the lane that it still occupies.
+    /// Cleans up after a handler task. If the handler must run again, returns its message and the
+    /// lane that it still occupies.
     fn on_task_end(&mut self, ended: Ended<T>) -> Option<(WorkItem<T>, Option<Lane>)> {
         let (id, again) = ended.unwrap_or_else(|error| (error.id(), None));
         let occupied = self.occupied.remove(&id);
@@ -189,7 +192,8 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         }
     }
 
-    /// Returns the delivery, if `next` is one. Settles undecodable messages, logs transient errors and returns fatal ones.
+    /// Returns the delivery, if `next` is one. Settles undecodable messages, logs transient errors
+    /// and returns fatal ones.
     pub(super) fn triage(
         &self,
         next: Option<Result<Delivery<T>, ReceiveError>>,
@@ -245,7 +249,8 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         }
     }
 
-    /// Calls the handler for a message. The returned future drives the handler and settles the message.
+    /// Calls the handler for a message. The returned future drives the handler and settles the
+    /// message.
     pub(super) fn work<F>(
         &self,
         message: WorkItem<T>,
@@ -278,7 +283,8 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         }
         let context = context.map(|context| context.child(self.core.calls.router.random()));
         let (job, ending) = Job::new(delivery.clone(), self.core.clone());
-        // Each wrapper below would double an unboxed future, and overflow the stack in debug builds.
+        // Each wrapper below would double an unboxed future, and overflow the stack in debug
+        // builds.
         let work =
             span.in_scope(|| catch_unwind(AssertUnwindSafe(|| Box::pin(handler(job.clone())))));
         let work = in_context(context, async move {

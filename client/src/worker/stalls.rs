@@ -1,6 +1,8 @@
 //! Keeps a partition that is full or down from occupying all of a worker's handlers.
 //!
-//! A message whose commit is slow lends its handler slot to the other partitions. It keeps its lease and its key, and still counts towards the concurrency in its own partition, whose local keys it may be about to write.
+//! A message whose commit is slow lends its handler slot to the other partitions. It keeps its
+//! lease and its key, and still counts towards the concurrency in its own partition, whose local
+//! keys it may be about to write.
 
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -42,7 +44,8 @@ impl Stalls {
         self.count.subscribe()
     }
 
-    /// Runs the commit of these messages. If it stalls, the caller drops the stall once they are settled.
+    /// Runs the commit of these messages. If it stalls, the caller drops the stall once they are
+    /// settled.
     pub(super) async fn watch<T, F: Future>(
         &self,
         batch: &[Arc<Delivery<T>>],
@@ -78,7 +81,8 @@ impl Drop for Stall {
 pub(super) struct Background(Mutex<JoinSet<()>>);
 
 impl Background {
-    /// Returns the result of `work`, or `None` if it stalls and continues in the background. Nothing else may use `stalls`.
+    /// Returns the result of `work`, or `None` if it stalls and continues in the background.
+    /// Nothing else may use `stalls`.
     pub(super) async fn unless_stalled<F>(
         &self,
         stalls: &Stalls,

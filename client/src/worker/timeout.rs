@@ -10,7 +10,8 @@ use super::handled::Handled;
 
 /// A slow handler causes a warning after this long, and again each time its run time doubles.
 const WARN_AFTER: Duration = Duration::from_secs(60);
-/// A handler that runs this long without an `await` delays other tasks, including its own lease renewal.
+/// A handler that runs this long without an `await` delays other tasks, including its own lease
+/// renewal.
 const BLOCKED: Duration = Duration::from_millis(500);
 
 /// Runs a handler, and fails it if it exceeds `timeout`.

@@ -96,7 +96,8 @@ async fn reconnected_consumer_resends_pending_acks() {
     assert_eq!(state.attaches[0], state.attaches[1]);
 }
 
-/// Returns the first position delivered after a resume, once a transaction has acknowledged position 2.
+/// Returns the first position delivered after a resume, once a transaction has acknowledged
+/// position 2.
 async fn next_after_a_commit(late_leases: bool) -> u64 {
     let fake = leased(3).await;
     let mut consumer = attached(&fake).await;

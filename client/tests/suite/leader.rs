@@ -157,7 +157,8 @@ async fn hung_node_does_not_block_a_request_that_others_can_serve() {
     );
 }
 
-/// A silent leader is suspected after a second, and probing it takes another. The election happens in between.
+/// A silent leader is suspected after a second, and probing it takes another. The election happens
+/// in between.
 #[tokio::test(start_paused = true)]
 async fn new_leader_is_found_while_a_call_to_the_unresponsive_old_leader_is_pending() {
     let ([silent, next], client) = in_memory(WAIT_TIMEOUT);
@@ -195,7 +196,9 @@ impl Connector for ByName {
     }
 }
 
-/// The leader's host disappears silently and another host takes its name. Every open stream finds the new host, even one that looks after the others have found it, and even if there is no other node to ask.
+/// The leader's host disappears silently and another host takes its name. Every open stream finds
+/// the new host, even one that looks after the others have found it, and even if there is no other
+/// node to ask.
 #[tokio::test]
 async fn all_streams_reconnect_when_the_leaders_hostname_moves_to_a_new_host() {
     for has_follower in [true, false] {

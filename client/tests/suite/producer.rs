@@ -260,7 +260,8 @@ async fn stored_and_refused(
     pending
 }
 
-/// A batch whose receipt was lost is stored even if its retry is rejected; it keeps its sequence numbers.
+/// A batch whose receipt was lost is stored even if its retry is rejected; it keeps its sequence
+/// numbers.
 #[tokio::test]
 async fn resend_of_a_stored_message_is_confirmed_as_a_duplicate_once_disk_space_returns() {
     let fake = Fake::start().await;

@@ -1,4 +1,5 @@
-//! Tests trace propagation from publisher to handler to the next queue, with and without OpenTelemetry.
+//! Tests trace propagation from publisher to handler to the next queue, with and without
+//! OpenTelemetry.
 
 use std::time::Duration;
 
@@ -16,7 +17,8 @@ use crate::otel::Otel;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 const PARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
 
-/// Publishes one message to `from`, has a worker forward it to `to`, and returns the trace contexts of both messages.
+/// Publishes one message to `from`, has a worker forward it to `to`, and returns the trace contexts
+/// of both messages.
 async fn forward_traced(
     fake: &Fake,
     from: &RawQueue,

@@ -1,4 +1,5 @@
-//! Handles dead letters: corrects the failed order, then redrives its message so that the step runs again.
+//! Handles dead letters: corrects the failed order, then redrives its message so that the step runs
+//! again.
 
 use quorate_client::{Client, Delivery, Selector};
 
@@ -16,9 +17,11 @@ pub fn describe(letter: &Delivery<u64>) -> String {
     )
 }
 
-/// Sets the order's address and redrives its parked message. Returns how many messages were redriven.
+/// Sets the order's address and redrives its parked message. Returns how many messages were
+/// redriven.
 ///
-/// The letter is a copy of that message, and is acknowledged last. If this program crashes first, the letter is redelivered, and nothing is shipped twice.
+/// The letter is a copy of that message, and is acknowledged last. If this program crashes first,
+/// the letter is redelivered, and nothing is shipped twice.
 ///
 /// # Errors
 /// The order does not exist, it was changed concurrently, or the cluster is unavailable.

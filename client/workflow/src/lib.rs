@@ -1,5 +1,5 @@
-//! An example project that processes a shop's orders with Quorate. Separate workers reserve, charge and ship
-//! each order. The README describes each file.
+//! An example project that processes a shop's orders with Quorate. Separate workers reserve, charge
+//! and ship each order. The README describes each file.
 
 mod dead_letters;
 mod order;
@@ -17,7 +17,8 @@ pub use report::{Report, replay, report};
 pub use set_up::{set_up, start_workers};
 pub use steps::{charge, reserve, ship};
 
-/// A handler's error. Client errors keep their type inside it, so the worker can still tell which of them are not the handler's fault.
+/// A handler's error. Client errors keep their type inside it, so the worker can still tell which
+/// of them are not the handler's fault.
 pub type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 /// Queue of new orders. An order's position is its unique order number.

@@ -83,7 +83,8 @@ pub async fn look(client: &Client, number: u64) -> Result<(KvEntry, Order), Fail
     Ok((seen, order))
 }
 
-/// Adds the common part of every step to a transaction: store the order and publish its status event. The transaction fails if the order has changed since it was `seen`.
+/// Adds the common part of every step to a transaction: store the order and publish its status
+/// event. The transaction fails if the order has changed since it was `seen`.
 pub(crate) fn step(
     begun: Transaction,
     client: &Client,
@@ -102,7 +103,8 @@ pub(crate) fn step(
         .publish(&client.queue::<Event>(EVENTS), event)
 }
 
-/// Waits up to 20 s for an order to reach this status. Returns its status at that point, or `None` if there is no such order.
+/// Waits up to 20 s for an order to reach this status. Returns its status at that point, or `None`
+/// if there is no such order.
 ///
 /// # Errors
 /// The cluster is unavailable, or the KV entry is not an order.

@@ -10,7 +10,8 @@ pub(crate) fn reminder(number: u64) -> String {
     format!("order-{number}")
 }
 
-/// Handles a payment: queues the order for charging, and cancels its reminder if that is not due yet.
+/// Handles a payment: queues the order for charging, and cancels its reminder if that is not due
+/// yet.
 ///
 /// # Errors
 /// The order is not awaiting payment, or the cluster is unavailable.

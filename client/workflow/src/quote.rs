@@ -18,7 +18,8 @@ pub(crate) fn key(item: &str) -> String {
     format!("shop/item/{item}")
 }
 
-/// Replies with the price in cents, or null for an unknown item. The reply commits with the acknowledgement, so the caller gets exactly one.
+/// Replies with the price in cents, or null for an unknown item. The reply commits with the
+/// acknowledgement, so the caller gets exactly one.
 ///
 /// # Errors
 /// The cluster is unavailable.

@@ -23,7 +23,8 @@ pub struct Report {
     pub cancelled: usize,
 }
 
-/// Writes the nightly report. The period ends at the scheduled time, since the message may arrive later.
+/// Writes the nightly report. The period ends at the scheduled time, since the message may arrive
+/// later.
 ///
 /// # Errors
 /// The message did not come from a schedule, or the cluster is unavailable.

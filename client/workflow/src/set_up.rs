@@ -23,7 +23,8 @@ pub async fn set_up(client: &Client) -> Result<Schedule, Error> {
     for name in [DEAD, ORDERS, REMINDERS, REPORTS, QUOTES] {
         queues.create(name, QueueSettings::default()).await?;
     }
-    // Only replays read the log, but every queue has a subscription. This one matches nothing, since it has no consumer and would otherwise build up a backlog.
+    // Only replays read the log, but every queue has a subscription. This one matches nothing,
+    // since it has no consumer and would otherwise build up a backlog.
     let nothing = Filter {
         subject: "nothing".into(),
         ..Filter::default()
@@ -66,7 +67,8 @@ pub async fn set_up(client: &Client) -> Result<Schedule, Error> {
         .await
 }
 
-/// Starts a worker for each queue. In a real shop, each could be a separate program on many machines.
+/// Starts a worker for each queue. In a real shop, each could be a separate program on many
+/// machines.
 pub fn start_workers(client: &Client) -> Vec<Working> {
     vec![
         client.queue::<Order>(ORDERS).worker().start(reserve),

@@ -1,5 +1,5 @@
-//! The processing steps of an order. Each handler returns a transaction that atomically acknowledges its
-//! message, publishes the next step's message and stores the new status.
+//! The processing steps of an order. Each handler returns a transaction that atomically
+//! acknowledges its message, publishes the next step's message and stores the new status.
 
 use std::time::Duration;
 
@@ -42,7 +42,8 @@ pub async fn reserve(job: Job<Order>) -> Result<Transaction, Failure> {
     Ok(step(next, &client, number, None, reserved).publish(&client.queue::<u64>(CHARGES), number))
 }
 
-/// Charges the card. Without one, the customer is reminded after a day. If the card is declined, the item is restocked in the same transaction, since the order and the stock are both in the KV.
+/// Charges the card. Without one, the customer is reminded after a day. If the card is declined,
+/// the item is restocked in the same transaction, since the order and the stock are both in the KV.
 ///
 /// # Errors
 /// The order does not exist, or the cluster is unavailable.
@@ -68,7 +69,8 @@ pub async fn charge(job: Job<u64>) -> Result<Transaction, Failure> {
             Ok(to(Status::Unpaid, job.transaction())
                 .publish(&client.queue::<u64>(REMINDERS), later))
         }
-        // Stands in for the bank. Give a real one the order number as an idempotency key, since this handler may run again.
+        // Stands in for the bank. Give a real one the order number as an idempotency key, since
+        // this handler may run again.
         Some("declined") => {
             let (shelf, item) = stock(&client, &order.item).await?;
             let back = Item {
@@ -87,7 +89,8 @@ pub async fn charge(job: Job<u64>) -> Result<Transaction, Failure> {
     }
 }
 
-/// Ships the parcel. Without an address this always fails, and the message is parked after three attempts.
+/// Ships the parcel. Without an address this always fails, and the message is parked after three
+/// attempts.
 ///
 /// # Errors
 /// The order has no address or does not exist, or the cluster is unavailable.
@@ -122,7 +125,8 @@ async fn stock(client: &Client, name: &str) -> Result<(Option<KvEntry>, Item), E
     Ok((seen, item))
 }
 
-/// Stores an item's new stock. If two orders race for the last item, the slower one conflicts and its handler reruns.
+/// Stores an item's new stock. If two orders race for the last item, the slower one conflicts and
+/// its handler reruns.
 fn restock(begun: Transaction, name: &str, seen: Option<&KvEntry>, item: &Item) -> Transaction {
     let key = quote::key(name);
     begun.require_unchanged(&key, seen).put_json(&key, item)

@@ -1,8 +1,8 @@
 //! Memory budgets that no single owner, usually a namespace, can exhaust.
 //!
-//! An owner may hold three times as much as it leaves free. Alone it gets three quarters of the budget, and
-//! each further owner three quarters of the rest. An owner that holds nothing may take whatever is free.
-//! Requests of one owner wait in order, and never behind those of another.
+//! An owner may hold three times as much as it leaves free. Alone it gets three quarters of the
+//! budget, and each further owner three quarters of the rest. An owner that holds nothing may take
+//! whatever is free. Requests of one owner wait in order, and never behind those of another.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;

@@ -1,9 +1,9 @@
 //! Tokio tasks that run on the thread that woke them.
 //!
-//! A log entry passes through a dozen short tasks, and Tokio wakes another thread for most of these steps.
-//! When one *chained* task wakes another, the same thread polls that one next, without the scheduler. Code
-//! that may wait for the disk calls [`blocking`] first, which returns the waiting tasks to Tokio.
-//! See `docs/adr/014-standby.md`.
+//! A log entry passes through a dozen short tasks, and Tokio wakes another thread for most of these
+//! steps. When one *chained* task wakes another, the same thread polls that one next, without the
+//! scheduler. Code that may wait for the disk calls [`blocking`] first, which returns the waiting
+//! tasks to Tokio. See `docs/adr/014-standby.md`.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -95,8 +95,9 @@ pub fn spawn<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static
     }))
 }
 
-/// Calls `wake`, and polls the tasks that it wakes on this thread while `is_idle` holds. Tasks that have ever
-/// blocked are left to Tokio. For a thread outside the runtime, whose wake-ups would rouse two workers.
+/// Calls `wake`, and polls the tasks that it wakes on this thread while `is_idle` holds. Tasks that
+/// have ever blocked are left to Tokio. For a thread outside the runtime, whose wake-ups would
+/// rouse two workers.
 pub fn lend_thread(wake: impl FnOnce(), is_idle: impl Fn() -> bool) {
     run(Accepts::NonBlocking, wake, is_idle);
 }
@@ -122,7 +123,8 @@ impl Drop for Blocking {
 fn run(accepts: Accepts, start: impl FnOnce(), may_continue: impl Fn() -> bool) {
     CHAIN.with_borrow_mut(|chain| chain.accepts = accepts);
     start();
-    // On a worker the chain shares one task's cooperative budget. Once that is spent, Tokio's resources return `Pending`.
+    // On a worker the chain shares one task's cooperative budget. Once that is spent, Tokio's
+    // resources return `Pending`.
     for _ in (0..POLLS_MAX).take_while(|_| may_continue() && coop::has_budget_remaining()) {
         let Some(task) = next() else { break };
         let _entered = matches!(accepts, Accepts::NonBlocking).then(|| task.runtime.enter());

@@ -13,7 +13,8 @@ use super::*;
 /// Only a broken test waits this long.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Wakes an ordinary task and then a chained one from a chained task. Returns the order in which they ran.
+/// Wakes an ordinary task and then a chained one from a chained task. Returns the order in which
+/// they ran.
 async fn order(around_wakes: fn(&mut dyn FnMut())) -> Vec<&'static str> {
     let order = Arc::new(Mutex::new(Vec::new()));
     let waiter = |name| {
@@ -137,7 +138,8 @@ async fn task_woken_during_its_poll_on_another_thread_is_polled_again() {
     let waker = told.recv().await.unwrap();
     spawn(async move {
         waker.wake();
-        // Queue behind the other task in the chain, so that it has missed its turn when this resumes.
+        // Queue behind the other task in the chain, so that it has missed its turn when this
+        // resumes.
         poll_fn(|cx| Poll::Ready(cx.waker().clone())).await.wake();
         futures::pending!();
         resume.send(()).unwrap();

@@ -1,5 +1,5 @@
-//! Adapts error hints to the command line: maps the API field that the cluster rejected to the option the
-//! user typed.
+//! Adapts error hints to the command line: maps the API field that the cluster rejected to the
+//! option the user typed.
 
 use clap::ArgMatches;
 use quorate_client::Details;

@@ -1,4 +1,5 @@
-//! The global allocator: mimalloc for small objects, the system's for buffers (docs/adr/018-allocator.md).
+//! The global allocator: mimalloc for small objects, the system's for buffers
+//! (docs/adr/018-allocator.md).
 
 use std::alloc::{GlobalAlloc, Layout, System};
 
@@ -15,8 +16,8 @@ fn is_small(bytes: usize) -> bool {
     bytes <= SMALL_BYTES_MAX
 }
 
-// SAFETY: callers pass a block with the layout that it was allocated with, so its size always selects the
-// allocator that owns it. Both allocators have the same contract as this one.
+// SAFETY: callers pass a block with the layout that it was allocated with, so its size always
+// selects the allocator that owns it. Both allocators have the same contract as this one.
 unsafe impl GlobalAlloc for BySize {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         unsafe {
@@ -52,7 +53,8 @@ unsafe impl GlobalAlloc for BySize {
         match (is_small(layout.size()), is_small(bytes)) {
             (true, true) => unsafe { MiMalloc.realloc(block, layout, bytes) },
             (false, false) => unsafe { System.realloc(block, layout, bytes) },
-            // SAFETY: the caller guarantees that the new size forms a layout with the old alignment.
+            // SAFETY: the caller guarantees that the new size forms a layout with the old
+            // alignment.
             _ => unsafe {
                 let moved = self.alloc(Layout::from_size_align_unchecked(bytes, layout.align()));
                 if !moved.is_null() {

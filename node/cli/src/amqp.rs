@@ -23,7 +23,8 @@ Examples:
     quorate amqp import definitions.json
 ")]
 pub(super) enum Cmd {
-    /// Create the vhosts, policies, exchanges, queues and bindings of RabbitMQ's definitions. Safe to rerun.
+    /// Create the vhosts, policies, exchanges, queues and bindings of RabbitMQ's definitions. Safe
+    /// to rerun.
     Import(Import),
     /// List the namespace's policies. `amqp import` adds and replaces them.
     #[command(after_help = "\
@@ -34,7 +35,8 @@ Examples:
     quorate amqp policies -o json
 ")]
     Policies(Options),
-    /// Delete a policy, if it exists, and take its arguments from the queues and exchanges that have them.
+    /// Delete a policy, if it exists, and take its arguments from the queues and exchanges that
+    /// have them.
     #[command(after_help = "\
 Examples:
   Delete a policy, and list the rest:

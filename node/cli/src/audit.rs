@@ -25,8 +25,8 @@ Examples:
     quorate audit --by ada
 ")]
 pub(super) struct Args {
-    /// Only events since this time: a duration ago such as 1h, or a time such as 2026-12-24T18:00:00Z
-    /// [default: all retained events]
+    /// Only events since this time: a duration ago such as 1h, or a time such as
+    /// 2026-12-24T18:00:00Z [default: all retained events]
     #[arg(long, value_name = "TIME|1h", value_parser = past)]
     since: Option<SystemTime>,
     /// Only events of this user.

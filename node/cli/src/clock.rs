@@ -1,5 +1,5 @@
-//! Reads the system clock, for time options such as `--delay`, timestamps in output, and trace spans. Direct
-//! access is safe here because this program never runs in the simulator.
+//! Reads the system clock, for time options such as `--delay`, timestamps in output, and trace
+//! spans. Direct access is safe here because this program never runs in the simulator.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

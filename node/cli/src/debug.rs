@@ -137,7 +137,8 @@ impl Bundle {
             .mode(0o600)
             .open(path)?;
         if file.metadata()?.is_file() {
-            file.set_permissions(Permissions::from_mode(0o600))?; // an existing file keeps its old mode
+            // An existing file keeps its old mode.
+            file.set_permissions(Permissions::from_mode(0o600))?;
         }
         // The entries inherit the archive's owner and modification time.
         let mut header = tar::Header::new_gnu();

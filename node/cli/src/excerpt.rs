@@ -7,17 +7,19 @@ use quorate_client::StoredMessage;
 
 use super::units::{Last, last, past};
 
-/// A selection of stored messages. The node seeks to the start, and the client applies the other conditions to each message.
+/// A selection of stored messages. The node seeks to the start, and the client applies the other
+/// conditions to each message.
 #[derive(clap::Args)]
 pub(super) struct Excerpt {
     /// Start at the first message published at or after this time; 1h means one hour ago.
     #[arg(long, value_name = "TIME|1h", value_parser = past)]
     pub(super) since: Option<SystemTime>,
-    /// Stop after this position, or after the last message published by this time [default: the last
-    /// message].
+    /// Stop after this position, or after the last message published by this time [default: the
+    /// last message].
     #[arg(long, value_name = "POSITION|TIME|1h", value_parser = last)]
     pub(super) to: Option<Last>,
-    /// Only messages with this key. Filtering is done in the client, so on a long queue also limit the range.
+    /// Only messages with this key. Filtering is done in the client, so on a long queue also limit
+    /// the range.
     #[arg(long)]
     pub(super) key: Option<String>,
 }
@@ -27,7 +29,8 @@ impl Excerpt {
         matches!(self.to, Some(Last::Position(_)))
     }
 
-    /// Whether this message is past the end of the range. Positions and times only increase, so later messages are too.
+    /// Whether this message is past the end of the range. Positions and times only increase, so
+    /// later messages are too.
     pub(super) fn is_past_end(&self, stored: &StoredMessage) -> bool {
         match self.to {
             None => false,
@@ -50,7 +53,8 @@ impl Excerpt {
             .is_none_or(|key| stored.meta.key == key.as_bytes())
     }
 
-    /// Clips a range of missing positions to `--to`. A time limit cannot be applied, because their times are unknown.
+    /// Clips a range of missing positions to `--to`. A time limit cannot be applied, because their
+    /// times are unknown.
     pub(super) fn clip(&self, range: &Range<u64>) -> Option<Range<u64>> {
         let end = match self.to {
             Some(Last::Position(last)) => range.end.min(last.saturating_add(1)),

@@ -106,7 +106,8 @@ pub(super) struct Bind {
     /// Routing key, or a pattern in which * is one word and # any number of words [default: empty].
     #[arg(long)]
     key: Option<String>,
-    /// Header that a headers exchange requires; may be repeated. Without a value, any value matches.
+    /// Header that a headers exchange requires; may be repeated. Without a value, any value
+    /// matches.
     #[arg(long, value_name = "NAME=VALUE")]
     header: Vec<String>,
     /// One matching header is enough.

@@ -1,4 +1,5 @@
-//! `quorate explain`: reports why a subscription is not delivering messages, or not delivering more.
+//! `quorate explain`: reports why a subscription is not delivering messages, or not delivering
+//! more.
 
 use quorate_client::{Client, Obstacle};
 use serde_json::{Map, Value, json};

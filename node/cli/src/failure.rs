@@ -27,7 +27,8 @@ pub struct Failure {
     pub retry: bool,
     /// A node answered, but a request ran out of time. A shard may be down.
     pub has_waited: bool,
-    /// The exit code: 1 rejected or failed, 2 usage error, 3 timeout, 4 no leader or no connection. See [`crate`] for a node's additional codes.
+    /// The exit code: 1 rejected or failed, 2 usage error, 3 timeout, 4 no leader or no connection.
+    /// See [`crate`] for a node's additional codes.
     pub code: u8,
 }
 
@@ -91,7 +92,8 @@ impl Failure {
         self.what = format!("{message}; {question}{reason}");
     }
 
-    /// Whether the failure is transient: a lost leader, a timeout, or an error that the cluster marks as retryable.
+    /// Whether the failure is transient: a lost leader, a timeout, or an error that the cluster
+    /// marks as retryable.
     pub(super) fn is_transient(&self) -> bool {
         self.retry || matches!(self.code, 3 | 4)
     }
@@ -180,7 +182,8 @@ impl From<Error> for Failure {
     }
 }
 
-/// Whether a node gave this answer, so that a cluster is running. Only a node can have named a data shard.
+/// Whether a node gave this answer, so that a cluster is running. Only a node can have named a data
+/// shard.
 fn is_from_node(EndpointAnswer { answer, .. }: &EndpointAnswer) -> bool {
     const SIGNS: [&str; 5] = [
         "has no quorum",

@@ -1,4 +1,5 @@
-//! Buffers the output of a command, or of one `--watch` refresh, before writing it to standard output.
+//! Buffers the output of a command, or of one `--watch` refresh, before writing it to standard
+//! output.
 
 use std::io::Write as _;
 
@@ -16,7 +17,8 @@ const CHUNK_BYTES: usize = 64 * 1024;
 pub(super) struct Frame {
     pub(super) format: Format,
     buffer: Vec<u8>,
-    /// Whether output is written in chunks as it accumulates, so that a long list uses little memory.
+    /// Whether output is written in chunks as it accumulates, so that a long list uses little
+    /// memory.
     is_streaming: bool,
 }
 

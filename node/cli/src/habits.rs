@@ -1,13 +1,15 @@
 //! Recognizes commands and options from other brokers and suggests the Quorate equivalent.
 //!
-//! A suggestion by spelling alone would mislead: it offers `delete` for `declare`, and `--park` for `--ack`.
+//! A suggestion by spelling alone would mislead: it offers `delete` for `declare`, and `--park` for
+//! `--ack`.
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use super::Failure;
 use super::options::Options;
 
-/// Subcommands and options familiar from other brokers, each with the hint to show when the parser rejects it.
+/// Subcommands and options familiar from other brokers, each with the hint to show when the parser
+/// rejects it.
 const HABITS: &[(&[&str], &str)] = &[
     (&["produce", "send", "enqueue"], "use `quorate publish`"),
     (
@@ -108,7 +110,8 @@ pub(super) fn explain(error: &clap::Error) -> Option<Failure> {
     ))
 }
 
-/// The option, if it is a connection or output option and was given to a command that needs a subcommand.
+/// The option, if it is a connection or output option and was given to a command that needs a
+/// subcommand.
 fn misplaced<'a>(word: &'a str, error: &clap::Error) -> Option<&'a str> {
     let options = <Options as clap::Args>::augment_args(clap::Command::new("options"));
     let is_it = |arg: &clap::Arg| {

@@ -1,4 +1,5 @@
-//! `quorate health`: runs one health check and reports the result in the exit code, for scripts and probes.
+//! `quorate health`: runs one health check and reports the result in the exit code, for scripts and
+//! probes.
 
 use quorate_client::{Client, DiskState, ReplicaStatus, Role};
 use serde_json::json;

@@ -28,7 +28,8 @@ pub(super) enum Cmd {
     Put(Put),
     /// Delete a key, or all keys with a prefix.
     Delete(Delete),
-    /// Wait for a key's version to change, then print its value if it exists; exits with 3 on timeout.
+    /// Wait for a key's version to change, then print its value if it exists; exits with 3 on
+    /// timeout.
     Wait(Wait),
 }
 

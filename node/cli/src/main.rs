@@ -1,9 +1,10 @@
-//! The `quorate` command. This file parses the arguments and dispatches to one module per subcommand.
+//! The `quorate` command. This file parses the arguments and dispatches to one module per
+//! subcommand.
 //!
-//! Exit codes: 0 success, 1 rejected or failed, 2 usage error, 3 timeout, 4 no leader or no connection. A
-//! node can also exit with 5 (data directory is gone), 6 (shutdown timed out on an unresponsive disk), 7
-//! (unsupported data format version), 8 (removed from the cluster) or 9 (state diverged from the other
-//! replicas).
+//! Exit codes: 0 success, 1 rejected or failed, 2 usage error, 3 timeout, 4 no leader or no
+//! connection. A node can also exit with 5 (data directory is gone), 6 (shutdown timed out on an
+//! unresponsive disk), 7 (unsupported data format version), 8 (removed from the cluster) or 9
+//! (state diverged from the other replicas).
 
 mod advice;
 mod allocator;

@@ -94,7 +94,8 @@ fn page(command: &Command) -> io::Result<Vec<u8>> {
     Ok(page)
 }
 
-/// Converts a help text's examples to roff: descriptions as paragraphs, commands verbatim. Text after an empty line becomes the notes section.
+/// Converts a help text's examples to roff: descriptions as paragraphs, commands verbatim. Text
+/// after an empty line becomes the notes section.
 fn examples(after_help: &str) -> String {
     let (examples, rest) = after_help.split_once("\n\n").unwrap_or((after_help, ""));
     let mut text = ".SH EXAMPLES\n".to_owned();

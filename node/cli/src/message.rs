@@ -29,12 +29,14 @@ Examples:
         /// The subscription.
         #[arg(long, value_name = "NAME", default_value = "default")]
         sub: String,
-        /// Wait this long until the message is finished or parked; requires the option --keep-status.
-        /// Exits with 0 only if it was acknowledged, and with 3 if the time runs out.
+        /// Wait this long until the message is finished or parked; requires the option
+        /// --keep-status. Exits with 0 only if it was acknowledged, and with 3 if the time runs
+        /// out.
         #[arg(long, value_name = "DURATION", value_parser = duration)]
         wait: Option<Duration>,
     },
-    /// Cancel a message in every subscription that has not finished with it, even while it is being handled.
+    /// Cancel a message in every subscription that has not finished with it, even while it is being
+    /// handled.
     #[command(after_help = "\
 Examples:
   Cancel a message:

@@ -27,8 +27,8 @@ Examples:
     quorate namespace create tracking --partitions 1
 ")]
     Create {
-        /// Store it in data shards instead of shard 0, with this many partitions for its partitioned queues,
-        /// up to 1024. It cannot move to or from shard 0 later.
+        /// Store it in data shards instead of shard 0, with this many partitions for its
+        /// partitioned queues, up to 1024. It cannot move to or from shard 0 later.
         #[arg(long, value_name = "N", value_parser = partition::count())]
         partitions: Option<u32>,
         #[command(flatten)]
@@ -93,8 +93,8 @@ pub(super) struct Named {
 pub(super) struct Put {
     /// The namespace.
     name: String,
-    /// Use at most this many shards, 1 to 64: further partitions share those of the first ones [default: a
-    /// data shard for each].
+    /// Use at most this many shards, 1 to 64: further partitions share those of the first ones
+    /// [default: a data shard for each].
     #[arg(long, value_name = "N", value_parser = partition::shards(), requires = "partitions")]
     shards: Option<u32>,
     /// Maximum number of queues; 0: no quota.
@@ -112,7 +112,8 @@ pub(super) struct Put {
     /// Publish rate limit in messages per second; producers are throttled to it. 0: no quota.
     #[arg(long, value_name = "N")]
     max_messages_per_second: Option<u64>,
-    /// Maximum number of AMQP connections, and of others that produce, consume, follow or watch; 0: no quota.
+    /// Maximum number of AMQP connections, and of others that produce, consume, follow or watch; 0:
+    /// no quota.
     #[arg(long, value_name = "N")]
     max_connections: Option<u64>,
     /// Maximum number of keys in the key-value store; 0: 1,000,000.

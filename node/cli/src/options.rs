@@ -1,4 +1,5 @@
-//! Connection, authentication and output options shared by all subcommands that connect to a cluster.
+//! Connection, authentication and output options shared by all subcommands that connect to a
+//! cluster.
 
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -27,12 +28,12 @@ pub(super) fn keep_timeout() {
 #[derive(clap::Args, Clone, Debug)]
 #[command(next_help_heading = "Connection and output")]
 pub(super) struct Options {
-    /// URLs of one or more nodes; use https:// for TLS. The client finds the leader. Environment variable:
-    /// QUORATE_ENDPOINT [default: http://127.0.0.1:7400]
+    /// URLs of one or more nodes; use https:// for TLS. The client finds the leader. Environment
+    /// variable: QUORATE_ENDPOINT [default: http://127.0.0.1:7400]
     #[arg(long, value_name = "URL,…", value_delimiter = ',')]
     endpoint: Vec<String>,
-    /// CA certificates for verifying servers, instead of the system trust store. Environment variable:
-    /// QUORATE_CA_CERT.
+    /// CA certificates for verifying servers, instead of the system trust store. Environment
+    /// variable: QUORATE_CA_CERT.
     #[arg(long, value_name = "FILE")]
     ca_cert: Option<String>,
     /// Client certificate for mutual TLS. Environment variable: QUORATE_CLIENT_CERT.
@@ -41,8 +42,8 @@ pub(super) struct Options {
     /// Private key of the client certificate. Environment variable: QUORATE_CLIENT_KEY.
     #[arg(long, value_name = "FILE")]
     client_key: Option<String>,
-    /// Authenticate with the token in this file, which must be readable only by its owner and group.
-    /// Environment variable: QUORATE_TOKEN_FILE.
+    /// Authenticate with the token in this file, which must be readable only by its owner and
+    /// group. Environment variable: QUORATE_TOKEN_FILE.
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
     /// Authenticate as this user with a password instead of a token. Prompts for the password.
@@ -51,8 +52,8 @@ pub(super) struct Options {
     /// Read the password from the first line of this file.
     #[arg(long, value_name = "FILE", requires = "as_user")]
     password_file: Option<PathBuf>,
-    /// Context that supplies the settings not given by options or environment variables; see `quorate
-    /// context`. Environment variable: QUORATE_CONTEXT [default: the current context]
+    /// Context that supplies the settings not given by options or environment variables; see
+    /// `quorate context`. Environment variable: QUORATE_CONTEXT [default: the current context]
     #[arg(long, value_name = "NAME")]
     context: Option<String>,
     /// Namespace to use. Environment variable: QUORATE_NAMESPACE [default: default]

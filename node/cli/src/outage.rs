@@ -1,4 +1,5 @@
-//! Makes commands fail fast when a shard that they need has no quorum, and names that shard in the error.
+//! Makes commands fail fast when a shard that they need has no quorum, and names that shard in the
+//! error.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -11,7 +12,8 @@ use super::options::Options;
 use super::output::warn;
 use super::partition::list_text;
 
-/// The timeout of each request once a majority is known to be unreachable. It still allows for an election.
+/// The timeout of each request once a majority is known to be unreachable. It still allows for an
+/// election.
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Long enough for the answering node to time out on unreachable peers first.
 pub(super) const LAYOUT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -27,7 +29,8 @@ static OUTAGE_LAYOUT: OnceLock<Layout> = OnceLock::new();
 pub(super) enum Needs {
     /// The namespace's shards, as far as its queues use them.
     Namespace,
-    /// The shard of one partition of the namespace. The command can run for a long time without the others.
+    /// The shard of one partition of the namespace. The command can run for a long time without the
+    /// others.
     Partition(u32),
     Shard(u32),
     All,
@@ -85,7 +88,8 @@ pub(super) async fn fail_fast(client: Client, needs: Needs) -> Result<Client, Fa
     Ok(client.with_timeout(OUTAGE_TIMEOUT))
 }
 
-/// A failure if the client's partition is known to be down, so that the caller can skip the request.
+/// A failure if the client's partition is known to be down, so that the caller can skip the
+/// request.
 pub(super) fn partition_failure(client: &Client) -> Option<Failure> {
     let layout = OUTAGE_LAYOUT.get()?;
     let name = client.namespace();

@@ -32,7 +32,8 @@ pub(super) fn warn(what: &str) {
     );
 }
 
-/// Formats one line of JSON. Terminal control characters are escaped, which does not change the values.
+/// Formats one line of JSON. Terminal control characters are escaped, which does not change the
+/// values.
 pub(super) fn json_line(value: &Value) -> String {
     let text = value.to_string();
     if !text.contains(is_control_char) {

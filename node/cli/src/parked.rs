@@ -95,8 +95,8 @@ pub(super) struct Unpark {
     which: Which,
     #[command(flatten)]
     part: OfQueue,
-    /// Rate limit in messages per second; the cluster continues the job in the background. Partitions
-    /// share it, with at least 1 each [default: no limit].
+    /// Rate limit in messages per second; the cluster continues the job in the background.
+    /// Partitions share it, with at least 1 each [default: no limit].
     #[arg(long, value_name = "N")]
     rate: Option<u32>,
     /// Only count the matching messages.
@@ -136,8 +136,9 @@ pub(super) struct Move {
 /// Selects parked messages.
 #[derive(clap::Args)]
 pub(super) struct Which {
-    /// Only messages that match key=K, subject=PATTERN, header.NAME=VALUE, position=P or position=P..Q. If
-    /// repeated, all conditions must match; key, subject and position may each be given once.
+    /// Only messages that match key=K, subject=PATTERN, header.NAME=VALUE, position=P or
+    /// position=P..Q. If repeated, all conditions must match; key, subject and position may each be
+    /// given once.
     #[arg(long = "where", value_name = "FIELD=VALUE", value_parser = condition)]
     conditions: Vec<Condition>,
 }
@@ -175,7 +176,8 @@ fn condition(text: &str) -> Result<Condition, String> {
 }
 
 impl Which {
-    /// The partitions to search. Positions are per partition, so a position condition requires `--partition`.
+    /// The partitions to search. Positions are per partition, so a position condition requires
+    /// `--partition`.
     async fn parts(
         &self,
         part: OfQueue,
@@ -213,7 +215,8 @@ impl Which {
                     ("position", true)
                 }
             };
-            // A selector holds one condition per field, and dropping the other would select too many messages.
+            // A selector holds one condition per field, and dropping the other would select too
+            // many messages.
             if is_single
                 && seen
                     .iter()

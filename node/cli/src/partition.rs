@@ -147,8 +147,8 @@ pub(super) async fn ask_each<T>(
 
 /// The number of a queue's partitions, or 0.
 ///
-/// A user who may not see the queue gets 0 too. The command then uses the plain client, which covers all
-/// partitions or fails with PARTITION_REQUIRED.
+/// A user who may not see the queue gets 0 too. The command then uses the plain client, which
+/// covers all partitions or fails with PARTITION_REQUIRED.
 pub(super) async fn count_of(client: &Client, queue: &str) -> Result<u32, Error> {
     match client.queues().partitions(queue).await {
         Err(error) if error.reason() == Some(&Reason::PermissionDenied) => Ok(0),
@@ -191,7 +191,8 @@ pub(super) async fn warn_if_missing(
 /// The option `--partition` of a command about a queue.
 #[derive(clap::Args, Clone, Copy)]
 pub(super) struct OfQueue {
-    /// Only this partition of a partitioned queue, counted from 0. Required with a position [default: all].
+    /// Only this partition of a partitioned queue, counted from 0. Required with a position
+    /// [default: all].
     #[arg(long, value_name = "K", value_parser = number())]
     pub(super) partition: Option<u32>,
 }
@@ -306,7 +307,8 @@ pub(super) async fn warn_on_first_data_shard<T>(
     let layout = client.cluster().layout().await;
     let had_none = layout.is_ok_and(|layout| layout.shards.iter().all(|shard| shard.id == 0));
     let outcome = Box::pin(change).await;
-    // Check even after a failure, which may have created some shards. Use the namespaces, because the layout could be stale.
+    // Check even after a failure, which may have created some shards. Use the namespaces, because
+    // the layout could be stale.
     if had_none
         && let Ok(namespaces) = client.namespaces().list_details().await
         && namespaces

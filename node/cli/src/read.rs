@@ -39,7 +39,8 @@ partitions are read one after another, or side by side with --follow.
 pub(super) struct Args {
     /// The queue.
     queue: String,
-    /// Start at the oldest stored message, after the newest, at a position, at a time, or a duration ago.
+    /// Start at the oldest stored message, after the newest, at a position, at a time, or a
+    /// duration ago.
     #[arg(
         long,
         value_name = "earliest|latest|POSITION|TIME|1h",
@@ -50,7 +51,8 @@ pub(super) struct Args {
     from: Start,
     #[command(flatten)]
     excerpt: Excerpt,
-    /// Only messages with this id. Several can match, because an id can be reused once its message is done.
+    /// Only messages with this id. Several can match, because an id can be reused once its message
+    /// is done.
     #[arg(long)]
     id: Option<String>,
     /// Stop after this many messages [default: at the last message].

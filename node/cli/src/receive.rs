@@ -20,7 +20,8 @@ use super::partition::{OfQueue, position_text, warn_if_missing, with_partition};
 use super::stop::Stop;
 use super::units::{duration, size};
 
-/// Output size up to which available messages are written, flushed and acknowledged as one batch. This much fits in a pipe with a slow reader.
+/// Output size up to which available messages are written, flushed and acknowledged as one batch.
+/// This much fits in a pipe with a slow reader.
 const BATCH_BYTES: usize = 64 * 1024;
 
 /// How often a partitioned queue is checked for partitions that are down.
@@ -51,7 +52,8 @@ pub(super) struct Args {
     /// The subscription.
     #[arg(long, value_name = "NAME", default_value = "default")]
     sub: String,
-    /// Stop after this many messages; exits with 3 if they do not arrive in time [default: no limit].
+    /// Stop after this many messages; exits with 3 if they do not arrive in time [default: no
+    /// limit].
     #[arg(long, value_name = "N")]
     count: Option<u64>,
     /// Keep waiting when the queue is empty.
@@ -69,19 +71,19 @@ pub(super) struct Args {
     /// Do not acknowledge; requeue the messages on exit.
     #[arg(long, group = "outcome")]
     no_ack: bool,
-    /// Report each message as failed instead of acknowledging it; it is redelivered after this delay
-    /// [default: the subscription's backoff].
+    /// Report each message as failed instead of acknowledging it; it is redelivered after this
+    /// delay [default: the subscription's backoff].
     #[arg(long, value_name = "AFTER", num_args = 0..=1, default_missing_value = "0", value_parser = duration, group = "outcome")]
     retry: Option<Duration>,
-    /// Postpone each message by this long instead of acknowledging it. This does not count as a failed
-    /// attempt.
+    /// Postpone each message by this long instead of acknowledging it. This does not count as a
+    /// failed attempt.
     #[arg(long, value_name = "DURATION", value_parser = duration, group = "outcome")]
     snooze: Option<Duration>,
     /// Park (dead-letter) each message instead of acknowledging it.
     #[arg(long, group = "outcome")]
     park: bool,
-    /// Send this reply to each request (see `quorate request`) while acknowledging it. Valid JSON is sent as
-    /// JSON, anything else as a JSON string.
+    /// Send this reply to each request (see `quorate request`) while acknowledging it. Valid JSON
+    /// is sent as JSON, anything else as a JSON string.
     #[arg(long, value_name = "ANSWER", value_parser = json_or_text, group = "outcome")]
     reply: Option<Value>,
     /// Failure reason to record with retried or parked messages.
@@ -215,7 +217,8 @@ impl Run<'_> {
             let held = [&self.held[..], &batch];
             let written = tokio::select! {
                 biased;
-                () = stop.requested() => return Ok(End::Done), // what was not written in full is not acknowledged
+                // What was not written in full is not acknowledged.
+                () = stop.requested() => return Ok(End::Done),
                 never = extend_leases(lease, &held, Some(&self.consumer)) => match never {},
                 written = write(&mut self.stdout, &out) => written,
             };
@@ -330,7 +333,8 @@ impl Run<'_> {
         out.push(b'\n');
     }
 
-    /// Waits for the acknowledgements, releases the remaining messages, and returns the command's result.
+    /// Waits for the acknowledgements, releases the remaining messages, and returns the command's
+    /// result.
     async fn end(mut self, ended: Result<End, Failure>) -> Result<(), Failure> {
         let connected = self.consumer.is_connected();
         match self.consumer.settled().await {
@@ -378,7 +382,8 @@ impl Run<'_> {
     }
 }
 
-/// Keeps extending the leases of the `held` deliveries, and of those buffered in `waiting`, until dropped.
+/// Keeps extending the leases of the `held` deliveries, and of those buffered in `waiting`, until
+/// dropped.
 async fn extend_leases(
     lease: Duration,
     held: &[&[Delivery<Bytes>]],

@@ -47,15 +47,15 @@ pub(super) struct Create {
     queue: String,
     /// Message body, at most 60 KiB.
     body: String,
-    /// Cron expression: minute, hour, day of month, month, day of week, with an optional leading seconds
-    /// field.
+    /// Cron expression: minute, hour, day of month, month, day of week, with an optional leading
+    /// seconds field.
     #[arg(long, value_name = "EXPRESSION")]
     cron: String,
     /// Time zone of the cron expression, such as Europe/Berlin.
     #[arg(long, value_name = "ZONE", default_value = "UTC")]
     tz: String,
-    /// Skip a run that is more than a minute late because there was no leader or no space [default: publish
-    /// one message for all missed runs].
+    /// Skip a run that is more than a minute late because there was no leader or no space [default:
+    /// publish one message for all missed runs].
     #[arg(long)]
     skip_missed: bool,
     /// Message key.

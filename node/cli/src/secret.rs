@@ -28,7 +28,8 @@ impl To {
         }
     }
 
-    /// Saves a token and registers it with the cluster. The token is kept if the outcome is unknown.
+    /// Saves a token and registers it with the cluster. The token is kept if the outcome is
+    /// unknown.
     pub(super) async fn save_and_register(
         &self,
         token: &Token,

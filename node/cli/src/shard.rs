@@ -79,7 +79,8 @@ The move goes on if this command is interrupted.
     Move {
         /// The shard.
         id: u32,
-        /// The node that has the replica. Name the target of a move under way to redirect that move.
+        /// The node that has the replica. Name the target of a move under way to redirect that
+        /// move.
         #[arg(long, value_name = "NODE")]
         from: String,
         /// The node that is to have it.

@@ -182,7 +182,8 @@ struct Sample {
     last_position: u64,
 }
 
-/// Messages published per second between two samples, using the fact that positions have no gaps. `None` if the position went back because the queue was recreated.
+/// Messages published per second between two samples, using the fact that positions have no gaps.
+/// `None` if the position went back because the queue was recreated.
 fn publish_rate(before: Sample, now: Sample) -> Option<String> {
     let seconds = now.at.saturating_duration_since(before.at).as_secs_f64();
     let messages = now.last_position.checked_sub(before.last_position)?;

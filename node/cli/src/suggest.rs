@@ -7,7 +7,8 @@ use super::options::Options;
 use super::partition::LOOKUP_MAX;
 use super::queue::restored;
 
-/// Timeout for listing names. It is short because the command has already failed and the user is waiting.
+/// Timeout for listing names. It is short because the command has already failed and the user is
+/// waiting.
 const LIST_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum number of suggestions.
 const NAMES_MAX: usize = 3;
@@ -20,7 +21,8 @@ struct Unknown<'a> {
     list: String,
 }
 
-/// Adds similar names to an unknown-name error, or else the command that lists all names. Keeps the exit code.
+/// Adds similar names to an unknown-name error, or else the command that lists all names. Keeps the
+/// exit code.
 pub(super) async fn add_suggestions(
     mut failure: Failure,
     options: &Options,
@@ -101,7 +103,8 @@ async fn list_names(unknown: &Unknown<'_>, options: &Options, queue: Option<&str
     }
 }
 
-/// Similar names, closest first: those within one edit per three characters, or that start with `name`.
+/// Similar names, closest first: those within one edit per three characters, or that start with
+/// `name`.
 fn similar_names(name: &str, names: &[String]) -> Vec<String> {
     let asked = name.to_lowercase();
     let length = asked.chars().count();

@@ -3,7 +3,8 @@
 use std::borrow::Cow;
 use std::io::IsTerminal as _;
 
-/// Whether standard output may use colours and cursor movement: it is a terminal, and colours are not disabled.
+/// Whether standard output may use colours and cursor movement: it is a terminal, and colours are
+/// not disabled.
 pub(super) fn coloured() -> bool {
     std::io::stdout().is_terminal() && !is_plain()
 }
@@ -25,7 +26,8 @@ pub(super) fn is_control_char(c: char) -> bool {
         || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// Masks control characters except newline and tab, so that untrusted text cannot control the terminal.
+/// Masks control characters except newline and tab, so that untrusted text cannot control the
+/// terminal.
 pub(super) fn masked(text: &str) -> Cow<'_, str> {
     let is_masked = |c: char| is_control_char(c) && !matches!(c, '\n' | '\t');
     if text.contains(is_masked) {

@@ -138,7 +138,8 @@ pub(super) fn make_authority(dir: &Path, cluster: &str, days: u32) -> Result<(),
     write(dir, CA, &key, &certificate.pem())
 }
 
-/// Issues a certificate with the CA in `dir`: for a node reachable at `hosts`, or for a client if that is `None`. `named` lists the nodes or the user. Returns the cluster's name.
+/// Issues a certificate with the CA in `dir`: for a node reachable at `hosts`, or for a client if
+/// that is `None`. `named` lists the nodes or the user. Returns the cluster's name.
 pub(super) fn sign(
     dir: &Path,
     name: &str,
@@ -183,7 +184,8 @@ pub(super) fn sign(
     Ok(cluster.to_owned())
 }
 
-/// The CA certificate's parameters. Signing rebuilds them to identify the issuer, so only the dates may vary between calls.
+/// The CA certificate's parameters. Signing rebuilds them to identify the issuer, so only the dates
+/// may vary between calls.
 fn authority_params(cluster: &str, days: u32) -> Result<CertificateParams, Failure> {
     let mut params = CertificateParams::new(Vec::new()).map_err(certificate_error)?;
     params.distinguished_name = common_name(&format!("authority of {cluster}"));

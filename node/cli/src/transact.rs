@@ -27,9 +27,10 @@ Examples:
       --require-below orders=1000
 ")]
 pub(super) struct Args {
-    /// Acknowledge a message: QUEUE[/SUBSCRIPTION]:POSITION:TOKEN. `receive --no-ack -o json` prints the
-    /// position and token. If a queue's name has a slash, add the subscription, such as /default. A
-    /// subscription followed by @K, as in the HTTP API's lease handles, implies --partition K.
+    /// Acknowledge a message: QUEUE[/SUBSCRIPTION]:POSITION:TOKEN. `receive --no-ack -o json`
+    /// prints the position and token. If a queue's name has a slash, add the subscription, such as
+    /// /default. A subscription followed by @K, as in the HTTP API's lease handles, implies
+    /// --partition K.
     #[arg(long, value_name = "LEASE")]
     ack: Vec<Lease>,
     /// Cancel a delayed message that is not due yet: QUEUE=ID.
@@ -54,15 +55,16 @@ pub(super) struct Args {
     /// Commit only if the key has this version; 0: only if it does not exist.
     #[arg(long, value_name = "KEY=VERSION", value_parser = pair::<u64>)]
     require_version: Vec<(String, u64)>,
-    /// Commit only if the last message published to the queue has this position; 0: only if none was ever
-    /// published.
+    /// Commit only if the last message published to the queue has this position; 0: only if none
+    /// was ever published.
     #[arg(long, value_name = "QUEUE=POSITION", value_parser = pair::<u64>)]
     require_tail: Vec<(String, u64)>,
     /// Commit only if the subscription has fewer messages than this: QUEUE[/SUBSCRIPTION]=LENGTH.
     #[arg(long, value_name = "QUEUE=LENGTH", value_parser = pair::<u64>)]
     require_below: Vec<(String, u64)>,
-    /// Run in this partition, which leases, positions, requirements and keys refer to. Published messages
-    /// stay there too, if their queue has it [default: 0, without access to a partitioned queue's messages].
+    /// Run in this partition, which leases, positions, requirements and keys refer to. Published
+    /// messages stay there too, if their queue has it [default: 0, without access to a partitioned
+    /// queue's messages].
     #[arg(long, value_name = "K", value_parser = partition::number())]
     partition: Option<u32>,
     #[command(flatten)]

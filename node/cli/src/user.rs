@@ -19,7 +19,8 @@ const HEIRS_VERSION: u32 = 6;
 
 #[derive(clap::Subcommand)]
 pub(super) enum Cmd {
-    /// Create a user. The first user must be an administrator, and creating it enables authentication.
+    /// Create a user. The first user must be an administrator, and creating it enables
+    /// authentication.
     Create(Create),
     /// List all users with their tokens and permissions.
     List(List),

@@ -1,5 +1,5 @@
-//! Warns once when no node accepts connections, since the client otherwise retries silently until its
-//! timeout.
+//! Warns once when no node accepts connections, since the client otherwise retries silently until
+//! its timeout.
 
 use std::io;
 use std::sync::Arc;
@@ -24,7 +24,8 @@ pub(super) struct WaitNotice {
 }
 
 impl WaitNotice {
-    /// Creates the connector. `timeout` is the client's request timeout, which the warning mentions.
+    /// Creates the connector. `timeout` is the client's request timeout, which the warning
+    /// mentions.
     pub(super) fn new(timeout: Duration) -> Self {
         Self {
             since: Instant::now(),

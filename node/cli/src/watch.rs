@@ -17,7 +17,8 @@ use super::stop::Stop;
 use super::terminal::coloured;
 use super::units::{duration, rfc3339};
 
-/// Timeout of a refresh's requests, unless the interval is longer. It allows for an election, yet shows an outage promptly.
+/// Timeout of a refresh's requests, unless the interval is longer. It allows for an election, yet
+/// shows an outage promptly.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often to check whether standard output is still being read.
 const READER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -71,7 +72,8 @@ impl Watch {
         }
     }
 
-    /// Prints the output of `render`, once or at each interval. A watch ends on Ctrl-C, when its output is closed, or on a permanent error. It survives the loss of the leader.
+    /// Prints the output of `render`, once or at each interval. A watch ends on Ctrl-C, when its
+    /// output is closed, or on a permanent error. It survives the loss of the leader.
     pub(super) async fn show(
         self,
         options: &Options,
@@ -210,7 +212,8 @@ impl Screen {
     }
 }
 
-/// Adds the escape codes that draw a frame over the previous one. Clearing only what the new text does not overwrite avoids flicker. The text is clipped to the terminal.
+/// Adds the escape codes that draw a frame over the previous one. Clearing only what the new text
+/// does not overwrite avoids flicker. The text is clipped to the terminal.
 fn as_redraw(text: &[u8], rows: usize, first: bool) -> Vec<u8> {
     let lines: Vec<&[u8]> = text
         .strip_suffix(b"\n")

@@ -1,5 +1,5 @@
-//! Generates `openapi.json` from the handlers, and adds what all routes share. Only tests compile this and
-//! the `utoipa` attributes, which would be a third of the crate's code.
+//! Generates `openapi.json` from the handlers, and adds what all routes share. Only tests compile
+//! this and the `utoipa` attributes, which would be a third of the crate's code.
 
 use serde_json::{Value, json};
 use utoipa::OpenApi;

@@ -1,6 +1,10 @@
-//! The HTTP/JSON API under `/v1`, the web console at `/`, and a part of RabbitMQ's API under `/api`.
+//! The HTTP/JSON API under `/v1`, the web console at `/`, and a part of RabbitMQ's API under
+//! `/api`.
 //!
-//! A request passes the [`gate`], which checks its origin and forwards it to the leader. A handler in [`routes`] then parses it with [`extract`], calls the node's service layer, and responds with the types in [`json`] or a [`problem`]. A test generates the OpenAPI description from the handlers.
+//! A request passes the [`gate`], which checks its origin and forwards it to the leader. A handler
+//! in [`routes`] then parses it with [`extract`], calls the node's service layer, and responds with
+//! the types in [`json`] or a [`problem`]. A test generates the OpenAPI description from the
+//! handlers.
 
 mod console;
 mod extract;

@@ -1,4 +1,5 @@
-//! Reads the committed OpenAPI description, which gives each handler its path, method and parameters.
+//! Reads the committed OpenAPI description, which gives each handler its path, method and
+//! parameters.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;

@@ -166,7 +166,8 @@ impl Problem {
         self
     }
 
-    /// Marks a partial failure. Some partitions were changed, so the status must not imply that nothing happened.
+    /// Marks a partial failure. Some partitions were changed, so the status must not imply that
+    /// nothing happened.
     pub fn after_partial_change(self, partitions: usize) -> Self {
         let detail = format!(
             "done in only {partitions} of the partitions; {}",

@@ -1,4 +1,5 @@
-//! The read-only part of RabbitMQ's management API that monitors and autoscalers call, under `/api`.
+//! The read-only part of RabbitMQ's management API that monitors and autoscalers call, under
+//! `/api`.
 
 use axum::Router;
 use axum::extract::{RawPathParams, RawQuery};
@@ -63,7 +64,8 @@ async fn vhost_context(caller: &Caller, vhost: &str) -> Result<Context> {
         .await?)
 }
 
-/// Calls `each` for the visible queues of one virtual host, or of all. Returns false without calling it if the virtual hosts span several shards.
+/// Calls `each` for the visible queues of one virtual host, or of all. Returns false without
+/// calling it if the virtual hosts span several shards.
 async fn walk(
     caller: &Caller,
     vhost: Option<&str>,

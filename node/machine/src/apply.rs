@@ -1,5 +1,5 @@
-//! Applies one Raft log entry to the queue state. It runs the entry's commands in order, then forwards dead
-//! letters, then hands deliverable messages to consumers.
+//! Applies one Raft log entry to the queue state. It runs the entry's commands in order, then
+//! forwards dead letters, then hands deliverable messages to consumers.
 
 use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};
@@ -35,7 +35,8 @@ pub struct Applied {
     pub version: Option<u32>,
     /// The background work that the entry performed, in order.
     pub steps: Vec<Step>,
-    /// The steps that were rolled back, each with the index of its command. A refusal can depend on them.
+    /// The steps that were rolled back, each with the index of its command. A refusal can depend on
+    /// them.
     pub undone: Vec<(usize, Step)>,
     /// The number of rows read and written. A long row counts as several.
     pub rows: u64,
@@ -146,8 +147,8 @@ fn apply_entry<S: Store>(
     })
 }
 
-/// The audit record of a command, still without time and outcome. An invalid command has none, since its
-/// names may be of any length.
+/// The audit record of a command, still without time and outcome. An invalid command has none,
+/// since its names may be of any length.
 fn audit_record(by: Option<Actor>, op: &Op, version: u32) -> Option<Recorded> {
     let by = by?;
     let (act, namespace, subject) = op.audit()?;

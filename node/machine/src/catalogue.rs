@@ -88,7 +88,8 @@ impl Catalogue {
             .unwrap_or(0)
     }
 
-    /// The commands that turn `copy` into this catalogue. `steps` is [`Progress::steps`] of the copy.
+    /// The commands that turn `copy` into this catalogue. `steps` is [`Progress::steps`] of the
+    /// copy.
     pub fn sync(&self, copy: &Self, shard: u32, steps: u64) -> Vec<SyncCatalogue> {
         let step = |step| SyncCatalogue {
             shard,

@@ -1,9 +1,10 @@
-//! The digest of the whole state, used to compare replicas (guarantee P10). It is updated as rows change,
-//! never by a scan.
+//! The digest of the whole state, used to compare replicas (guarantee P10). It is updated as rows
+//! change, never by a scan.
 //!
-//! The digest is the sum, modulo 2^128, of the xxh3-128 of every row. A sum does not depend on write order,
-//! and a row is removed by subtracting its hash. The digest's own row is excluded. So are message bodies:
-//! hashing them again would cost as much as storing them, and each chunk row already holds its body's hash.
+//! The digest is the sum, modulo 2^128, of the xxh3-128 of every row. A sum does not depend on
+//! write order, and a row is removed by subtracting its hash. The digest's own row is excluded. So
+//! are message bodies: hashing them again would cost as much as storing them, and each chunk row
+//! already holds its body's hash.
 
 use std::cell::{Cell, RefCell};
 

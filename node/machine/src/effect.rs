@@ -1,5 +1,6 @@
-//! Side effects that the leader must perform after applying an entry. Effects are plain data: followers
-//! discard them, and a new leader derives them again from the state when consumers resume their sessions.
+//! Side effects that the leader must perform after applying an entry. Effects are plain data:
+//! followers discard them, and a new leader derives them again from the state when consumers resume
+//! their sessions.
 
 /// Identifies a KV key in [`Effect::KvChanged`]. A hash collision only causes a spurious wake-up.
 pub fn key_hash(key: &str) -> u64 {

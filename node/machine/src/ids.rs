@@ -1,8 +1,9 @@
-//! Message ids, used for deduplication. An id is unique in a queue until every subscription has finished with
-//! the message.
+//! Message ids, used for deduplication. An id is unique in a queue until every subscription has
+//! finished with the message.
 //!
-//! An id points to the last message that used it, until that message is deleted. Whether the message is still
-//! in the queue is checked at lookup, so completing a message needs no index update.
+//! An id points to the last message that used it, until that message is deleted. Whether the
+//! message is still in the queue is checked at lookup, so completing a message needs no index
+//! update.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

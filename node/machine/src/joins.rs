@@ -1,8 +1,8 @@
-//! The records of fan-ins and events. They are JSON values in the KV, in a format that clients from before
-//! version 7 read and write themselves.
+//! The records of fan-ins and events. They are JSON values in the KV, in a format that clients from
+//! before version 7 read and write themselves.
 //!
-//! Such a client fails on a variant that it does not know. That is intended: it would otherwise drop a
-//! timeout, or start a second record for the same name.
+//! Such a client fails on a variant that it does not know. That is intended: it would otherwise
+//! drop a timeout, or start a second record for the same name.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -78,7 +78,8 @@ pub(crate) enum Record {
     ExpiredFanIn(Children),
     /// A waiter, whose timer is a delayed message in this partition.
     Waiting(Continuation),
-    /// A waiter whose queue could not take the timer, or would have counted it against another partition.
+    /// A waiter whose queue could not take the timer, or would have counted it against another
+    /// partition.
     WaitingWithoutTimer(Continuation),
     /// The event came first.
     Early(String),
@@ -109,14 +110,16 @@ pub(crate) struct Continuation {
     /// When the state machine publishes it; 0: its timer does.
     #[serde(default)]
     pub(crate) due_ms: u64,
-    /// The partition that has the record, as `namespace@partition`. A timeout has no command that names it.
+    /// The partition that has the record, as `namespace@partition`. A timeout has no command that
+    /// names it.
     #[serde(default)]
     pub(crate) namespace: String,
     /// For a waiter without a timer: its queue's [`epoch`] when the wait began, if the queue
     /// existed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) epoch: Option<[u64; 2]>,
-    /// The position of a waiter's timer. Its id may pass to the previous waiter's message, if that is late.
+    /// The position of a waiter's timer. Its id may pass to the previous waiter's message, if that
+    /// is late.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) timer: Option<u64>,
     /// When a waiter without a timer was cancelled.
@@ -287,8 +290,8 @@ pub(crate) fn encode(value: &impl Serialize) -> Bytes {
 
 /// The record under a key.
 ///
-/// Any user with a grant on the key can write it, so the parts that publish without a further check of
-/// permissions count only if the state machine wrote them.
+/// Any user with a grant on the key can write it, so the parts that publish without a further check
+/// of permissions count only if the state machine wrote them.
 pub(crate) fn read(rows: &impl Read, namespace: u32, name: KvKey<'_>) -> Result<Found, StoreError> {
     let Some(value) = row::get::<Value>(rows, &key::kv(namespace, name))? else {
         return Ok(Found::Nothing);
@@ -314,7 +317,8 @@ pub(crate) fn reopens(put: &Put, old: &[u8]) -> bool {
     put.key.starts_with(FAN_IN_PREFIX) && is_open(&put.value) && !is_open(old)
 }
 
-/// The waiter without a timer whose message has this id, if it waits in this queue or was cancelled.
+/// The waiter without a timer whose message has this id, if it waits in this queue or was
+/// cancelled.
 pub(crate) fn untimed_waiter(
     rows: &impl Read,
     queue: QueueId,

@@ -1,9 +1,9 @@
 //! Reads and writes the lanes of order `key`.
 //!
-//! Since version 4, lanes share pages, which an entry reads and writes once. A page covers the hashes above
-//! the bound of the page before it, up to its own. Earlier versions give each lane a row, which moves into a
-//! page when it next changes. A leader may propose an entry of an older version after a newer one, so every
-//! version reads both.
+//! Since version 4, lanes share pages, which an entry reads and writes once. A page covers the
+//! hashes above the bound of the page before it, up to its own. Earlier versions give each lane a
+//! row, which moves into a page when it next changes. A leader may propose an entry of an older
+//! version after a newer one, so every version reads both.
 
 use std::collections::BTreeMap;
 

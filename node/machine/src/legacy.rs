@@ -1,4 +1,5 @@
-//! Rewrites the rows of release `1b0962f` as rows of format version 1. Only the offline converter uses this.
+//! Rewrites the rows of release `1b0962f` as rows of format version 1. Only the offline converter
+//! uses this.
 //!
 //! That release had the same tables, except for the keys of [`Table::Held`], fields 19 to 21 of a
 //! subscription, and the counters and limits added since.
@@ -28,7 +29,8 @@ struct OldCounts {
 
 type Done = Result<(), StoreError>;
 
-/// Rewrites a state in place, digest included. Messages, leases, positions and tokens stay as they are.
+/// Rewrites a state in place, digest included. Messages, leases, positions and tokens stay as they
+/// are.
 pub fn upgrade<S: Store>(store: &mut S) -> Done {
     let mut rows = Digested::open(store)?;
     for_each_row(&mut rows, &key::all(Table::Held), |rows, key, value| {
@@ -107,7 +109,8 @@ fn upgrade_subscription<S: Store>(rows: &mut Digested<'_, S>, key: &Key, value: 
         dropped,
         ..Counts::default()
     };
-    // The default, so that a program that creates its queues at every start finds the same settings.
+    // The default, so that a program that creates its queues at every start finds the same
+    // settings.
     sub.settings.max_deaths = DEATHS_DEFAULT;
     sub.seat = id.sub;
     sub.paused_ms = if sub.paused { now_ms } else { 0 };

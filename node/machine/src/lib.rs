@@ -1,21 +1,23 @@
-//! The replicated state machine: a pure function from a store and a log entry to replies and effects.
+//! The replicated state machine: a pure function from a store and a log entry to replies and
+//! effects.
 //!
-//! **Determinism.** Every node applies the same entries in the same order and must end with byte-identical
-//! rows (guarantee P10). Nothing here reads a clock (the entry carries the time), uses randomness or floats,
-//! iterates a hash map, or does I/O except through the given [`store::Store`]. Nothing is kept in memory
-//! between entries. Effects and replies depend only on the rows and the entry.
+//! **Determinism.** Every node applies the same entries in the same order and must end with
+//! byte-identical rows (guarantee P10). Nothing here reads a clock (the entry carries the time),
+//! uses randomness or floats, iterates a hash map, or does I/O except through the given
+//! [`store::Store`]. Nothing is kept in memory between entries. Effects and replies depend only on
+//! the rows and the entry.
 //!
-//! **Totality.** [`apply`] returns for any input bytes, because a panic here would crash every node. An entry
-//! that this build cannot read is never skipped: it yields a distinct error ([`versions`]) and changes
-//! nothing.
+//! **Totality.** [`apply`] returns for any input bytes, because a panic here would crash every
+//! node. An entry that this build cannot read is never skipped: it yields a distinct error
+//! ([`versions`]) and changes nothing.
 //!
-//! **Work per run.** Consecutive positions in the same state share a row: a publish is one chunk, and a lease
-//! of consecutive messages is one run. No path from publish to acknowledgement does per-message work, unless
-//! the message has a key, a time or a priority.
+//! **Work per run.** Consecutive positions in the same state share a row: a publish is one chunk,
+//! and a lease of consecutive messages is one run. No path from publish to acknowledgement does
+//! per-message work, unless the message has a key, a time or a priority.
 //!
-//! Layout: [`tables`] is the schema; `validate/` validates commands; `ops/` has one file per operation;
-//! `subs/` implements the message lifecycle within a subscription; [`read`] has the queries; [`check`]
-//! verifies every invariant.
+//! Layout: [`tables`] is the schema; `validate/` validates commands; `ops/` has one file per
+//! operation; `subs/` implements the message lifecycle within a subscription; [`read`] has the
+//! queries; [`check`] verifies every invariant.
 
 mod acts;
 mod apply;
@@ -71,8 +73,8 @@ pub use subs::filter::{check as check_filter, takes as filter_takes};
 pub use validate::admit;
 pub use versions::{ApplyError, Unreadable, Versions};
 
-/// The newest version of commands and rows that this crate reads and writes; [`Versions::OWN`] has all of
-/// them.
+/// The newest version of commands and rows that this crate reads and writes; [`Versions::OWN`] has
+/// all of them.
 pub const FORMAT_VERSION: u32 = 7;
 
 /// Enables internal checks that are too expensive for production.

@@ -1,5 +1,5 @@
-//! Limits internal to the state machine, each with its unit in its name. Limits shared with clients are in
-//! [`quorate_terms::limits`].
+//! Limits internal to the state machine, each with its unit in its name. Limits shared with clients
+//! are in [`quorate_terms::limits`].
 
 pub use quorate_terms::limits::*;
 
@@ -54,7 +54,8 @@ pub const SWEEP_ROWS_MIN: u64 = 256;
 /// Rows that an entry may always touch to forward messages, regardless of other work.
 pub const FORWARD_ROWS_MIN: u64 = 1024;
 
-/// Before version 6: messages that wait to be forwarded, in all namespaces. Further copies are dropped.
+/// Before version 6: messages that wait to be forwarded, in all namespaces. Further copies are
+/// dropped.
 pub const FORWARDS_WAITING_MAX: u64 = 100_000;
 
 /// A queue with this many pending copies refuses publishes.
@@ -62,7 +63,8 @@ pub const PENDING_COPIES_MAX: u64 = 100_000;
 /// A queue with this many bytes of pending copies refuses publishes.
 pub const PENDING_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
-/// Copies of a namespace's publishes that wait for their first attempt. Further large fan-outs are refused.
+/// Copies of a namespace's publishes that wait for their first attempt. Further large fan-outs are
+/// refused.
 pub const FAN_OUT_PENDING_MAX: u64 = 1_000_000;
 /// Rows that routing the messages of one transaction may touch: enough for [`FAN_OUT_MAX`] queues.
 pub const ROUTING_ROWS_MAX: u64 = 2 * COMMAND_ROWS_MAX;
@@ -77,7 +79,8 @@ pub const SHARED_BYTES_MIN: usize = 16 * 1024;
 pub const OUTBOX_RETRY_MS_MIN: u64 = 20;
 /// Longest wait before a blocked outbox is tried again.
 pub const OUTBOX_RETRY_MS_MAX: u64 = 5000;
-/// A queue with more outboxes than this waits longer in proportion, which bounds the rate of its retries.
+/// A queue with more outboxes than this waits longer in proportion, which bounds the rate of its
+/// retries.
 pub const OUTBOXES_AT_FULL_RATE: u64 = 1024;
 /// Header names by which the waiting dead letters of one queue are kept apart.
 pub const CLASS_HEADERS_MAX: usize = 64;
@@ -126,7 +129,8 @@ pub const SYNC_RECORDS_MAX: usize = 128;
 /// The encoded list of nodes and shards, in bytes.
 pub const LAYOUT_BYTES_MAX: usize = 512 << 10;
 
-/// An outbox to another partition with this many bytes, or [`PENDING_COPIES_MAX`] messages, refuses more.
+/// An outbox to another partition with this many bytes, or [`PENDING_COPIES_MAX`] messages, refuses
+/// more.
 pub const TRANSIT_BYTES_MAX: u64 = 64 << 20;
 /// Changes of a namespace's partitioned queues that some partition does not have yet.
 pub const DEFINITIONS_IN_TRANSIT_MAX: u64 = 1024;
@@ -158,11 +162,13 @@ pub const KV_RESERVE_KEYS: u64 = 16_384;
 pub const KV_RESERVE_BYTES: u64 = 4 << 20;
 /// The longest that compaction spares a record when its namespace is near its byte quota.
 pub const SPARED_NEAR_QUOTA_MS: u64 = 10_000;
-/// By how much the copies from compacted logs may exceed the byte quota, besides the replaced records.
+/// By how much the copies from compacted logs may exceed the byte quota, besides the replaced
+/// records.
 pub const COPIES_RESERVE_BYTES: u64 = 1 << 20;
 /// By how much a batch of tombstones for a compacted log may exceed the byte quota.
 pub const TOMBSTONES_RESERVE_BYTES: u64 = 1 << 20;
-/// By how much one queue may exceed the byte quota before relayed messages of fan-ins and events wait for it.
+/// By how much one queue may exceed the byte quota before relayed messages of fan-ins and events
+/// wait for it.
 pub const JOINS_RESERVE_BYTES: u64 = 1 << 20;
 /// For this long after a data loss, a new queue starts above all earlier offsets instead of at 0.
 pub const LOST_OFFSETS_MS: u64 = 24 * 3_600_000;
@@ -180,11 +186,13 @@ pub const LOG_SETTINGS_BYTES_MAX: usize = 4096;
 pub const STALLED_OUTBOX_MS: u64 = 1000;
 /// The maximum parcels in one query about where they were relayed next.
 pub const ONWARD_QUESTION_MAX: usize = 4096;
-/// The timer of a waiter for another partition is due this long after its timeout, which replaces it first.
+/// The timer of a waiter for another partition is due this long after its timeout, which replaces
+/// it first.
 pub const JOIN_TIMER_MARGIN_MS: u64 = 5000;
 /// How long a timeout is postponed while a subscription has not scanned its timer.
 pub const JOIN_RETRY_MS: u64 = 20;
 /// Timers that one attempt to limit a queue withdraws, counted once for each subscription.
 pub const TIMERS_WITHDRAWN_MAX: usize = 256;
-/// A partition that learns of a `latest` subscription later than this starts it at the time of its creation.
+/// A partition that learns of a `latest` subscription later than this starts it at the time of its
+/// creation.
 pub const DEFINITION_LATE_MS: u64 = 1000;

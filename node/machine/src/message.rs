@@ -75,7 +75,8 @@ impl Message {
     }
 }
 
-/// What a Kafka record has beyond a [`Message`], encoded in the same bytes. Other readers skip these fields.
+/// What a Kafka record has beyond a [`Message`], encoded in the same bytes. Other readers skip
+/// these fields.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct RecordFields {
     /// See [`Message::key`].
@@ -107,8 +108,8 @@ impl RecordFields {
     }
 }
 
-/// A message without any content, with its empty body spelled out. Quotas and limits count encoded bytes, so
-/// they would not apply to one of zero bytes.
+/// A message without any content, with its empty body spelled out. Quotas and limits count encoded
+/// bytes, so they would not apply to one of zero bytes.
 pub const EMPTY_MESSAGE: &[u8] = &[5 << 3 | 2, 0];
 
 /// One header of a message.

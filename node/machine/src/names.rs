@@ -54,7 +54,8 @@ impl<'a> Name<'a> {
         }
     }
 
-    /// The name under which a namespace or one of its partitions is stored. An empty one means `default`.
+    /// The name under which a namespace or one of its partitions is stored. An empty one means
+    /// `default`.
     pub(crate) fn namespace(field: &'static str, name: &'a str) -> Result<Self, Refusal> {
         match partitions::split(name) {
             (plain, None | Some(0)) => Self::or_default(field, plain),
@@ -94,8 +95,8 @@ impl<'a> Name<'a> {
     }
 }
 
-/// A name that a user can have. It is wide enough for the subjects of identity providers, and fits in an HTTP
-/// header as part of a token.
+/// A name that a user can have. It is wide enough for the subjects of identity providers, and fits
+/// in an HTTP header as part of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct UserName<'a>(&'a str);
 

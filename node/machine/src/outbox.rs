@@ -1,7 +1,8 @@
-//! Stores the copies that cannot be published yet, in order, in one outbox per source queue and target.
+//! Stores the copies that cannot be published yet, in order, in one outbox per source queue and
+//! target.
 //!
-//! A pending copy refers to the body of its original instead of duplicating it. A pin keeps that body after
-//! its chunk is deleted. `ops/retry_copies.rs` empties the outboxes.
+//! A pending copy refers to the body of its original instead of duplicating it. A pin keeps that
+//! body after its chunk is deleted. `ops/retry_copies.rs` empties the outboxes.
 
 use bytes::Bytes;
 
@@ -94,7 +95,8 @@ pub(crate) fn delete<S: Store>(tx: &mut Tx<'_, S>, place: &Key) -> Result<(), St
     tx.rows.delete(place)
 }
 
-/// Sets the next attempt. Waiting as long as the outbox has been blocked doubles the interval each time.
+/// Sets the next attempt. Waiting as long as the outbox has been blocked doubles the interval each
+/// time.
 pub(crate) fn schedule<S: Store>(
     tx: &mut Tx<'_, S>,
     place: &Key,
@@ -149,8 +151,8 @@ pub(crate) fn remove<S: Store>(
     shared::unpin(tx, of.body())
 }
 
-/// Backpressure: refuses a client's publish to a queue with too many pending copies, and one that would
-/// overtake earlier publishes.
+/// Backpressure: refuses a client's publish to a queue with too many pending copies, and one that
+/// would overtake earlier publishes.
 pub(crate) fn check_pressure(queue: &Queue) -> Result<(), Refusal> {
     if queue.inbound == 0 && !is_full(queue) {
         return Ok(());

@@ -1,5 +1,6 @@
-//! Owners of forward rules, routes and topology. These act later on behalf of the user who set them, so the
-//! user's grants are checked again each time. Those set without users, or before version 2, have no owner.
+//! Owners of forward rules, routes and topology. These act later on behalf of the user who set
+//! them, so the user's grants are checked again each time. Those set without users, or before
+//! version 2, have no owner.
 //!
 //! The topology of a deleted user passes to the user who deleted it. Its rules and routes stop.
 
@@ -154,7 +155,8 @@ impl Owners {
     }
 }
 
-/// A user's grants. With `inherits`, a deleted user has its last ones, limited by those of its living heir.
+/// A user's grants. With `inherits`, a deleted user has its last ones, limited by those of its
+/// living heir.
 fn grants_of(rows: &impl Read, id: u64, inherits: bool) -> Result<Vec<Vec<Grant>>, StoreError> {
     if let Some((_, row)) = user(rows, id)? {
         return Ok(vec![row.user.grants]);

@@ -63,8 +63,8 @@ pub(crate) fn check_stored<S: Store>(
     )?)
 }
 
-/// Lets a step above the quota reuse the bytes that its acknowledgements free. It must not add more messages
-/// and names than it acknowledges: each name can later add a message without quota.
+/// Lets a step above the quota reuse the bytes that its acknowledgements free. It must not add more
+/// messages and names than it acknowledges: each name can later add a message without quota.
 pub(crate) fn draining_allowance<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,

@@ -1,9 +1,9 @@
 //! The receipts of transactions, which make a retry harmless (guarantee P5).
 //!
-//! A receipt is found by its sequence number, in whichever entry a retry arrives. Since version 3, short
-//! receipts of consecutive numbers share a page, which an entry reads and writes once. Other receipts have a
-//! row each. A leader may propose an entry of an older version after a newer one, so every version reads
-//! both.
+//! A receipt is found by its sequence number, in whichever entry a retry arrives. Since version 3,
+//! short receipts of consecutive numbers share a page, which an entry reads and writes once. Other
+//! receipts have a row each. A leader may propose an entry of an older version after a newer one,
+//! so every version reads both.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;

@@ -238,8 +238,8 @@ pub struct Attached {
     pub resumed: bool,
     /// The subscription's settings.
     pub settings: Settings,
-    /// What the session held before this entry, in order of position. Leases assigned by the entry itself
-    /// come as effects.
+    /// What the session held before this entry, in order of position. Leases assigned by the entry
+    /// itself come as effects.
     pub leases: Vec<Lease>,
 }
 
@@ -316,6 +316,7 @@ pub enum Appended {
     OutOfOrder,
     /// Its producer has a higher epoch.
     Fenced,
-    /// It is transactional while its producer has no open transaction in the partition, or the reverse.
+    /// It is transactional while its producer has no open transaction in the partition, or the
+    /// reverse.
     NotInTransaction,
 }

@@ -1,7 +1,7 @@
 //! Routes messages to queues by subject.
 //!
-//! A queue's routes are stored in one row and also indexed by their first tokens. Routing looks up only the
-//! subject's first token and the two wildcards, regardless of how many other routes exist.
+//! A queue's routes are stored in one row and also indexed by their first tokens. Routing looks up
+//! only the subject's first token and the two wildcards, regardless of how many other routes exist.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
 //! Body rows that several queues share, with reference counts.
 //!
-//! A large body that an exchange sends to several queues is stored once. Each queue stores the rest of the
-//! message as a chunk of its own, with a link to the body. The messages of a fan-out that takes several
-//! entries are staged in such a row too.
+//! A large body that an exchange sends to several queues is stored once. Each queue stores the rest
+//! of the message as a chunk of its own, with a link to the body. The messages of a fan-out that
+//! takes several entries are staged in such a row too.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -16,7 +16,8 @@ use crate::tables::row::{self, Ids, Link, Pin};
 use crate::tables::{QueueId, key};
 use crate::tx::Tx;
 
-/// Stores a row with one reference, which the caller has to [`release`]. The row refers to those in `holds`.
+/// Stores a row with one reference, which the caller has to [`release`]. The row refers to those in
+/// `holds`.
 pub(crate) fn create<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,

@@ -1,4 +1,5 @@
-//! Caches frequently used rows while a log entry is applied, so that each is decoded and written back once.
+//! Caches frequently used rows while a log entry is applied, so that each is decoded and written
+//! back once.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;

@@ -1,7 +1,7 @@
 //! The trait for the ordered key-value store under the state machine.
 //!
-//! The state machine keeps nothing in memory between entries, so it can be dropped and reopened on the same
-//! store with no change in behaviour.
+//! The state machine keeps nothing in memory between entries, so it can be dropped and reopened on
+//! the same store with no change in behaviour.
 
 use bytes::Bytes;
 
@@ -19,7 +19,8 @@ pub trait Read {
     /// The value at `key`.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError>;
 
-    /// [`Read::get`] for an internal check that production builds leave out. A store that counts can skip it.
+    /// [`Read::get`] for an internal check that production builds leave out. A store that counts
+    /// can skip it.
     fn get_for_check(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         self.get(key)
     }
@@ -52,8 +53,8 @@ pub trait Read {
 
 /// Ordered writes; a write is visible to the reads after it.
 pub trait Store: Read {
-    /// Sets the value at `key`. The store may keep `value` itself: it must not pin more than the entry it
-    /// came from.
+    /// Sets the value at `key`. The store may keep `value` itself: it must not pin more than the
+    /// entry it came from.
     fn put(&mut self, key: &[u8], value: Bytes) -> Result<(), StoreError>;
 
     /// Removes `key`; nothing happens if it is absent.

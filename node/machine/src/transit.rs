@@ -1,7 +1,7 @@
 //! Stores what a partition has to relay to others, in order, in one outbox per queue and target.
 //!
-//! Parcels keep their messages in [shared rows](crate::shared), as pending copies do. The shard's leader
-//! sends them (`ops/relay.rs` takes them), and trims those that have arrived.
+//! Parcels keep their messages in [shared rows](crate::shared), as pending copies do. The shard's
+//! leader sends them (`ops/relay.rs` takes them), and trims those that have arrived.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -29,7 +29,8 @@ pub(crate) enum Placing {
     Local,
     /// Like `Local`, but the others are spread round-robin, by batch.
     Rotating,
-    /// As `Rotating`, for messages that were accepted in another partition and can no longer be refused.
+    /// As `Rotating`, for messages that were accepted in another partition and can no longer be
+    /// refused.
     Passing,
     /// They have reached their partition.
     Arrived,
@@ -69,8 +70,8 @@ impl Sent {
     }
 }
 
-/// Whether the current messages go through an outbox even if they belong to this partition, so that a full
-/// partition does not hold up those for the others.
+/// Whether the current messages go through an outbox even if they belong to this partition, so that
+/// a full partition does not hold up those for the others.
 pub(crate) fn is_passing<S: Store>(tx: &Tx<'_, S>) -> bool {
     tx.placing == Placing::Passing && tx.version >= JOINS
 }
@@ -121,8 +122,8 @@ pub(crate) fn check_capacity<S: Store>(
     Ok(())
 }
 
-/// Appends a parcel to an outbox, and numbers it. Returns the shared row of its messages, which is new unless
-/// the parcel names one.
+/// Appends a parcel to an outbox, and numbers it. Returns the shared row of its messages, which is
+/// new unless the parcel names one.
 pub(crate) fn push<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,

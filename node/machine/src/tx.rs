@@ -1,5 +1,5 @@
-//! The context for applying one entry: the rows and their digest, the cached header rows, the effects so far,
-//! and the subscriptions that need an assignment pass afterwards.
+//! The context for applying one entry: the rows and their digest, the cached header rows, the
+//! effects so far, and the subscriptions that need an assignment pass afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,7 +54,8 @@ pub(crate) struct Tx<'a, S: Store> {
     pub(crate) joining: Joining,
     pub(crate) sent: Sent,
     pub(crate) appending: crate::log::Appending,
-    /// By how much what is being stored may exceed the byte quota, because draining or compaction needs it.
+    /// By how much what is being stored may exceed the byte quota, because draining or compaction
+    /// needs it.
     pub(crate) quota_allowance: u64,
     /// See [`Tx::has_unsent`].
     pub(crate) some_unsent: Option<bool>,

@@ -1,14 +1,17 @@
-//! Format versions: the entries and rows that a build can read, and the version that the cluster writes.
+//! Format versions: the entries and rows that a build can read, and the version that the cluster
+//! writes.
 //!
-//! A version covers everything in an entry or a row: operations, fields, enum values and their meaning. Prost
-//! silently drops unknown fields, so every entry states the version needed to read it. A build that does not
-//! support that version stops at the entry, because continuing would make its state diverge.
+//! A version covers everything in an entry or a row: operations, fields, enum values and their
+//! meaning. Prost silently drops unknown fields, so every entry states the version needed to read
+//! it. A build that does not support that version stops at the entry, because continuing would make
+//! its state diverge.
 //!
-//! The *active* version is a row of the state. A leader writes entries of that version or an earlier one. A
-//! command raises it once every member supports the next one ([`crate::command::RaiseVersion`]). Any addition
-//! to the commands belongs to a new version: `tests/golden/` lists the fields of each, and a new one may be
-//! proposed only when its version is active (`Replica::active_version`). An entry keeps the meaning of its
-//! own version, whichever is active when it is applied.
+//! The *active* version is a row of the state. A leader writes entries of that version or an
+//! earlier one. A command raises it once every member supports the next one
+//! ([`crate::command::RaiseVersion`]). Any addition to the commands belongs to a new version:
+//! `tests/golden/` lists the fields of each, and a new one may be proposed only when its version is
+//! active (`Replica::active_version`). An entry keeps the meaning of its own version, whichever is
+//! active when it is applied.
 
 use std::fmt;
 
@@ -23,30 +26,34 @@ use crate::tables::{key, row};
 
 /// The oldest version. A state that was never raised has it.
 pub const FIRST: u32 = 1;
-/// Adds owners of forward rules, routes and schedules, audit records of schedules, and user names of any
-/// printable characters. A copy keeps its publisher's `forwarded-…` headers, and only the history of a
-/// forwarded message counts as a loop.
+/// Adds owners of forward rules, routes and schedules, audit records of schedules, and user names
+/// of any printable characters. A copy keeps its publisher's `forwarded-…` headers, and only the
+/// history of a forwarded message counts as a loop.
 pub const OWNERS: u32 = 2;
 
-/// The commands of an entry share rows: acknowledgements are applied as ranges, publishes to a queue form one
-/// chunk, and receipts of transactions are stored in pages. A lease leaves the lane of its key unchanged.
+/// The commands of an entry share rows: acknowledgements are applied as ranges, publishes to a
+/// queue form one chunk, and receipts of transactions are stored in pages. A lease leaves the lane
+/// of its key unchanged.
 pub const BATCHED: u32 = 3;
 
-/// The lanes of order `key` are stored in pages. The publishes of an entry look their queue up once.
+/// The lanes of order `key` are stored in pages. The publishes of an entry look their queue up
+/// once.
 pub const PAGED_LANES: u32 = 4;
-/// Adds exchanges, queue options, consumer roles, wider queue names, priorities above 9, and the flag that
-/// marks a redelivery.
+/// Adds exchanges, queue options, consumer roles, wider queue names, priorities above 9, and the
+/// flag that marks a redelivery.
 pub const EXCHANGES: u32 = 5;
-/// A copy that cannot be stored waits in an outbox at its source instead of being dropped. Bindings and
-/// dead-letter exchanges have several owners, and pass to the user who deletes one. A large fan-out takes
-/// several entries and stores a large body once. Exchanges and bindings count against the byte quota. Adds
-/// limits on ready messages, single active consumers, consumer priorities, delaying exchanges, quotas for
-/// keys, the catalogue of shards, partitioned queues, and compression.
+/// A copy that cannot be stored waits in an outbox at its source instead of being dropped. Bindings
+/// and dead-letter exchanges have several owners, and pass to the user who deletes one. A large
+/// fan-out takes several entries and stores a large body once. Exchanges and bindings count against
+/// the byte quota. Adds limits on ready messages, single active consumers, consumer priorities,
+/// delaying exchanges, quotas for keys, the catalogue of shards, partitioned queues, and
+/// compression.
 pub const OUTBOXES: u32 = 6;
-/// Fan-ins and events are parts of a transaction. Partition 0 passes relayed messages on without waiting for
-/// their targets, and remembers them beyond their queue's deletion. Messages without a key avoid partitions
-/// that are down or full. A publish that a stopped binding or route would miss is refused. Logs count
-/// compressed bytes and spare their newest records, and producers and failures count against the byte quota.
+/// Fan-ins and events are parts of a transaction. Partition 0 passes relayed messages on without
+/// waiting for their targets, and remembers them beyond their queue's deletion. Messages without a
+/// key avoid partitions that are down or full. A publish that a stopped binding or route would miss
+/// is refused. Logs count compressed bytes and spare their newest records, and producers and
+/// failures count against the byte quota.
 pub const JOINS: u32 = 7;
 
 /// The versions of entries and rows that a build reads and writes.

@@ -1,8 +1,9 @@
-//! Estimates an operation's weight: the stored records that it accesses, computed without reading the state.
-//! The leader limits each log entry by weight as well as by bytes, so that applying it takes a bounded time.
+//! Estimates an operation's weight: the stored records that it accesses, computed without reading
+//! the state. The leader limits each log entry by weight as well as by bytes, so that applying it
+//! takes a bounded time.
 //!
-//! A weight counts rows, as [`crate::limits::ENTRY_ROWS`] does. Work that a full entry defers to the next one
-//! (scans, leases, due timers) has no weight.
+//! A weight counts rows, as [`crate::limits::ENTRY_ROWS`] does. Work that a full entry defers to
+//! the next one (scans, leases, due timers) has no weight.
 
 use crate::command::{Cargo, Outcome, Relay, SettleRange, Transact};
 use crate::limits::ENTRY_ROWS;

@@ -1,10 +1,11 @@
 //! The work budget of one entry, and the record of the deferred work that it completed.
 //!
-//! An entry touches a bounded number of rows, however much work is due. The remainder stays in the state for
-//! the next entry. [`Step`]s record how far an entry got, so that the reference model can do the same amount.
+//! An entry touches a bounded number of rows, however much work is due. The remainder stays in the
+//! state for the next entry. [`Step`]s record how far an entry got, so that the reference model can
+//! do the same amount.
 //!
-//! Work accounting determines where an entry stops, so it is part of the entry's semantics: changing it
-//! requires a new format version.
+//! Work accounting determines where an entry stops, so it is part of the entry's semantics:
+//! changing it requires a new format version.
 
 use crate::tables::hash;
 

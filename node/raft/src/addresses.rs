@@ -1,8 +1,8 @@
 //! Tracks members that restart with new addresses.
 //!
-//! Each node announces its addresses in the hello handshake. If they differ from the membership, they are
-//! verified, and used for connections once the member responds there. The leader then writes them into the
-//! membership, which becomes authoritative again.
+//! Each node announces its addresses in the hello handshake. If they differ from the membership,
+//! they are verified, and used for connections once the member responds there. The leader then
+//! writes them into the membership, which becomes authoritative again.
 
 use std::collections::BTreeMap;
 
@@ -39,7 +39,8 @@ pub struct Addresses {
     /// This node's id and addresses.
     own: (u64, Place),
     claims: Mutex<BTreeMap<u64, Place>>,
-    /// Each moved member's recorded and actual addresses. The override applies only while the membership still has the recorded ones; after that, the membership is newer.
+    /// Each moved member's recorded and actual addresses. The override applies only while the
+    /// membership still has the recorded ones; after that, the membership is newer.
     moved: Mutex<BTreeMap<u64, (Place, Place)>>,
 }
 
@@ -52,7 +53,8 @@ impl Addresses {
         }
     }
 
-    /// Records a member's announced, still unverified addresses. `written` is its record in the membership.
+    /// Records a member's announced, still unverified addresses. `written` is its record in the
+    /// membership.
     pub(crate) fn claim(&self, id: u64, written: &Peer, place: Place) {
         let mut known = written.clone();
         self.update_addresses(id, &mut known);

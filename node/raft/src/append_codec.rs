@@ -1,8 +1,8 @@
 //! The gRPC framing of a replication stream's requests, without copying large entries.
 //!
-//! tonic copies every message into a buffer of its own, on both sides. Here a large payload travels as its
-//! own HTTP/2 frame, from the leader's log entry to the follower's. The bytes are ordinary gRPC, so either
-//! side may be a release that uses tonic's codec.
+//! tonic copies every message into a buffer of its own, on both sides. Here a large payload travels
+//! as its own HTTP/2 frame, from the leader's log entry to the follower's. The bytes are ordinary
+//! gRPC, so either side may be a release that uses tonic's codec.
 
 use std::collections::VecDeque;
 use std::task::{Poll, ready};

@@ -1,5 +1,5 @@
-//! A partially received snapshot. It outlives its stream, so that another stream can resume the transfer, but
-//! does not survive a restart.
+//! A partially received snapshot. It outlives its stream, so that another stream can resume the
+//! transfer, but does not survive a restart.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -32,7 +32,8 @@ impl Digest {
     }
 }
 
-/// Identifies one stream of chunks. An abandoned stream may still deliver some, which must be ignored.
+/// Identifies one stream of chunks. An abandoned stream may still deliver some, which must be
+/// ignored.
 #[derive(Default)]
 pub(crate) struct Ticket(Arc<()>);
 
@@ -95,7 +96,8 @@ impl IncomingSnapshot {
         Ok(ticket)
     }
 
-    /// Adds the next chunk. Cancel safe: either both the digest and the installer get it, or neither.
+    /// Adds the next chunk. Cancel safe: either both the digest and the installer get it, or
+    /// neither.
     pub async fn chunk(&self, ticket: &Ticket, chunk: Bytes) -> Result<(), ReceiveError> {
         let mut slot = self.0.lock().await;
         let part = slot
@@ -122,7 +124,8 @@ impl IncomingSnapshot {
         Ok((part.installer, part.digest))
     }
 
-    /// Discards a partial snapshot that has no stream: after the resume window, or at once if disk space is low.
+    /// Discards a partial snapshot that has no stream: after the resume window, or at once if disk
+    /// space is low.
     pub fn expire(&self, is_low_on_space: bool) {
         if let Ok(mut part) = self.0.try_lock() {
             let is_due = |part: &PartialSnapshot| {

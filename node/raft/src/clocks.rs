@@ -1,5 +1,5 @@
-//! Tracks the wall clocks of the other nodes. Votes and heartbeat responses carry them, so a leader knows the
-//! clocks of a majority as soon as it is elected.
+//! Tracks the wall clocks of the other nodes. Votes and heartbeat responses carry them, so a leader
+//! knows the clocks of a majority as soon as it is elected.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,8 @@ pub(crate) struct Clocks(Mutex<BTreeMap<u64, (u64, Instant)>>);
 /// The time according to a majority of the voters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AgreedTime {
-    /// The latest time that a majority has reached, in milliseconds since 1970; 0 if too few clocks are known.
+    /// The latest time that a majority has reached, in milliseconds since 1970; 0 if too few clocks
+    /// are known.
     pub wall_ms: u64,
     /// The number of voters whose clocks are unknown. Including them might give a later time.
     pub unheard: usize,

@@ -1,12 +1,12 @@
-//! Detects replica divergence at run time (guarantee P10): replicas that applied the same entries must hold
-//! the same rows.
+//! Detects replica divergence at run time (guarantee P10): replicas that applied the same entries
+//! must hold the same rows.
 //!
-//! Each replica keeps the state digests of its recent checkpoints; on an idle cluster the leader's current
-//! index also counts as one. A heartbeat requests the digest at a checkpoint, and the response carries it. On
-//! a mismatch the leader requests that digest from all members, and any replica that disagrees with a
-//! majority of the voters is stopped, including the leader. If no majority emerges in time, because too few
-//! respond or all differ, the followers that differ from the leader are stopped: the correct state is
-//! unknown, and running with both is worse.
+//! Each replica keeps the state digests of its recent checkpoints; on an idle cluster the leader's
+//! current index also counts as one. A heartbeat requests the digest at a checkpoint, and the
+//! response carries it. On a mismatch the leader requests that digest from all members, and any
+//! replica that disagrees with a majority of the voters is stopped, including the leader. If no
+//! majority emerges in time, because too few respond or all differ, the followers that differ from
+//! the leader are stopped: the correct state is unknown, and running with both is worse.
 //!
 //! A reported digest stays valid across leader changes, because an applied index is committed.
 
@@ -112,7 +112,8 @@ impl Checkpoints {
         kept.push_back(checkpoint);
     }
 
-    /// The checkpoint at the requested index, or else the newest one. `now` is the state's current index and digest.
+    /// The checkpoint at the requested index, or else the newest one. `now` is the state's current
+    /// index and digest.
     pub(crate) fn answer(
         &self,
         asked: Option<Checkpoint>,
@@ -125,7 +126,8 @@ impl Checkpoints {
         there.or_else(|| self.newest())
     }
 
-    /// The fatal error if this replica's digest differs from `theirs`. The current digest, `now`, is compared only while the state is still at that index.
+    /// The fatal error if this replica's digest differs from `theirs`. The current digest, `now`,
+    /// is compared only while the state is still at that index.
     pub(crate) fn check_divergence(
         &self,
         theirs: Checkpoint,
@@ -181,7 +183,8 @@ impl Comparison {
         }
     }
 
-    /// The checkpoint to request from the followers. `now` is the state's current index and digest, which becomes a checkpoint if it has not changed since the previous call.
+    /// The checkpoint to request from the followers. `now` is the state's current index and digest,
+    /// which becomes a checkpoint if it has not changed since the previous call.
     pub(crate) fn checkpoint_to_request(&self, now: Option<Checkpoint>) -> Option<Checkpoint> {
         let mut found = self.found.lock();
         if let Some(dispute) = &found.dispute {
@@ -211,7 +214,8 @@ impl Comparison {
         self.found.lock().agreed.clone()
     }
 
-    /// Records a follower's digest. Returns a fatal error if this replica has diverged. `voters` is called only during a dispute.
+    /// Records a follower's digest. Returns a fatal error if this replica has diverged. `voters` is
+    /// called only during a dispute.
     pub(crate) fn answered(
         &self,
         node: u64,

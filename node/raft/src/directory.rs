@@ -1,5 +1,6 @@
-//! The client of the `Directory` service, with which nodes spread the catalogue and reach shards of which
-//! they have no replica. Every call has a deadline, and an error says why there was no answer.
+//! The client of the `Directory` service, with which nodes spread the catalogue and reach shards of
+//! which they have no replica. Every call has a deadline, and an error says why there was no
+//! answer.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Monitors the local node: its free disk space, whether log writes are stalled, and whether it should give
-//! up leadership.
+//! Monitors the local node: its free disk space, whether log writes are stalled, and whether it
+//! should give up leadership.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -31,19 +31,22 @@ struct Progress {
     chores: u64,
     /// Since when writes have been pending without progress.
     since: Option<Instant>,
-    /// When the Raft core last failed to answer a leader in time. The core also blocks on the disk, to persist a vote or truncate the log.
+    /// When the Raft core last failed to answer a leader in time. The core also blocks on the disk,
+    /// to persist a vote or truncate the log.
     unanswered: Option<Instant>,
 }
 
 impl Progress {
-    /// A batch may wait for several syncs of a slow disk. Each of them shows that the disk does not hang.
+    /// A batch may wait for several syncs of a slow disk. Each of them shows that the disk does not
+    /// hang.
     fn note_chores(&mut self, chores: u64) {
         if std::mem::replace(&mut self.chores, chores) != chores {
             self.since = None;
         }
     }
 
-    /// How long pending writes have made no progress. The log ends at `last` and is on disk up to `durable`.
+    /// How long pending writes have made no progress. The log ends at `last` and is on disk up to
+    /// `durable`.
     fn stalled_for(
         &mut self,
         durable: Option<u64>,

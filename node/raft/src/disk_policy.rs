@@ -1,12 +1,12 @@
-//! Decides from the voters' disk reports whether to accept new data and which node should lead. Pure
-//! functions: nothing here reads a clock or a disk.
+//! Decides from the voters' disk reports whether to accept new data and which node should lead.
+//! Pure functions: nothing here reads a clock or a disk.
 //!
-//! A commit needs a majority with free space. The leader accepts new data while a majority of the voters is
-//! known to have more free space than their reserves, and rejects it before that stops being true. The
-//! reserves remain for operations that free space (settles, purges, deletes). A full voter is treated like
-//! one that is down, so a full minority blocks nothing. Replication to a follower that the quorum does not
-//! need pauses before its disk is completely full, which leaves space for the snapshot that it catches up
-//! from once the state has shrunk.
+//! A commit needs a majority with free space. The leader accepts new data while a majority of the
+//! voters is known to have more free space than their reserves, and rejects it before that stops
+//! being true. The reserves remain for operations that free space (settles, purges, deletes). A
+//! full voter is treated like one that is down, so a full minority blocks nothing. Replication to a
+//! follower that the quorum does not need pauses before its disk is completely full, which leaves
+//! space for the snapshot that it catches up from once the state has shrunk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -29,9 +29,11 @@ pub struct Report {
     pub stalled: Duration,
     /// The node was asked to give up leadership.
     pub drained: bool,
-    /// How far its wall clock is ahead of the leader's, in milliseconds. Network delay lowers this value.
+    /// How far its wall clock is ahead of the leader's, in milliseconds. Network delay lowers this
+    /// value.
     pub ahead_ms: i64,
-    /// Its last log index. A new leader would otherwise learn this only from followers that it sends entries to.
+    /// Its last log index. A new leader would otherwise learn this only from followers that it
+    /// sends entries to.
     pub last_index: u64,
 }
 
@@ -60,7 +62,8 @@ impl Report {
         }
     }
 
-    /// Whether free space is below three quarters of the reserve, or below the whole reserve if replication to it is already paused (`is_spared`).
+    /// Whether free space is below three quarters of the reserve, or below the whole reserve if
+    /// replication to it is already paused (`is_spared`).
     pub fn is_nearly_full(&self, is_spared: bool) -> bool {
         self.free_bytes
             < if is_spared {
@@ -99,12 +102,14 @@ pub struct Voters<'a> {
     pub is_new: bool,
     /// A log counts as stalled after this long without progress.
     pub stall_after: Duration,
-    /// Set if the leader's write buffer is full and its disk has made no progress for this long, which blocks all writes.
+    /// Set if the leader's write buffer is full and its disk has made no progress for this long,
+    /// which blocks all writes.
     pub blocked: Option<Duration>,
 }
 
 impl Voters<'_> {
-    /// Checks whether new data may be accepted. A voter without a report may be down, so it does not count towards the majority, but it is not listed as short of space either.
+    /// Checks whether new data may be accepted. A voter without a report may be down, so it does
+    /// not count towards the majority, but it is not listed as short of space either.
     ///
     /// # Errors
     /// The voters that are short of disk space.
@@ -132,7 +137,10 @@ impl Voters<'_> {
         Ok(())
     }
 
-    /// The nearly full followers to which replication is paused: those that no majority needs. If not all can be paused, prefers those whose missing entries would not fit anyway, then those `already` paused, then those with the least free space. `fits` returns whether a follower has space for all its missing entries.
+    /// The nearly full followers to which replication is paused: those that no majority needs. If
+    /// not all can be paused, prefers those whose missing entries would not fit anyway, then those
+    /// `already` paused, then those with the least free space. `fits` returns whether a follower
+    /// has space for all its missing entries.
     pub fn spared(&self, already: &BTreeSet<u64>, fits: impl Fn(&Report) -> bool) -> BTreeSet<u64> {
         let is_able = |id: &u64| {
             self.reports
@@ -163,7 +171,9 @@ impl Voters<'_> {
         spared
     }
 
-    /// The node to hand over to, if this leader is unfit and another voter is healthier: two free-space levels higher, to prevent flapping, or writing while the leader's log is stalled. `matched` returns a voter's match index, and `last` is the leader's last index.
+    /// The node to hand over to, if this leader is unfit and another voter is healthier: two
+    /// free-space levels higher, to prevent flapping, or writing while the leader's log is stalled.
+    /// `matched` returns a voter's match index, and `last` is the leader's last index.
     pub fn successor(&self, matched: impl Fn(u64) -> Option<u64>, last: u64) -> Option<u64> {
         let own = self.reports.get(&self.leader)?;
         let stands_still = own.is_stalled(self.stall_after) || self.blocked.is_some();

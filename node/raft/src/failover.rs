@@ -1,13 +1,15 @@
-//! Fast failover: replaces a leader whose process has exited without waiting for its lease to expire.
+//! Fast failover: replaces a leader whose process has exited without waiting for its lease to
+//! expire.
 //!
-//! Each follower holds a connection to the leader and reconnects when it breaks. A *refused* connection means
-//! that the host is up and the process is not, so the follower drops the leader's lease and starts an
-//! election. An unresponsive leader causes no refusal and is left to the election timeout.
+//! Each follower holds a connection to the leader and reconnects when it breaks. A *refused*
+//! connection means that the host is up and the process is not, so the follower drops the leader's
+//! lease and starts an election. An unresponsive leader causes no refusal and is left to the
+//! election timeout.
 //!
-//! This is safe: votes are still persisted, the longer log still wins, and a pre-vote still needs a majority
-//! of nodes that each check the leader themselves. Only the lease is dropped, and no read relies on it. A
-//! spurious refusal, for example from a firewall, costs one unnecessary election, because each leadership is
-//! challenged only once.
+//! This is safe: votes are still persisted, the longer log still wins, and a pre-vote still needs a
+//! majority of nodes that each check the leader themselves. Only the lease is dropped, and no read
+//! relies on it. A spurious refusal, for example from a firewall, costs one unnecessary election,
+//! because each leadership is challenged only once.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -25,11 +27,14 @@ use crate::types::Vote;
 
 /// A connection attempt that takes longer counts as unreachable, not as refused.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// The reconnect delay after an unreachable host, or after a connection that broke within this time.
+/// The reconnect delay after an unreachable host, or after a connection that broke within this
+/// time.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(5);
-/// The reconnect delay after a longer-lived connection breaks. A dying process closes its sockets one by one, so its listener may accept once more.
+/// The reconnect delay after a longer-lived connection breaks. A dying process closes its sockets
+/// one by one, so its listener may accept once more.
 const RECONNECT_INTERVAL_FIRST: Duration = Duration::from_millis(1);
-/// The backoff limit for an unreachable or unresolvable host. Neither shows that the process has exited, and each attempt costs a lookup and a connection.
+/// The backoff limit for an unreachable or unresolvable host. Neither shows that the process has
+/// exited, and each attempt costs a lookup and a connection.
 const UNREACHABLE_INTERVAL_MAX: Duration = Duration::from_millis(500);
 /// How often to look up the leader's address while the members are unknown.
 const MEMBERS_INTERVAL: Duration = Duration::from_millis(50);
@@ -70,7 +75,8 @@ pub async fn run(replica: Replica, transport: Arc<dyn Transport>) {
             changed = leadership.changed() => if changed.is_err() { return },
             () = gone => {
                 tracing::warn!("the leader process (id {}) is down", led.leader.unwrap_or(0));
-                // A full, stalled or drained node gives the others time to win. It drops the lease first, because they may need its vote.
+                // A full, stalled or drained node gives the others time to win. It drops the lease
+                // first, because they may need its vote.
                 if replica.health().report().is_in_need(replica.settings().log_stall_after) {
                     let vote = replica.raft().server_metrics().borrow_watched().vote;
                     let is_its = vote.committed && vote.leader_id.term == led.term;
@@ -143,7 +149,8 @@ async fn campaign(replica: &Replica, led: &Leadership) {
             return; // there is a new leader
         }
         if !vote.committed && others != Some(vote) {
-            // This node has voted, perhaps for itself. Give that election time before retrying; without a retry, split votes would wait for the election timers.
+            // This node has voted, perhaps for itself. Give that election time before retrying;
+            // without a retry, split votes would wait for the election timers.
             others = Some(vote);
             tokio::time::sleep(ROUND_INTERVAL + STAGGER * rank).await;
             continue;
@@ -165,7 +172,8 @@ async fn campaign(replica: &Replica, led: &Leadership) {
     }
 }
 
-/// Drops the lease of `led` by faking a leadership transfer to another node, which has no other effect in openraft. Returns false if the replica has stopped.
+/// Drops the lease of `led` by faking a leadership transfer to another node, which has no other
+/// effect in openraft. Returns false if the replica has stopped.
 async fn drop_lease(replica: &Replica, vote: Vote, led: &Leadership) -> bool {
     let handed_over = TransferLeaderRequest::new(vote, led.leader.unwrap_or_default(), None);
     replica

@@ -27,7 +27,8 @@ pub enum Fatal {
         /// Its name.
         name: String,
     },
-    /// This leader has an entry that is too large for a peer. No later entry could be committed, and no other node has it to lead with.
+    /// This leader has an entry that is too large for a peer. No later entry could be committed,
+    /// and no other node has it to lead with.
     #[error(
         "entry {index} needs {bytes} bytes, but {peer} accepts messages of at most {limit} bytes. The entry \
          was not confirmed to any client; the other nodes continue without it"
@@ -42,7 +43,8 @@ pub enum Fatal {
         /// The peer that cannot receive it.
         peer: String,
     },
-    /// The replica encountered data that this build cannot read. The others may have continued past it.
+    /// The replica encountered data that this build cannot read. The others may have continued past
+    /// it.
     #[error("{what} cannot be read: {why}: upgrade this node")]
     Unreadable {
         /// Which entry, snapshot or member it was.

@@ -1,12 +1,13 @@
 //! Bootstraps a cluster from new nodes.
 //!
-//! Every node started with `--bootstrap` asks the others for their identities. Only if all are new does the
-//! first node in the list generate the cluster id and number the nodes in list order. It persists its own
-//! identity, then sends the others theirs until each has persisted it. Only then does the log start. If this
-//! founding node crashes midway, it resumes from its own identity with the same numbering.
+//! Every node started with `--bootstrap` asks the others for their identities. Only if all are new
+//! does the first node in the list generate the cluster id and number the nodes in list order. It
+//! persists its own identity, then sends the others theirs until each has persisted it. Only then
+//! does the log start. If this founding node crashes midway, it resumes from its own identity with
+//! the same numbering.
 //!
-//! A node that finds an existing cluster joins it (`joining.rs`), even if its name is already a member: in
-//! that case it has lost its data, and must not reuse its old id.
+//! A node that finds an existing cluster joins it (`joining.rs`), even if its name is already a
+//! member: in that case it has lost its data, and must not reuse its old id.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -120,7 +121,8 @@ impl Formation {
         }
     }
 
-    /// Waits until this node is adopted or may found the cluster. Retries forever, because waiting for other nodes to start is not an error.
+    /// Waits until this node is adopted or may found the cluster. Retries forever, because waiting
+    /// for other nodes to start is not an error.
     pub async fn decide(
         &self,
         adoptions: &mut mpsc::Receiver<wire::AdoptRequest>,
@@ -240,7 +242,8 @@ impl Formation {
         }
     }
 
-    /// Each node's hello response, in list order. This node's is synthesized, and an unreachable node's is `None`.
+    /// Each node's hello response, in list order. This node's is synthesized, and an unreachable
+    /// node's is `None`.
     async fn greet_all(&self, logged: &mut LoggedErrors) -> Vec<Option<Answer>> {
         let asked = self
             .bootstrap
@@ -290,7 +293,8 @@ impl Formation {
     }
 }
 
-/// Decides what a new node should do from the responses, which are in list order. `None` means poll again.
+/// Decides what a new node should do from the responses, which are in list order. `None` means poll
+/// again.
 ///
 /// One response proves that a cluster exists. Proving that none exists takes all of them.
 fn decide_from_responses(
@@ -311,7 +315,8 @@ fn decide_from_responses(
     for (place, answer) in (1..).zip(answers) {
         match answer {
             Some((_, hello)) if hello.cluster_id.is_empty() => {}
-            // A founder numbers the nodes by list position. Any other id came from a running cluster.
+            // A founder numbers the nodes by list position. Any other id came from a running
+            // cluster.
             Some((at, hello)) if hello.node_id == place && has_empty_log(hello) => {
                 let at = at.clone();
                 let cluster = hex(&hello.cluster_id);
@@ -346,7 +351,8 @@ mod tests {
         Some(Answer::default())
     }
 
-    /// A node that has an identity but reports no members. `None` means that its log is not open yet.
+    /// A node that has an identity but reports no members. `None` means that its log is not open
+    /// yet.
     fn node(node_id: u64, entries: Option<u64>) -> Option<Answer> {
         let last = |index| {
             (index > 0).then_some(wire::LogId {

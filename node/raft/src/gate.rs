@@ -1,5 +1,5 @@
-//! Version compatibility checks. Tracks the format versions that this build supports and the active version,
-//! and stops the replica when it encounters data that it cannot read.
+//! Version compatibility checks. Tracks the format versions that this build supports and the active
+//! version, and stops the replica when it encounters data that it cannot read.
 
 use std::fmt;
 use std::sync::Arc;
@@ -61,7 +61,8 @@ impl Gate {
         });
     }
 
-    /// Checks that this build reads a version announced by a member or a snapshot, and stops the replica if not.
+    /// Checks that this build reads a version announced by a member or a snapshot, and stops the
+    /// replica if not.
     pub(crate) fn check(&self, version: u32, what: impl fmt::Display) -> Result<(), String> {
         if self.versions().read(version) {
             return Ok(());
@@ -74,7 +75,8 @@ impl Gate {
         Err(why)
     }
 
-    /// Decodes an entry from the leader. An unreadable entry is not stored, because a replica must be able to apply whatever it acknowledges.
+    /// Decodes an entry from the leader. An unreadable entry is not stored, because a replica must
+    /// be able to apply whatever it acknowledges.
     pub(crate) fn entry(&self, entry: wire::Entry) -> Result<Entry, String> {
         let index = entry.id.map_or(0, |id| id.index);
         let what = || format!("the entry at index {index}");
@@ -96,7 +98,8 @@ impl Gate {
         }
     }
 
-    /// Converts a storage result. Stops the replica here on data loss, because openraft keeps only the error's text.
+    /// Converts a storage result. Stops the replica here on data loss, because openraft keeps only
+    /// the error's text.
     pub(crate) fn check_storage_result<T>(
         &self,
         result: Result<T, quorate_storage::Error>,

@@ -1,5 +1,5 @@
-//! Tracks snapshots in flight. The log retains the entries that follow them; otherwise a receiver would need
-//! another snapshot right after installing one.
+//! Tracks snapshots in flight. The log retains the entries that follow them; otherwise a receiver
+//! would need another snapshot right after installing one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +8,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Covers the gap between a snapshot's arrival and the request to send the next entry, from which point openraft retains the log itself.
+/// Covers the gap between a snapshot's arrival and the request to send the next entry, from which
+/// point openraft retains the log itself.
 const GRACE: Duration = Duration::from_secs(3);
 
 /// The snapshots that this node is sending.
@@ -29,7 +30,8 @@ struct InflightSnapshot {
     forget_at: Option<Instant>,
 }
 
-/// A snapshot being sent. Dropping it without [`arrived`](Transfer::arrived) releases the log at once.
+/// A snapshot being sent. Dropping it without [`arrived`](Transfer::arrived) releases the log at
+/// once.
 pub struct Transfer {
     all: Arc<InflightSnapshots>,
     number: u64,

@@ -1,11 +1,12 @@
 //! Joins a new node to an existing cluster.
 //!
-//! The node retries its join request until the leader adds it as a non-voter with a fresh id. It then
-//! persists its identity and replicates the log, and the leader promotes it to a voter when it has caught up.
-//! If a permanently lost member has the same name, the new node replaces it in the same step.
+//! The node retries its join request until the leader adds it as a non-voter with a fresh id. It
+//! then persists its identity and replicates the log, and the leader promotes it to a voter when it
+//! has caught up. If a permanently lost member has the same name, the new node replaces it in the
+//! same step.
 //!
-//! The request is idempotent: the leader recognizes the node by its incarnation, the unique id of its data
-//! directory.
+//! The request is idempotent: the leader recognizes the node by its incarnation, the unique id of
+//! its data directory.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -65,7 +66,8 @@ pub struct Refused {
 }
 
 impl Joiner {
-    /// Sends join requests to `seeds`, following leader hints, until this node is a member. Retries forever, because waiting for a quorum is not an error.
+    /// Sends join requests to `seeds`, following leader hints, until this node is a member. Retries
+    /// forever, because waiting for a quorum is not an error.
     ///
     /// # Errors
     /// [`Refused`].

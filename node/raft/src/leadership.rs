@@ -38,7 +38,8 @@ pub(crate) async fn watch(
         let mut now = {
             let seen = metrics.borrow_watched();
             let mine = seen.state == ServerState::Leader && seen.current_leader == Some(me);
-            // The vote is the persisted one, but the leader comes from the vote in memory. Publish the leader only if the two match.
+            // The vote is the persisted one, but the leader comes from the vote in memory. Publish
+            // the leader only if the two match.
             let vote = &seen.vote.leader_id;
             if vote.term > std::mem::replace(&mut term, vote.term) && vote.node_id == me {
                 meters.began_election();
@@ -49,7 +50,9 @@ pub(crate) async fn watch(
                 mine,
             }
         };
-        // A node with a stalled disk cannot persist its vote for the next leader. Until it can, openraft reports this node or no node as the leader, although a newer one has been heard. Publish the newer one, and never an older one after it.
+        // A node with a stalled disk cannot persist its vote for the next leader. Until it can,
+        // openraft reports this node or no node as the leader, although a newer one has been heard.
+        // Publish the newer one, and never an older one after it.
         let known = (
             now.term,
             now.leader.unwrap_or(if now.mine { me } else { 0 }),

@@ -1,9 +1,10 @@
 //! Wraps openraft in a non-generic API.
 //!
-//! openraft's generic code is compiled wherever it is instantiated, so only this crate instantiates it. The
-//! rest of the node uses a [`Replica`] to propose entries, wait for read barriers and find the leader.
-//! Storage goes through `quorate-storage` ([`log_store`], [`state_machine`]). Communication uses the peer API
-//! of `quorate-proto`: [`network`] is outbound, [`service`] inbound and [`snapshot`] both.
+//! openraft's generic code is compiled wherever it is instantiated, so only this crate instantiates
+//! it. The rest of the node uses a [`Replica`] to propose entries, wait for read barriers and find
+//! the leader. Storage goes through `quorate-storage` ([`log_store`], [`state_machine`]).
+//! Communication uses the peer API of `quorate-proto`: [`network`] is outbound, [`service`] inbound
+//! and [`snapshot`] both.
 
 mod addresses;
 mod append_codec;

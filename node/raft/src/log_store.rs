@@ -1,7 +1,7 @@
 //! Adapts [`ShardLog`] to openraft's log storage interface.
 //!
-//! openraft awaits these calls in its single core task, so only `save_vote` and `truncate_after` wait for the
-//! disk, as they must.
+//! openraft awaits these calls in its single core task, so only `save_vote` and `truncate_after`
+//! wait for the disk, as they must.
 
 use std::fmt::Debug;
 use std::io;
@@ -23,7 +23,10 @@ use crate::types::{
 
 /// The byte limit of one replication request, and of one read for applying entries.
 pub(crate) const READ_BYTES_MAX: u64 = 4 * 1024 * 1024;
-/// The byte limit of a request that does not continue the previous one; it always carries at least one entry. A new leader uses such requests to binary-search for the end of each follower's log. It commits nothing meanwhile, and reads their entries from disk only for the follower to drop them.
+/// The byte limit of a request that does not continue the previous one; it always carries at least
+/// one entry. A new leader uses such requests to binary-search for the end of each follower's log.
+/// It commits nothing meanwhile, and reads their entries from disk only for the follower to drop
+/// them.
 const PROBE_BYTES_MAX: u64 = 16 * 1024;
 
 /// The log of one shard, for openraft.
@@ -31,7 +34,8 @@ const PROBE_BYTES_MAX: u64 = 16 * 1024;
 pub struct LogStore {
     log: ShardLog,
     gate: Gate,
-    /// The index after the last entry that was read for replication. Each follower has a clone of its own.
+    /// The index after the last entry that was read for replication. Each follower has a clone of
+    /// its own.
     sent_to: u64,
 }
 
@@ -50,7 +54,8 @@ impl LogStore {
         &self.log
     }
 
-    /// The byte limit of one read, which its last entry may exceed. It shrinks in proportion to a small write buffer.
+    /// The byte limit of one read, which its last entry may exceed. It shrinks in proportion to a
+    /// small write buffer.
     fn read_bytes(&self) -> u64 {
         if buggify("raft/log_store/tiny_reads") {
             return 1;
@@ -139,7 +144,8 @@ impl RaftLogReader<Types> for LogStore {
         } else {
             PROBE_BYTES_MAX
         });
-        // Only replication calls this, and its request may predate the last purge. An error would stop the leader, so return no entries; `network.rs` then ends the stream.
+        // Only replication calls this, and its request may predate the last purge. An error would
+        // stop the leader, so return no entries; `network.rs` then ends the stream.
         let entries = match self.log.read(start, end, bytes_max) {
             Err(quorate_storage::Error::Purged { .. }) => Vec::new(),
             read => self.entries(read)?,
@@ -148,8 +154,8 @@ impl RaftLogReader<Types> for LogStore {
         Ok(entries)
     }
 
-    /// The last entry of each leader: openraft's start expects that, though the trait's text says the first.
-    /// Its own search would read some ten entries from the disk for each of them.
+    /// The last entry of each leader: openraft's start expects that, though the trait's text says
+    /// the first. Its own search would read some ten entries from the disk for each of them.
     async fn get_key_log_ids(&mut self, range: RangeInclusive<LogId>) -> io::Result<Vec<LogId>> {
         let mut from = range.start().index;
         let to = range.end().index + 1;

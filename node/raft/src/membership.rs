@@ -1,9 +1,9 @@
 //! A shard's membership and step-by-step membership changes, without openraft's generics.
 //!
-//! Each change names the membership that it is based on, and is rejected if that is no longer current, so one
-//! change never undoes another. Voters change by joint consensus (Ongaro's thesis, 4.3): a change commits
-//! when majorities of both the old and the new voters have it. If the leader fails midway, the next leader
-//! completes the joint configuration.
+//! Each change names the membership that it is based on, and is rejected if that is no longer
+//! current, so one change never undoes another. Voters change by joint consensus (Ongaro's thesis,
+//! 4.3): a change commits when majorities of both the old and the new voters have it. If the leader
+//! fails midway, the next leader completes the joint configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -85,7 +85,8 @@ impl Membership {
             .filter(|member| !self.is_voter(member.id))
     }
 
-    /// Learners whose name a newer member has. The newer one was admitted only because they were gone, so nothing waits for them. An interrupted join can leave them behind.
+    /// Learners whose name a newer member has. The newer one was admitted only because they were
+    /// gone, so nothing waits for them. An interrupted join can leave them behind.
     pub fn leftovers(&self) -> BTreeSet<u64> {
         let later = |one: &Member| self.named(&one.peer.name).any(|other| other.id > one.id);
         self.learners()
@@ -111,7 +112,8 @@ pub enum NotChanged {
         /// Its id, if known.
         leader: Option<u64>,
     },
-    /// Nothing was changed: another change is under way, or the membership is not the expected one any more.
+    /// Nothing was changed: another change is under way, or the membership is not the expected one
+    /// any more.
     #[error("another membership change is in progress: {0}")]
     Busy(String),
     /// The change timed out or leadership was lost. The membership will show the outcome.
@@ -183,7 +185,8 @@ impl Replica {
             .cloned()
     }
 
-    /// Adds a learner and removes the learners in `gone`, in one step. Returns the index of the new membership entry.
+    /// Adds a learner and removes the learners in `gone`, in one step. Returns the index of the new
+    /// membership entry.
     ///
     /// # Errors
     /// See [`NotChanged`].
@@ -229,7 +232,8 @@ impl Replica {
             .map(drop)
     }
 
-    /// Makes `ids` the voters, removing all other voters and the learners in `gone`. Completes an interrupted change that has the same target.
+    /// Makes `ids` the voters, removing all other voters and the learners in `gone`. Completes an
+    /// interrupted change that has the same target.
     ///
     /// # Errors
     /// See [`NotChanged`].
@@ -250,7 +254,8 @@ impl Replica {
         change: ChangeMembers<u64, Peer>,
         based_on: &Membership,
     ) -> Result<u64, NotChanged> {
-        // A leader whose own removal is committed may not have stepped down yet, but openraft no longer treats it as the leader.
+        // A leader whose own removal is committed may not have stepped down yet, but openraft no
+        // longer treats it as the leader.
         if !based_on.has(self.node_id()) {
             return Err(NotChanged::NotLeader { leader: None });
         }

@@ -1,7 +1,7 @@
 //! Outbound replication: implements openraft's network interface over the peer API.
 //!
-//! Each follower has one long-lived append stream. Heartbeats and votes use a separate connection so that
-//! bulk data cannot delay them, and snapshots use a third.
+//! Each follower has one long-lived append stream. Heartbeats and votes use a separate connection
+//! so that bulk data cannot delay them, and snapshots use a third.
 
 mod abort_on_drop;
 mod append_call;
@@ -63,12 +63,14 @@ use crate::types::{
 
 /// How often to retry a follower that is restarting.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-/// The first delay before resending a failed snapshot. It doubles each time, up to the maximum below.
+/// The first delay before resending a failed snapshot. It doubles each time, up to the maximum
+/// below.
 const SNAPSHOT_RETRY_INTERVAL: Duration = RETRY_INTERVAL;
 const SNAPSHOT_RETRY_INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// How often to recheck a follower whose disk accepts no more data.
 const STUCK_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How long to wait for such a follower before reporting it to openraft as unreachable, so that its part of the log can be purged.
+/// How long to wait for such a follower before reporting it to openraft as unreachable, so that its
+/// part of the log can be purged.
 const STUCK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Makes the connections of one shard to its other replicas.
@@ -101,7 +103,8 @@ pub struct Network {
     pub reports: Arc<Reports>,
     /// Resets streams that prevent log purging.
     pub resets: Arc<Resets>,
-    /// How long a disk report stays valid, and how long a log may make no progress before it counts as stalled.
+    /// How long a disk report stays valid, and how long a log may make no progress before it counts
+    /// as stalled.
     pub stuck: (Duration, Duration),
     /// The active version and the replica's stop signal.
     pub(crate) gate: Gate,
@@ -124,7 +127,8 @@ impl Network {
         request.differs = self.comparison.verdict_on(target).map(Into::into);
     }
 
-    /// A peer's record in the effective membership, or `before` if there is none. That membership may never be committed, but it is the one by which openraft counts votes.
+    /// A peer's record in the effective membership, or `before` if there is none. That membership
+    /// may never be committed, but it is the one by which openraft counts votes.
     fn recorded_peer(&self, id: u64, before: &Peer) -> Peer {
         let Some(members) = self.members.get() else {
             return before.clone();
@@ -233,7 +237,9 @@ impl RaftNetworkFactory<Types> for Connections {
 }
 
 impl Network {
-    /// Whether a request fits the peer's message limit. An oversized one would be retried forever and block all later commits, while heartbeats prevent an election. So this replica stops, and the others elect a leader without the entry, which only this disk has.
+    /// Whether a request fits the peer's message limit. An oversized one would be retried forever
+    /// and block all later commits, while heartbeats prevent an election. So this replica stops,
+    /// and the others elect a leader without the entry, which only this disk has.
     fn can_send(&self, request: &AppendEntriesRequest<Types>, peer: &str) -> bool {
         let limit = self.peer_message_bytes_max;
         let bytes = message_bytes(request);
@@ -494,7 +500,8 @@ impl RaftNetworkV2<Types> for Connection {
         if self.purpose == Purpose::Heartbeat {
             return openraft::network::stream_append_sequential(self, input, option);
         }
-        // The stream lives as long as the follower does; HTTP/2 keep-alive ends one that went silent.
+        // The stream lives as long as the follower does; HTTP/2 keep-alive ends one that went
+        // silent.
         Box::pin(async move { Ok(self.open_stream(input).await? as BoxStream<'s, StreamItem>) })
     }
 
@@ -522,7 +529,8 @@ impl RaftNetworkV2<Types> for Connection {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         debug_assert!(self.purpose == Purpose::Snapshot);
-        // Avoid resending the whole state to a disk that accepts nothing. Fail once the disk recovers, so that openraft replaces this now outdated snapshot with a current one.
+        // Avoid resending the whole state to a disk that accepts nothing. Fail once the disk
+        // recovers, so that openraft replaces this now outdated snapshot with a current one.
         if self.is_stuck() {
             return tokio::select! {
                 biased;

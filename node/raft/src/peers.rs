@@ -33,14 +33,16 @@ const _: () = assert!(READ_ENTRIES_MAX as usize * ENTRY_HEAD_BYTES <= MESSAGE_HE
 const _: () = assert!(PUBLISH_BYTES_MAX + MESSAGE_HEAD_BYTES_MAX < PEER_MESSAGE_BYTES_MAX);
 /// Deadline of a hello, and of opening a connection.
 pub const HELLO_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long, and how often, to retry a member that is still opening its log. It needs entries to become ready.
+/// How long, and how often, to retry a member that is still opening its log. It needs entries to
+/// become ready.
 const START_TIMEOUT: Duration = Duration::from_millis(200);
 const START_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The overhead of one entry in a message, in bytes.
 pub(crate) const ENTRY_HEAD_BYTES: usize = 64;
 
-/// An entry that arrives in one HTTP/2 frame is not copied, and most entries are at most half this size.
+/// An entry that arrives in one HTTP/2 frame is not copied, and most entries are at most half this
+/// size.
 pub(crate) const FRAME_BYTES_MAX: u32 = 1024 * 1024;
 pub(crate) const STREAM_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 64 * 1024 * 1024;
@@ -97,7 +99,8 @@ impl Me {
     }
 }
 
-/// A client of the peer API at `host:port`. It connects at the first call and again after a failure.
+/// A client of the peer API at `host:port`. It connects at the first call and again after a
+/// failure.
 pub fn client(transport: &Arc<dyn Transport>, addr: &str) -> PeerClient<Channel> {
     let addr = addr.to_owned();
     client_on(channel(transport, Arc::new(move || addr.clone())))
@@ -109,7 +112,8 @@ pub(crate) fn client_on(channel: Channel) -> PeerClient<Channel> {
         .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX)
 }
 
-/// A connection to another node's peer port, which is opened at the first call and again after a failure.
+/// A connection to another node's peer port, which is opened at the first call and again after a
+/// failure.
 pub fn channel(
     transport: &Arc<dyn Transport>,
     addr: Arc<dyn Fn() -> String + Send + Sync>,
@@ -268,7 +272,8 @@ pub enum HelloError {
     },
 }
 
-/// What each follower acknowledged to this node in its term as leader. Used to detect a follower that loses entries, which openraft checks only in debug builds.
+/// What each follower acknowledged to this node in its term as leader. Used to detect a follower
+/// that loses entries, which openraft checks only in debug builds.
 #[derive(Default)]
 pub struct Confirmed {
     by_peer: Mutex<BTreeMap<(u64, u32), (u64, LogId)>>,
@@ -296,7 +301,8 @@ impl Confirmed {
     }
 }
 
-/// Performs the hello handshake. Rejects a peer that has the wrong identity, cannot read the active version or has lost acknowledged entries. Returns the addresses that it announces.
+/// Performs the hello handshake. Rejects a peer that has the wrong identity, cannot read the active
+/// version or has lost acknowledged entries. Returns the addresses that it announces.
 pub async fn hello(
     client: &mut PeerClient<Channel>,
     (me, active): (&Me, u32),

@@ -1,9 +1,9 @@
 //! Disaster recovery: makes a surviving member, or a node restored from a backup, the only member.
 //!
-//! The node keeps its whole log, committed or not, and appends two entries: a membership of itself alone, and
-//! the start of a data-loss epoch. Its own vote guarantees that no other node has entries of that term. A
-//! former member that returns with its data is informed that it was removed, and no new member gets an id
-//! that a former member may have.
+//! The node keeps its whole log, committed or not, and appends two entries: a membership of itself
+//! alone, and the start of a data-loss epoch. Its own vote guarantees that no other node has
+//! entries of that term. A former member that returns with its data is informed that it was
+//! removed, and no new member gets an id that a former member may have.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +38,8 @@ pub struct Survivor {
     pub then: Vec<Op>,
 }
 
-/// Makes this node the only member, keeping its log. The replica must not be running, and the state must have applied the whole log, at least in memory.
+/// Makes this node the only member, keeping its log. The replica must not be running, and the state
+/// must have applied the whole log, at least in memory.
 ///
 /// # Errors
 /// The disk failed.

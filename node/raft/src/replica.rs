@@ -66,7 +66,8 @@ pub enum NotDone {
         /// The size limit, in bytes.
         limit: usize,
     },
-    /// The outcome is unknown: leadership was lost, or the replica stopped, after the entry was accepted.
+    /// The outcome is unknown: leadership was lost, or the replica stopped, after the entry was
+    /// accepted.
     #[error("leadership was lost before the outcome was known")]
     Unknown,
 }
@@ -87,7 +88,8 @@ pub struct Parts {
     pub applied: mpsc::UnboundedSender<Applied>,
     /// The format versions that this build supports, and the stop signal.
     pub gate: Gate,
-    /// The wall clock, in milliseconds since 1970. Used only for comparison with other nodes' clocks.
+    /// The wall clock, in milliseconds since 1970. Used only for comparison with other nodes'
+    /// clocks.
     pub wall_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
 }
 
@@ -142,7 +144,9 @@ impl Replica {
             .map_err(|e| Error::Stopped(e.to_string()))
     }
 
-    /// Proposes an entry that holds `commands` commands, waiting while the log's write buffer is full. Calls keep their order. `done` is called exactly once, from inside openraft, and must not block.
+    /// Proposes an entry that holds `commands` commands, waiting while the log's write buffer is
+    /// full. Calls keep their order. `done` is called exactly once, from inside openraft, and must
+    /// not block.
     pub async fn propose(
         &self,
         entry: Bytes,
@@ -156,7 +160,9 @@ impl Replica {
                 limit: ENTRY_BYTES_MAX,
             }));
         }
-        // A leader with a stalled disk still commits through its followers, so only this wait bounds its backlog. Also watch the leadership, since openraft does not notice being replaced during a stall.
+        // A leader with a stalled disk still commits through its followers, so only this wait
+        // bounds its backlog. Also watch the leadership, since openraft does not notice being
+        // replaced during a stall.
         let mut leadership = self.leadership();
         tokio::select! {
             biased;
@@ -175,7 +181,9 @@ impl Replica {
             .await;
     }
 
-    /// Like [`propose`](Replica::propose) for one command, but only if this node has led continuously in `term`. Only the leader changes the membership, so the caller's view of it still holds when the entry is written.
+    /// Like [`propose`](Replica::propose) for one command, but only if this node has led
+    /// continuously in `term`. Only the leader changes the membership, so the caller's view of it
+    /// still holds when the entry is written.
     pub async fn propose_in(&self, term: u64, entry: Bytes) -> Result<Outcome, NotDone> {
         let (send, receive) = oneshot::channel();
         let responder = Done::new(move |result| drop(send.send(to_outcomes(result, 1))));
@@ -195,7 +203,8 @@ impl Replica {
         outcomes.pop().ok_or(NotDone::Unknown)
     }
 
-    /// Waits until the state includes every write acknowledged before the call, so that a read is linearizable. Uses ReadIndex, and succeeds only on the leader.
+    /// Waits until the state includes every write acknowledged before the call, so that a read is
+    /// linearizable. Uses ReadIndex, and succeeds only on the leader.
     pub async fn read_barrier(&self, timeout: Duration) -> Result<(), NotDone> {
         let deadline = tokio::time::Instant::now() + timeout;
         let policy = if planted(Bug::LeaseRead) {
@@ -244,12 +253,14 @@ impl Replica {
         self.0.leadership.clone()
     }
 
-    /// Waits for a fatal condition, after which the process must not keep running without this replica.
+    /// Waits for a fatal condition, after which the process must not keep running without this
+    /// replica.
     pub async fn ended(&self) -> Fatal {
         self.0.gate.end().reached().await
     }
 
-    /// Resolves on shutdown. A call from a vanished leader never ends by itself, and would keep the replica's files open.
+    /// Resolves on shutdown. A call from a vanished leader never ends by itself, and would keep the
+    /// replica's files open.
     pub(crate) fn shut_down(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut is_shut_down = self.0.is_shut_down.subscribe();
         async move { drop(is_shut_down.wait_for(|it| *it).await) }
@@ -264,7 +275,8 @@ impl Replica {
         });
     }
 
-    /// Stops the replica so that this node can restart as the only member after losing the majority.
+    /// Stops the replica so that this node can restart as the only member after losing the
+    /// majority.
     pub fn end_to_recover(&self) {
         self.0.gate.end().because(Fatal::Recovers {
             name: self.0.me.name.clone(),
@@ -328,7 +340,8 @@ impl Replica {
         &self.0.resets
     }
 
-    /// The best successor to this leader: among the responsive voters, a healthy one with the longest log.
+    /// The best successor to this leader: among the responsive voters, a healthy one with the
+    /// longest log.
     pub fn successor(&self) -> Option<u64> {
         let me = self.0.me.node_id;
         // Full, stalled and drained nodes rank last.
@@ -353,14 +366,16 @@ impl Replica {
             .map(|(id, _)| *id)
     }
 
-    /// Transfers leadership to the best successor, if this node leads and there is one. Returns once another node leads or the deadline passes, after which normal elections decide.
+    /// Transfers leadership to the best successor, if this node leads and there is one. Returns
+    /// once another node leads or the deadline passes, after which normal elections decide.
     pub async fn hand_over(&self, deadline: Duration) {
         if let Some(best) = self.successor() {
             self.hand_over_to(best, deadline).await;
         }
     }
 
-    /// Drains this node of leadership, or undoes that. A drained node stands for election only if no other does. Returns once another node leads or [`HAND_OVER_TIMEOUT`] has passed.
+    /// Drains this node of leadership, or undoes that. A drained node stands for election only if
+    /// no other does. Returns once another node leads or [`HAND_OVER_TIMEOUT`] has passed.
     pub async fn drain(&self, drained: bool) {
         self.0.health.set_drained(drained);
         if drained {
@@ -368,8 +383,8 @@ impl Replica {
         }
     }
 
-    /// Hands leadership to that voter, if this node leads. Returns once another node leads or the deadline
-    /// has passed.
+    /// Hands leadership to that voter, if this node leads. Returns once another node leads or the
+    /// deadline has passed.
     pub async fn hand_over_to(&self, to: u64, deadline: Duration) {
         let mut leadership = self.leadership();
         if leadership.borrow().mine && self.0.raft.trigger().transfer_leader(to).await.is_ok() {
@@ -409,7 +424,8 @@ impl Replica {
         &self.0.settings
     }
 
-    /// The last index of the oldest snapshot that this node is sending. Its receiver needs the entries after it.
+    /// The last index of the oldest snapshot that this node is sending. Its receiver needs the
+    /// entries after it.
     pub fn inflight_snapshots(&self) -> Option<u64> {
         self.0.under_way.oldest()
     }

@@ -1,7 +1,7 @@
 //! Tracks the disk reports of the nodes, and the leader that a node last heard from.
 //!
-//! Every heartbeat response carries a report, even if it acknowledges nothing: a follower with a stalled disk
-//! cannot acknowledge, and that is when its report matters most.
+//! Every heartbeat response carries a report, even if it acknowledges nothing: a follower with a
+//! stalled disk cannot acknowledge, and that is when its report matters most.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -79,7 +79,8 @@ impl Reports {
     }
 }
 
-/// The latest leader seen on the network. A node with a stalled disk learns of a new leader here long before it can persist its vote.
+/// The latest leader seen on the network. A node with a stalled disk learns of a new leader here
+/// long before it can persist its vote.
 #[derive(Default)]
 pub struct Heard {
     /// Term and node of the latest leader.

@@ -1,8 +1,8 @@
 //! Resets replication streams that prevent log purging.
 //!
-//! openraft does not purge entries that a stream may still have to send, and a follower with a stalled disk
-//! keeps its stream open without acknowledging anything. Failing the stream makes openraft discard the
-//! in-flight entries, purge the log and send the follower a snapshot later.
+//! openraft does not purge entries that a stream may still have to send, and a follower with a
+//! stalled disk keeps its stream open without acknowledging anything. Failing the stream makes
+//! openraft discard the in-flight entries, purge the log and send the follower a snapshot later.
 
 use std::collections::BTreeMap;
 

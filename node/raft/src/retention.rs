@@ -1,5 +1,5 @@
-//! Flushes the state to disk periodically and keeps the Raft log within its size limit. The limit is in
-//! bytes, since an entry may hold one message or thousands.
+//! Flushes the state to disk periodically and keeps the Raft log within its size limit. The limit
+//! is in bytes, since an entry may hold one message or thousands.
 
 use std::time::Duration;
 
@@ -20,8 +20,8 @@ const INFLIGHT_FACTOR: u64 = 4;
 /// The minimum interval between snapshots forced for paused followers.
 const FORCED_SNAPSHOT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Flushes the state, so that a restart replays little, and purges the log whenever it holds more than its
-/// bound. Runs until the replica stops.
+/// Flushes the state, so that a restart replays little, and purges the log whenever it holds more
+/// than its bound. Runs until the replica stops.
 pub async fn run(replica: Replica) {
     let settings = replica.settings().clone();
     let mut interval = tokio::time::interval(settings.retention_interval);
@@ -57,7 +57,10 @@ pub async fn run(replica: Replica) {
     }
 }
 
-/// Forces snapshots for nearly full followers to which replication is paused; see [`crate::disk_policy::Voters::spared`]. The entries that would free their space may come after more entries than they can store, and a snapshot skips those. It is offered once a follower's missing entries are purged, and accepted if it fits.
+/// Forces snapshots for nearly full followers to which replication is paused; see
+/// [`crate::disk_policy::Voters::spared`]. The entries that would free their space may come after
+/// more entries than they can store, and a snapshot skips those. It is offered once a follower's
+/// missing entries are purged, and accepted if it fits.
 #[derive(Default)]
 struct PausedFollowers {
     /// When a snapshot was last forced.
@@ -67,7 +70,8 @@ struct PausedFollowers {
 }
 
 impl PausedFollowers {
-    /// Purges the paused followers' next entries, if the interval has passed and the state does not need them. A follower that is down and lags further then needs a snapshot too.
+    /// Purges the paused followers' next entries, if the interval has passed and the state does not
+    /// need them. A follower that is down and lags further then needs a snapshot too.
     async fn force_snapshot_if_due(&mut self, replica: &Replica) -> Result<(), Error> {
         let Some(began) = self.term_start_index(replica) else {
             return Ok(());
@@ -83,7 +87,8 @@ impl PausedFollowers {
         {
             return Ok(());
         }
-        // A new leader cannot probe the log of a paused follower. openraft ends the probe only when everything that the leader had at its election is purged.
+        // A new leader cannot probe the log of a paused follower. openraft ends the probe only when
+        // everything that the leader had at its election is purged.
         let lacks = |id| {
             replica
                 .matched(id)
@@ -120,7 +125,9 @@ impl PausedFollowers {
     }
 }
 
-/// Whether the log holds message bodies, and few enough to fit in this node's state and on each paused follower. Unless they are moved, one old message would pin the log and prevent the snapshot.
+/// Whether the log holds message bodies, and few enough to fit in this node's state and on each
+/// paused follower. Unless they are moved, one old message would pin the log and prevent the
+/// snapshot.
 fn can_move_bodies(replica: &Replica) -> bool {
     let bytes = replica.state().bytes_in_log();
     let room = replica.state().room();
@@ -134,7 +141,8 @@ fn can_move_bodies(replica: &Replica) -> bool {
         && replica.reports().spared().iter().all(fits)
 }
 
-/// The log's current size limit. When disk space is low, entries kept only to save lagging followers a snapshot are purged.
+/// The log's current size limit. When disk space is low, entries kept only to save lagging
+/// followers a snapshot are purged.
 fn log_size_limit(is_short: bool, bytes_max: u64) -> u64 {
     if is_short {
         bytes_max.min(LOW_SPACE_BYTES_MAX)
@@ -143,7 +151,9 @@ fn log_size_limit(is_short: bool, bytes_max: u64) -> u64 {
     }
 }
 
-/// Purges the log if it exceeds its limit. Entries whose bodies the state references are kept, so that a backlog is not written twice, unless most of the log is garbage or it uses half its quota. Returns the index up to which a purge was requested.
+/// Purges the log if it exceeds its limit. Entries whose bodies the state references are kept, so
+/// that a backlog is not written twice, unless most of the log is garbage or it uses half its
+/// quota. Returns the index up to which a purge was requested.
 async fn keep_within_bounds(replica: &Replica, bytes_max: u64) -> Result<Option<u64>, Error> {
     let log = replica.log();
     let state = replica.state();
@@ -180,7 +190,9 @@ async fn keep_within_bounds(replica: &Replica, bytes_max: u64) -> Result<Option<
     purge(replica, upto).await.map(Some)
 }
 
-/// Resets the streams of followers that hold back the purge requested up to `asked` by more than the log's size limit. openraft retains whatever a stream may still have to send. These followers catch up from a snapshot instead.
+/// Resets the streams of followers that hold back the purge requested up to `asked` by more than
+/// the log's size limit. openraft retains whatever a stream may still have to send. These followers
+/// catch up from a snapshot instead.
 fn reset_lagging_followers(
     replica: &Replica,
     asked: Option<u64>,
@@ -208,14 +220,16 @@ fn reset_lagging_followers(
     Ok(())
 }
 
-/// The purge limit imposed by snapshots in flight, whose following entries are needed soon. It is lifted once the log is too large, so that a slow transfer cannot grow it without bound.
+/// The purge limit imposed by snapshots in flight, whose following entries are needed soon. It is
+/// lifted once the log is too large, so that a slow transfer cannot grow it without bound.
 fn purge_limit_for_snapshots(under_way: Option<u64>, bytes: u64, bytes_max: u64) -> u64 {
     under_way
         .filter(|_| bytes <= bytes_max.saturating_mul(INFLIGHT_FACTOR))
         .unwrap_or(u64::MAX)
 }
 
-/// Asks openraft to take a snapshot, which flushes the state, and to purge the log up to `upto`. Returns the index up to which it can purge now.
+/// Asks openraft to take a snapshot, which flushes the state, and to purge the log up to `upto`.
+/// Returns the index up to which it can purge now.
 async fn purge(replica: &Replica, upto: u64) -> Result<u64, Error> {
     let snapshot = replica
         .raft()

@@ -32,7 +32,8 @@ use seats::{PeerApiState, Seat};
 
 pub use port::Port;
 
-/// The peer API's handler. It serves from startup, even before the node has an identity, because cluster formation depends on that response.
+/// The peer API's handler. It serves from startup, even before the node has an identity, because
+/// cluster formation depends on that response.
 #[derive(Clone)]
 pub struct PeerApi(Arc<PeerApiState>);
 
@@ -267,7 +268,8 @@ impl Peer for PeerApi {
         let differs = digest_check::from_wire(request.differs.as_ref());
         let request = append_request(request, replica.gate())?;
         replica.heard().note(&request.vote);
-        // The leader waits for one interval, and needs the report even if Raft is blocked on the disk.
+        // The leader waits for one interval, and needs the report even if Raft is blocked on the
+        // disk.
         let timeout = Duration::from_millis(replica.settings().heartbeat_ms) * 3 / 4;
         let answered = tokio::time::timeout(timeout, replica.raft().append_entries(request)).await;
         replica.health().core_answered(answered.is_ok());
@@ -285,7 +287,8 @@ impl Peer for PeerApi {
             ));
         }
         response.report = Some(report_to_wire(&report, replica.wall_ms()));
-        // Exchange digests only with a current leader, and stop if its verdict shows that this replica has diverged.
+        // Exchange digests only with a current leader, and stop if its verdict shows that this
+        // replica has diverged.
         if !matches!(response.result, Some(Answer::HigherVote(_))) {
             let now = digest_check::now(replica.state());
             response.checkpoint = replica.checkpoints().answer(asked, now).map(Into::into);

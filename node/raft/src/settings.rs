@@ -16,21 +16,26 @@ const SLOW_BYTES_PER_SECOND: u64 = 32 << 20;
 pub struct Settings {
     /// The heartbeat interval, in milliseconds.
     pub heartbeat_ms: u64,
-    /// A follower that hears nothing campaigns after at least `election_ms_max` plus this, in milliseconds.
+    /// A follower that hears nothing campaigns after at least `election_ms_max` plus this, in
+    /// milliseconds.
     pub election_ms_min: u64,
-    /// How long the leader's lease lasts, in milliseconds; a silent leader is replaced within twice this.
+    /// How long the leader's lease lasts, in milliseconds; a silent leader is replaced within twice
+    /// this.
     pub election_ms_max: u64,
-    /// The log is purged to about half this size in bytes when it exceeds it. More is kept while queued messages need it; see `retention.rs`.
+    /// The log is purged to about half this size in bytes when it exceeds it. More is kept while
+    /// queued messages need it; see `retention.rs`.
     pub log_bytes_max: u64,
     /// How often to check the log's size.
     pub retention_interval: Duration,
-    /// A snapshot transfer has no overall deadline, but is aborted after this long without progress.
+    /// A snapshot transfer has no overall deadline, but is aborted after this long without
+    /// progress.
     pub snapshot_stall: Duration,
     /// The snapshot rate limit; 0 means unlimited.
     pub snapshot_bytes_per_second: u64,
     /// The largest message that a peer accepts, in bytes. Only tests lower it.
     pub peer_message_bytes_max: usize,
-    /// A log is stalled if pending writes make no progress for this long, and its node then gives up leadership. With a full write buffer, it does so after a tenth of this time.
+    /// A log is stalled if pending writes make no progress for this long, and its node then gives
+    /// up leadership. With a full write buffer, it does so after a tenth of this time.
     pub log_stall_after: Duration,
 }
 
@@ -56,13 +61,15 @@ impl Settings {
         Duration::from_millis(2 * self.election_ms_max)
     }
 
-    /// How long a log with a full write buffer may make no progress before it counts as blocked. A large write gets the extra time that a slow volume needs for it.
+    /// How long a log with a full write buffer may make no progress before it counts as blocked. A
+    /// large write gets the extra time that a slow volume needs for it.
     pub(crate) fn log_blocked_after(&self, writing_bytes: u64) -> Duration {
         self.log_stall_after / 10
             + Duration::from_millis(writing_bytes * 1000 / SLOW_BYTES_PER_SECOND)
     }
 
-    /// How long a node must have led before it hands over because of a blocked log. Otherwise leadership would keep rotating when all disks are slow.
+    /// How long a node must have led before it hands over because of a blocked log. Otherwise
+    /// leadership would keep rotating when all disks are slow.
     pub(crate) fn min_leadership_time(&self) -> Duration {
         self.log_stall_after
     }

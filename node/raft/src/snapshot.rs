@@ -1,6 +1,6 @@
-//! Sends a snapshot to a replica that needs purged log entries: all rows in key order, in checksummed chunks.
-//! `receive.rs` is the receiving side. After an interrupted stream, the sender asks how much has arrived and
-//! resumes from there.
+//! Sends a snapshot to a replica that needs purged log entries: all rows in key order, in
+//! checksummed chunks. `receive.rs` is the receiving side. After an interrupted stream, the sender
+//! asks how much has arrived and resumes from there.
 
 mod receive;
 
@@ -26,13 +26,15 @@ use crate::types::{Vote, log_id_from_store, log_id_to_wire, vote_from_wire, vote
 
 pub use receive::receive;
 
-/// How many chunks may be queued for sending, besides one being read and one being written. Each may hold a row of several MiB.
+/// How many chunks may be queued for sending, besides one being read and one being written. Each
+/// may hold a row of several MiB.
 const CHUNKS_IN_FLIGHT: usize = 1;
 /// The delay with which [`Bug::SnapshotClaimsTooMuch`] reads the applied index.
 const LATE: Duration = Duration::from_millis(100);
 /// How many recent chunks a transfer can resume from: four times what fits in a stream's window.
 const RESUME_POINTS_MAX: usize = 256;
-/// How long a transfer stays resumable after its last chunk. A lost connection is detected within 4 s.
+/// How long a transfer stays resumable after its last chunk. A lost connection is detected within 4
+/// s.
 const LINGER: Duration = Duration::from_secs(5);
 /// How often to retry an unreachable receiver.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -94,7 +96,8 @@ pub async fn send(
         vote: Some(vote_to_wire(vote)),
         last: Some(log_id_to_wire(&log_id_from_store(last))),
         membership: snapshot.membership(),
-        // The current active version may be newer than the snapshot's, but a node that cannot read it cannot participate anyway.
+        // The current active version may be newer than the snapshot's, but a node that cannot read
+        // it cannot participate anyway.
         version: quorate_machine::read::active_version(&state.read()).map_err(failed)?,
         bytes: snapshot.bytes(),
         ..Default::default()
@@ -186,7 +189,8 @@ impl Sending {
             .ok_or_else(|| failed("the response has no vote"))
     }
 
-    /// Feeds the chunks into `parts`. Send errors are ignored, because the response reports the failure.
+    /// Feeds the chunks into `parts`. Send errors are ignored, because the response reports the
+    /// failure.
     async fn produce(
         &mut self,
         parts: mpsc::Sender<wire::SnapshotRequest>,

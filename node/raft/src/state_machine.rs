@@ -1,8 +1,8 @@
 //! Implements openraft's state machine interface over [`State`] and the pure state machine.
 //!
-//! Creating a snapshot costs only a flush, because its rows are read from the state when they are sent. A
-//! follower may therefore install a newer state than openraft requested. It is still a committed prefix of
-//! the log, and the transfer's header identifies it.
+//! Creating a snapshot costs only a flush, because its rows are read from the state when they are
+//! sent. A follower may therefore install a newer state than openraft requested. It is still a
+//! committed prefix of the log, and the transfer's header identifies it.
 
 use std::io;
 use std::sync::Arc;
@@ -64,7 +64,9 @@ pub struct StateMachine {
 }
 
 impl StateMachine {
-    /// Wraps a shard's state. Every applied entry is sent to `applied`, whose reader only forwards it, so the channel is bounded by the entries in flight. Unreadable data is reported to `gate`.
+    /// Wraps a shard's state. Every applied entry is sent to `applied`, whose reader only forwards
+    /// it, so the channel is bounded by the entries in flight. Unreadable data is reported to
+    /// `gate`.
     pub fn new(state: State, applied: mpsc::UnboundedSender<Applied>, gate: Gate) -> Self {
         Self {
             state,
@@ -264,7 +266,8 @@ impl RaftStateMachine<Types> for StateMachine {
     async fn get_current_snapshot(
         &mut self,
     ) -> io::Result<Option<SnapshotOf<Types, SnapshotData>>> {
-        // Without a flush, which every start would wait for: the log is never purged beyond the last one.
+        // Without a flush, which every start would wait for: the log is never purged beyond the
+        // last one.
         Ok(Some(self.current()?).filter(|snapshot| snapshot.meta.last_log_id.is_some()))
     }
 }

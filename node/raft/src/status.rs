@@ -1,4 +1,5 @@
-//! Peer calls that fetch the status of a node's replicas, drain it of leadership or start its recovery.
+//! Peer calls that fetch the status of a node's replicas, drain it of leadership or start its
+//! recovery.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -93,7 +94,8 @@ impl From<wire::PeerReplica> for ReplicaStatus {
     }
 }
 
-/// Fetches the status of another member's replica. A member of shard 0, or a data node, lists all its replicas.
+/// Fetches the status of another member's replica. A member of shard 0, or a data node, lists all
+/// its replicas.
 ///
 /// # Errors
 /// A message if the call fails or times out.
@@ -119,7 +121,8 @@ pub async fn fetch_status(
         .collect())
 }
 
-/// Drains another member of leadership, or undoes that. Returns once it no longer leads, or if no node took over within [`HAND_OVER_TIMEOUT`](crate::HAND_OVER_TIMEOUT).
+/// Drains another member of leadership, or undoes that. Returns once it no longer leads, or if no
+/// node took over within [`HAND_OVER_TIMEOUT`](crate::HAND_OVER_TIMEOUT).
 ///
 /// # Errors
 /// A message if the call fails or times out.

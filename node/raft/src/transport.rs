@@ -1,4 +1,5 @@
-//! The transport trait for peer and client connections: TCP in production, a simulated network in tests.
+//! The transport trait for peer and client connections: TCP in production, a simulated network in
+//! tests.
 
 mod reserved;
 
@@ -39,7 +40,8 @@ pub trait Listener: Send + 'static {
     fn local_addr(&self) -> io::Result<SocketAddr>;
 }
 
-/// The listen backlog, if the system allows it. A client that overflows it retries only after a second, so the standard library's 128 is too small for a busy node.
+/// The listen backlog, if the system allows it. A client that overflows it retries only after a
+/// second, so the standard library's 128 is too small for a busy node.
 const BACKLOG: u32 = 4096;
 
 /// TCP with `TCP_NODELAY`.

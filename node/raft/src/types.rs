@@ -14,7 +14,8 @@ use quorate_machine::reply::Outcome;
 use quorate_proto::peer::v1 as wire;
 use quorate_storage::log::{self, Kind, Record};
 
-/// The commands of one entry, encoded once on the leader: log, network and machine share these bytes.
+/// The commands of one entry, encoded once on the leader: log, network and machine share these
+/// bytes.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Commands(pub Bytes);
 
@@ -77,7 +78,9 @@ impl openraft::RaftTypeConfig for Types {
     type ErrorSource = openraft::AnyError;
 }
 
-/// The completion callback of a proposal. It is called once with the result, or with `None` if openraft dropped it and the outcome is unknown. It runs inside openraft's tasks, so it must only forward the result.
+/// The completion callback of a proposal. It is called once with the result, or with `None` if
+/// openraft dropped it and the outcome is unknown. It runs inside openraft's tasks, so it must only
+/// forward the result.
 pub struct Done<T: Send + 'static>(Option<Box<dyn FnOnce(Option<T>) + Send>>);
 
 impl<T: Send + 'static> Done<T> {

@@ -1,7 +1,8 @@
 //! Backpressure on a follower: limits the bytes received from the leader and not yet acknowledged.
 //!
-//! openraft reads up to 64 requests ahead of its responses, regardless of their size. A response is sent once
-//! the entries are on disk, so this limit bounds a follower's memory use when its disk is slow or stalled.
+//! openraft reads up to 64 requests ahead of its responses, regardless of their size. A response is
+//! sent once the entries are on disk, so this limit bounds a follower's memory use when its disk is
+//! slow or stalled.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,7 +15,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 #[derive(Clone)]
 pub(crate) struct Requests(Arc<ByteBudget>);
 
-/// The response side, which releases the budget in request order. Dropping it rejects further requests.
+/// The response side, which releases the budget in request order. Dropping it rejects further
+/// requests.
 pub(crate) struct Answers(Arc<ByteBudget>);
 
 struct ByteBudget {
@@ -23,7 +25,8 @@ struct ByteBudget {
     held: Mutex<VecDeque<OwnedSemaphorePermit>>,
 }
 
-/// Creates the two sides for a stream with at most `bytes_max` unacknowledged bytes. A larger request is admitted alone.
+/// Creates the two sides for a stream with at most `bytes_max` unacknowledged bytes. A larger
+/// request is admitted alone.
 pub(crate) fn byte_budget(bytes_max: u64) -> (Requests, Answers) {
     let bytes_max = u32::try_from(bytes_max).unwrap_or(u32::MAX).max(1);
     let budget = Arc::new(Semaphore::new(bytes_max as usize));

@@ -1,5 +1,5 @@
-//! Requests long-running maintenance (compaction or scrub) of a node's files. The work continues whether or
-//! not a caller is waiting. Callers poll, so every call is short and idempotent.
+//! Requests long-running maintenance (compaction or scrub) of a node's files. The work continues
+//! whether or not a caller is waiting. Callers poll, so every call is short and idempotent.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Scheduled backups, which the leader writes to an injected [`BackupStore`].
 //!
-//! The names in the store give the time of the last backup, so the schedule survives restarts and leader
-//! changes.
+//! The names in the store give the time of the last backup, so the schedule survives restarts and
+//! leader changes.
 
 mod names;
 

@@ -1,5 +1,5 @@
-//! The names of scheduled backups: the cluster's id, then the time. A new, empty cluster therefore never
-//! deletes the backups of the one that it replaces.
+//! The names of scheduled backups: the cluster's id, then the time. A new, empty cluster therefore
+//! never deletes the backups of the one that it replaces.
 
 use jiff::Timestamp;
 
@@ -28,7 +28,8 @@ pub(super) fn time_of(name: &str, prefix: &str) -> Option<u64> {
     time.as_millisecond().try_into().ok()
 }
 
-/// The names to delete once a newer backup exists: the oldest ones, and partial files left by crashes.
+/// The names to delete once a newer backup exists: the oldest ones, and partial files left by
+/// crashes.
 pub(super) fn outdated<'a>(names: &'a [String], prefix: &str, keep: usize) -> Vec<&'a String> {
     let mut whole: Vec<_> = names
         .iter()

@@ -1,14 +1,17 @@
 //! Polls other members to detect this node's removal and to exchange changed addresses.
 //!
-//! The leader stops contacting a removed member, so every non-leader periodically asks one member, in
-//! rotation, whether it is still in the cluster. A leader asks while it has no majority.
+//! The leader stops contacting a removed member, so every non-leader periodically asks one member,
+//! in rotation, whether it is still in the cluster. A leader asks while it has no majority.
 //!
-//! A node that restarts with new addresses is unreachable for the others, and they may have moved too. A node
-//! that has no contact with a leader, or whose addresses differ from those in the membership, therefore polls
-//! all members repeatedly, and each poll carries its current addresses. If all nodes have moved, they find
-//! each other through their seed addresses and the addresses that other members have learned.
+//! A node that restarts with new addresses is unreachable for the others, and they may have moved
+//! too. A node that has no contact with a leader, or whose addresses differ from those in the
+//! membership, therefore polls all members repeatedly, and each poll carries its current addresses.
+//! If all nodes have moved, they find each other through their seed addresses and the addresses
+//! that other members have learned.
 //!
-//! A member that a forced recovery left out also counts as removed. It marks its directory so that its files are kept. If the node was running during the recovery, or holds data shards, it then rejoins.
+//! A member that a forced recovery left out also counts as removed. It marks its directory so that
+//! its files are kept. If the node was running during the recovery, or holds data shards, it then
+//! rejoins.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -45,7 +48,8 @@ impl MemberPoller {
         self.was_in_touch = self.was_in_touch || parts.replica.is_in_touch();
     }
 
-    /// Polls the next member, or all of them, if a poll is due. Stops the replica if a response says that it was removed.
+    /// Polls the next member, or all of them, if a poll is due. Stops the replica if a response
+    /// says that it was removed.
     pub(super) async fn poll_if_due(&mut self, parts: &Parts) {
         let me = &parts.me;
         let replica = &parts.replica;
@@ -127,7 +131,8 @@ impl MemberPoller {
             .iter()
             .find(|it| it.shard == me.shard)
             .ok_or("it no longer has the replica")?;
-        // A recovered member defers to the pre-recovery history only while it is still the sole voter.
+        // A recovered member defers to the pre-recovery history only while it is still the sole
+        // voter.
         let is_former =
             other.data_loss_epoch < own.data_loss_epoch && (own.voters > 1 || !own.voter);
         let is_stale = match parts.directory.last_recovery(me.shard) {
@@ -143,7 +148,8 @@ impl MemberPoller {
             return Err("its recovery is not recorded yet".into());
         }
         if other.data_loss_epoch <= own.data_loss_epoch {
-            // If the other member lacks a recovery, or each side had its own, this side has unique data.
+            // If the other member lacks a recovery, or each side had its own, this side has unique
+            // data.
             let members = parts.replica.membership().members;
             let is_fellow = members
                 .iter()
@@ -157,7 +163,8 @@ impl MemberPoller {
             }
             return left_out::mark(&parts.path, &[]).map_err(|e| e.to_string());
         }
-        // A learner that has not caught up also lacks earlier recoveries, so this may be an ordinary removal by an operator.
+        // A learner that has not caught up also lacks earlier recoveries, so this may be an
+        // ordinary removal by an operator.
         let has_caught_up = own.applied >= me.joined_at;
         let has_survived =
             has_caught_up && (self.was_in_touch || self.confirmed_by.contains(&response.node_id));

@@ -1,5 +1,5 @@
-//! Waits for a restarted or new node to catch up with the leader. Until then it is not ready, and it is not
-//! safe to stop another node.
+//! Waits for a restarted or new node to catch up with the leader. Until then it is not ready, and
+//! it is not safe to stop another node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,12 +15,15 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The timeout for one query to the leader.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Returns once this replica leads, or is a voter and has applied everything that was committed when the wait began. Until it is a voter, it does not make up for the lost member that it replaces.
+/// Returns once this replica leads, or is a voter and has applied everything that was committed
+/// when the wait began. Until it is a voter, it does not make up for the lost member that it
+/// replaces.
 pub async fn caught_up(me: &Me, replica: &Replica, transport: &Arc<dyn Transport>) {
     let Some((term, committed)) = fetch_leader_commit(me, replica, transport).await else {
         return;
     };
-    // A new leader's commit index may be stale, but its first entry follows everything committed earlier.
+    // A new leader's commit index may be stale, but its first entry follows everything committed
+    // earlier.
     let is_behind = || {
         replica
             .state()

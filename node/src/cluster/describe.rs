@@ -1,8 +1,8 @@
 //! Records each member's addresses and supported format versions in the Raft membership.
 //!
-//! Both can change when a node restarts on the same data. The leader learns of a change when it starts
-//! replicating to the member, or when the member polls the others (`ask`). A new address is accepted only
-//! after the member has responded on it.
+//! Both can change when a node restarts on the same data. The leader learns of a change when it
+//! starts replicating to the member, or when the member polls the others (`ask`). A new address is
+//! accepted only after the member has responded on it.
 
 use futures::future::join_all;
 use quorate_raft::types::Peer;

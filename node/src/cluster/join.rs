@@ -1,5 +1,5 @@
-//! Handles join requests: validates a new node and adds it as a learner (a non-voting member), or as a data
-//! node if shard 0 is full.
+//! Handles join requests: validates a new node and adds it as a learner (a non-voting member), or
+//! as a data node if shard 0 is full.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -89,7 +89,8 @@ impl Parts {
         if let Some(version_rejection) = self.version_rejection(&new) {
             return Ok(Err(version_rejection));
         }
-        // Earlier members with this name are replaced: a learner immediately, since nothing depends on it, and a voter when the new member is promoted.
+        // Earlier members with this name are replaced: a learner immediately, since nothing depends
+        // on it, and a voter when the new member is promoted.
         let former = membership.named(&new.name).map(|member| member.id);
         let replaced_learners: BTreeSet<u64> =
             former.filter(|id| !membership.is_voter(*id)).collect();
@@ -97,7 +98,8 @@ impl Parts {
             return Ok(Err(NotJoined::Later(problem)));
         }
         let id = self.next_id(&membership).await?;
-        // Check again: any version raise that preceded the id allocation is now applied here, even one by a former leader.
+        // Check again: any version raise that preceded the id allocation is now applied here, even
+        // one by a former leader.
         if let Some(version_rejection) = self.version_rejection(&new) {
             return Ok(Err(version_rejection));
         }
@@ -226,7 +228,8 @@ impl Parts {
         self.allocate_node_ids(membership.highest_id(), 1).await
     }
 
-    /// Allocates `count` node ids greater than `above`, and returns the highest id allocated so far.
+    /// Allocates `count` node ids greater than `above`, and returns the highest id allocated so
+    /// far.
     pub(super) async fn allocate_node_ids(
         &self,
         above: u64,

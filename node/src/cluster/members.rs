@@ -22,7 +22,8 @@ pub struct Inbox {
     pub(super) raises: mpsc::Receiver<Raise>,
 }
 
-/// Creates the sender for joins, the handle for removals and version raises, and the inbox that receives them.
+/// Creates the sender for joins, the handle for removals and version raises, and the inbox that
+/// receives them.
 pub fn channel() -> (mpsc::Sender<Join>, Members, Inbox) {
     let (join, joins) = mpsc::channel(WAITING_MAX);
     let (remove, removals) = mpsc::channel(WAITING_MAX);
@@ -117,10 +118,12 @@ pub enum RaiseError {
 }
 
 impl Members {
-    /// Removes every member with this name. Returns once a majority of the remaining voters has the change on disk.
+    /// Removes every member with this name. Returns once a majority of the remaining voters has the
+    /// change on disk.
     ///
     /// # Errors
-    /// See [`RemoveError`]. Only the leader removes members; to remove itself, it first hands over its leadership.
+    /// See [`RemoveError`]. Only the leader removes members; to remove itself, it first hands over
+    /// its leadership.
     pub async fn remove(&self, name: String) -> Result<(), RemoveError> {
         let (answer, answered) = oneshot::channel();
         self.removals
@@ -131,7 +134,8 @@ impl Members {
             .unwrap_or(Err(RemoveError::NotChanged(NotChanged::Unknown)))
     }
 
-    /// Raises the active version to `to`, or if that is 0, to the highest that every member reads and writes. Returns the resulting active version, which may already have been higher.
+    /// Raises the active version to `to`, or if that is 0, to the highest that every member reads
+    /// and writes. Returns the resulting active version, which may already have been higher.
     ///
     /// # Errors
     /// See [`RaiseError`]. Only the leader raises the version.

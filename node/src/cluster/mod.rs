@@ -1,12 +1,14 @@
 //! Cluster membership. A single task on the leader applies changes one at a time.
 //!
-//! The next step is derived from the membership alone, so a new leader resumes where a failed one stopped: it
-//! completes an interrupted voter change, promotes learners that have caught up (`promote`), and records
-//! changed addresses and versions (`describe`). Between these steps it handles joins (`join`), removals
-//! (`remove`) and upgrades of the active version (`versions`). Other nodes periodically check that they are
-//! still members (`ask`), and a restarted node reports when it has caught up (`catch_up`).
+//! The next step is derived from the membership alone, so a new leader resumes where a failed one
+//! stopped: it completes an interrupted voter change, promotes learners that have caught up
+//! (`promote`), and records changed addresses and versions (`describe`). Between these steps it
+//! handles joins (`join`), removals (`remove`) and upgrades of the active version (`versions`).
+//! Other nodes periodically check that they are still members (`ask`), and a restarted node reports
+//! when it has caught up (`catch_up`).
 //!
-//! Each shard has such a task. A data shard's task follows the catalogue (`wanted`), which the [`directory`] distributes and the [`planner`] changes.
+//! Each shard has such a task. A data shard's task follows the catalogue (`wanted`), which the
+//! [`directory`] distributes and the [`planner`] changes.
 
 mod ask;
 mod catch_up;
@@ -72,7 +74,8 @@ struct Task {
 impl Task {
     async fn run(mut self, mut inbox: Inbox) {
         if self.parts.replica.membership().target().len() == 1 {
-            // The only voter leads at once. If it was recovered, the cluster may have gone on without it.
+            // The only voter leads at once. If it was recovered, the cluster may have gone on
+            // without it.
             self.poller.poll_if_due(&self.parts).await;
         }
         let mut interval = tokio::time::interval(CHECK_INTERVAL);

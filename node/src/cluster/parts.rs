@@ -41,7 +41,8 @@ impl Parts {
         self.replica.leadership().borrow().leader
     }
 
-    /// Returns the membership once the previous change is complete. Finishes a joint configuration that a former leader left behind.
+    /// Returns the membership once the previous change is complete. Finishes a joint configuration
+    /// that a former leader left behind.
     pub(super) async fn stable_membership(&self) -> Result<Membership, NotChanged> {
         let membership = self.replica.membership();
         if !membership.committed {

@@ -1,7 +1,8 @@
 //! Promotes a learner to voter once it has caught up.
 //!
-//! Catch-up is measured in rounds (Ongaro's Raft thesis, section 4.2.1). Each round replicates the log as it
-//! was when the round started. A short round means that the promotion will not delay commits for long.
+//! Catch-up is measured in rounds (Ongaro's Raft thesis, section 4.2.1). Each round replicates the
+//! log as it was when the round started. A short round means that the promotion will not delay
+//! commits for long.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,7 +29,8 @@ struct Round {
 }
 
 impl Rounds {
-    /// Returns the first learner that has caught up, so an unreachable one does not block the others. `last` is the last log index, and `matched` gives a learner's match index.
+    /// Returns the first learner that has caught up, so an unreachable one does not block the
+    /// others. `last` is the last log index, and `matched` gives a learner's match index.
     fn caught_up(
         &mut self,
         now: Instant,
@@ -57,7 +59,8 @@ impl Rounds {
         self.0.clear();
     }
 
-    /// Takes the next step: completes an interrupted change, removes a surplus member, or promotes a learner that has caught up.
+    /// Takes the next step: completes an interrupted change, removes a surplus member, or promotes
+    /// a learner that has caught up.
     pub(super) async fn promote(&mut self, parts: &Parts) {
         let membership = parts.replica.membership();
         if membership.is_joint() {
@@ -110,7 +113,8 @@ impl Rounds {
 }
 
 impl Parts {
-    /// Promotes a learner. The same change removes the voter that it replaces: one with the same name, or one whose replica is moving.
+    /// Promotes a learner. The same change removes the voter that it replaces: one with the same
+    /// name, or one whose replica is moving.
     async fn promote_to_voter(&self, id: u64, membership: &Membership, wanted: Option<Wanted>) {
         let Some(new) = membership.members.iter().find(|member| member.id == id) else {
             return;

@@ -36,7 +36,8 @@ impl Parts {
             }
             .into());
         }
-        // Bootstrap members' ids were never allocated. Reserve them, so that a removed id is not reused.
+        // Bootstrap members' ids were never allocated. Reserve them, so that a removed id is not
+        // reused.
         self.allocate_node_ids(membership.highest_id(), 0).await?;
         // The same change drops any learner that joined to replace this voter.
         self.replica
@@ -46,7 +47,8 @@ impl Parts {
         Ok(())
     }
 
-    /// Checks that a majority of the remaining voters responds. It polls them now, because earlier contact does not show whether one has since failed.
+    /// Checks that a majority of the remaining voters responds. It polls them now, because earlier
+    /// contact does not show whether one has since failed.
     pub(super) async fn check_quorum(
         &self,
         name: &str,

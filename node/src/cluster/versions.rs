@@ -1,8 +1,8 @@
 //! Raises the cluster's active format version once every member supports the new one.
 //!
-//! The membership records the versions that each member can read (`describe`). The leader asks every member
-//! to confirm, then proposes the upgrade as a log command in the same term, so the membership cannot change
-//! in between.
+//! The membership records the versions that each member can read (`describe`). The leader asks
+//! every member to confirm, then proposes the upgrade as a log command in the same term, so the
+//! membership cannot change in between.
 
 use std::time::Duration;
 

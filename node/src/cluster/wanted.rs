@@ -1,4 +1,5 @@
-//! The members that the catalogue wants for a data shard. Its leader reads them from the shard's own copy, which never regresses, and moves the Raft membership towards them.
+//! The members that the catalogue wants for a data shard. Its leader reads them from the shard's
+//! own copy, which never regresses, and moves the Raft membership towards them.
 
 use std::collections::BTreeSet;
 
@@ -63,7 +64,8 @@ impl Wanted {
             .collect()
     }
 
-    /// Whether all wanted nodes vote. Nodes lost in a recovery are ignored, because a move must not wait for them.
+    /// Whether all wanted nodes vote. Nodes lost in a recovery are ignored, because a move must not
+    /// wait for them.
     fn all_vote(&self, membership: &Membership) -> bool {
         let is_lost = |name: &String| {
             self.was_recovered

@@ -2,7 +2,8 @@
 
 use super::{Invalid, is_wildcard, split_addr};
 
-/// Listeners for Kafka clients. Every node has the same number, in the same order, because a client is given the addresses of the listener that it connected to.
+/// Listeners for Kafka clients. Every node has the same number, in the same order, because a client
+/// is given the addresses of the listener that it connected to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KafkaListeners {
     /// `host:port` to listen on.
@@ -27,7 +28,8 @@ impl KafkaListeners {
         })
     }
 
-    /// The advertised address of the `nth` listener. A wildcard host is replaced by the host of `client_addr`.
+    /// The advertised address of the `nth` listener. A wildcard host is replaced by the host of
+    /// `client_addr`.
     pub(crate) fn advertised(&self, nth: usize, port: u16, client_addr: &str) -> String {
         let own = split_addr(&self.addrs[nth]).filter(|(host, _)| !is_wildcard(host));
         let host = own

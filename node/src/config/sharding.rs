@@ -10,7 +10,8 @@ const ZONE_BYTES_MAX: usize = 128;
 /// Nodes report once a second, and a shorter limit would expire between two reports.
 const SILENCE_MIN: Duration = Duration::from_secs(5);
 
-/// Settings for shard placement. Except for `zone` and `catalogue_max_age`, the values on shard 0's leader apply.
+/// Settings for shard placement. Except for `zone` and `catalogue_max_age`, the values on shard 0's
+/// leader apply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sharding {
     /// This node's failure domain; empty if it has none.
@@ -23,7 +24,8 @@ pub struct Sharding {
     pub replace_after: Duration,
     /// New namespaces share data shards once there are this many per node.
     pub shards_per_node: usize,
-    /// Data shards refuse requests when shard 0 has not confirmed this node's catalogue for this long.
+    /// Data shards refuse requests when shard 0 has not confirmed this node's catalogue for this
+    /// long.
     pub catalogue_max_age: Option<Duration>,
 }
 

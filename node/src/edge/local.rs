@@ -1,4 +1,5 @@
-//! What a gateway in the node's process needs: a port, and connections to the client API without a network.
+//! What a gateway in the node's process needs: a port, and connections to the client API without a
+//! network.
 
 use std::io;
 

@@ -1,5 +1,5 @@
-//! Protocol front ends (gRPC and HTTP). Each decodes requests, calls the [service layer](crate::service) and
-//! encodes responses.
+//! Protocol front ends (gRPC and HTTP). Each decodes requests, calls the [service
+//! layer](crate::service) and encodes responses.
 
 mod credentials;
 pub mod forward;

@@ -21,10 +21,14 @@ use crate::components::Components;
 use crate::config::Config;
 use crate::start_error::StartError;
 
-/// Creates the data directory of `config`, which must be new, from the directories of a stopped cluster. Those are only read. Unless `allow_minority` is set, they must cover a majority of the voters, which guarantees that every committed entry is present.
+/// Creates the data directory of `config`, which must be new, from the directories of a stopped
+/// cluster. Those are only read. Unless `allow_minority` is set, they must cover a majority of the
+/// voters, which guarantees that every committed entry is present.
 ///
 /// # Errors
-/// The directories are too few, in use or corrupt, or their last entries cannot be replayed faithfully. A node will not start in the partial directory, and the conversion can be repeated there.
+/// The directories are too few, in use or corrupt, or their last entries cannot be replayed
+/// faithfully. A node will not start in the partial directory, and the conversion can be repeated
+/// there.
 pub async fn convert(
     config: &Config,
     parts: &Components,
@@ -102,7 +106,8 @@ async fn populate(
     let head = sections.head().await?;
     sections.install(node, parts, &head).await?;
     let backup = sections.end().await?;
-    // All changes count as one empty entry. It is purged, so that other nodes get a snapshot instead.
+    // All changes count as one empty entry. It is purged, so that other nodes get a snapshot
+    // instead.
     let id = LogId {
         index: backup.head.last.index + 1,
         ..backup.head.last
@@ -130,7 +135,9 @@ async fn populate(
     restore::finish(node, parts, backup, old.last.index, time_ms, Vec::new()).await
 }
 
-/// Applies an entry that a crash left in the log. Limits are tighter now, and the log does not record the old release's responses, so a command that is rejected now may have been confirmed then.
+/// Applies an entry that a crash left in the log. Limits are tighter now, and the log does not
+/// record the old release's responses, so a command that is rejected now may have been confirmed
+/// then.
 fn replay(
     writer: &mut StateWriter<'_>,
     parts: &Components,

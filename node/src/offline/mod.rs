@@ -1,5 +1,5 @@
-//! Offline operations on a stopped node's data directory: inspect, recover, restore from a backup, and
-//! convert from an earlier format.
+//! Offline operations on a stopped node's data directory: inspect, recover, restore from a backup,
+//! and convert from an earlier format.
 
 mod convert;
 mod recover;

@@ -12,10 +12,13 @@ use crate::config::Config;
 use crate::shards::{FIRST, ShardId};
 use crate::start_error::StartError;
 
-/// Makes the node the only member from its next start; see [`Service::recover`](crate::service::Service::recover). Data that only the other members had is lost.
+/// Makes the node the only member from its next start; see
+/// [`Service::recover`](crate::service::Service::recover). Data that only the other members had is
+/// lost.
 ///
 /// # Errors
-/// The data directory does not belong to a member, or the disk failed. Either nothing has changed, or the recovery can be repeated.
+/// The data directory does not belong to a member, or the disk failed. Either nothing has changed,
+/// or the recovery can be repeated.
 pub async fn recover(config: &Config, parts: &Components) -> Result<(), StartError> {
     recover_shard(config, parts, FIRST).await
 }

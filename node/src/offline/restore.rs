@@ -1,8 +1,8 @@
 //! Restores a backup into the first node of a new cluster.
 //!
-//! The backup is installed like a snapshot. Later entries can then be replayed from the log of a node of the
-//! old cluster. The node becomes the only member, as in recovery from quorum loss. The cluster gets a new id,
-//! so nodes of the old cluster cannot be mistaken for members.
+//! The backup is installed like a snapshot. Later entries can then be replayed from the log of a
+//! node of the old cluster. The node becomes the only member, as in recovery from quorum loss. The
+//! cluster gets a new id, so nodes of the old cluster cannot be mistaken for members.
 
 use std::collections::VecDeque;
 
@@ -67,7 +67,9 @@ pub struct Restored {
 /// Creates the data directory of `config`, which must be new, from a backup.
 ///
 /// # Errors
-/// The directory is in use, the backup is damaged, the later entries do not follow it or do not reach far enough, or the disk failed. A node will not start in the partial directory, and the restore can be repeated there.
+/// The directory is in use, the backup is damaged, the later entries do not follow it or do not
+/// reach far enough, or the disk failed. A node will not start in the partial directory, and the
+/// restore can be repeated there.
 pub async fn restore(
     config: &Config,
     parts: &Components,
@@ -105,7 +107,8 @@ pub(crate) fn restore_into<'a>(
     })
 }
 
-/// Initializes a new directory for the first node of a new cluster. A node will not start in it before [`DataDir::restored`].
+/// Initializes a new directory for the first node of a new cluster. A node will not start in it
+/// before [`DataDir::restored`].
 pub(super) async fn begin(
     dir: &DataDir,
     shard: ShardId,
@@ -188,7 +191,8 @@ async fn populate(
     .await
 }
 
-/// Makes the node the only member of its cluster. It has the former cluster's entries up to `index`.
+/// Makes the node the only member of its cluster. It has the former cluster's entries up to
+/// `index`.
 pub(super) async fn finish(
     node: &Stopped,
     parts: &Components,

@@ -1,5 +1,5 @@
-//! Restores data shards. Each becomes a new Raft group whose only member is this node, and the planner adds
-//! the other replicas.
+//! Restores data shards. Each becomes a new Raft group whose only member is this node, and the
+//! planner adds the other replicas.
 
 use bytes::Bytes;
 use quorate_machine::command::{Layout, Op, PutLayout, ShardEntry};
@@ -15,12 +15,12 @@ use crate::config::Config;
 use crate::shards::{FIRST, ShardId};
 use crate::start_error::StartError;
 
-/// Restores one data shard into the directory of a stopped node of the same cluster. The node serves it after
-/// `quorate shard refound`.
+/// Restores one data shard into the directory of a stopped node of the same cluster. The node
+/// serves it after `quorate shard refound`.
 ///
 /// # Errors
-/// The node runs or has a replica of the shard, or the backup is damaged, is another cluster's or lacks the
-/// shard.
+/// The node runs or has a replica of the shard, or the backup is damaged, is another cluster's or
+/// lacks the shard.
 pub async fn restore_shard(
     config: &Config,
     parts: &Components,
@@ -86,7 +86,8 @@ pub(super) async fn restore_section(
     Ok(restored)
 }
 
-/// The command that gives the restored shard 0 a layout with only this node and the restored shards.
+/// The command that gives the restored shard 0 a layout with only this node and the restored
+/// shards.
 pub(super) fn new_layout(first: &Stopped, shards: &[Restored]) -> Result<Vec<Op>, StartError> {
     let layout =
         read::layout(&first.state.read()).map_err(|e| StartError::Restore(e.to_string()))?;

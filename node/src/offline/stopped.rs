@@ -13,7 +13,8 @@ use crate::disk;
 use crate::shards::{FIRST, ShardId};
 use crate::start_error::StartError;
 
-/// The open log and state of a stopped node. No node can start in the directory until this is closed.
+/// The open log and state of a stopped node. No node can start in the directory until this is
+/// closed.
 pub struct Stopped {
     /// The identity of the directory's node.
     pub identity: Identity,
@@ -26,7 +27,8 @@ pub struct Stopped {
 }
 
 impl Stopped {
-    /// Opens a member's directory. The state is never flushed automatically, because the log's tail may be uncommitted.
+    /// Opens a member's directory. The state is never flushed automatically, because the log's tail
+    /// may be uncommitted.
     ///
     /// # Errors
     /// The directory does not belong to a member, or its log or state cannot be opened.
@@ -79,7 +81,8 @@ impl Stopped {
     /// Applies the rest of the log in memory, committed or not.
     ///
     /// # Errors
-    /// The state or an entry is damaged, or has a version that this build cannot read. The earlier entries stay applied.
+    /// The state or an entry is damaged, or has a version that this build cannot read. The earlier
+    /// entries stay applied.
     pub fn catch_up(&self) -> Result<(), StartError> {
         let active = quorate_machine::read::active_version(&self.state.read());
         self.check_version(active.map_err(|e| quorate_raft::Error::Stopped(e.to_string()))?)?;

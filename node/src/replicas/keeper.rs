@@ -1,9 +1,9 @@
-//! Keeps the node's replicas of data shards: it founds or joins those that the catalogue wants here, and
-//! deletes one when a member confirms that it was removed.
+//! Keeps the node's replicas of data shards: it founds or joins those that the catalogue wants
+//! here, and deletes one when a member confirms that it was removed.
 //!
-//! The catalogue alone deletes nothing, since a replica that it omits may still be needed for a majority. A
-//! replica of a Raft group that the catalogue does not know is set aside with its files, and so is one that a
-//! forced recovery left out.
+//! The catalogue alone deletes nothing, since a replica that it omits may still be needed for a
+//! majority. A replica of a Raft group that the catalogue does not know is set aside with its
+//! files, and so is one that a forced recovery left out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -161,7 +161,8 @@ impl Keeper {
         self.0.base.service.directory()
     }
 
-    /// Manages one shard's replica on this node. Returns once its files are removed or set aside, or the node stops.
+    /// Manages one shard's replica on this node. Returns once its files are removed or set aside,
+    /// or the node stops.
     fn manage_replica(
         self,
         id: ShardId,
@@ -208,7 +209,8 @@ impl Keeper {
         })
     }
 
-    /// Starts a replica. With `may_create`, one that has no identity founds or joins the shard first.
+    /// Starts a replica. With `may_create`, one that has no identity founds or joins the shard
+    /// first.
     async fn open(&self, id: ShardId, may_create: bool) -> Result<Option<Running>, StartError> {
         let Base {
             config,
@@ -279,7 +281,8 @@ impl Keeper {
         opened
     }
 
-    /// Obtains a member identity by founding or joining the shard. `None` if the catalogue no longer wants this node there.
+    /// Obtains a member identity by founding or joining the shard. `None` if the catalogue no
+    /// longer wants this node there.
     async fn found_or_join(&self, id: ShardId, incarnation: [u8; 16]) -> Option<TakenIn> {
         let Base {
             config,
@@ -363,7 +366,8 @@ impl Keeper {
         disposal
     }
 
-    /// Returns `Some` if the former majority leads again before this replica's recovery is recorded.
+    /// Returns `Some` if the former majority leads again before this replica's recovery is
+    /// recorded.
     async fn await_overtaken(&self, shard: &Shard) -> Option<()> {
         let directory = self.directory();
         while shard.replica.membership().members.len() <= 1 {
@@ -416,7 +420,8 @@ impl Keeper {
         }
     }
 
-    /// Deletes, sets aside or recovers the files, and retries until that succeeds. An in-flight response may keep them open slightly longer than the replica.
+    /// Deletes, sets aside or recovers the files, and retries until that succeeds. An in-flight
+    /// response may keep them open slightly longer than the replica.
     async fn dispose(&self, id: ShardId, disposal: Disposal) {
         let Base { config, parts, .. } = &self.0.base;
         let began = Instant::now();
@@ -473,7 +478,8 @@ impl Keeper {
     }
 }
 
-/// Makes a founder the only member of its new group, even if a crash interrupted an earlier attempt.
+/// Makes a founder the only member of its new group, even if a crash interrupted an earlier
+/// attempt.
 async fn found_if_new(shard: &Shard) -> Result<(), StartError> {
     let me = shard.replica.me().clone();
     if me.node_id != FOUNDER || shard.replica.is_initialized().await? {

@@ -1,5 +1,5 @@
-//! Starts and stops one replica with all its tasks. `keeper` does that for data shards as the catalogue
-//! changes.
+//! Starts and stops one replica with all its tasks. `keeper` does that for data shards as the
+//! catalogue changes.
 
 mod keeper;
 

@@ -28,7 +28,9 @@ impl Service {
         Ok(self.query(context, [Need::Admin], lookup).await?.0)
     }
 
-    /// Writes an audit record for an action that is not a command. The action has already happened, so a failure here is only logged. A subject longer than any valid name is not recorded, just as an invalid command is not.
+    /// Writes an audit record for an action that is not a command. The action has already happened,
+    /// so a failure here is only logged. A subject longer than any valid name is not recorded, just
+    /// as an invalid command is not.
     pub(super) async fn record_audit(
         &self,
         context: &Context,

@@ -15,16 +15,20 @@ use super::error::{CommandError, NoSpace, Overload};
 /// Admission limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// The maximum bytes of in-flight requests across all streams. It applies separately to messages and to other commands. For each, the same amount may wait for admission; further requests are rejected.
+    /// The maximum bytes of in-flight requests across all streams. It applies separately to
+    /// messages and to other commands. For each, the same amount may wait for admission; further
+    /// requests are rejected.
     pub unanswered_bytes_max: usize,
 }
 
-/// Requests of this size or more are admitted only a few at a time, which limits how long small requests wait behind them on a slow disk.
+/// Requests of this size or more are admitted only a few at a time, which limits how long small
+/// requests wait behind them on a slow disk.
 const LARGE_REQUEST_BYTES_MIN: usize = 1024 * 1024;
 /// The maximum bytes of large requests in flight: two of the maximum size.
 const LARGE_IN_FLIGHT_BYTES_MAX: usize = 2 * REQUEST_BYTES_MAX;
 
-/// Equal byte budgets for admitted and for waiting requests. Each namespace has a fair share of both.
+/// Equal byte budgets for admitted and for waiting requests. Each namespace has a fair share of
+/// both.
 #[derive(Clone)]
 struct Budget {
     admitted: quorate_budget::Budget,
@@ -88,7 +92,8 @@ impl Admission {
         }
     }
 
-    /// Reserves `bytes` until the permit is dropped. Waiting for it is what applies backpressure to producers.
+    /// Reserves `bytes` until the permit is dropped. Waiting for it is what applies backpressure to
+    /// producers.
     ///
     /// # Errors
     /// The admission queue is full.
@@ -115,7 +120,8 @@ impl Admission {
         Ok(Some(self.commands.take(owner, bytes).await))
     }
 
-    /// Admission for one shard. It shares the budgets, and rejects new data while `refusal` reports a shortage.
+    /// Admission for one shard. It shares the budgets, and rejects new data while `refusal` reports
+    /// a shortage.
     #[must_use]
     pub fn of_shard(&self, refusal: watch::Receiver<Option<Shortage>>) -> Self {
         Self {
@@ -125,7 +131,10 @@ impl Admission {
         }
     }
 
-    /// Fails while the leader or too many voters lack disk space for new data. In-flight bytes count as used, plus 25% for page overhead. A leader that is low on disk space hands over leadership; meanwhile it may use half of its reserve, so that it does not reject what its successor would accept.
+    /// Fails while the leader or too many voters lack disk space for new data. In-flight bytes
+    /// count as used, plus 25% for page overhead. A leader that is low on disk space hands over
+    /// leadership; meanwhile it may use half of its reserve, so that it does not reject what its
+    /// successor would accept.
     pub fn check_space(&self, node: &str, room: FreeSpace) -> Result<(), NoSpace> {
         if let Some(why) = self
             .voters

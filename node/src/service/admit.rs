@@ -1,4 +1,5 @@
-//! Admits a request: finds its shard, authenticates the caller, and applies the caller's rate limit.
+//! Admits a request: finds its shard, authenticates the caller, and applies the caller's rate
+//! limit.
 
 use futures::future::BoxFuture;
 use quorate_machine::catalogue::Catalogue;
@@ -15,7 +16,8 @@ use crate::shards::{FIRST, ShardId};
 pub enum Target {
     /// A namespace, in whichever shard it is.
     Namespace(String),
-    /// A namespace, in the shard that the client expects it in. A client that names none knows only shard 0.
+    /// A namespace, in the shard that the client expects it in. A client that names none knows only
+    /// shard 0.
     NamespaceIn(String, Option<ShardId>),
     /// A shard as a whole.
     Shard(ShardId),
@@ -66,8 +68,9 @@ impl Service {
         self.admit_with(credentials, target, true)
     }
 
-    /// Admits a call that clients repeat in the background, to check a leader or count partitions. The user's
-    /// rate limit does not apply: idle clients would use it up, and throttling would look like a failure.
+    /// Admits a call that clients repeat in the background, to check a leader or count partitions.
+    /// The user's rate limit does not apply: idle clients would use it up, and throttling would
+    /// look like a failure.
     ///
     /// # Errors
     /// See [`AdmitError`].
@@ -140,7 +143,8 @@ impl Service {
         })
     }
 
-    /// Admits another request that arrived together with an admitted one, without authenticating again.
+    /// Admits another request that arrived together with an admitted one, without authenticating
+    /// again.
     ///
     /// # Errors
     /// See [`AdmitError`].

@@ -1,4 +1,5 @@
-//! Resolves credentials to a user, and detects when an open stream's user changes or its token expires.
+//! Resolves credentials to a user, and detects when an open stream's user changes or its token
+//! expires.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -22,7 +23,8 @@ use crate::shards::{FIRST, Shard};
 /// How often to check whether the user of an open stream has changed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// One check for all streams with the same user, revision and expiry, so that idle streams cost nothing.
+/// One check for all streams with the same user, revision and expiry, so that idle streams cost
+/// nothing.
 #[derive(Default)]
 pub(super) struct Watches(Mutex<BTreeMap<WatchKey, Weak<CancellationToken>>>);
 
@@ -80,7 +82,8 @@ impl<R: Read> Users<'_, R> {
 }
 
 impl Service {
-    /// Authenticates the caller against the users in shard 0. With `by_copy`, or on a data node, it uses the node's copy of the catalogue instead, which needs no leader.
+    /// Authenticates the caller against the users in shard 0. With `by_copy`, or on a data node, it
+    /// uses the node's copy of the catalogue instead, which needs no leader.
     pub(super) async fn authenticate(
         &self,
         credentials: &Credentials,
@@ -117,7 +120,8 @@ impl Service {
         Ok(decided?)
     }
 
-    /// Authenticates against a shard's state. A follower may not have applied a new user yet, so only the leader rejects credentials.
+    /// Authenticates against a shard's state. A follower may not have applied a new user yet, so
+    /// only the leader rejects credentials.
     async fn authenticate_in(
         &self,
         shard: &Shard,
@@ -201,7 +205,8 @@ impl Service {
         changed
     }
 
-    /// Whether the user is unchanged in the local state, its token has not expired, and a data shard's catalogue is not outdated. An unreadable state counts as unchanged.
+    /// Whether the user is unchanged in the local state, its token has not expired, and a data
+    /// shard's catalogue is not outdated. An unreadable state counts as unchanged.
     fn is_current(&self, context: &Context) -> bool {
         let Ok(shard) = self.shard(context) else {
             return true;

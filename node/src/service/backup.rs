@@ -28,7 +28,8 @@ const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 pub(super) type Pieces = mpsc::Sender<Result<Bytes, QueryError>>;
 
 impl Service {
-    /// Streams a backup of everything acknowledged before the call, at up to `bytes_per_second` (0: unlimited). It continues across a leader change.
+    /// Streams a backup of everything acknowledged before the call, at up to `bytes_per_second` (0:
+    /// unlimited). It continues across a leader change.
     ///
     /// # Errors
     /// See [`QueryError`], both here and in the stream. Only the leader can start a backup.
@@ -62,7 +63,8 @@ impl Service {
         let stopping = self.0.stopping.clone();
         let sending = Box::pin(send(pieces.clone()));
         self.0.streams.spawn(async move {
-            // Reserve a slot for the error: a stream that ends without one means that the backup is complete.
+            // Reserve a slot for the error: a stream that ends without one means that the backup is
+            // complete.
             let Ok(error_slot) = pieces.try_reserve() else {
                 return;
             };
@@ -114,7 +116,8 @@ impl Service {
         };
         let sending = async {
             for mut part in parts {
-                let _ = part.steps.send(true).await; // if the part has ended, its stream reports why
+                // If the part has ended, its stream reports why.
+                let _ = part.steps.send(true).await;
                 while let Some(bytes) = part.pieces.next().await {
                     send(
                         bytes.map_err(|why| Part::failed(part.id, &why))?,
@@ -176,7 +179,8 @@ async fn send(
     Ok(())
 }
 
-/// Returns when the node needs the disk space that a backup pins. A backup that started with little space continues until a write blocks, because the operator may need it to recover.
+/// Returns when the node needs the disk space that a backup pins. A backup that started with little
+/// space continues until a write blocks, because the operator may need it to recover.
 async fn await_space_needed(shard: &Shard) {
     let log = shard.replica.log();
     let state = shard.state();

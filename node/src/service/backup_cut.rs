@@ -1,8 +1,8 @@
-//! Opens the snapshots of all shards as a consistent cut: none lacks a message that another has trimmed as
-//! relayed, and none has one that its source has not committed.
+//! Opens the snapshots of all shards as a consistent cut: none lacks a message that another has
+//! trimmed as relayed, and none has one that its source has not committed.
 //!
-//! Every leader pauses incoming relays. Then all open their snapshots, shard 0 last, and then all resume. A
-//! leader that lost its term or waited too long fails the cut.
+//! Every leader pauses incoming relays. Then all open their snapshots, shard 0 last, and then all
+//! resume. A leader that lost its term or waited too long fails the cut.
 
 use std::time::Duration;
 
@@ -58,8 +58,8 @@ impl Part {
 }
 
 impl Service {
-    /// The parts of all shards, with their snapshots open. Shard 0 comes last, so that its catalogue knows
-    /// every user and namespace of the others.
+    /// The parts of all shards, with their snapshots open. Shard 0 comes last, so that its
+    /// catalogue knows every user and namespace of the others.
     pub(super) async fn open_consistent_cut(&self, first: &Shard) -> Result<Vec<Part>, QueryError> {
         let shards = || {
             let catalogue = self.0.directory.catalogue_with(first);
@@ -122,8 +122,8 @@ impl Service {
         }
     }
 
-    /// One shard's part of a backup. An empty piece confirms the pause, and each of the next two steps; the
-    /// third starts the data.
+    /// One shard's part of a backup. An empty piece confirms the pause, and each of the next two
+    /// steps; the third starts the data.
     ///
     /// # Errors
     /// As [`Self::backup`].

@@ -18,7 +18,8 @@ pub(super) async fn run<T: Send + 'static>(
 }
 
 impl Service {
-    /// Starts a thread for the work, so the caller has to limit how many run. `None` if the thread fails.
+    /// Starts a thread for the work, so the caller has to limit how many run. `None` if the thread
+    /// fails.
     pub async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,

@@ -1,4 +1,5 @@
-//! Cluster administration: list members, collect their status, remove a member and raise the format version.
+//! Cluster administration: list members, collect their status, remove a member and raise the format
+//! version.
 
 use std::time::Duration;
 
@@ -42,7 +43,9 @@ pub struct NodeStatus {
     pub voter: bool,
     /// Whether it has no replica of shard 0.
     pub is_data_node: bool,
-    /// A lower bound on how far its wall clock is ahead of replicated time, in milliseconds; 0 if the difference is within the request's round trip. A node that has just started compares with its own clock.
+    /// A lower bound on how far its wall clock is ahead of replicated time, in milliseconds; 0 if
+    /// the difference is within the request's round trip. A node that has just started compares
+    /// with its own clock.
     pub clock_ahead_ms: i64,
     /// Its replicas; `None` if it does not answer.
     pub replicas: Option<Vec<ReplicaStatus>>,
@@ -180,8 +183,8 @@ impl Service {
         futures::future::join_all(asked).await
     }
 
-    /// Removes a node. One with replicas of data shards is marked as leaving, and the call is refused as busy
-    /// until they have moved.
+    /// Removes a node. One with replicas of data shards is marked as leaving, and the call is
+    /// refused as busy until they have moved.
     ///
     /// # Errors
     /// See [`RemoveMemberError`].
@@ -207,7 +210,8 @@ impl Service {
         done
     }
 
-    /// Moves a node's data shard replicas away. Returns true for a data node, which is then removed.
+    /// Moves a node's data shard replicas away. Returns true for a data node, which is then
+    /// removed.
     async fn vacate(&self, context: &Context, name: &str) -> Result<bool, RemoveMemberError> {
         let directory = &self.0.directory;
         if directory.catalogue_with(self.shard(context)?).revision == 0 {
@@ -257,7 +261,8 @@ impl Service {
         Ok(first_version(&shard.replica).unwrap_or_else(|| shard.replica.active_version()))
     }
 
-    /// Raises the active version to `to`; 0 means the highest that all members can read. Returns the new active version.
+    /// Raises the active version to `to`; 0 means the highest that all members can read. Returns
+    /// the new active version.
     ///
     /// # Errors
     /// See [`RaiseVersionError`].
@@ -301,7 +306,8 @@ impl Service {
     }
 }
 
-/// How far a remote clock reading lies after the response's local time (positive) or before the request's (negative); 0 if it lies between them.
+/// How far a remote clock reading lies after the response's local time (positive) or before the
+/// request's (negative); 0 if it lies between them.
 fn clock_offset_ms(reported_ms: u64, asked_ms: u64, answered_ms: u64) -> i64 {
     let difference =
         |one: u64, other: u64| i64::try_from(i128::from(one) - i128::from(other)).unwrap_or(0);

@@ -14,7 +14,8 @@ use super::{Context, Service};
 pub type ConnectionId = (&'static str, u64);
 
 impl Service {
-    /// Checks that this node may count a gateway's connection. The returned future completes when it no longer may.
+    /// Checks that this node may count a gateway's connection. The returned future completes when
+    /// it no longer may.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -35,7 +36,8 @@ impl Service {
         })
     }
 
-    /// Counts a stream's connection against its namespace and its user, until the result is dropped.
+    /// Counts a stream's connection against its namespace and its user, until the result is
+    /// dropped.
     ///
     /// # Errors
     /// Either has reached its connection limit.

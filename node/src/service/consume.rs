@@ -1,8 +1,9 @@
-//! Consumer streams: deliver messages and process settles (ack, retry and so on), one session per stream.
+//! Consumer streams: deliver messages and process settles (ack, retry and so on), one session per
+//! stream.
 //!
-//! A single writer merges lease notifications from the [`Hub`](crate::shards::delivery::Hub) with settle
-//! responses, which stay in request order. Message bodies are loaded only as the client reads, so a consumer
-//! that stops reading holds only its leases.
+//! A single writer merges lease notifications from the [`Hub`](crate::shards::delivery::Hub) with
+//! settle responses, which stay in request order. Message bodies are loaded only as the client
+//! reads, so a consumer that stops reading holds only its leases.
 
 mod gone;
 mod messages;
@@ -35,7 +36,8 @@ use crate::shards::proposal::Pending;
 
 pub use crate::shards::proposal::Urgency;
 
-/// How long a stream may take to answer its settles in flight, when the node stops or loses leadership.
+/// How long a stream may take to answer its settles in flight, when the node stops or loses
+/// leadership.
 pub const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many events are buffered for the client.
 const EVENTS_WAITING_MAX: usize = 4;
@@ -52,7 +54,8 @@ pub type Events<E> = Ready<Result<Event, ConsumerEnded<E>>>;
 
 /// A request that is queued for its response, in request order.
 enum QueuedRequest<E> {
-    /// A settle, with the client's request id and the time at which it was read. The sooner that time is taken, the better the client can estimate this node's clock.
+    /// A settle, with the client's request id and the time at which it was read. The sooner that
+    /// time is taken, the better the client can estimate this node's clock.
     Settle(u64, (u64, Instant), Vec<Pending>, Traced),
     /// An empty settle, which only asks for the time.
     Time(u64, u64),
@@ -96,7 +99,8 @@ struct Session<E> {
 }
 
 impl Service {
-    /// Attaches a consumer session and executes its requests. The stream ends with the request stream or the session, on loss of leadership, or when the node stops.
+    /// Attaches a consumer session and executes its requests. The stream ends with the request
+    /// stream or the session, on loss of leadership, or when the node stops.
     ///
     /// # Errors
     /// The session is not attached: see [`CommandError`].
@@ -127,7 +131,8 @@ impl Service {
         }
         let asked = Instant::now();
         let attached = self.propose(context, attach).await?;
-        // Only now: the request may have waited for this node to become leader, and only a leader knows the replicated time.
+        // Only now: the request may have waited for this node to become leader, and only a leader
+        // knows the replicated time.
         let now_ms = shard.time.not_passed_at(asked);
         if buggify("node/consume/lose_attached") {
             return Err(CommandError::Unknown);
@@ -180,7 +185,9 @@ impl<E> Session<E> {
             () = self.events.closed() => (Err(StreamEnd::ByClient), false),
             end = self.read(requests, ordered) => (Err(end), false),
         };
-        // The reader has been dropped, so the writer ends after the last response. The client resends unread settles to the next leader, but cannot learn there the outcome of those proposed here.
+        // The reader has been dropped, so the writer ends after the last response. The client
+        // resends unread settles to the next leader, but cannot learn there the outcome of those
+        // proposed here.
         if is_leaving
             && matches!(
                 tokio::time::timeout(FINISH_TIMEOUT, write).await,
@@ -198,7 +205,8 @@ impl<E> Session<E> {
         }
     }
 
-    /// Reads requests and submits them in order. Returns when the client closes its side; after a `detach`, the writer ends the stream instead.
+    /// Reads requests and submits them in order. Returns when the client closes its side; after a
+    /// `detach`, the writer ends the stream instead.
     async fn read(
         &self,
         mut requests: impl Stream<Item = Result<Request, E>> + Unpin,
@@ -213,7 +221,8 @@ impl<E> Session<E> {
             if buggify("node/consume/stop_reading") {
                 return Unavailable::NoQuorum.into();
             }
-            // Reserved first, so that the writer has a detach before it hears that the session has ended.
+            // Reserved first, so that the writer has a detach before it hears that the session has
+            // ended.
             let Ok(place) = ordered.reserve().await else {
                 return std::future::pending().await;
             };
@@ -296,7 +305,8 @@ impl<E> Session<E> {
         })
     }
 
-    /// Writes deliveries and responses. Returns `Ok` after a detach, and an error if the stream ends otherwise.
+    /// Writes deliveries and responses. Returns `Ok` after a detach, and an error if the stream
+    /// ends otherwise.
     async fn write(
         &self,
         attached: Attached,
@@ -315,7 +325,8 @@ impl<E> Session<E> {
         // Leases assigned from now on arrive as notifications; earlier ones are in the state.
         let held = self.held(self.consumer)?;
         if !held.is_session {
-            return Err(ConsumeError::SessionEnded.into()); // it ended before the stream opened, so no notification will come
+            // It ended before the stream opened, so no notification will come.
+            return Err(ConsumeError::SessionEnded.into());
         }
         for lease in &held.leases {
             self.deliver(*lease, settings.auto_ack, &RevokedLeases::default())
@@ -342,7 +353,8 @@ impl<E> Session<E> {
                 item = notifications.recv() => match item {
                     Some(Notification::Assigned(lease)) if lease.first_token < held.next_token => {}
                     Some(Notification::Assigned(lease)) => self.deliver(lease, settings.auto_ack, &revoked).await?,
-                    // Skip a revocation that happened before the state was read: `held` already reflects it and what followed.
+                    // Skip a revocation that happened before the state was read: `held` already
+                    // reflects it and what followed.
                     Some(Notification::Revoked(lease)) if !held.may_hold(lease.first_token) => {}
                     Some(Notification::Revoked(lease)) => {
                         revoked.forget(&lease);
@@ -467,7 +479,8 @@ impl<E> Session<E> {
         Ok(())
     }
 
-    /// The size limit for the next event. When the send budget is scarce, waits until this client has read its buffered events, and returns a small limit.
+    /// The size limit for the next event. When the send budget is scarce, waits until this client
+    /// has read its buffered events, and returns a small limit.
     async fn event_bytes(&self) -> usize {
         if !self.service.send_budget().is_scarce() {
             return EVENT_BYTES;
@@ -476,7 +489,8 @@ impl<E> Session<E> {
         LEAST_BYTES
     }
 
-    /// Acknowledges messages before they are sent, in as many settles as needed. Returns the rejected ranges, which now belong to another consumer and must not be sent.
+    /// Acknowledges messages before they are sent, in as many settles as needed. Returns the
+    /// rejected ranges, which now belong to another consumer and must not be sent.
     async fn acknowledge(&self, lease: &Lease) -> Result<Vec<NotSettled>, StreamEnd<E>> {
         let mut refused = Vec::new();
         for begin in (0..u64::from(lease.count)).step_by(SETTLE_MESSAGES_MAX as usize) {

@@ -11,7 +11,8 @@ use super::error::{CommandError, QueryError, Unavailable};
 use super::served::Served;
 use crate::shards::{FIRST, ShardId};
 
-/// The caller, namespace and shard of a request. Only [`Service::admit`](super::Service::admit) creates one, so no operation runs for a request that was not admitted.
+/// The caller, namespace and shard of a request. Only [`Service::admit`](super::Service::admit)
+/// creates one, so no operation runs for a request that was not admitted.
 #[derive(Debug, Clone)]
 pub struct Context {
     principal: Principal,
@@ -50,7 +51,8 @@ impl Context {
         }
     }
 
-    /// For commands on reserved keys, which no grant covers. They still fail if the user changes first.
+    /// For commands on reserved keys, which no grant covers. They still fail if the user changes
+    /// first.
     pub(super) fn preauthorized(&self, is_audited: bool) -> Self {
         Self {
             is_preauthorized: true,
@@ -78,7 +80,8 @@ impl Context {
         partitions::stored(&self.namespace)
     }
 
-    /// Converts an error to one that the client understands. An older client takes any unknown reason to mean that nothing happened.
+    /// Converts an error to one that the client understands. An older client takes any unknown
+    /// reason to mean that nothing happened.
     pub(super) fn to_client_error(&self, error: CommandError) -> CommandError {
         match error {
             CommandError::InTransit(_) if self.is_legacy => CommandError::Unknown,
@@ -98,7 +101,8 @@ impl Context {
         }
     }
 
-    /// Whose share of the memory budgets the request uses: its namespace's, if the caller belongs there.
+    /// Whose share of the memory budgets the request uses: its namespace's, if the caller belongs
+    /// there.
     pub fn owner(&self) -> &str {
         if self.permit(Need::Something).is_ok() {
             partitions::split(&self.namespace).0

@@ -1,8 +1,8 @@
-//! Converts errors to their client-facing form: a stable reason code, a message, a hint and structured
-//! details.
+//! Converts errors to their client-facing form: a stable reason code, a message, a hint and
+//! structured details.
 //!
-//! Programs must rely on the reason and details, not on the message, which may change. The details of each
-//! reason are part of the protocol and are listed in docs/protocol.md.
+//! Programs must rely on the reason and details, not on the message, which may change. The details
+//! of each reason are part of the protocol and are listed in docs/protocol.md.
 
 use std::fmt::Display;
 
@@ -17,7 +17,8 @@ use super::error::{
 use super::reason::Reason;
 use crate::cluster::{RaiseError, RemoveError};
 
-/// The maximum length of an error message or detail. They are sent in size-limited headers, and may quote a name of any length.
+/// The maximum length of an error message or detail. They are sent in size-limited headers, and may
+/// quote a name of any length.
 const TEXT_BYTES_MAX: usize = 1024;
 
 /// Structured error details, as name-value pairs.

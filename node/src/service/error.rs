@@ -1,5 +1,5 @@
-//! Protocol-independent error types, one per kind of operation. [`super::describe`] converts them to their
-//! client-facing form.
+//! Protocol-independent error types, one per kind of operation. [`super::describe`] converts them
+//! to their client-facing form.
 
 use quorate_machine::reply::Refusal;
 use quorate_machine::store::StoreError;
@@ -89,7 +89,8 @@ pub enum CommandError {
     Catalogue(CatalogueError),
     /// Leadership was lost after the command was proposed. It may or may not take effect.
     Unknown,
-    /// The command is committed, but its messages or definition have not reached another partition yet, for this reason.
+    /// The command is committed, but its messages or definition have not reached another partition
+    /// yet, for this reason.
     InTransit(String),
     /// An internal error.
     Internal(String),

@@ -36,8 +36,8 @@ pub struct Matches {
 }
 
 impl Service {
-    /// Searches the queues after `after` that the caller may peek at, for messages that have `text` as their
-    /// id, key or a header value, or in their body. Also returns where to continue.
+    /// Searches the queues after `after` that the caller may peek at, for messages that have `text`
+    /// as their id, key or a header value, or in their body. Also returns where to continue.
     ///
     /// # Errors
     /// See [`QueryError`].

@@ -1,8 +1,9 @@
 //! Transactions without a client session, which an idempotency key makes safe to repeat.
 //!
-//! The leader runs a keyed transaction under a producer session of its own, so the state machine stores its
-//! receipt. The transaction also creates a record in the key-value store that points to the receipt. A repeat
-//! fails because the record exists, and is answered from the receipt. See `docs/adr/016-http-api.md`.
+//! The leader runs a keyed transaction under a producer session of its own, so the state machine
+//! stores its receipt. The transaction also creates a record in the key-value store that points to
+//! the receipt. A repeat fails because the record exists, and is answered from the receipt. See
+//! `docs/adr/016-http-api.md`.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +30,8 @@ use super::{Context, Service};
 
 /// The maximum length of an idempotency key.
 pub const KEY_BYTES_MAX: usize = 255;
-/// Before format version 6, records count as keys. They stop here, to leave room for the application's own.
+/// Before format version 6, records count as keys. They stop here, to leave room for the
+/// application's own.
 const NAMESPACE_KEYS_MAX: u64 = KV_KEYS_MAX / 10 * 9;
 
 /// Identifies a request across retries.
@@ -59,7 +61,8 @@ struct Record {
 pub(super) struct Sessions(Mutex<BTreeMap<String, (ProducerOpened, u64)>>);
 
 impl Service {
-    /// Executes a transaction. With a key, a repeat returns the first result, marked as a duplicate.
+    /// Executes a transaction. With a key, a repeat returns the first result, marked as a
+    /// duplicate.
     ///
     /// # Errors
     /// Nothing happened and the key is unused, unless the error is [`CommandError::Unknown`].
@@ -111,8 +114,8 @@ impl Service {
                 .await;
         }
         let mut done = match result {
-            // The first attempt may be the very reason for a refusal: it settled the lease, or filled the
-            // queue.
+            // The first attempt may be the very reason for a refusal: it settled the lease, or
+            // filled the queue.
             Err(
                 error @ (CommandError::Refused(_)
                 | CommandError::NoSpace(_)
@@ -175,7 +178,8 @@ impl Service {
             .await
     }
 
-    /// Receipts are never acknowledged, so a full session is left to expire and a new one is opened.
+    /// Receipts are never acknowledged, so a full session is left to expire and a new one is
+    /// opened.
     async fn next_number(
         &self,
         context: &Context,
@@ -235,7 +239,8 @@ impl Service {
     }
 }
 
-/// The command is preauthorized because of its record, so the caller's own parts are authorized here.
+/// The command is preauthorized because of its record, so the caller's own parts are authorized
+/// here.
 fn check(
     context: &Context,
     transaction: &Transaction,

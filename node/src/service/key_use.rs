@@ -1,6 +1,9 @@
 //! Refuses to raise a queue's partition count while that would break running workers.
 //!
-//! A transaction that settles a partitioned lease can use only that partition's keys and messages. A worker that uses others would fail after its side effects, until its messages are parked. So the leader of partition 0 remembers which queues were settled in transactions that also use keys or cancels.
+//! A transaction that settles a partitioned lease can use only that partition's keys and messages.
+//! A worker that uses others would fail after its side effects, until its messages are parked. So
+//! the leader of partition 0 remembers which queues were settled in transactions that also use keys
+//! or cancels.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -82,8 +82,8 @@ impl Service {
         .await
     }
 
-    /// Deletes keys that begin with a prefix, in several transactions. Returns how many, and whether there
-    /// may be more. Reserved keys stay.
+    /// Deletes keys that begin with a prefix, in several transactions. Returns how many, and
+    /// whether there may be more. Reserved keys stay.
     ///
     /// # Errors
     /// See [`CommandError`]. Some keys may have been deleted.
@@ -126,7 +126,8 @@ impl Service {
         Ok((deleted, true))
     }
 
-    /// A page of the keys that pass a filter. Only the last page can be empty, so a client always has a key to continue from.
+    /// A page of the keys that pass a filter. Only the last page can be empty, so a client always
+    /// has a key to continue from.
     pub(super) async fn visible_keys(
         &self,
         context: &Context,

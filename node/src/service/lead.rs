@@ -28,7 +28,9 @@ impl Service {
         }
     }
 
-    /// Transfers leadership to the member `to`. If that is empty, chooses the member with the longest log among those with healthy disks, but does nothing if `instead_of` is no longer the leader: the request is then a repeat. Returns the leader's name.
+    /// Transfers leadership to the member `to`. If that is empty, chooses the member with the
+    /// longest log among those with healthy disks, but does nothing if `instead_of` is no longer
+    /// the leader: the request is then a repeat. Returns the leader's name.
     ///
     /// # Errors
     /// See [`LeadError`]. Only the leader can do this.
@@ -97,7 +99,9 @@ impl Service {
         }
     }
 
-    /// Drains a member so that it gives up leadership, or lets it lead again. The setting lasts until that node restarts. Returns once it no longer leads, or after [`HAND_OVER_TIMEOUT`] if no other node took over.
+    /// Drains a member so that it gives up leadership, or lets it lead again. The setting lasts
+    /// until that node restarts. Returns once it no longer leads, or after [`HAND_OVER_TIMEOUT`] if
+    /// no other node took over.
     ///
     /// # Errors
     /// See [`LeadError`]. Any member can forward the request.
@@ -138,7 +142,8 @@ fn why_unfit(leader: &Replica, id: u64) -> Option<&'static str> {
     }
 }
 
-/// Finds a member by name. If a replacement shares its name with a lost member, returns the newer one.
+/// Finds a member by name. If a replacement shares its name with a lost member, returns the newer
+/// one.
 pub(super) fn find_member<'a>(
     membership: &'a Membership,
     name: &'a str,

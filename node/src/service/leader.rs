@@ -35,8 +35,8 @@ impl Service {
         self.served(shard).is_some()
     }
 
-    /// The shard's leader, if it is another node. Waits briefly during an election. A node without a replica
-    /// falls back to a node that has one.
+    /// The shard's leader, if it is another node. Waits briefly during an election. A node without
+    /// a replica falls back to a node that has one.
     pub async fn other_leader(&self, shard: ShardId) -> Option<Host> {
         if self.is_follower(shard) {
             self.0.directory.find_host(shard).await

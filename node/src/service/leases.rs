@@ -17,8 +17,8 @@ use super::transactions::Transaction;
 use super::{Context, Service, reply};
 use crate::shards::delivery::one_shot;
 
-/// The result for one lease. A message that was to be retried or released may have been parked instead, for
-/// example.
+/// The result for one lease. A message that was to be retried or released may have been parked
+/// instead, for example.
 pub type LeaseResult = Result<Option<LeftHow>, Refusal>;
 
 impl Service {
@@ -93,7 +93,8 @@ impl Service {
         Ok(holders.iter().zip(&leases).map(result).collect())
     }
 
-    /// Only a transaction carries a result or progress, and it fails as a whole, so each such lease gets one.
+    /// Only a transaction carries a result or progress, and it fails as a whole, so each such lease
+    /// gets one.
     fn settle_singly<'a>(
         &'a self,
         context: &'a Context,
@@ -152,8 +153,8 @@ impl Service {
         leases.iter().filter_map(holder).collect()
     }
 
-    /// Ends one-shot sessions that hold nothing any more. The session timer would end them a second later,
-    /// but in order `total` the next receiver waits for that.
+    /// Ends one-shot sessions that hold nothing any more. The session timer would end them a second
+    /// later, but in order `total` the next receiver waits for that.
     pub(super) async fn end_finished(
         &self,
         context: &Context,
@@ -172,8 +173,8 @@ impl Service {
                     generation: session.generation,
                     died: false,
                 };
-                // The caller need not wait: its next command comes after this one in the log. But a command
-                // that nobody awaits is not proposed.
+                // The caller need not wait: its next command comes after this one in the log. But a
+                // command that nobody awaits is not proposed.
                 if let Ok(pending) = self.submit(context, detach).await {
                     self.0.streams.spawn(
                         self.0

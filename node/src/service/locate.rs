@@ -40,8 +40,8 @@ impl Service {
         join_all(asked).await.into_iter().flatten().collect()
     }
 
-    /// [`Self::await_definitions`], which gives up early if a partition's shard has no leader. Clients would
-    /// otherwise abandon the call, and not learn that it is committed.
+    /// [`Self::await_definitions`], which gives up early if a partition's shard has no leader.
+    /// Clients would otherwise abandon the call, and not learn that it is committed.
     pub(super) async fn await_defined(
         &self,
         context: &Context,

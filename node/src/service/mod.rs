@@ -1,12 +1,12 @@
-//! The protocol-independent service layer: every node operation as a plain Rust API. The protocol front ends
-//! in `edge` translate to and from it.
+//! The protocol-independent service layer: every node operation as a plain Rust API. The protocol
+//! front ends in `edge` translate to and from it.
 //!
-//! A request starts with [`Service::admit`], which authenticates the caller and returns the [`Context`] that
-//! the other operations require. Producer and consumer sessions map a request stream to a response stream
-//! ([`produce`], [`consume`]).
+//! A request starts with [`Service::admit`], which authenticates the caller and returns the
+//! [`Context`] that the other operations require. Producer and consumer sessions map a request
+//! stream to a response stream ([`produce`], [`consume`]).
 //!
-//! The steps that all requests share return boxed futures: an `async fn` is type-checked again for each
-//! caller, and compiled again in each crate that awaits it.
+//! The steps that all requests share return boxed futures: an `async fn` is type-checked again for
+//! each caller, and compiled again in each crate that awaits it.
 
 pub mod access;
 mod acts;
@@ -104,12 +104,14 @@ pub use rate_limit::{RateLimiter, UserLimits};
 pub use relay::Purpose;
 pub use served::Chores;
 
-/// The maximum number of concurrent backups per node. Each one keeps pages and records from being reused.
+/// The maximum number of concurrent backups per node. Each one keeps pages and records from being
+/// reused.
 const BACKUPS_MAX: usize = 2;
 /// A data node counts as connected for this long after a response from the leader of shard 0.
 const CONFIRMATION_TTL: std::time::Duration = std::time::Duration::from_secs(3);
 
-/// The node's API. Until the node is a member, it has no shard and rejects every request. Clones share the same state.
+/// The node's API. Until the node is a member, it has no shard and rejects every request. Clones
+/// share the same state.
 #[derive(Clone)]
 pub struct Service(Arc<ServiceState>);
 
@@ -153,7 +155,8 @@ impl<P, E> From<P> for Ended<P, E> {
 }
 
 impl Service {
-    /// Creates a service without any shard yet. `traces` receives the spans of traced messages. Cancelling `stopping` ends open streams, so that their clients move to another node.
+    /// Creates a service without any shard yet. `traces` receives the spans of traced messages.
+    /// Cancelling `stopping` ends open streams, so that their clients move to another node.
     pub fn new(
         (transport, directory): (Arc<dyn Transport>, Directory),
         admission: Admission,
@@ -206,7 +209,9 @@ impl Service {
         self.0.is_member.load(Ordering::Acquire)
     }
 
-    /// The readiness checks, and whether each passes. A drained node is not ready, because it is about to be taken down. One shard with a leader is enough, so that an outage of another shard does not remove every node from a load balancer.
+    /// The readiness checks, and whether each passes. A drained node is not ready, because it is
+    /// about to be taken down. One shard with a leader is enough, so that an outage of another
+    /// shard does not remove every node from a load balancer.
     pub fn readiness(&self) -> [(&'static str, bool); 7] {
         let directory = &self.0.directory;
         let all = self.all_served();
@@ -360,7 +365,8 @@ impl Service {
         Ok(self.shard(context)?.replica.written_version() >= version)
     }
 
-    /// Runs a linearizable read, if the caller has the required permissions in the state that is read. Also returns that state's applied index.
+    /// Runs a linearizable read, if the caller has the required permissions in the state that is
+    /// read. Also returns that state's applied index.
     async fn query<'n, T>(
         &self,
         context: &Context,
@@ -382,7 +388,8 @@ impl Service {
     }
 }
 
-/// Validates and authorizes a client's command up front, so that an invalid, oversized or forbidden one costs no log entry.
+/// Validates and authorizes a client's command up front, so that an invalid, oversized or forbidden
+/// one costs no log entry.
 fn check(context: &Context, op: Op) -> Result<Measured, CommandError> {
     if !planted(Bug::CheckSkipped) {
         op.validate()?;
@@ -401,7 +408,8 @@ fn check(context: &Context, op: Op) -> Result<Measured, CommandError> {
     })?)
 }
 
-/// The memory that a command without messages uses while in flight, in bytes, counting its encoded and decoded forms.
+/// The memory that a command without messages uses while in flight, in bytes, counting its encoded
+/// and decoded forms.
 fn cost(command: &Measured) -> usize {
     const PART_BYTES: usize = 128;
     let parts = match command.op() {

@@ -84,7 +84,8 @@ impl NewQuotas {
 }
 
 impl Service {
-    /// Creates a namespace: in shard 0 if `partitions` is 0, and else in a data shard. Returns its shard.
+    /// Creates a namespace: in shard 0 if `partitions` is 0, and else in a data shard. Returns its
+    /// shard.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -126,7 +127,8 @@ impl Service {
     ) -> Result<u64, CommandError> {
         reject_partition_name(name)?;
         let result = self.put(context, name, Some(quotas), revision).await;
-        // The revision may have changed by an earlier attempt that ended before the other partitions.
+        // The revision may have changed by an earlier attempt that ended before the other
+        // partitions.
         let is_conflict = matches!(
             result,
             Err(CommandError::Refused(Refusal::RevisionChanged { .. }))
@@ -260,7 +262,8 @@ impl Service {
             .await
     }
 
-    /// Like [`Self::namespace`], with its shards. Unless the context names a partition, the counts cover all partitions.
+    /// Like [`Self::namespace`], with its shards. Unless the context names a partition, the counts
+    /// cover all partitions.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -286,7 +289,8 @@ impl Service {
             .0)
     }
 
-    /// The namespaces in which the caller has a permission, sorted by name, and whether there are more.
+    /// The namespaces in which the caller has a permission, sorted by name, and whether there are
+    /// more.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -337,7 +341,8 @@ impl Service {
         ))
     }
 
-    /// Like [`Self::namespaces`], for the context's shard only. `with_hidden` includes the hidden namespaces of partitions.
+    /// Like [`Self::namespaces`], for the context's shard only. `with_hidden` includes the hidden
+    /// namespaces of partitions.
     pub(super) async fn stored_namespaces(
         &self,
         context: &Context,

@@ -93,7 +93,8 @@ impl Service {
         context: &Context,
         search: Search,
     ) -> Result<(u64, u64), QueryError> {
-        // As in the state machine: positions and filters do not select what is parked only with its key.
+        // As in the state machine: positions and filters do not select what is parked only with its
+        // key.
         let Selector {
             from_position,
             to_position,
@@ -110,8 +111,8 @@ impl Service {
         Ok((found, next))
     }
 
-    /// Redrives or discards the parked messages that a search finds. Returns how many it found, and where to
-    /// continue.
+    /// Redrives or discards the parked messages that a search finds. Returns how many it found, and
+    /// where to continue.
     ///
     /// # Errors
     /// See [`CommandError`]. Some of the messages may have been affected.
@@ -123,7 +124,8 @@ impl Service {
     ) -> Result<(u64, u64), CommandError> {
         let search = parked(search);
         context.permit(Need::To(Permission::Redrive, Subject::Queue(&search.queue)))?;
-        // Only adjacent positions share a range: a gap may hold a message that is parked after the scan.
+        // Only adjacent positions share a range: a gap may hold a message that is parked after the
+        // scan.
         let mut ranges: Vec<(u64, u64)> = Vec::new();
         let collect = |Peeked { position, .. }, _| {
             match ranges.last_mut() {

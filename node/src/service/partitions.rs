@@ -1,4 +1,5 @@
-//! Adds partitions to namespaces and queues. Partition `k` of `shop` is the hidden namespace `shop@k`.
+//! Adds partitions to namespaces and queues. Partition `k` of `shop` is the hidden namespace
+//! `shop@k`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -27,7 +28,8 @@ const ADD_TIME_LIMIT: Duration = Duration::from_millis(700);
 pub(super) const CONCURRENCY_MAX: usize = 64;
 
 impl Service {
-    /// Creates a queue, which is partitioned if `partitions` is above 1. Returns it, and whether it is new.
+    /// Creates a queue, which is partitioned if `partitions` is above 1. Returns it, and whether it
+    /// is new.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -111,7 +113,8 @@ impl Service {
         ))
     }
 
-    /// Raises the number of a queue's partitions. With the same number, it sends them the definition again.
+    /// Raises the number of a queue's partitions. With the same number, it sends them the
+    /// definition again.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -130,8 +133,8 @@ impl Service {
         self.set_partitions(context, name, command).await
     }
 
-    /// [`Service::repartition`] with `remap_keys`, but safe to retry: a queue that already has the number
-    /// does not take over the namespace's local keys.
+    /// [`Service::repartition`] with `remap_keys`, but safe to retry: a queue that already has the
+    /// number does not take over the namespace's local keys.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -192,7 +195,9 @@ impl Service {
             .map(drop)
     }
 
-    /// If the namespace lacks partitions, the caller adds them, which can create shards permanently. So the state machine first gets the chance to reject the command for any other reason.
+    /// If the namespace lacks partitions, the caller adds them, which can create shards
+    /// permanently. So the state machine first gets the chance to reject the command for any other
+    /// reason.
     async fn partition_command(
         &self,
         context: &Context,
@@ -211,7 +216,9 @@ impl Service {
         .into())
     }
 
-    /// The partition count for a new producer; 0 if the queue is not partitioned or the caller may not see it. It is also 0 while a change of the queue has not reached every partition: relayed messages wait for that, but direct ones would not.
+    /// The partition count for a new producer; 0 if the queue is not partitioned or the caller may
+    /// not see it. It is also 0 while a change of the queue has not reached every partition:
+    /// relayed messages wait for that, but direct ones would not.
     pub fn partitions_hint(&self, context: &Context, queue: &str) -> u32 {
         let lookup = |shard: &crate::shards::Shard| {
             let state = shard.state().read();
@@ -227,7 +234,9 @@ impl Service {
             .unwrap_or(0)
     }
 
-    /// Adds partitions to a namespace until it has `partitions` or a short deadline passes. Partitions from index `shards` on reuse the shards of the earlier ones. Returns the current count.
+    /// Adds partitions to a namespace until it has `partitions` or a short deadline passes.
+    /// Partitions from index `shards` on reuse the shards of the earlier ones. Returns the current
+    /// count.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -274,7 +283,8 @@ impl Service {
                 let (shard, _placing) = Box::pin(self.0.directory.choose_shard()).await?;
                 add(have.len(), shard).await?;
             } else {
-                // The first partitions may share a shard, if they are older than the others' shards.
+                // The first partitions may share a shard, if they are older than the others'
+                // shards.
                 let mut seen = BTreeSet::new();
                 let shards = Vec::from_iter(
                     have.iter()

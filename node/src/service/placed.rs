@@ -1,4 +1,5 @@
-//! Creates, lists and deletes namespaces that are stored in data shards. Shard 0 has only their placements.
+//! Creates, lists and deletes namespaces that are stored in data shards. Shard 0 has only their
+//! placements.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -50,7 +51,8 @@ impl Service {
         Ok(shard)
     }
 
-    /// Marks the placement as closing. Its shard then deletes the namespace, if that is still empty.
+    /// Marks the placement as closing. Its shard then deletes the namespace, if that is still
+    /// empty.
     pub(super) async fn delete_placed(
         &self,
         context: &Context,

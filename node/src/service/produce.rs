@@ -132,7 +132,9 @@ impl Service {
         .await
     }
 
-    /// Opens a producer session and publishes the incoming batches. The stream ends with the batches, on loss of leadership, or when the node stops. An error in `batches` ends it after the responses to earlier batches.
+    /// Opens a producer session and publishes the incoming batches. The stream ends with the
+    /// batches, on loss of leadership, or when the node stops. An error in `batches` ends it after
+    /// the responses to earlier batches.
     ///
     /// # Errors
     /// The session is not opened: see [`CommandError`].
@@ -272,7 +274,8 @@ impl Session {
         }
     }
 
-    /// Returns the refusal that a publish would get, if any. A queue without limits accepts everything, so it is rechecked only periodically and after a refusal.
+    /// Returns the refusal that a publish would get, if any. A queue without limits accepts
+    /// everything, so it is rechecked only periodically and after a refusal.
     async fn precheck(&mut self, command: &Measured) -> Result<Option<Refusal>, CommandError> {
         let Some(Op::Publish(Publish { queue, .. })) = command.op() else {
             return Ok(None);
@@ -345,7 +348,8 @@ impl Session {
     }
 }
 
-/// Validates and packs a batch's encoded messages. Returns their lengths, their bytes, and the union of their attribute flags.
+/// Validates and packs a batch's encoded messages. Returns their lengths, their bytes, and the
+/// union of their attribute flags.
 ///
 /// # Errors
 /// A message is malformed or exceeds its limits, or the batch has too many messages or bytes.
@@ -380,7 +384,8 @@ pub(super) fn pack(messages: &[Bytes], shard: &Shard) -> Result<(Vec<u32>, Bytes
     Ok((lengths, bytes, attributes))
 }
 
-/// Whether the batch has messages beyond `last_seq`, the last one stored when the session was opened. A resent batch needs no disk space, and must still get its receipt.
+/// Whether the batch has messages beyond `last_seq`, the last one stored when the session was
+/// opened. A resent batch needs no disk space, and must still get its receipt.
 fn needs_disk_space(batch: &Batch, last_seq: u64) -> bool {
     let end = batch.first_seq.saturating_add(batch.messages.len() as u64);
     batch.first_seq == 0 || end > last_seq.saturating_add(1)
@@ -425,7 +430,8 @@ async fn answer_in_order<E>(
                     }
                     Ok(Ok(_)) => Ok(Vec::new()), // closed
                     Ok(Err(refusal)) => match CommandError::from(refusal) {
-                        // Later batches would be rejected too, so the client has to reconnect with its updated permissions.
+                        // Later batches would be rejected too, so the client has to reconnect with
+                        // its updated permissions.
                         changed @ CommandError::Unavailable(_) => return Some(changed.into()),
                         refused => Err(refused),
                     },

@@ -24,7 +24,8 @@ const WRITERS_MAX: usize = 2;
 /// A larger message gains nothing from sharing a command.
 const GATHERED_BYTES_MAX: usize = 16 * 1024;
 const COMMAND_BYTES_MAX: usize = 512 * 1024;
-/// The limit across all lanes. Callers can disconnect and leave their messages behind, so the connection limit does not bound this.
+/// The limit across all lanes. Callers can disconnect and leave their messages behind, so the
+/// connection limit does not bound this.
 const WAITING_MAX: usize = 8192;
 
 type Stored = Result<PositionRun, CommandError>;
@@ -160,7 +161,8 @@ impl Service {
         let (messages, replies): (Vec<_>, Vec<_>) = group.into_iter().unzip();
         let results: Vec<Stored> = match write(messages.clone()).await {
             Ok(positions) => positions.into_iter().map(Ok).collect(),
-            // One message may be the cause, or only some may fit: each gets the answer it would get alone.
+            // One message may be the cause, or only some may fit: each gets the answer it would get
+            // alone.
             Err(CommandError::Refused(_)) if messages.len() > 1 => {
                 let alone = async |message| {
                     write(vec![message])

@@ -58,7 +58,8 @@ impl Service {
         self.create_partitioned_queue(context, command, 0).await
     }
 
-    /// If `error` says that the queue or subscription already exists, adds which of its settings differ.
+    /// If `error` says that the queue or subscription already exists, adds which of its settings
+    /// differ.
     pub(super) fn with_differences(
         &self,
         context: &Context,
@@ -93,7 +94,8 @@ impl Service {
         error
     }
 
-    /// The queues on which the caller has any permission, sorted by name, and whether there are more.
+    /// The queues on which the caller has any permission, sorted by name, and whether there are
+    /// more.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -152,7 +154,8 @@ impl Service {
         self.query(context, [Need::Any(name)], lookup).await
     }
 
-    /// Warnings about a queue's forward rules and routes, and the visible queues that forward to it.
+    /// Warnings about a queue's forward rules and routes, and the visible queues that forward to
+    /// it.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -402,7 +405,8 @@ fn with_age(
     Ok(queue)
 }
 
-/// Adds the time since the last entry to the ages in `stat`. In an idle shard no entry advances the state's clock, but messages still age.
+/// Adds the time since the last entry to the ages in `stat`. In an idle shard no entry advances the
+/// state's clock, but messages still age.
 pub(super) fn with_current_age(
     stat: Stat,
     state: &impl Read,

@@ -1,8 +1,8 @@
-//! Rate limits on messages published per namespace and on requests per user. The leader enforces them in
-//! memory, so they reset when the leader changes.
+//! Rate limits on messages published per namespace and on requests per user. The leader enforces
+//! them in memory, so they reset when the leader changes.
 //!
-//! Uses the generic cell rate algorithm (GCRA, ITU-T I.371). Up to one second of unused allowance can be
-//! spent as a burst.
+//! Uses the generic cell rate algorithm (GCRA, ITU-T I.371). Up to one second of unused allowance
+//! can be spent as a burst.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -49,7 +49,8 @@ struct Usage {
     borrowed_until: Instant,
     /// Like `until`, for the half of the rate that non-borrowers get during a debt.
     share_until: Instant,
-    /// Like `until`, for the half that is lent at the lowest price, so that an old debt does not block small borrowers.
+    /// Like `until`, for the half that is lent at the lowest price, so that an old debt does not
+    /// block small borrowers.
     cheap_until: Instant,
 }
 
@@ -112,7 +113,8 @@ impl Usage {
         }
         self.until = paid_at(self.until, cost, now);
         self.borrowed_until = self.until;
-        // A borrower pays for its own amount, at a price that rises until all borrowers together stay within the rate.
+        // A borrower pays for its own amount, at a price that rises until all borrowers together
+        // stay within the rate.
         let mut price = 1 + (debt.as_secs() / PRICE_STEP.as_secs()) as u32;
         let cheap_until = paid_at(self.cheap_until, 2 * cost, now);
         if cheap_until <= now {

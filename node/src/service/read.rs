@@ -13,7 +13,8 @@ use crate::shards::Shard;
 
 /// How many pages are buffered for the client.
 const PARTS_WAITING_MAX: usize = 1;
-/// A reader that follows a busy queue polls it at most this often, so that messages arrive in batches.
+/// A reader that follows a busy queue polls it at most this often, so that messages arrive in
+/// batches.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A read request.
@@ -81,7 +82,8 @@ impl Service {
             follow,
         } = wanted;
         let left = if count == 0 { u64::MAX } else { count };
-        // The first page is a linearizable read, so it sees everything acknowledged before the call.
+        // The first page is a linearizable read, so it sees everything acknowledged before the
+        // call.
         let first = self.read_page(context, &queue, &start, left).await?;
         let (parts, ready) = Ready::new(PARTS_WAITING_MAX);
         let shard = self.shard(context)?.clone();

@@ -1,7 +1,8 @@
 //! One-shot receive: leases up to n messages to a caller that keeps no stream open.
 //!
-//! The call attaches a [one-shot session](one_shot) with a credit of n, waits for a lease, sets the credit to
-//! 0, and returns what the session holds then. If messages are ready, that takes only the attach's entry.
+//! The call attaches a [one-shot session](one_shot) with a credit of n, waits for a lease, sets the
+//! credit to 0, and returns what the session holds then. If messages are ready, that takes only the
+//! attach's entry.
 
 use std::time::Duration;
 
@@ -78,7 +79,8 @@ struct Call {
 
 impl Service {
     /// Leases messages. The leases last until they are settled or expire, also under a new leader.
-    /// The response has its memory before anything is acknowledged, so it cannot be refused afterwards.
+    /// The response has its memory before anything is acknowledged, so it cannot be refused
+    /// afterwards.
     ///
     /// # Errors
     /// See [`CommandError`]. Messages that a failed call has leased are delivered again.
@@ -139,7 +141,8 @@ impl Service {
         let service = self.clone();
         let context = context.clone();
         let (reply, received) = oneshot::channel();
-        // A task, so that the session is cleaned up if the caller goes away, even during the attach.
+        // A task, so that the session is cleaned up if the caller goes away, even during the
+        // attach.
         self.0.streams.spawn(async move {
             match service
                 .propose_with::<Attach>(&context, command, permit)

@@ -70,10 +70,12 @@ impl Service {
         Ok(self.shard(context)?.replica.me().node_id)
     }
 
-    /// Makes the named member continue alone from its own log. Entries that only other members had are lost. Returns before the recovery completes.
+    /// Makes the named member continue alone from its own log. Entries that only other members had
+    /// are lost. Returns before the recovery completes.
     ///
     /// # Errors
-    /// See [`LeadError`]: a majority is reachable, the member is not, or another member has a longer log. Any member can forward the request.
+    /// See [`LeadError`]: a majority is reachable, the member is not, or another member has a
+    /// longer log. Any member can forward the request.
     pub async fn recover(&self, context: &Context, name: &str) -> Result<(), LeadError> {
         let survivors = self.survivors(context).await?;
         let chosen = survivors
@@ -81,7 +83,8 @@ impl Service {
             .filter(|one| one.name == name)
             .max_by_key(|one| one.id);
         let chosen = chosen.ok_or_else(|| self.no_member(context, name))?;
-        // The node restarts for a recovery, so the caller may have missed the response and asked again.
+        // The node restarts for a recovery, so the caller may have missed the response and asked
+        // again.
         let is_only_voter = survivors
             .iter()
             .all(|one| one.voter == (one.id == chosen.id));

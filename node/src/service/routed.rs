@@ -1,4 +1,5 @@
-//! Completes transactions that publish through exchanges. One entry does only a limited amount of routing per namespace, so a transaction may be postponed, or leave copies to later entries.
+//! Completes transactions that publish through exchanges. One entry does only a limited amount of
+//! routing per namespace, so a transaction may be postponed, or leave copies to later entries.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -58,7 +59,8 @@ impl Service {
         }
     }
 
-    /// Waits until every queue with space has its copy, so that a read after the confirmation finds it.
+    /// Waits until every queue with space has its copy, so that a read after the confirmation finds
+    /// it.
     pub(super) async fn await_fan_out(
         &self,
         context: &Context,

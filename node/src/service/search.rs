@@ -139,8 +139,8 @@ fn contains(body: &[u8], text: &str) -> bool {
 }
 
 impl Service {
-    /// Up to `count` matching messages (0 means 20). `shorten` may cut a body before it counts against the
-    /// page's size.
+    /// Up to `count` matching messages (0 means 20). `shorten` may cut a body before it counts
+    /// against the page's size.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -196,7 +196,8 @@ impl Service {
         Ok(Found { messages, next })
     }
 
-    /// Passes matching messages to `each` until it returns false. Returns where to continue; 0 at the end.
+    /// Passes matching messages to `each` until it returns false. Returns where to continue; 0 at
+    /// the end.
     pub(super) async fn scan(
         &self,
         context: &Context,
@@ -229,7 +230,8 @@ impl Service {
         Ok(from)
     }
 
-    /// Like `scan`, from the end. Each read covers a window of positions, which grows while it fits in one page.
+    /// Like `scan`, from the end. Each read covers a window of positions, which grows while it fits
+    /// in one page.
     async fn scan_backwards(
         &self,
         context: &Context,

@@ -1,9 +1,10 @@
 //! Limits the memory held by responses that clients have not read yet, across all clients.
 //!
-//! A potentially large response reserves budget before it is buffered, and releases it once the client has
-//! read it. When the budget is exhausted, a stream waits without keeping the response in memory. To stop a
-//! stalled client from blocking the rest, clients that have read nothing for [`WAIT_TIMEOUT`] are
-//! disconnected while others are waiting. Each namespace has a fair share: see [`quorate_budget`].
+//! A potentially large response reserves budget before it is buffered, and releases it once the
+//! client has read it. When the budget is exhausted, a stream waits without keeping the response in
+//! memory. To stop a stalled client from blocking the rest, clients that have read nothing for
+//! [`WAIT_TIMEOUT`] are disconnected while others are waiting. Each namespace has a fair share: see
+//! [`quorate_budget`].
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -32,9 +33,11 @@ const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const SHORT_BYTES_MAX: usize = 512 * 1024;
 /// The budget for small responses, in bytes.
 const SHORT_BUDGET_BYTES: usize = 128 * 1024 * 1024;
-/// The budget for large responses, in bytes. What one namespace has to leave free fits the largest message.
+/// The budget for large responses, in bytes. What one namespace has to leave free fits the largest
+/// message.
 const LONG_BUDGET_BYTES: usize = 96 * 1024 * 1024;
-/// The minimum charge for a response, because the transport buffers more data for a client that does not read.
+/// The minimum charge for a response, because the transport buffers more data for a client that
+/// does not read.
 pub(crate) const LEAST_BYTES: usize = 64 * 1024;
 
 /// A node's memory budget for unread responses. Clones share it.
@@ -60,7 +63,8 @@ struct Clients {
 
 /// A call whose response the client has to read.
 struct Call {
-    /// When the client was last handed data that it has not read, in milliseconds since the budget was created; 0 if it has read everything.
+    /// When the client was last handed data that it has not read, in milliseconds since the budget
+    /// was created; 0 if it has read everything.
     handed_ms: AtomicU64,
     disconnect: Box<dyn Fn() + Send + Sync>,
 }
@@ -147,7 +151,8 @@ impl SendBudget {
         self.0.short.used() > SHORT_BUDGET_BYTES / 2
     }
 
-    /// Builds a response with `make`, which also returns its size. If the budget is exhausted, drops the response, waits for capacity and builds it again.
+    /// Builds a response with `make`, which also returns its size. If the budget is exhausted,
+    /// drops the response, waits for capacity and builds it again.
     ///
     /// # Errors
     /// Those of `make`.
@@ -203,7 +208,8 @@ impl SendBudget {
         self.0.began.elapsed().as_millis() as u64 + 1
     }
 
-    /// Disconnects stalled clients. This scans all calls, so it is rate-limited, however many responses are waiting.
+    /// Disconnects stalled clients. This scans all calls, so it is rate-limited, however many
+    /// responses are waiting.
     fn disconnect_idle(&self) {
         let now_ms = self.now_ms();
         let checked_ms = self.0.checked_ms.load(Ordering::Relaxed);
@@ -265,7 +271,8 @@ impl Drop for Taker {
     }
 }
 
-/// A stream of buffered responses. Each one's budget is released when the client polls for the next.
+/// A stream of buffered responses. Each one's budget is released when the client polls for the
+/// next.
 pub struct Ready<T> {
     items: mpsc::Receiver<(T, Option<Permit>)>,
     last: Option<Permit>,

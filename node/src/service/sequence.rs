@@ -1,8 +1,10 @@
-//! Tracks a producer stream's in-flight sequence numbers, to reject gaps without writing a log entry.
+//! Tracks a producer stream's in-flight sequence numbers, to reject gaps without writing a log
+//! entry.
 //!
-//! Opening a session starts a new epoch, so no other stream publishes under this stream's epoch. The session
-//! can therefore have stored at most what it had when the stream opened, plus what the stream has proposed
-//! since. Any leader would reject a batch that starts beyond that, whatever happens to earlier batches.
+//! Opening a session starts a new epoch, so no other stream publishes under this stream's epoch.
+//! The session can therefore have stored at most what it had when the stream opened, plus what the
+//! stream has proposed since. Any leader would reject a batch that starts beyond that, whatever
+//! happens to earlier batches.
 
 use std::collections::VecDeque;
 

@@ -1,5 +1,5 @@
-//! What the service keeps for each local replica. Nothing in it is shared, so a stalled shard holds up no
-//! other.
+//! What the service keeps for each local replica. Nothing in it is shared, so a stalled shard holds
+//! up no other.
 
 use std::fmt;
 use std::sync::Arc;

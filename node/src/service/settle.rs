@@ -1,5 +1,5 @@
-//! Converts client settle requests (ack, retry, release, extend, park) to commands, and deduplicates their
-//! failure reasons.
+//! Converts client settle requests (ack, retry, release, extend, park) to commands, and
+//! deduplicates their failure reasons.
 
 use std::collections::BTreeMap;
 
@@ -23,11 +23,14 @@ pub struct Range {
     pub first_token: u64,
     /// The outcome. An unspecified one is rejected.
     pub outcome: Outcome,
-    /// The delay with [`Outcome::Retry`], or the extension with [`Outcome::Extend`], in milliseconds; 0 means the subscription's setting.
+    /// The delay with [`Outcome::Retry`], or the extension with [`Outcome::Extend`], in
+    /// milliseconds; 0 means the subscription's setting.
     pub delay_ms: u64,
-    /// With [`Outcome::Retry`] and [`Outcome::Park`]: why, [joined](failure::join) with a stack trace.
+    /// With [`Outcome::Retry`] and [`Outcome::Park`]: why, [joined](failure::join) with a stack
+    /// trace.
     pub reason: String,
-    /// In a transaction: the result with [`Outcome::Ack`], or the progress with [`Outcome::Extend`].
+    /// In a transaction: the result with [`Outcome::Ack`], or the progress with
+    /// [`Outcome::Extend`].
     pub report: Option<Bytes>,
 }
 
@@ -46,7 +49,8 @@ pub(super) fn settle(consumer: u64, ranges: Vec<Range>, mut reasons: Reasons) ->
 
 /// Splits a request into parts that each fit in one command, in the order in which to propose them.
 ///
-/// Returning a message can revoke the leases behind it. So those parts come last, from the last message back.
+/// Returning a message can revoke the leases behind it. So those parts come last, from the last
+/// message back.
 ///
 /// # Errors
 /// The request is too large.

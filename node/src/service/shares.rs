@@ -1,5 +1,6 @@
-//! Applies per-namespace and per-user rate limits to requests, and provides their connection limits. Streams
-//! over a rate limit are throttled; single calls are rejected if they would wait more than a second.
+//! Applies per-namespace and per-user rate limits to requests, and provides their connection
+//! limits. Streams over a rate limit are throttled; single calls are rejected if they would wait
+//! more than a second.
 
 use std::time::Duration;
 
@@ -15,7 +16,8 @@ use super::{Context, Service};
 const WAIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Service {
-    /// Waits until the rate limits allow a batch of `messages`, which applies backpressure to a stream.
+    /// Waits until the rate limits allow a batch of `messages`, which applies backpressure to a
+    /// stream.
     pub(super) async fn enforce_rate_limit(&self, context: &Context, messages: u64) {
         while let Err((_, wait)) = self.charge_request(context) {
             tokio::time::sleep(wait).await;

@@ -1,7 +1,7 @@
 //! Checks disk space before proposing a command that stores new data.
 //!
-//! Settles, purges, deletes and detaches skip the check because they free space. When space is low, a
-//! settle's failure reasons are dropped and only its outcomes are stored.
+//! Settles, purges, deletes and detaches skip the check because they free space. When space is low,
+//! a settle's failure reasons are dropped and only its outcomes are stored.
 
 use quorate_machine::read;
 
@@ -26,7 +26,8 @@ impl Service {
             .check_space(&self.me()?.name, log.room().tighter(state.room()))?)
     }
 
-    /// Creates the reason set for these ranges. Failure reasons can take kilobytes per message, so they are kept only if there is disk space. Most settles have none, and skip the check.
+    /// Creates the reason set for these ranges. Failure reasons can take kilobytes per message, so
+    /// they are kept only if there is disk space. Most settles have none, and skip the check.
     pub(super) fn reasons<'a>(
         &self,
         shard: &Shard,
@@ -40,7 +41,8 @@ impl Service {
         reasons
     }
 
-    /// [`Self::check_disk_space`] before creating a queue. An existing queue skips the check, because consumers may start by creating their queue.
+    /// [`Self::check_disk_space`] before creating a queue. An existing queue skips the check,
+    /// because consumers may start by creating their queue.
     pub(super) fn check_disk_space_for_queue(
         &self,
         context: &Context,

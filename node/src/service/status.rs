@@ -13,12 +13,13 @@ use super::error::{Overload, QueryError, Unavailable};
 use super::kv::WAIT_MS_MAX;
 use super::{Context, Service};
 
-/// How often to poll. A purge, a deletion or a parked key affects any number of messages at once, so it wakes no watchers.
+/// How often to poll. A purge, a deletion or a parked key affects any number of messages at once,
+/// so it wakes no watchers.
 const RECHECK: Duration = Duration::from_secs(1);
 
 impl Service {
-    /// The status of the latest message with an id, as soon as it is finished or parked, or after `wait_ms`.
-    /// `None` at once if the subscription does not know the id.
+    /// The status of the latest message with an id, as soon as it is finished or parked, or after
+    /// `wait_ms`. `None` at once if the subscription does not know the id.
     ///
     /// # Errors
     /// See [`QueryError`]. Waiting is refused if the subscription keeps no statuses.

@@ -1,5 +1,5 @@
-//! Subscription management (create, update, seek, pause, list, delete), and redrive or discard of parked
-//! messages.
+//! Subscription management (create, update, seek, pause, list, delete), and redrive or discard of
+//! parked messages.
 
 use quorate_machine::command::{
     CreateSub, DeleteSub, Pause, Permission, Seek, SetSubOptions, Subject, Unpark, UpdateSub,

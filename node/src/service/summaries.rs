@@ -12,8 +12,8 @@ use crate::shards::proposal::UNSTAMPED_MS_MAX;
 const PAGE_QUEUES: u32 = 128;
 
 impl Service {
-    /// Passes each queue that the caller may see to `each`, by name, until that returns false. Every queue is
-    /// at least as recent as the call, but they are not one snapshot.
+    /// Passes each queue that the caller may see to `each`, by name, until that returns false.
+    /// Every queue is at least as recent as the call, but they are not one snapshot.
     ///
     /// # Errors
     /// See [`QueryError`].

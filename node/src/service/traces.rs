@@ -1,7 +1,7 @@
 //! Records distributed tracing spans for messages.
 //!
-//! A message is traced if it has a sampled `traceparent` header (W3C Trace Context). It gets three spans, all
-//! children of the publisher's span:
+//! A message is traced if it has a sampled `traceparent` header (W3C Trace Context). It gets three
+//! spans, all children of the publisher's span:
 //!
 //! * `store`: from the publish request until a majority has the message on disk.
 //! * `deliver`: from then until the message is delivered to a consumer.
@@ -26,7 +26,8 @@ use super::settle::Range;
 const TRACEPARENT: &str = "traceparent";
 /// The header's length in version 00. Later versions only append to it.
 const TRACEPARENT_BYTES: usize = 55;
-/// The maximum number of leased traced messages to remember. Beyond that, some get no `settle` span.
+/// The maximum number of leased traced messages to remember. Beyond that, some get no `settle`
+/// span.
 const HELD_MAX: usize = 10_000;
 
 /// Receives finished spans.

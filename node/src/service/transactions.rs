@@ -22,7 +22,8 @@ use super::traces::Traced;
 use super::{Context, Service, check};
 use crate::shards::Shard;
 
-/// The memory overhead of each part of an in-flight transaction, in addition to its own bytes. It covers both the request and the command.
+/// The memory overhead of each part of an in-flight transaction, in addition to its own bytes. It
+/// covers both the request and the command.
 const PART_BYTES: usize = 256;
 /// How often a waiting response checks whether its relay is blocked.
 const BLOCKED_POLL: Duration = Duration::from_millis(10);
@@ -91,7 +92,8 @@ pub struct Counts {
 }
 
 impl Counts {
-    /// Checks the counts against their limits. Edges call this before they decode the parts, so that an oversized request costs no work.
+    /// Checks the counts against their limits. Edges call this before they decode the parts, so
+    /// that an oversized request costs no work.
     ///
     /// # Errors
     /// A count exceeds its limit.
@@ -140,7 +142,8 @@ impl Transaction {
         }
     }
 
-    /// The parts of its command that permissions depend on. Messages matter only if they are routed.
+    /// The parts of its command that permissions depend on. Messages matter only if they are
+    /// routed.
     pub(super) fn outline(&self, namespace: &str) -> Transact {
         let lease = |(queue, ..): &(String, _, _)| SettleLease {
             queue: queue.clone(),
@@ -260,7 +263,8 @@ impl Service {
     /// Executes a transaction.
     ///
     /// # Errors
-    /// Nothing was applied, unless the error is [`CommandError::Unknown`] or [`CommandError::InTransit`].
+    /// Nothing was applied, unless the error is [`CommandError::Unknown`] or
+    /// [`CommandError::InTransit`].
     pub async fn transact(
         &self,
         context: &Context,
@@ -270,7 +274,8 @@ impl Service {
             .await
     }
 
-    /// Like [`Service::transact`], with a choice of how long to wait for relays. The result has `transit` only if messages may not have arrived yet.
+    /// Like [`Service::transact`], with a choice of how long to wait for relays. The result has
+    /// `transit` only if messages may not have arrived yet.
     ///
     /// # Errors
     /// As for [`Service::transact`].

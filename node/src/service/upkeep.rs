@@ -1,4 +1,5 @@
-//! Runs compaction and scrubbing (integrity checks) on a member's files, and compacts members automatically.
+//! Runs compaction and scrubbing (integrity checks) on a member's files, and compacts members
+//! automatically.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,7 +53,8 @@ impl Service {
         so_far.map_err(|why| Unfit::new(name, &why).into())
     }
 
-    /// While this node leads, compacts members that have more than `above_bytes` of free pages, one at a time.
+    /// While this node leads, compacts members that have more than `above_bytes` of free pages, one
+    /// at a time.
     pub(super) async fn compact_periodically(self, served: Arc<Served>, above_bytes: u64) {
         let context = Context::new(Principal::Node, String::new(), Some(served));
         loop {
@@ -86,7 +88,8 @@ impl Service {
     }
 }
 
-/// Chooses the next member to compact: none while any member is unreachable or drained, and the leader last. Compaction copies the pages in use, so more than that amount must be free.
+/// Chooses the next member to compact: none while any member is unreachable or drained, and the
+/// leader last. Compaction copies the pages in use, so more than that amount must be free.
 fn next_to_compact(accounts: &[NodeStatus], above_bytes: u64) -> Option<&str> {
     let replicas = accounts
         .iter()

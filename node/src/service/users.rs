@@ -89,7 +89,8 @@ impl Service {
             .await
     }
 
-    /// Changes the password or the grants of a user. A new password ends the sessions of the old one.
+    /// Changes the password or the grants of a user. A new password ends the sessions of the old
+    /// one.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -173,7 +174,8 @@ impl Service {
         Ok(found)
     }
 
-    /// Adds a token of a user, by its name and hash. At the limit, it replaces the oldest browser session.
+    /// Adds a token of a user, by its name and hash. At the limit, it replaces the oldest browser
+    /// session.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -217,7 +219,8 @@ impl Service {
         .await
     }
 
-    /// A new token for a user, in the format that clients make. It is valid once its hash is stored.
+    /// A new token for a user, in the format that clients make. It is valid once its hash is
+    /// stored.
     pub fn draw_token(&self, user: &str) -> Secret {
         let secret = quorate_raft::hex(&[self.random_id(), self.random_id()].concat());
         Secret::new(format!("{TOKEN_PREFIX}{secret}_{user}"))

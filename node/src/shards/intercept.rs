@@ -1,4 +1,5 @@
-//! Lets a test cluster observe its clients' commands and inject faults into them. A real node has no interceptor.
+//! Lets a test cluster observe its clients' commands and inject faults into them. A real node has
+//! no interceptor.
 
 use quorate_machine::command::Op;
 use quorate_machine::effect::Effect;

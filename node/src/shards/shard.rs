@@ -17,12 +17,14 @@ use super::error::{ShardError, Unavailable};
 use super::intercept::{Intercepted, Interceptor};
 use super::proposal::{LeaderTime, Pending, Permit, Proposer, Urgency};
 
-/// How long a request waits while no leader is known. An election takes less, and a client that retries instead would notice its end late.
+/// How long a request waits while no leader is known. An election takes less, and a client that
+/// retries instead would notice its end late.
 const ELECTION_WAIT: Duration = Duration::from_millis(250);
 /// The timeout for a read barrier.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Smaller transactions skip the precheck, because applying them costs less than checking them twice.
+/// Smaller transactions skip the precheck, because applying them costs less than checking them
+/// twice.
 const PRECHECK_BYTES_MIN: usize = 4096;
 
 /// Whether a command is worth checking against the state before it is proposed.
@@ -124,7 +126,8 @@ impl Shard {
         }
     }
 
-    /// Submits a command on the leader, which fixes its order among the commands. `permit` accounts for its bytes.
+    /// Submits a command on the leader, which fixes its order among the commands. `permit` accounts
+    /// for its bytes.
     pub async fn take(
         &self,
         command: Measured,
@@ -146,7 +149,9 @@ impl Shard {
             .rewritten(rewrite))
     }
 
-    /// Returns the refusal that a command would get after all writes acknowledged before the call, if that can be determined without a log entry. Runs a read barrier only if the local state would refuse the command.
+    /// Returns the refusal that a command would get after all writes acknowledged before the call,
+    /// if that can be determined without a log entry. Runs a read barrier only if the local state
+    /// would refuse the command.
     pub async fn precheck(&self, command: &Measured) -> Result<Option<Refusal>, ShardError> {
         let Some(op) = command
             .op()
@@ -162,7 +167,8 @@ impl Shard {
         Ok(found?)
     }
 
-    /// Reads the state linearizably: every write acknowledged before the call is visible. Also returns the applied index of that state.
+    /// Reads the state linearizably: every write acknowledged before the call is visible. Also
+    /// returns the applied index of that state.
     pub async fn read<T>(
         &self,
         query: impl FnOnce(&StateReader<'_>) -> T,
@@ -184,7 +190,8 @@ impl Shard {
                     .await
                     .map_err(|e| self.not_done(e))?;
             }
-            // After an outage, wait for a timestamp, or the state would still contain expired items.
+            // After an outage, wait for a timestamp, or the state would still contain expired
+            // items.
             self.time.stamped().await;
             Ok(())
         })

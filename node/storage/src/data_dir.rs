@@ -58,10 +58,14 @@ struct Inner {
 }
 
 impl DataDir {
-    /// Opens `path`, creating it if necessary, and validates its contents without opening the LMDB environments.
+    /// Opens `path`, creating it if necessary, and validates its contents without opening the LMDB
+    /// environments.
     ///
     /// # Errors
-    /// [`Error::InUse`], [`Error::IdentityMissing`], [`Error::Amnesia`] if a used identity's log is missing or empty, [`Error::Corrupt`] if both identity copies are invalid, an environment is truncated or corruption was recorded earlier, [`Error::NewerFormat`], [`Error::Disk`]. Each environment's owner is checked only when it is opened.
+    /// [`Error::InUse`], [`Error::IdentityMissing`], [`Error::Amnesia`] if a used identity's log is
+    /// missing or empty, [`Error::Corrupt`] if both identity copies are invalid, an environment is
+    /// truncated or corruption was recorded earlier, [`Error::NewerFormat`], [`Error::Disk`]. Each
+    /// environment's owner is checked only when it is opened.
     pub fn open(path: &Path) -> Result<DataDir, Error> {
         create_dir_durably(path)?;
         let (path, lock) = lock_directory(path)?;
@@ -109,7 +113,8 @@ impl DataDir {
         Self::open(path)
     }
 
-    /// Like [`create`](DataDir::create), for the target of a restore. No node can start in it until [`restored`](DataDir::restored) is called.
+    /// Like [`create`](DataDir::create), for the target of a restore. No node can start in it until
+    /// [`restored`](DataDir::restored) is called.
     ///
     /// # Errors
     /// As [`create`](DataDir::create).
@@ -212,7 +217,8 @@ impl DataDir {
         &self.0.path
     }
 
-    /// Fails with [`Error::Gone`] if the directory, its lock, its identity or its log was removed or replaced. Blocks, so only disk actors may call it.
+    /// Fails with [`Error::Gone`] if the directory, its lock, its identity or its log was removed
+    /// or replaced. Blocks, so only disk actors may call it.
     pub(crate) fn check_still_in_place(&self, log: FileId) -> Result<(), Error> {
         let Inner {
             path, lock, number, ..
@@ -265,7 +271,8 @@ impl DataDir {
             .find(|id| *id != 0)
     }
 
-    /// The path of one generation of a shard's state. Each installed snapshot creates a new generation next to the previous one.
+    /// The path of one generation of a shard's state. Each installed snapshot creates a new
+    /// generation next to the previous one.
     pub(crate) fn state_path(&self, shard: u32, generation: u64) -> PathBuf {
         self.0.path.join(match generation {
             0 => format!("{STATE}{shard}"),
@@ -273,7 +280,8 @@ impl DataDir {
         })
     }
 
-    /// The current generation of a shard's state: the highest one that is not a `.new` directory, or 0 if there is none.
+    /// The current generation of a shard's state: the highest one that is not a `.new` directory,
+    /// or 0 if there is none.
     pub(crate) fn state_generation(&self, shard: u32) -> Result<u64, Error> {
         let states = names(&self.0.path)?
             .into_iter()
@@ -309,7 +317,8 @@ impl DataDir {
         })
     }
 
-    /// Records that a missing log means data loss from now on. Called once the log exists, before any vote or acknowledgement.
+    /// Records that a missing log means data loss from now on. Called once the log exists, before
+    /// any vote or acknowledgement.
     pub(crate) fn mark_voted(&self) -> Result<(), Error> {
         let mut slot = self.0.identity.lock();
         let Some((sequence, identity)) = slot.as_mut() else {
@@ -327,7 +336,8 @@ impl DataDir {
         Ok(())
     }
 
-    /// Records corruption found at run time, because a restarted node might vote or acknowledge entries before finding it again.
+    /// Records corruption found at run time, because a restarted node might vote or acknowledge
+    /// entries before finding it again.
     pub(crate) fn mark_damaged(&self, error: &Error) {
         let path = self.0.path.join(DAMAGED);
         let what = match error {
@@ -338,7 +348,8 @@ impl DataDir {
             file.write_all(what.as_bytes())?;
             file.sync_all()
         });
-        // The process exits anyway. Without the marker, it may restart and hit the corruption again.
+        // The process exits anyway. Without the marker, it may restart and hit the corruption
+        // again.
         if let Err(e) = written
             .map_err(|e| Error::io("writing", &path, &e))
             .and_then(|()| sync_dir(&self.0.path))
@@ -365,7 +376,8 @@ impl DataDir {
         write(self.path(), POD, uid)
     }
 
-    /// Deletes a removed member's data, all of which the cluster still has. Data shards and files that were set aside are kept. After a crash, the next open completes the deletion.
+    /// Deletes a removed member's data, all of which the cluster still has. Data shards and files
+    /// that were set aside are kept. After a crash, the next open completes the deletion.
     ///
     /// # Errors
     /// [`Error::InUse`] while a process has it open, [`Error::Disk`].
@@ -375,7 +387,9 @@ impl DataDir {
         finish_discard(path)
     }
 
-    /// Moves the contents of `path` into a subdirectory `aside-<n>` and returns its path. The node can then rejoin as a new member, and the evidence is kept. Replicas of data shards stay in place.
+    /// Moves the contents of `path` into a subdirectory `aside-<n>` and returns its path. The node
+    /// can then rejoin as a new member, and the evidence is kept. Replicas of data shards stay in
+    /// place.
     ///
     /// # Errors
     /// [`Error::InUse`] while a process has it open, [`Error::Disk`].
@@ -404,7 +418,8 @@ impl DataDir {
     }
 }
 
-/// Locks a directory and completes any interrupted discard. Returns its canonical path and the lock.
+/// Locks a directory and completes any interrupted discard. Returns its canonical path and the
+/// lock.
 fn lock_directory(path: &Path) -> Result<(PathBuf, File), Error> {
     let path = path
         .canonicalize()
@@ -476,7 +491,8 @@ fn file_id(meta: &Metadata) -> FileId {
     (meta.dev(), meta.ino())
 }
 
-/// Creates the directory and any missing parents, and syncs their entries. The directory must survive a power loss before the node acknowledges anything stored in it.
+/// Creates the directory and any missing parents, and syncs their entries. The directory must
+/// survive a power loss before the node acknowledges anything stored in it.
 fn create_dir_durably(path: &Path) -> Result<(), Error> {
     let above = |path: &Path| match path.parent() {
         Some(above) if above != Path::new("") => above.to_owned(),
@@ -533,7 +549,8 @@ fn parse_state_name(name: &str) -> Option<(u32, u64)> {
     }
 }
 
-/// The current environment of each shard. Replaced ones are skipped, since they may be partly deleted.
+/// The current environment of each shard. Replaced ones are skipped, since they may be partly
+/// deleted.
 fn environments(path: &Path) -> Result<Vec<PathBuf>, Error> {
     let mut states = BTreeMap::new();
     for name in names(path)? {

@@ -1,4 +1,5 @@
-//! Runs blocking disk I/O and reports free disk space. In simulation the I/O runs inline, in virtual time.
+//! Runs blocking disk I/O and reports free disk space. In simulation the I/O runs inline, in
+//! virtual time.
 
 use std::path::Path;
 use std::thread;
@@ -10,14 +11,15 @@ use tokio::task::JoinHandle;
 
 /// Runs the actors that block in disk calls.
 pub trait DiskRunner: Send + Sync + 'static {
-    /// Runs `actor` until it ends. The actor blocks in disk calls and awaits only its channel, another store
-    /// and [`pause`](DiskRunner::pause).
+    /// Runs `actor` until it ends. The actor blocks in disk calls and awaits only its channel,
+    /// another store and [`pause`](DiskRunner::pause).
     fn run(&self, name: &str, actor: BoxFuture<'static, ()>) -> Running;
 
     /// Completes after `d`. Only an actor may await it, because it may block the thread.
     fn pause(&self, d: Duration) -> BoxFuture<'static, ()>;
 
-    /// Queries the file system that holds `path`. Reports no free space if the query fails, so that no new data is accepted.
+    /// Queries the file system that holds `path`. Reports no free space if the query fails, so that
+    /// no new data is accepted.
     fn volume(&self, path: &Path) -> Volume {
         match stat_volume(path) {
             Ok(volume) => volume,
@@ -38,7 +40,8 @@ pub struct Volume {
     pub total_bytes: u64,
     /// It is mounted read-only.
     pub is_read_only: bool,
-    /// It overwrites blocks in place. On a copy-on-write file system each write needs new blocks, so preallocation does not help on a full volume.
+    /// It overwrites blocks in place. On a copy-on-write file system each write needs new blocks,
+    /// so preallocation does not help on a full volume.
     pub writes_in_place: bool,
     /// It is a tmpfs, so synced data does not survive a power loss.
     pub is_in_memory: bool,
@@ -74,7 +77,8 @@ enum Kind {
         thread: thread::JoinHandle<()>,
     },
     Task(JoinHandle<()>),
-    /// The thread could not be started; the actor was dropped, which its callers see as a closed store.
+    /// The thread could not be started; the actor was dropped, which its callers see as a closed
+    /// store.
     None,
 }
 

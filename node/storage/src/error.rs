@@ -44,7 +44,8 @@ pub enum Error {
         /// The data directory.
         path: PathBuf,
     },
-    /// The directory has no identity where one is required, or already has one where one is being assigned.
+    /// The directory has no identity where one is required, or already has one where one is being
+    /// assigned.
     #[error("node identity in {}: {what}", .path.display())]
     Identity {
         /// The data directory.
@@ -89,7 +90,8 @@ pub enum Error {
         /// What is wrong.
         what: String,
     },
-    /// The directory disappeared or became unwritable, so further acknowledged writes would be lost.
+    /// The directory disappeared or became unwritable, so further acknowledged writes would be
+    /// lost.
     #[error(
         "{} changed while in use: {what}. The node is stopping because its writes would be lost. Restore \
          the directory and restart the node, or, if it is lost, start with a new one to rejoin as a new member",

@@ -1,5 +1,5 @@
-//! Entry points for `tests/fuzz`: the on-disk decoders, bypassing the checksums that would reject random
-//! input.
+//! Entry points for `tests/fuzz`: the on-disk decoders, bypassing the checksums that would reject
+//! random input.
 
 use twox_hash::XxHash3_64;
 

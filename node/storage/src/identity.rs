@@ -1,5 +1,5 @@
-//! The identity of the node that owns a data directory. It is stored outside LMDB so that a lost environment
-//! is detected.
+//! The identity of the node that owns a data directory. It is stored outside LMDB so that a lost
+//! environment is detected.
 //!
 //! Layout of each of the two copies, little-endian:
 //!
@@ -27,7 +27,8 @@ const MAGIC: &[u8; 4] = b"QIDN";
 const FIXED: usize = 66;
 pub(crate) const COPIES: [&str; 2] = ["identity.a", "identity.b"];
 
-/// The owner of a data directory. The cluster and node ids never change; a new incarnation means a new directory.
+/// The owner of a data directory. The cluster and node ids never change; a new incarnation means a
+/// new directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
     /// The format of the file, [`FORMAT`] for a new one.
@@ -40,9 +41,11 @@ pub struct Identity {
     pub name: String,
     /// Generated randomly when the directory was created.
     pub incarnation: [u8; 16],
-    /// The index of a membership entry that included the node. If a later membership lacks it, it was removed.
+    /// The index of a membership entry that included the node. If a later membership lacks it, it
+    /// was removed.
     pub joined_at: u64,
-    /// Whether the node may have voted or acknowledged anything. Set permanently once its log exists.
+    /// Whether the node may have voted or acknowledged anything. Set permanently once its log
+    /// exists.
     pub voted: bool,
 }
 

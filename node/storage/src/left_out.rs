@@ -1,7 +1,8 @@
-//! Marks a replica that a forced recovery left out. Its files may hold confirmed messages that the cluster
-//! lacks, so they are set aside and never deleted.
+//! Marks a replica that a forced recovery left out. Its files may hold confirmed messages that the
+//! cluster lacks, so they are set aside and never deleted.
 //!
-//! The markers are named like the directories that were set aside, so they stay when the files move.
+//! The markers are named like the directories that were set aside, so they stay when the files
+//! move.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,7 +11,8 @@ use crate::data_dir::{DataDir, remove, write};
 use crate::error::Error;
 use crate::identity::sync_dir;
 
-/// The marker while the files are still in place. Lists the peer addresses at which to rejoin, if any.
+/// The marker while the files are still in place. Lists the peer addresses at which to rejoin, if
+/// any.
 const PENDING: &str = "aside-pending";
 /// The same list, once the files were set aside.
 const SEEDS: &str = "aside-seeds";

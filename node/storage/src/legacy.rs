@@ -1,6 +1,8 @@
-//! Reads a data directory of release `1b0962f`, which kept its log in LMDB. Nothing in it is written.
+//! Reads a data directory of release `1b0962f`, which kept its log in LMDB. Nothing in it is
+//! written.
 //!
-//! Its state uses the current storage format. A log record has the key `shard u32 | index u64`, big-endian, and this value, little-endian:
+//! Its state uses the current storage format. A log record has the key `shard u32 | index u64`,
+//! big-endian, and this value, little-endian:
 //!
 //! ```text
 //! 0 "QREC" | 4 version u16 | 6 kind | 8 shard u32 | 12 length u32 | 16 index | 24 term | 32 node | 40 offset
@@ -194,7 +196,8 @@ impl LegacyNode {
         ))
     }
 
-    /// A row's value. `verified` is the log entry that was verified last: many bodies can share one.
+    /// A row's value. `verified` is the log entry that was verified last: many bodies can share
+    /// one.
     fn value<'a>(
         &'a self,
         key: &[u8],
@@ -234,7 +237,8 @@ impl LegacyNode {
         })
     }
 
-    /// The state's rows as a backup, bodies included. They still need [`quorate_machine::legacy::upgrade`].
+    /// The state's rows as a backup, bodies included. They still need
+    /// [`quorate_machine::legacy::upgrade`].
     ///
     /// # Errors
     /// The state is corrupt.

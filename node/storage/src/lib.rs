@@ -15,18 +15,20 @@
 //!
 //! Guarantees by module:
 //!
-//! * [`log`]: a write is reported only after it is synced, and every read verifies the record's checksum and
-//!   position. One writer serves all shards and uses group commit.
-//! * [`state`]: applying an entry never waits for the disk, and the on-disk state is never ahead of the
-//!   on-disk log.
+//! * [`log`]: a write is reported only after it is synced, and every read verifies the record's
+//!   checksum and position. One writer serves all shards and uses group commit.
+//! * [`state`]: applying an entry never waits for the disk, and the on-disk state is never ahead of
+//!   the on-disk log.
 //! * [`backup`]: the state as of one entry, as a byte stream in which any corruption is detected.
-//! * [`data_dir`] and [`identity`]: a directory that lost acknowledged data is distinguished from a new one.
+//! * [`data_dir`] and [`identity`]: a directory that lost acknowledged data is distinguished from a
+//!   new one.
 //! * [`watch`]: a missing directory or a nearly full volume is detected even while idle.
 //! * [`disk`]: all blocking I/O goes through this module, which the simulator replaces.
 //! * [`space`]: free space is tracked, so that a publish is rejected before the disk is full.
 //!
-//! A failed write or sync is never retried: the store is poisoned, nothing more is acknowledged, and the
-//! process exits. Only a full LMDB map and a full disk are retried, because they lose no data.
+//! A failed write or sync is never retried: the store is poisoned, nothing more is acknowledged,
+//! and the process exits. Only a full LMDB map and a full disk are retried, because they lose no
+//! data.
 #![warn(missing_docs)]
 
 pub mod backup;
@@ -66,7 +68,9 @@ pub type OnFatal = Arc<dyn Fn(&Error) + Send + Sync>;
 /// The process's exit code when its data directory has disappeared.
 pub const GONE_EXIT_CODE: i32 = 5;
 
-/// The production [`OnFatal`]: logs the error and aborts, since continuing after a failed sync could acknowledge data that is not on disk. A missing directory exits with [`GONE_EXIT_CODE`] instead, because a core dump would not help.
+/// The production [`OnFatal`]: logs the error and aborts, since continuing after a failed sync
+/// could acknowledge data that is not on disk. A missing directory exits with [`GONE_EXIT_CODE`]
+/// instead, because a core dump would not help.
 pub fn abort_process() -> OnFatal {
     Arc::new(|error| {
         tracing::error!(%error, "storage failed; exiting");

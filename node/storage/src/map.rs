@@ -1,5 +1,5 @@
-//! One LMDB environment. It is validated before opening, reads pass through a gate that allows resizing, and
-//! writes are limited by Quorate's own quota.
+//! One LMDB environment. It is validated before opening, reads pass through a gate that allows
+//! resizing, and writes are limited by Quorate's own quota.
 
 mod view;
 
@@ -34,21 +34,24 @@ const IN_LOG: &str = "in_log";
 const READERS_MAX: u32 = 512;
 const GIB: u64 = 1 << 30;
 const GROW_PAUSE: Duration = Duration::from_millis(10);
-/// After a short write, a volume with less free space than this counts as full. File systems cut a write at a page cache folio, which on ext4 can be 2 MiB, so that much may remain free.
+/// After a short write, a volume with less free space than this counts as full. File systems cut a
+/// write at a page cache folio, which on ext4 can be 2 MiB, so that much may remain free.
 const FULL_BELOW_BYTES: u64 = 4 << 20;
 /// On a small volume, the threshold is its size divided by this instead.
 const FULL_BELOW_PART: u64 = 64;
-/// On a full volume, a write is attempted only if the file's unused space exceeds 1.5 times its size by this much. The margin is for operations that free space.
+/// On a full volume, a write is attempted only if the file's unused space exceeds 1.5 times its
+/// size by this much. The margin is for operations that free space.
 const UNUSED_BYTES_MIN: u64 = 1 << 20;
 
-/// Opens an environment of `bytes` without writing to its directory. The caller holds the data directory's
-/// lock.
+/// Opens an environment of `bytes` without writing to its directory. The caller holds the data
+/// directory's lock.
 pub(crate) fn open_read_only(path: &Path, bytes: u64) -> heed::Result<Env<WithoutTls>> {
     let mut options = EnvOpenOptions::new().read_txn_without_tls();
     options
         .map_size(bytes.next_multiple_of(1 << 20) as usize)
         .max_dbs(3);
-    // SAFETY: nobody writes the file while the directory is locked, so LMDB's own lock is not needed.
+    // SAFETY: nobody writes the file while the directory is locked, so LMDB's own lock is not
+    // needed.
     unsafe {
         options
             .flags(EnvFlags::READ_ONLY | EnvFlags::NO_LOCK)
@@ -119,8 +122,8 @@ pub(crate) struct Map {
     retry: SpaceRetry,
     /// Held shared by every read transaction: LMDB may move its map only while there is none.
     gate: RwLock<()>,
-    /// Long read transactions, which do not hold the gate so that nobody queues behind them; -1 while
-    /// growing.
+    /// Long read transactions, which do not hold the gate so that nobody queues behind them; -1
+    /// while growing.
     long: AtomicIsize,
     waits_to_grow: AtomicBool,
     limit: AtomicU64,
@@ -142,7 +145,8 @@ impl Map {
         Self::open_as(path, identity, size, runner, EnvFlags::empty())
     }
 
-    /// Creates a temporary environment, replacing anything at `path`. Only [`sync`](Map::sync) makes its writes durable, and it is not valid until it has been synced and renamed.
+    /// Creates a temporary environment, replacing anything at `path`. Only [`sync`](Map::sync)
+    /// makes its writes durable, and it is not valid until it has been synced and renamed.
     pub fn begin(
         path: &Path,
         identity: &Identity,
@@ -218,7 +222,9 @@ impl Map {
         })
     }
 
-    /// Runs one transaction, which is synced on return. `added` is the approximate number of bytes that it adds, or `None` if it may use the reserve beyond the quota. `seal` runs just before the commit, and its value is returned afterwards.
+    /// Runs one transaction, which is synced on return. `added` is the approximate number of bytes
+    /// that it adds, or `None` if it may use the reserve beyond the quota. `seal` runs just before
+    /// the commit, and its value is returned afterwards.
     pub fn write<G>(
         &self,
         added: Option<u64>,
@@ -260,10 +266,13 @@ impl Map {
         self.limit.load(Ordering::Relaxed) < self.limit_max
     }
 
-    /// Grows the map or waits for space after a non-fatal [`Failure`], so that the caller can retry the transaction. `alone` acquires the lock that excludes all users of [`held_view`](Map::held_view).
+    /// Grows the map or waits for space after a non-fatal [`Failure`], so that the caller can retry
+    /// the transaction. `alone` acquires the lock that excludes all users of
+    /// [`held_view`](Map::held_view).
     ///
     /// # Errors
-    /// The fatal error, or [`Error::Closed`] instead of waiting after [`stop_waiting_for_space`](Map::stop_waiting_for_space).
+    /// The fatal error, or [`Error::Closed`] instead of waiting after
+    /// [`stop_waiting_for_space`](Map::stop_waiting_for_space).
     pub async fn recover<G>(
         &self,
         failure: Failure,
@@ -326,8 +335,9 @@ impl Map {
             .clamp(1 << 16, self.limit_max);
         let result = {
             let _alone = (alone(), self.gate.write());
-            // SAFETY: no transaction is active. Short readers hold the gate or what `alone` took, long ones
-            // are counted and were none, and the only writer is the actor that called this.
+            // SAFETY: no transaction is active. Short readers hold the gate or what `alone` took,
+            // long ones are counted and were none, and the only writer is the actor that called
+            // this.
             unsafe { self.env.resize(map_size_for(limit) as usize) }
         };
         self.long.store(0, Ordering::Release);
@@ -346,7 +356,8 @@ impl Map {
         }
     }
 
-    /// The volume's available bytes at the last check; 0 if the check failed, so that no new data is accepted.
+    /// The volume's available bytes at the last check; 0 if the check failed, so that no new data
+    /// is accepted.
     pub fn disk_free_bytes(&self) -> u64 {
         self.volume.lock().free_bytes
     }
@@ -358,7 +369,8 @@ impl Map {
         volume
     }
 
-    /// The free space once `owed` is written. The reserve is `reserve_bytes` of the volume, or a tenth of the quota.
+    /// The free space once `owed` is written. The reserve is `reserve_bytes` of the volume, or a
+    /// tenth of the quota.
     pub fn room(&self, owed: Owed, reserve_bytes: u64) -> FreeSpace {
         let volume = *self.volume.lock();
         let used = self.used.load(Ordering::Relaxed);
@@ -394,7 +406,9 @@ impl Map {
         self.preallocate(bytes, false).map(drop)
     }
 
-    /// Preallocates file space before pages are written, so that a full volume is detected here and not in the middle of a write. Returns whether space for `bytes` is guaranteed. Unless `must` is set, the transaction proceeds anyway, since it may be what frees space.
+    /// Preallocates file space before pages are written, so that a full volume is detected here and
+    /// not in the middle of a write. Returns whether space for `bytes` is guaranteed. Unless `must`
+    /// is set, the transaction proceeds anyway, since it may be what frees space.
     fn preallocate(&self, bytes: u64, must: bool) -> Result<bool, Failure> {
         if planted(Bug::ShortWriteFatal) {
             return Ok(false);
@@ -411,7 +425,8 @@ impl Map {
                 Ok(taken.is_whole && volume.writes_in_place)
             }
             Err(error) if is_full(&error) => {
-                // Deleted rows left free pages in the file. The transaction will find out whether they are usable.
+                // Deleted rows left free pages in the file. The transaction will find out whether
+                // they are usable.
                 let inside = self
                     .preallocation
                     .held_bytes()
@@ -430,7 +445,11 @@ impl Map {
         }
     }
 
-    /// Classifies a transaction's error. LMDB reports a short write as `EIO`, which is how a volume that fills up mid-write appears. `EIO` therefore counts as a full disk if the transaction may have exceeded its preallocated space and the volume really is full. The whole transaction is then redone with every page rewritten, so a failed sync is never simply retried.
+    /// Classifies a transaction's error. LMDB reports a short write as `EIO`, which is how a volume
+    /// that fills up mid-write appears. `EIO` therefore counts as a full disk if the transaction
+    /// may have exceeded its preallocated space and the volume really is full. The whole
+    /// transaction is then redone with every page rewritten, so a failed sync is never simply
+    /// retried.
     fn classify_error(&self, error: heed::Error, covered: bool) -> Failure {
         match &error {
             heed::Error::Mdb(MdbError::MapFull) => Failure::Full,
@@ -449,7 +468,8 @@ impl Map {
     }
 }
 
-/// The map size for this quota, with headroom for transactions that free pages once the quota is exhausted.
+/// The map size for this quota, with headroom for transactions that free pages once the quota is
+/// exhausted.
 fn map_size_for(limit: u64) -> u64 {
     (limit + limit / 8 + (1 << 20)).next_multiple_of(1 << 20)
 }
@@ -459,7 +479,8 @@ fn is_volume_full(volume: Volume) -> bool {
     volume.free_bytes < FULL_BELOW_BYTES.min(volume.total_bytes / FULL_BELOW_PART)
 }
 
-/// Whether the error is `EIO`, which LMDB reports for a short write and the system for a failed one.
+/// Whether the error is `EIO`, which LMDB reports for a short write and the system for a failed
+/// one.
 fn is_eio(error: &std::io::Error) -> bool {
     rustix::io::Errno::from_io_error(error) == Some(rustix::io::Errno::IO)
 }
@@ -484,14 +505,15 @@ fn open_env(path: &Path, map_bytes: u64, flags: EnvFlags) -> Result<Env<WithoutT
         .map_size(map_bytes as usize)
         .max_dbs(3)
         .max_readers(READERS_MAX);
-    // SAFETY: the directory's lock keeps other processes away, heed refuses a second opening in this one,
-    // nobody else changes the file except to make it longer, and only an environment that is thrown away with
-    // the process has a flag that weakens LMDB's syncing.
+    // SAFETY: the directory's lock keeps other processes away, heed refuses a second opening in
+    // this one, nobody else changes the file except to make it longer, and only an environment that
+    // is thrown away with the process has a flag that weakens LMDB's syncing.
     unsafe { options.flags(EnvFlags::NO_READ_AHEAD | flags).open(path) }
         .map_err(|e| Error::lmdb("opening", path, &e))
 }
 
-/// Creates an environment next to `path` and renames it after its first commit. One found without a commit is therefore corrupt, not the result of a crash during creation.
+/// Creates an environment next to `path` and renames it after its first commit. One found without a
+/// commit is therefore corrupt, not the result of a crash during creation.
 fn create(path: &Path, identity: &Identity) -> Result<(), Error> {
     let fresh = PathBuf::from(format!("{}.new", path.display()));
     init_environment(&fresh, identity, EnvFlags::empty())?;

@@ -1,5 +1,5 @@
-//! The owner record, which ties data to a cluster and a node. It is a row in each LMDB environment and a file
-//! in the log directory.
+//! The owner record, which ties data to a cluster and a node. It is a row in each LMDB environment
+//! and a file in the log directory.
 //!
 //! ```text
 //!  0 magic "QOWN" | 4 format u16 LE | 6 zero u16 | 8 cluster id 16 bytes

@@ -1,5 +1,5 @@
-//! Preallocates an LMDB file beyond its used pages. A full volume is then detected while extending the file,
-//! where failure is harmless, and not in the middle of a write.
+//! Preallocates an LMDB file beyond its used pages. A full volume is then detected while extending
+//! the file, where failure is harmless, and not in the middle of a write.
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -9,7 +9,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::error::Error;
 
-/// How many bytes are preallocated beyond the need, so that operations that free space find pages even on a full volume.
+/// How many bytes are preallocated beyond the need, so that operations that free space find pages
+/// even on a full volume.
 const AHEAD: u64 = 8 << 20;
 /// The file grows in steps of a quarter of its size, clamped to this range in bytes.
 const STEP_MIN: u64 = 4 << 20;
@@ -32,12 +33,14 @@ pub(crate) struct Allocated {
 pub(crate) struct Preallocation {
     file: File,
     len: AtomicU64,
-    /// The total size of the file's holes, which can exist if it was created elsewhere or by another program.
+    /// The total size of the file's holes, which can exist if it was created elsewhere or by
+    /// another program.
     hole_bytes: u64,
 }
 
 impl Preallocation {
-    /// Opens the file at `path`, of which the environment uses `claimed` bytes. Fills any holes if there is space.
+    /// Opens the file at `path`, of which the environment uses `claimed` bytes. Fills any holes if
+    /// there is space.
     pub fn open(path: &Path, claimed: u64) -> Result<Preallocation, Error> {
         let failed = |e: io::Error| Error::io("opening", path, &e);
         let file = File::options().write(true).open(path).map_err(failed)?;
@@ -62,10 +65,12 @@ impl Preallocation {
             .saturating_sub(self.hole_bytes)
     }
 
-    /// Extends the file beyond `needed` bytes, up to the given limit, on a volume with `free` bytes. If the volume is nearly full, allocates less so that some space remains.
+    /// Extends the file beyond `needed` bytes, up to the given limit, on a volume with `free`
+    /// bytes. If the volume is nearly full, allocates less so that some space remains.
     ///
     /// # Errors
-    /// An [`is_full`] error if `needed` bytes cannot be allocated. Any other error means a failing disk.
+    /// An [`is_full`] error if `needed` bytes cannot be allocated. Any other error means a failing
+    /// disk.
     pub fn take(&self, needed: u64, limit: u64, free: impl Fn() -> u64) -> io::Result<Allocated> {
         let wanted = (needed + AHEAD).min(limit.max(needed));
         let mut len = self.len.load(Ordering::Relaxed);
@@ -116,7 +121,9 @@ impl Preallocation {
                 .store(self.file.metadata()?.len(), Ordering::Relaxed);
             return Err(error);
         }
-        // No sync is needed, although a truncated file counts as corrupt on open. Nothing refers to the new range until LMDB writes to it, and LMDB syncs that data, and with it the file's length, before the meta page that refers to it.
+        // No sync is needed, although a truncated file counts as corrupt on open. Nothing refers to
+        // the new range until LMDB writes to it, and LMDB syncs that data, and with it the file's
+        // length, before the meta page that refers to it.
         self.len.store(to, Ordering::Relaxed);
         Ok(())
     }
@@ -150,7 +157,8 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
     )
 }
 
-/// Allocates this range of the file, keeping existing data. Fails with [`ErrorKind::Unsupported`] if the file system cannot. Calls libc, so that the simulator can intercept it.
+/// Allocates this range of the file, keeping existing data. Fails with [`ErrorKind::Unsupported`]
+/// if the file system cannot. Calls libc, so that the simulator can intercept it.
 #[cfg(target_os = "linux")]
 pub(crate) fn reserve(file: &File, from: u64, bytes: u64) -> io::Result<()> {
     use std::os::fd::AsRawFd;

@@ -1,5 +1,6 @@
-//! Validates an LMDB file before LMDB opens it. LMDB has no checksums: it crashes with SIGBUS on a truncated
-//! file, treats an empty file as new, and silently rolls back one transaction if a meta page is corrupt.
+//! Validates an LMDB file before LMDB opens it. LMDB has no checksums: it crashes with SIGBUS on a
+//! truncated file, treats an empty file as new, and silently rolls back one transaction if a meta
+//! page is corrupt.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -19,8 +20,8 @@ struct Meta {
     txn: u64,
 }
 
-/// The bytes that the newest transaction of `file` claims. Fails with [`Error::Corrupt`] if the file cannot
-/// be one that was committed to at least once and is whole.
+/// The bytes that the newest transaction of `file` claims. Fails with [`Error::Corrupt`] if the
+/// file cannot be one that was committed to at least once and is whole.
 pub(crate) fn check(path: &Path) -> Result<u64, Error> {
     let file = File::open(path).map_err(|e| Error::io("opening", path, &e))?;
     let length = file
@@ -39,7 +40,8 @@ pub(crate) fn check(path: &Path) -> Result<u64, Error> {
     if second.page_bytes != first.page_bytes {
         return Err(bad("its two meta pages disagree about the page size".into()));
     }
-    // Each commit writes one meta page in turn, and an environment gets its name only after its first commit.
+    // Each commit writes one meta page in turn, and an environment gets its name only after its
+    // first commit.
     if first.txn.abs_diff(second.txn) != 1 {
         return Err(bad(format!(
             "non-consecutive meta transactions {} and {}",

@@ -16,7 +16,8 @@ pub struct Quota {
 }
 
 impl Quota {
-    /// Whether `more_bytes` fit while leaving a tenth of the quota for essential work: settles, and the flush that frees their space.
+    /// Whether `more_bytes` fit while leaving a tenth of the quota for essential work: settles, and
+    /// the flush that frees their space.
     pub fn admits(&self, more_bytes: u64) -> bool {
         self.used_bytes + self.owed_bytes + more_bytes <= self.limit_bytes / 10 * 9
     }
@@ -31,12 +32,14 @@ pub enum Bound {
     Quota,
 }
 
-/// A store's free space under its tightest limit. Unused pages in its file count as free, so deleting data frees space although the file does not shrink.
+/// A store's free space under its tightest limit. Unused pages in its file count as free, so
+/// deleting data frees space although the file does not shrink.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FreeSpace {
     /// The bytes still available once all accepted data is stored.
     pub free_bytes: u64,
-    /// The part of `free_bytes` reserved for operations that free space: settles, purges, deletes and the flush after them.
+    /// The part of `free_bytes` reserved for operations that free space: settles, purges, deletes
+    /// and the flush after them.
     pub reserve_bytes: u64,
     /// The limit that is reached first.
     pub bound: Bound,
@@ -45,7 +48,8 @@ pub struct FreeSpace {
 }
 
 impl FreeSpace {
-    /// The free space once `owed` is stored, on the volume or under the quota, whichever is tighter. A tenth of the quota is reserved.
+    /// The free space once `owed` is stored, on the volume or under the quota, whichever is
+    /// tighter. A tenth of the quota is reserved.
     pub(crate) fn of(
         volume_bytes: u64,
         used_bytes: u64,

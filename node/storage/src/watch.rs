@@ -1,4 +1,5 @@
-//! Monitors the data directory, even while idle: checks that it still exists and how full its volumes are.
+//! Monitors the data directory, even while idle: checks that it still exists and how full its
+//! volumes are.
 
 use std::sync::Arc;
 
@@ -13,7 +14,8 @@ use crate::state::State;
 
 type Answer = oneshot::Sender<Result<(), Error>>;
 
-/// A disk actor that checks the directory on request. It has no timer: the node calls it a few times a second.
+/// A disk actor that checks the directory on request. It has no timer: the node calls it a few
+/// times a second.
 pub struct Watch {
     looks: mpsc::Sender<Answer>,
     actor: Running,
@@ -56,7 +58,8 @@ impl Watch {
         })
     }
 
-    /// Checks the directory and refreshes [`ShardLog::room`] and [`State::room`]. Takes as long as the disk takes to respond.
+    /// Checks the directory and refreshes [`ShardLog::room`] and [`State::room`]. Takes as long as
+    /// the disk takes to respond.
     ///
     /// # Errors
     /// [`Error::Gone`]: nothing may be acknowledged any more.

@@ -1,5 +1,5 @@
-//! An in-process Quorate cluster for testing applications. It runs real nodes on free ports, with a clock
-//! that the test can advance, and faults that it can cause.
+//! An in-process Quorate cluster for testing applications. It runs real nodes on free ports, with a
+//! clock that the test can advance, and faults that it can cause.
 //!
 //! ```
 //! use std::time::Duration;
@@ -51,8 +51,8 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// A temporary cluster. Dropping it stops its nodes and deletes their data.
 ///
-/// The nodes run on their own threads, so a test may block, pause Tokio's time or use a single-threaded
-/// runtime. They are named `n1`, `n2` and so on.
+/// The nodes run on their own threads, so a test may block, pause Tokio's time or use a
+/// single-threaded runtime. They are named `n1`, `n2` and so on.
 pub struct TestCluster {
     endpoints: Vec<String>,
     nodes: Arc<Nodes>,
@@ -98,8 +98,8 @@ impl TestCluster {
         }
     }
 
-    /// Returns the nodes' client URLs, such as `http://127.0.0.1:40123`. Join them with commas to set
-    /// `QUORATE_ENDPOINT`.
+    /// Returns the nodes' client URLs, such as `http://127.0.0.1:40123`. Join them with commas to
+    /// set `QUORATE_ENDPOINT`.
     pub fn endpoints(&self) -> &[String] {
         &self.endpoints
     }
@@ -115,14 +115,16 @@ impl TestCluster {
             .expect("the endpoints are valid")
     }
 
-    /// Returns the cluster's current time: the system time plus all [`TestCluster::advance`] offsets.
+    /// Returns the cluster's current time: the system time plus all [`TestCluster::advance`]
+    /// offsets.
     pub fn now(&self) -> SystemTime {
         SystemTime::UNIX_EPOCH + Duration::from_millis(self.nodes.now_ms())
     }
 
-    /// Advances the cluster's clock and waits until the cluster has applied the new time. Delays, retries,
-    /// leases, sessions, expiry and schedules behave as if that much time had passed. A handler loses its
-    /// lease on a message if the lease ends within `by`. Producers without a session name stay open.
+    /// Advances the cluster's clock and waits until the cluster has applied the new time. Delays,
+    /// retries, leases, sessions, expiry and schedules behave as if that much time had passed. A
+    /// handler loses its lease on a message if the lease ends within `by`. Producers without a
+    /// session name stay open.
     ///
     /// # Panics
     /// If the cluster has no leader for 20 s.
@@ -142,8 +144,8 @@ impl TestCluster {
         )
     }
 
-    /// Kills the leader without warning, waits until another node leads, and restarts it. A single node is
-    /// restarted at once. Returns the name of the killed node.
+    /// Kills the leader without warning, waits until another node leads, and restarts it. A single
+    /// node is restarted at once. Returns the name of the killed node.
     ///
     /// # Panics
     /// If the cluster has no leader for 20 s.
@@ -154,8 +156,8 @@ impl TestCluster {
         )
     }
 
-    /// Separates these nodes from the others until [`TestCluster::heal`]. Clients still reach all nodes. It
-    /// replaces any earlier partition.
+    /// Separates these nodes from the others until [`TestCluster::heal`]. Clients still reach all
+    /// nodes. It replaces any earlier partition.
     ///
     /// # Panics
     /// If there is no node with one of these names.
@@ -173,8 +175,8 @@ impl TestCluster {
         self.partition(&[]);
     }
 
-    /// Ends every lease as if its time had run out. That counts as a failed attempt, so the message returns
-    /// after its backoff. The clock moves by about 100 ms.
+    /// Ends every lease as if its time had run out. That counts as a failed attempt, so the message
+    /// returns after its backoff. The clock moves by about 100 ms.
     ///
     /// # Panics
     /// If the cluster has no leader for 20 s.

@@ -1,6 +1,7 @@
 //! Loopback connections that a test can reset or partition.
 //!
-//! The ports stay bound while their node is down, so that no other process takes them before it restarts.
+//! The ports stay bound while their node is down, so that no other process takes them before it
+//! restarts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -123,7 +124,8 @@ impl Network {
             .set(LineState::Reset, |line| line.service == service);
     }
 
-    /// Separates these nodes from the others, instead of any earlier partition. Clients reach all nodes.
+    /// Separates these nodes from the others, instead of any earlier partition. Clients reach all
+    /// nodes.
     pub(crate) fn partition(&self, isolated: BTreeSet<usize>) {
         let mut inner = self.0.lock();
         inner.set(LineState::Reset, |line| {
@@ -190,7 +192,8 @@ impl Inner {
         Box::new(FaultyIo { io, line })
     }
 
-    /// Passes an accepted connection to its node. HTTP clients know only one URL, so another node serves it while its own is down, as behind a load balancer.
+    /// Passes an accepted connection to its node. HTTP clients know only one URL, so another node
+    /// serves it while its own is down, as behind a load balancer.
     fn dispatch(&mut self, node: usize, service: Service, io: BoxedIo) {
         let serving = self
             .ports

@@ -22,12 +22,14 @@ use crate::clock::SkippableClock;
 use crate::network::{Network, Service};
 use crate::producers::Producers;
 
-/// The address space mapped for each file, which also limits what a test can store. With the default, a process with many clusters would run out of address space.
+/// The address space mapped for each file, which also limits what a test can store. With the
+/// default, a process with many clusters would run out of address space.
 const MAP_BYTES_MAX: u64 = 8 << 30;
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 /// A larger cluster has at least this many voters.
 const VOTERS_MIN: usize = 3;
-/// Bounds the real time that one advance takes. After stopping for this many due schedules, it skips the remaining time at once.
+/// Bounds the real time that one advance takes. After stopping for this many due schedules, it
+/// skips the remaining time at once.
 const SCHEDULE_STOPS_MAX: usize = 5000;
 const POLL: Duration = Duration::from_millis(10);
 
@@ -68,7 +70,8 @@ impl Nodes {
         configs
             .iter_mut()
             .for_each(|config| config.bootstrap.clone_from(&bootstrap));
-        // Do not abort the test's process: a storage failure only fails the calls that depend on it.
+        // Do not abort the test's process: a storage failure only fails the calls that depend on
+        // it.
         let on_fatal = Arc::new(|error: &_| eprintln!("test cluster storage failed: {error}"));
         let producers = Producers::default();
         let interceptor = parts
@@ -204,7 +207,8 @@ impl Nodes {
         self.launch(node).await
     }
 
-    /// Kills the leader, and restarts it once another node leads, if one can. Returns the killed node.
+    /// Kills the leader, and restarts it once another node leads, if one can. Returns the killed
+    /// node.
     pub async fn kill_leader(&self) -> io::Result<usize> {
         let node = self.await_leader().await?;
         let count = self.configs.len();
@@ -229,8 +233,8 @@ impl Nodes {
         }
     }
 
-    /// Moves the clock forward, and waits until every shard has applied the new time. It stops whenever a
-    /// schedule is due, so that each occurrence is published.
+    /// Moves the clock forward, and waits until every shard has applied the new time. It stops
+    /// whenever a schedule is due, so that each occurrence is published.
     pub async fn advance(&self, by: Duration) -> io::Result<()> {
         let mut left = by;
         for _ in 0..SCHEDULE_STOPS_MAX {
@@ -273,7 +277,8 @@ impl Nodes {
     async fn skip(&self, by: Duration) -> io::Result<()> {
         let producers = self.producers.at_risk_of_expiry(by);
         let mut left = by;
-        // Until the last step, the sessions get the maximum TTL, and each step is shorter than that.
+        // Until the last step, the sessions get the maximum TTL, and each step is shorter than
+        // that.
         let step_max = if producers.is_empty() {
             by
         } else {
@@ -307,7 +312,8 @@ impl Nodes {
         .await
     }
 
-    /// Ends all leases as if their time had run out. Moves the clock by the shortest possible lease.
+    /// Ends all leases as if their time had run out. Moves the clock by the shortest possible
+    /// lease.
     pub async fn expire_leases(&self) -> io::Result<()> {
         self.on_each_shard(|shard| self.expire_in(shard)).await
     }

@@ -1,4 +1,5 @@
-//! Keeps anonymous producer sessions alive while the clock advances, as their clients would in real time.
+//! Keeps anonymous producer sessions alive while the clock advances, as their clients would in real
+//! time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,14 +13,16 @@ use quorate_machine::reply::Reply;
 use quorate_node::shards::intercept::{Intercepted, Interceptor};
 use quorate_storage::state::State;
 
-/// By namespace and name: the command that resumes a session, and the time skipped since it was renewed.
+/// By namespace and name: the command that resumes a session, and the time skipped since it was
+/// renewed.
 type Sessions = BTreeMap<(String, String), (OpenProducer, Duration)>;
 
 #[derive(Clone, Default)]
 pub(crate) struct Producers(Arc<Mutex<Sessions>>);
 
 impl Producers {
-    /// The sessions that could expire before their clients renew them, if this much more time is skipped.
+    /// The sessions that could expire before their clients renew them, if this much more time is
+    /// skipped.
     pub(crate) fn at_risk_of_expiry(&self, by: Duration) -> Vec<OpenProducer> {
         let mut found = Vec::new();
         for (resume, skipped) in self.0.lock().values_mut() {
@@ -40,7 +43,8 @@ impl Producers {
 
 impl Interceptor for Producers {
     fn command(&self, _: &State, op: &Op) -> Intercepted {
-        // Clients generate such names. Named sessions are left alone, because a test may rely on their expiry.
+        // Clients generate such names. Named sessions are left alone, because a test may rely on
+        // their expiry.
         let is_anonymous =
             |name: &str| name.len() == 32 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
         let (open, sessions) = match op {

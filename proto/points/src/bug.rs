@@ -60,7 +60,8 @@ bugs! {
     SyncErrorIgnored = "sync-error-ignored", "P1";
     /// The checksums of records and rows are not verified.
     ChecksumIgnored = "checksum-ignored", "P11";
-    /// Disk space is not preallocated, and a short write on a full volume is treated as a disk failure.
+    /// Disk space is not preallocated, and a short write on a full volume is treated as a disk
+    /// failure.
     ShortWriteFatal = "short-write-fatal", "P11";
     /// Publishes may use the disk reserve.
     ReserveIgnored = "reserve-ignored", "P11";
@@ -96,7 +97,8 @@ bugs! {
     FlushAheadOfLog = "flush-ahead-of-log", "P10";
     /// A flush writes the applied index before the rows that it covers.
     AppliedAheadOfRows = "applied-ahead-of-rows", "P1";
-    /// A flush uses two transactions, so between them the disk holds only part of an entry's changes.
+    /// A flush uses two transactions, so between them the disk holds only part of an entry's
+    /// changes.
     HalfAFlush = "half-a-flush", "P6";
     /// The log is purged up to what was applied, not to what was flushed.
     PurgeAboveFlushed = "purge-above-flushed", "P1";
@@ -153,9 +155,11 @@ bugs! {
     FullFollowerFed = "full-follower-fed", "P11";
     /// A follower that is nearly full stores all that arrives before its leader has its report.
     FullFollowerHurries = "full-follower-hurries", "P11";
-    /// Of two nearly full followers, the one with more disk space gets the entries, however far behind it is.
+    /// Of two nearly full followers, the one with more disk space gets the entries, however far
+    /// behind it is.
     FullFollowerPreferred = "full-follower-preferred", "P11";
-    /// A new leader waits to learn where the log of a full follower ends, and so offers it no snapshot.
+    /// A new leader waits to learn where the log of a full follower ends, and so offers it no
+    /// snapshot.
     FullFollowerForgotten = "full-follower-forgotten", "P11";
 
     // The machine.
@@ -211,13 +215,15 @@ bugs! {
     CreditIgnored = "credit-ignored", "P12";
     /// If a tick's budget covers only part of an expiring batch, the rest never expires.
     RestOfExpiryForgotten = "rest-of-expiry-forgotten", "P9";
-    /// If an entry's budget covers only part of an ended session's leases, the rest are never released.
+    /// If an entry's budget covers only part of an ended session's leases, the rest are never
+    /// released.
     RestOfSessionForgotten = "rest-of-session-forgotten", "P9";
     /// A queue's length omits messages that are waiting for a retry.
     LengthMiscounted = "length-miscounted", "P7";
 
     // Proposals.
-    /// Commands are packed into an entry as if each took 128 bytes, and the entry's real size is not checked.
+    /// Commands are packed into an entry as if each took 128 bytes, and the entry's real size is
+    /// not checked.
     EntryCapIgnored = "entry-cap-ignored", "P8";
     /// Commands are proposed without validation, so invalid ones are refused only when applied.
     CheckSkipped = "check-skipped", "P12";
@@ -225,9 +231,11 @@ bugs! {
     ForeseenWithoutBarrier = "foreseen-without-barrier", "P7";
 
     // The server.
-    /// A stream that resumes its session is also sent the leases of the session that was attached before it.
+    /// A stream that resumes its session is also sent the leases of the session that was attached
+    /// before it.
     TwoHolders = "two-holders", "P4";
-    /// A publish whose leader was lost is reported as definitely refused, although it may have been stored.
+    /// A publish whose leader was lost is reported as definitely refused, although it may have been
+    /// stored.
     UnknownReportedAsRefused = "unknown-reported-as-refused", "P11";
     /// A settle is confirmed as soon as it is proposed.
     SettleAnsweredEarly = "settle-answered-early", "P1";
@@ -244,7 +252,8 @@ bugs! {
     RequestBudgetShared = "request-budget-shared", "P12";
 
     // The members.
-    /// A new member gets the highest current id plus one, although a removed member may have had that id.
+    /// A new member gets the highest current id plus one, although a removed member may have had
+    /// that id.
     NodeIdUsedAgain = "node-id-used-again", "P8";
     /// A new leader does not finish a change of the voters that it finds half done.
     ChangeLeftHalfDone = "change-left-half-done", "P8";
@@ -268,11 +277,13 @@ bugs! {
     NewAddressIgnored = "new-address-ignored", "P8";
 
     // The client.
-    /// A producer that loses its stream forgets its unconfirmed messages, and reuses their sequence numbers.
+    /// A producer that loses its stream forgets its unconfirmed messages, and reuses their sequence
+    /// numbers.
     ClientForgetsUnanswered = "client-forgets-unanswered", "P9";
     /// A producer that lost its stream resends its unconfirmed messages in reverse order.
     ClientReordersOnReconnect = "client-reorders-on-reconnect", "P3";
-    /// A producer that lost its stream renumbers its unconfirmed messages, including those that were stored.
+    /// A producer that lost its stream renumbers its unconfirmed messages, including those that
+    /// were stored.
     ClientResendsUnderNewSeq = "client-resends-under-new-seq", "P5";
     /// A follower waits for the election timeout although the leader refuses its connections.
     RefusalIgnored = "refusal-ignored", "P8";
@@ -282,7 +293,8 @@ bugs! {
     ClientTransactsAnew = "client-transacts-anew", "P6";
     /// A consumer that has lost its stream never attaches again.
     StopAfterLeaderLoss = "stop-after-leader-loss", "P8";
-    /// A consumer delivers a message to the application although its lease has expired by the local clock.
+    /// A consumer delivers a message to the application although its lease has expired by the local
+    /// clock.
     OverHandedOut = "over-handed-out", "P4";
 
     // Exchanges and the AMQP gateway.
@@ -290,7 +302,8 @@ bugs! {
     DeadLetterStays = "dead-letter-stays", "P9";
     /// The gateway confirms a publish before the cluster has it.
     ConfirmBeforeCommit = "confirm-before-commit", "P1";
-    /// The gateway commits the publishes of a transaction without its acknowledgements, which follow later.
+    /// The gateway commits the publishes of a transaction without its acknowledgements, which
+    /// follow later.
     CommitInParts = "commit-in-parts", "P6";
 
     // Shards.

@@ -1,14 +1,14 @@
 //! Hooks in the product code for the simulator's observation and fault injection.
 //!
-//! Production builds contain none of this: without the `simulation` feature every function is a constant or a
-//! no-op, and the compiler removes the call and its branch. With the feature, which only `quorate-sim`
-//! enables, a hook calls the `Probe` that the simulation installed on the current thread. A thread without a
-//! probe also gets the constant.
+//! Production builds contain none of this: without the `simulation` feature every function is a
+//! constant or a no-op, and the compiler removes the call and its branch. With the feature, which
+//! only `quorate-sim` enables, a hook calls the `Probe` that the simulation installed on the
+//! current thread. A thread without a probe also gets the constant.
 //!
 //! Kinds of hooks:
 //!
-//! * [`buggify`]: triggers unusual but correct behaviour, such as a batch of one or a dropped reply. The idea
-//!   comes from FoundationDB.
+//! * [`buggify`]: triggers unusual but correct behaviour, such as a batch of one or a dropped
+//!   reply. The idea comes from FoundationDB.
 //! * [`planted`]: injects a deliberate bug, to prove that the harness detects it.
 //! * [`applied`]: reports applied entries, so that an external checker can compare nodes.
 //! * [`touched`] and [`spend`]: charge simulated time for work.
@@ -26,7 +26,8 @@ pub use holding::{Component, Holding};
 #[cfg(feature = "simulation")]
 pub use probe::{Probe, Scope, install};
 
-/// Whether this is a build for the simulator. Work that costs simulated time must not depend on the build profile, or the same seed would run differently in each.
+/// Whether this is a build for the simulator. Work that costs simulated time must not depend on the
+/// build profile, or the same seed would run differently in each.
 pub const SIMULATED: bool = cfg!(feature = "simulation");
 
 /// An entry that a node has applied.
@@ -68,7 +69,8 @@ pub fn planted(bug: Bug) -> bool {
     false
 }
 
-/// The current host's clock in milliseconds, for planted bugs that read it when they must not; 0 outside a simulation.
+/// The current host's clock in milliseconds, for planted bugs that read it when they must not; 0
+/// outside a simulation.
 #[inline(always)]
 pub fn local_clock_ms() -> u64 {
     #[cfg(feature = "simulation")]
@@ -77,7 +79,8 @@ pub fn local_clock_ms() -> u64 {
     0
 }
 
-/// How many rows an entry may touch before it defers the rest to the next. Returns `production`, unless a simulation lowers it to exercise deferred work without needing a million messages.
+/// How many rows an entry may touch before it defers the rest to the next. Returns `production`,
+/// unless a simulation lowers it to exercise deferred work without needing a million messages.
 #[inline(always)]
 pub fn entry_rows(production: u64) -> u64 {
     #[cfg(feature = "simulation")]
@@ -105,7 +108,8 @@ pub fn rows_touched() -> u64 {
     0
 }
 
-/// Charges the work reported since the last call to the current host, and returns how long the host must pause for it. Zero outside a simulation, where work takes real time.
+/// Charges the work reported since the last call to the current host, and returns how long the host
+/// must pause for it. Zero outside a simulation, where work takes real time.
 #[inline(always)]
 pub fn spend() -> std::time::Duration {
     #[cfg(feature = "simulation")]

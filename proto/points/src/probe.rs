@@ -1,4 +1,5 @@
-//! The probe that handles the hooks. There is one per thread, since a simulation is single-threaded.
+//! The probe that handles the hooks. There is one per thread, since a simulation is
+//! single-threaded.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -33,7 +34,8 @@ pub trait Probe {
     /// See [`crate::spend`].
     fn spend(&self) -> std::time::Duration;
 
-    /// Charges `bytes` to a component of the current host, and returns that host's id. See [`crate::Holding`].
+    /// Charges `bytes` to a component of the current host, and returns that host's id. See
+    /// [`crate::Holding`].
     fn holds(&self, component: Component, bytes: u64) -> u64;
 
     /// Releases bytes that [`Probe::holds`] charged.

@@ -29,7 +29,9 @@ fn cut(text: &str, bytes: usize) -> &str {
     &text[..text.floor_char_boundary(bytes)]
 }
 
-/// Normalizes a reason so that similar failures compare equal: each quoted text and each word with a digit, such as an order number, becomes `…`. The error type before the first colon and HTTP status codes stay.
+/// Normalizes a reason so that similar failures compare equal: each quoted text and each word with
+/// a digit, such as an order number, becomes `…`. The error type before the first colon and HTTP
+/// status codes stay.
 pub fn kind_of(reason: &str) -> String {
     let start = reason
         .find(": ")

@@ -1,5 +1,5 @@
-//! Definitions shared by clients and nodes outside the wire protocol: limits, naming rules, subject patterns
-//! and histograms. The crate has no dependencies, so any crate may depend on it.
+//! Definitions shared by clients and nodes outside the wire protocol: limits, naming rules, subject
+//! patterns and histograms. The crate has no dependencies, so any crate may depend on it.
 
 pub mod failure;
 pub mod histogram;

@@ -6,8 +6,8 @@ pub const QUEUE_NAME_BYTES_MAX: usize = 240;
 pub const ROUTING_KEY_BYTES_MAX: usize = 255;
 /// Most exchanges in a namespace.
 pub const EXCHANGES_MAX: u64 = 100_000;
-/// Most bindings to all auto-delete exchanges of a namespace. Before format version 6, also the value of the
-/// next two limits.
+/// Most bindings to all auto-delete exchanges of a namespace. Before format version 6, also the
+/// value of the next two limits.
 pub const BINDINGS_MAX: u64 = 1024;
 /// Most bindings to one queue or exchange. Deleting it removes them in one entry.
 pub const TARGET_BINDINGS_MAX: u64 = 2048;
@@ -15,8 +15,8 @@ pub const TARGET_BINDINGS_MAX: u64 = 2048;
 pub const FAN_OUT_MAX: u64 = 10_000;
 /// Most routing keys of a message. They do not count against [`HEADERS_MAX`].
 pub const ROUTING_KEYS_MAX: usize = 1024;
-/// One header of each name in [`crate::routing::PACKED_HEADERS`] does not count against a message's limits,
-/// if its value has at most this many bytes.
+/// One header of each name in [`crate::routing::PACKED_HEADERS`] does not count against a message's
+/// limits, if its value has at most this many bytes.
 pub const PACKED_HEADER_BYTES_MAX: usize = 128 * 1024;
 /// Most labels of a queue or an exchange, and most headers of a binding.
 pub const LABELS_MAX: usize = 32;
@@ -84,8 +84,8 @@ pub const FORWARD_HEADERS: [&str; 9] = [
 ];
 /// Headers that a schedule adds: its name, and the time of the occurrence in Unix milliseconds.
 pub const SCHEDULE_HEADERS: [&str; 2] = ["quorate-schedule", "quorate-schedule-due-ms"];
-/// One header of each of those names does not count against a message's limits, if its value has at most this
-/// many bytes. A message that the cluster has stored can therefore be published again.
+/// One header of each of those names does not count against a message's limits, if its value has at
+/// most this many bytes. A message that the cluster has stored can therefore be published again.
 pub const OWN_HEADER_BYTES_MAX: usize = 2048;
 /// Most queues in a chain of forwards.
 pub const FORWARD_THROUGH_MAX: usize = 8;
@@ -101,7 +101,8 @@ pub const PRODUCER_UNACKED_MAX: u64 = 1 << 20;
 pub const CONSUMERS_MAX: u32 = 4096;
 /// Largest credit of a consumer, in messages.
 pub const CREDIT_MAX: u32 = 65_536;
-/// Largest credit of a consumer whose leases can be revoked together, in messages. It applies in order `total`, and where several messages of a key may be leased at once.
+/// Largest credit of a consumer whose leases can be revoked together, in messages. It applies in
+/// order `total`, and where several messages of a key may be leased at once.
 pub const TOTAL_CREDIT_MAX: u32 = 768;
 /// The default byte credit of a consumer, counted in encoded messages as they were published.
 pub const CREDIT_BYTES_DEFAULT: u64 = 64 << 20;
@@ -109,14 +110,16 @@ pub const CREDIT_BYTES_DEFAULT: u64 = 64 << 20;
 pub const CREDIT_BYTES_MAX: u64 = 4 << 30;
 /// Most ranges in one settle.
 pub const SETTLE_RANGES_MAX: usize = 512;
-/// Most messages in all ranges of one settle. Each may need separate work, and a settle is applied in one step.
+/// Most messages in all ranges of one settle. Each may need separate work, and a settle is applied
+/// in one step.
 pub const SETTLE_MESSAGES_MAX: u64 = 512;
-/// Maximum ranges in a consumer's settle request. The leader splits it into commands within the two limits
-/// above.
+/// Maximum ranges in a consumer's settle request. The leader splits it into commands within the two
+/// limits above.
 pub const SETTLE_REQUEST_RANGES_MAX: usize = 4096;
 /// Maximum messages in a consumer's settle request.
 pub const SETTLE_REQUEST_MESSAGES_MAX: u64 = 262_144;
-/// Most requirements of a transaction, most batches that it publishes, and most keys that it writes.
+/// Most requirements of a transaction, most batches that it publishes, and most keys that it
+/// writes.
 pub const TRANSACTION_PARTS_MAX: usize = 256;
 /// Transactions in one request of a commit stream.
 pub const COMMIT_TRANSACTIONS_MAX: usize = 128;
@@ -124,9 +127,11 @@ pub const COMMIT_TRANSACTIONS_MAX: usize = 128;
 pub const COMMIT_REQUESTS_MAX: usize = 8;
 /// Most messages that a transaction publishes.
 pub const TRANSACTION_MESSAGES_MAX: usize = 1024;
-/// Most subscriptions that a transaction's publishes reach, summed over each batch and each queue that it goes to.
+/// Most subscriptions that a transaction's publishes reach, summed over each batch and each queue
+/// that it goes to.
 pub const TRANSACTION_REACH_MAX: u64 = 512;
-/// How far the numbers of a session's transactions may run ahead of the receipts that it has acknowledged.
+/// How far the numbers of a session's transactions may run ahead of the receipts that it has
+/// acknowledged.
 pub const TRANSACTIONS_UNACKED_MAX: u64 = 4096;
 /// Longest key of the KV, in bytes.
 pub const KV_KEY_BYTES_MAX: usize = 200;
@@ -138,7 +143,8 @@ pub const KV_KEYS_MAX: u64 = 1_000_000;
 pub const KV_BYTES_MAX: u64 = 1 << 30;
 /// Bytes that the KV may hold for each key of a namespace's quota.
 pub const KV_BYTES_PER_KEY: u64 = 1024;
-/// Most idempotency keys in a namespace that has no quota for them: over 1,000 a second for 24 hours.
+/// Most idempotency keys in a namespace that has no quota for them: over 1,000 a second for 24
+/// hours.
 pub const IDEMPOTENCY_KEYS_DEFAULT: u64 = 100_000_000;
 /// Length of a lease, in milliseconds.
 pub const LEASE_MS_MIN: u64 = 100;
@@ -188,7 +194,8 @@ pub const BACKOFF_MS_MAX: u64 = 30 * 24 * 60 * 60 * 1000;
 pub const BACKOFF_FIRST_MS_DEFAULT: u64 = 1_000;
 /// The longest backoff, in milliseconds.
 pub const BACKOFF_LAST_MS_DEFAULT: u64 = 60_000;
-/// How far in the future a subscription's or reader's start time may be, in milliseconds. It allows for clock skew.
+/// How far in the future a subscription's or reader's start time may be, in milliseconds. It allows
+/// for clock skew.
 pub const START_AHEAD_MS_MAX: u64 = 60_000;
 /// How long a consumer session outlives its stream, in milliseconds.
 pub const SESSION_TIMEOUT_MS_MIN: u64 = 1_000;
@@ -202,11 +209,14 @@ pub const PRODUCER_TTL_MS_MIN: u64 = 1_000;
 pub const PRODUCER_TTL_MS_MAX: u64 = 30 * 24 * 60 * 60 * 1000;
 /// See [`PRODUCER_TTL_MS_MIN`].
 pub const PRODUCER_TTL_MS_DEFAULT: u64 = 60 * 60 * 1000;
-/// Most leases that may be held in all of a queue's subscriptions during a purge, which carries them over in one step. A range of positions counts once, but each lease counts separately in order `key` or after a failure.
+/// Most leases that may be held in all of a queue's subscriptions during a purge, which carries
+/// them over in one step. A range of positions counts once, but each lease counts separately in
+/// order `key` or after a failure.
 pub const PURGE_HELD_MAX: u64 = 2048;
 /// Most encoded bytes of messages that one peek returns, unless a single message is longer.
 pub const PEEK_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Most encoded bytes of messages in one response to a reader, unless a single message is longer. It is small because the node buffers a few responses for a stalled reader.
+/// Most encoded bytes of messages in one response to a reader, unless a single message is longer.
+/// It is small because the node buffers a few responses for a stalled reader.
 pub const READ_BYTES_MAX: usize = 64 * 1024;
 /// Most items in one page of a peek or a listing.
 pub const PAGE_MAX: u32 = 1000;
@@ -249,5 +259,6 @@ const _: () = assert!(DEATHS_IN_COMPANY < DEATHS_MIN && DEATHS_MIN <= DEATHS_DEF
 const _: () = assert!(LEASE_MS_MIN <= LEASE_MS_DEFAULT && LEASE_MS_DEFAULT <= LEASE_MS_MAX);
 const _: () = assert!(BACKOFF_FIRST_MS_DEFAULT <= BACKOFF_LAST_MS_DEFAULT);
 
-/// The lowest rate of a backup, a scrub or a snapshot, in bytes per second. Anything slower would be mistaken for a stall.
+/// The lowest rate of a backup, a scrub or a snapshot, in bytes per second. Anything slower would
+/// be mistaken for a stall.
 pub const RATE_MIN: u64 = 64 << 10;

@@ -1,6 +1,7 @@
 //! The naming rules for queues, exchanges, subscriptions, namespaces, users and nodes.
 
-/// Whether all characters are in `a-z A-Z 0-9 . _ -` and the first is a letter or a digit. Each kind of name has its own length limit.
+/// Whether all characters are in `a-z A-Z 0-9 . _ -` and the first is a letter or a digit. Each
+/// kind of name has its own length limit.
 ///
 /// ```
 /// use quorate_terms::names::is_name;
@@ -15,7 +16,8 @@ pub fn is_name(text: &str) -> bool {
             .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
 }
 
-/// Whether a queue or an exchange can have this name, length aside. `.` and `..` would not survive in a URL.
+/// Whether a queue or an exchange can have this name, length aside. `.` and `..` would not survive
+/// in a URL.
 pub fn is_queue_name(text: &str) -> bool {
     !["", ".", "..", crate::routing::EXCHANGES].contains(&text)
         && text.trim_ascii() == text

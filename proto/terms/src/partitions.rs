@@ -1,7 +1,7 @@
 //! Which partition a message belongs to, and how requests name a partition.
 //!
-//! Partition `k` of the namespace `shop` is addressed as `shop@k`. A request to plain `shop` names no
-//! partition. It reaches partition 0, and is refused if it would act on only a part of a queue.
+//! Partition `k` of the namespace `shop` is addressed as `shop@k`. A request to plain `shop` names
+//! no partition. It reaches partition 0, and is refused if it would act on only a part of a queue.
 
 /// Partitions of a namespace, and of a queue.
 pub const PARTITIONS_MAX: u32 = 1024;

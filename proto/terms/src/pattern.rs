@@ -1,9 +1,10 @@
-//! Subject patterns: dot-separated tokens, where `*` matches any one token and a final `>` matches one or
-//! more.
+//! Subject patterns: dot-separated tokens, where `*` matches any one token and a final `>` matches
+//! one or more.
 
 use crate::limits::SUBJECT_BYTES_MAX;
 
-/// Checks a pattern's syntax, and describes any problem. An empty pattern is valid, and means no condition.
+/// Checks a pattern's syntax, and describes any problem. An empty pattern is valid, and means no
+/// condition.
 pub fn check(pattern: &str) -> Result<(), String> {
     if pattern.len() > SUBJECT_BYTES_MAX {
         return Err(format!(
@@ -33,7 +34,8 @@ pub fn check(pattern: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks a subject's syntax, and describes any problem. An empty subject is valid, and means no subject.
+/// Checks a subject's syntax, and describes any problem. An empty subject is valid, and means no
+/// subject.
 pub fn check_subject(subject: &str) -> Result<(), String> {
     if !subject.is_empty() && subject.split('.').any(str::is_empty) {
         return Err(format!("{subject:?} has an empty token"));

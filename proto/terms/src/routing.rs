@@ -18,8 +18,9 @@ pub const MORE_HEADERS_HEADER: &str = "quorate-more-headers";
 /// The headers that hold other headers.
 pub const PACKED_HEADERS: [&str; 2] = [AMQP_PROPERTIES_HEADER, MORE_HEADERS_HEADER];
 
-/// Appends a header to the value of [`MORE_HEADERS_HEADER`]: the name's length (1 byte), the name, the
-/// value's length (2 bytes) and the value. Without a value, only rules that accept any value match it.
+/// Appends a header to the value of [`MORE_HEADERS_HEADER`]: the name's length (1 byte), the name,
+/// the value's length (2 bytes) and the value. Without a value, only rules that accept any value
+/// match it.
 pub fn pack_header(packed: &mut Vec<u8>, name: &str, value: Option<&[u8]>) {
     let Ok(name_length) = u8::try_from(name.len()) else {
         return;
@@ -47,11 +48,14 @@ pub fn unpack_headers(mut packed: &[u8]) -> impl Iterator<Item = (&[u8], Option<
     })
 }
 
-/// The KV key that holds a namespace's AMQP policies. Its users may read it, and its administrators write it.
+/// The KV key that holds a namespace's AMQP policies. Its users may read it, and its administrators
+/// write it.
 pub const AMQP_POLICIES_KEY: &str = "$amqp/policies";
-/// The server version that AMQP clients and the management API report. Libraries choose features by it.
+/// The server version that AMQP clients and the management API report. Libraries choose features by
+/// it.
 pub const RABBITMQ_VERSION: &str = "4.2.0";
-/// The pseudo-queue of direct reply-to. The real queues are named `amq.rabbitmq.reply-to.RANDOM.USER`.
+/// The pseudo-queue of direct reply-to. The real queues are named
+/// `amq.rabbitmq.reply-to.RANDOM.USER`.
 pub const AMQP_REPLY_TO: &str = "amq.rabbitmq.reply-to";
 /// A label that names the connection of an exclusive queue.
 pub const AMQP_EXCLUSIVE_LABEL: &str = "amqp.exclusive";
@@ -79,7 +83,8 @@ pub fn is_at_most_once<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> 
 /// The label that says whether a queue parks or discards a rejected message.
 pub const ON_REJECT_LABEL: &str = "x-quorate-on-reject";
 
-/// Whether these labels ask to park rejected messages. A queue's own argument prevails over its policy's.
+/// Whether these labels ask to park rejected messages. A queue's own argument prevails over its
+/// policy's.
 pub fn parks_rejects<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> bool {
     let settings = labels.filter(|(name, _)| {
         name.strip_prefix(AMQP_POLICY_PREFIX).unwrap_or(name) == ON_REJECT_LABEL
@@ -89,7 +94,8 @@ pub fn parks_rejects<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> bo
         .is_some_and(|(_, value)| value == "park")
 }
 
-/// How often a queue dead-lettered a message for one reason. The other fields describe the first time.
+/// How often a queue dead-lettered a message for one reason. The other fields describe the first
+/// time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Death<'a> {
     /// The queue.
@@ -133,7 +139,8 @@ impl<'a> Death<'a> {
         }
     }
 
-    /// The `x-first-death-…` and `x-last-death-…` headers of a history, which has the latest death first.
+    /// The `x-first-death-…` and `x-last-death-…` headers of a history, which has the latest death
+    /// first.
     pub fn summary(history: &[Self]) -> Vec<(&'static str, &'a str)> {
         let (Some(first), Some(last)) = (
             history.iter().min_by_key(|death| death.nth),

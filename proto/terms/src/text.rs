@@ -1,7 +1,7 @@
 //! Decodes text files, with or without a byte order mark, with LF or CRLF line ends.
 //!
-//! Every text file that the product reads goes through here, so that each gives the same result as a clean
-//! one, or an error that names the cause.
+//! Every text file that the product reads goes through here, so that each gives the same result as
+//! a clean one, or an error that names the cause.
 
 use std::io::Read;
 use std::{fmt, io};
@@ -46,7 +46,8 @@ impl std::error::Error for Error {}
 /// Removes a UTF-8 byte order mark from the start of an input.
 ///
 /// # Errors
-/// The input starts with the byte order mark of UTF-16, or with two ASCII characters in that encoding.
+/// The input starts with the byte order mark of UTF-16, or with two ASCII characters in that
+/// encoding.
 pub fn without_bom(start: &[u8]) -> Result<&[u8], Error> {
     match start {
         [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..] => Err(Error::Utf16),

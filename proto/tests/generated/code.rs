@@ -23,7 +23,8 @@ const FILES: [&str; 13] = [
     "quorate/peer/v1/peer.proto",
 ];
 
-/// Fields whose messages are passed on without decoding. On the wire they match the .proto files, but in Rust they are encoded bytes, sliced from the receive buffer.
+/// Fields whose messages are passed on without decoding. On the wire they match the .proto files,
+/// but in Rust they are encoded bytes, sliced from the receive buffer.
 const ENCODED: [(&str, &str); 5] = [
     ("PublishBatch", "messages"),
     ("PublishTo", "messages"),
@@ -121,7 +122,8 @@ fn parts(descriptors: &FileDescriptorSet) -> String {
     most.into_iter().map(line).collect()
 }
 
-/// Generates the `Unary` path and response type of each request. Two methods with the same request type would not compile.
+/// Generates the `Unary` path and response type of each request. Two methods with the same request
+/// type would not compile.
 fn unary(descriptors: &FileDescriptorSet) -> String {
     let mut code = String::new();
     for file in &descriptors.file {

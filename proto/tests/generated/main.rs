@@ -1,8 +1,8 @@
-//! Checks that `descriptors.txt` and `generated/` match the .proto files. `QUORATE_GOLDEN=write` updates
-//! them.
+//! Checks that `descriptors.txt` and `generated/` match the .proto files. `QUORATE_GOLDEN=write`
+//! updates them.
 //!
-//! Generated code is committed so that users of the client need no protobuf compiler. `descriptors.txt`
-//! records the released schema, so updates only ever add lines.
+//! Generated code is committed so that users of the client need no protobuf compiler.
+//! `descriptors.txt` records the released schema, so updates only ever add lines.
 
 mod code;
 mod wire;

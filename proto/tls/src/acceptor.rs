@@ -36,8 +36,8 @@ impl Acceptor {
         self.config.get().expires
     }
 
-    /// Accepts clients of `cluster` that speak `protocol`: all of them, or those with a certificate of
-    /// `client_ca`.
+    /// Accepts clients of `cluster` that speak `protocol`: all of them, or those with a certificate
+    /// of `client_ca`.
     ///
     /// # Errors
     /// A file cannot be used.

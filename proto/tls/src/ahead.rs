@@ -1,5 +1,5 @@
-//! A read buffer beneath TLS. The TLS library reads 4 KiB at a time, and a system call for each read would
-//! cost more than the encryption.
+//! A read buffer beneath TLS. The TLS library reads 4 KiB at a time, and a system call for each
+//! read would cost more than the encryption.
 
 use std::io;
 use std::pin::Pin;
@@ -9,7 +9,8 @@ use bytes::{Buf as _, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::io::poll_read_buf;
 
-/// The size of one read. The buffer is kept until there is nothing more to read. It is below 64 KiB, since freeing that much makes glibc's allocator consolidate its heap.
+/// The size of one read. The buffer is kept until there is nothing more to read. It is below 64
+/// KiB, since freeing that much makes glibc's allocator consolidate its heap.
 const AHEAD_BYTES: usize = 32 * 1024;
 
 /// A stream with a read-ahead buffer.

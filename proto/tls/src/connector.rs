@@ -18,14 +18,16 @@ use crate::live::Live;
 use crate::members::MemberServerVerifier;
 use crate::{HTTP_2, VERSIONS, provider};
 
-/// The limit on encrypted bytes buffered for one write call. Servers use a quarter of it, since they may have many peers that do not read.
+/// The limit on encrypted bytes buffered for one write call. Servers use a quarter of it, since
+/// they may have many peers that do not read.
 const WRITE_BUFFER_BYTES: usize = 256 * 1024;
 
 /// Makes encrypted connections.
 pub struct Connector(Live<ClientConfig>);
 
 impl Connector {
-    /// Connects to servers whose certificates match the host name and are signed by `ca`, or by a CA that the system trusts if `ca` is `None`.
+    /// Connects to servers whose certificates match the host name and are signed by `ca`, or by a
+    /// CA that the system trusts if `ca` is `None`.
     ///
     /// # Errors
     /// A file cannot be used.
@@ -69,7 +71,8 @@ impl Connector {
         Live::new("certificates", read.iter().map(PathBuf::as_path), make).map(Self)
     }
 
-    /// Performs the handshake with the server whose name or address is `host`. The caller sets the deadline.
+    /// Performs the handshake with the server whose name or address is `host`. The caller sets the
+    /// deadline.
     ///
     /// # Errors
     /// The server does not speak TLS, fails verification, or rejects this client.

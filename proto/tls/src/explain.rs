@@ -7,7 +7,8 @@ use rustls::CertificateError;
 
 const REQUIRED: &str = "the server requires a client certificate";
 const NOT_ACCEPTED: &str = "the server rejected the client certificate";
-/// The server's alerts about the client certificate. HTTP/2 passes on an error's text but not its type, so they are matched by name.
+/// The server's alerts about the client certificate. HTTP/2 passes on an error's text but not its
+/// type, so they are matched by name.
 const ALERTS: [(&str, &str); 6] = [
     ("CertificateRequired", REQUIRED),
     ("UnknownCA", NOT_ACCEPTED),

@@ -1,4 +1,5 @@
-//! Reloads TLS configuration when its files change, so that certificates can be rotated without a restart.
+//! Reloads TLS configuration when its files change, so that certificates can be rotated without a
+//! restart.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -10,7 +11,8 @@ use tokio::time::Instant;
 
 use crate::files::Error;
 
-/// The minimum interval between checks for changed files. They are checked only when the value is requested.
+/// The minimum interval between checks for changed files. They are checked only when the value is
+/// requested.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 type Loader<T> = Box<dyn Fn() -> Result<T, Error> + Send + Sync>;
@@ -32,7 +34,8 @@ struct Loaded<T> {
     problem: Option<Error>,
 }
 
-/// A file's modification time, inode and length. The inode changes when a symlink is pointed at another file.
+/// A file's modification time, inode and length. The inode changes when a symlink is pointed at
+/// another file.
 type Stamp = Option<(i64, i64, u64, u64)>;
 
 fn stamp(path: &PathBuf) -> Stamp {

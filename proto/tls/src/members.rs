@@ -1,4 +1,5 @@
-//! Mutual authentication of cluster members, by the cluster's CA and a member name in the certificate.
+//! Mutual authentication of cluster members, by the cluster's CA and a member name in the
+//! certificate.
 
 use std::sync::Arc;
 
@@ -12,7 +13,8 @@ use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, Sig
 
 use crate::names;
 
-/// Rejects a certificate that names no member of the cluster, such as a client's, or one from another cluster with the same CA.
+/// Rejects a certificate that names no member of the cluster, such as a client's, or one from
+/// another cluster with the same CA.
 fn check(cluster: &str, certificate: &CertificateDer<'_>) -> Result<(), Error> {
     let uris = names::uris(certificate).unwrap_or_default();
     if uris
@@ -78,7 +80,8 @@ impl ClientCertVerifier for MemberClientVerifier {
     }
 }
 
-/// Verifies that a server is a member. It ignores the address, since a pod gets a new one at each start.
+/// Verifies that a server is a member. It ignores the address, since a pod gets a new one at each
+/// start.
 #[derive(Debug)]
 pub(crate) struct MemberServerVerifier {
     pub(crate) cluster: String,

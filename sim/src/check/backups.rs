@@ -1,5 +1,5 @@
-//! Checks that each backup is readable and fresh, that each shard in it has the state hash that its replicas
-//! had at that log index, and that it cuts through no relay.
+//! Checks that each backup is readable and fresh, that each shard in it has the state hash that its
+//! replicas had at that log index, and that it cuts through no relay.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Checks that resource use stays within limits: the memory held by each buffer of a node or client, and the
-//! number of database rows that applying one log entry touches.
+//! Checks that resource use stays within limits: the memory held by each buffer of a node or
+//! client, and the number of database rows that applying one log entry touches.
 
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ use crate::world::{Hosted, World};
 const MEMORY: &str = "memory";
 const WORK: &str = "entry-work";
 
-/// The most rows that one entry may touch. Removing a batch of 4096 messages with ids and deadlines touches about 30,000. Timers, sweeps and moves work in smaller steps.
+/// The most rows that one entry may touch. Removing a batch of 4096 messages with ids and deadlines
+/// touches about 30,000. Timers, sweeps and moves work in smaller steps.
 pub(super) const ENTRY_ROWS_MAX: u64 = 32_768;
 
 const KIB: u64 = 1 << 10;
@@ -23,9 +24,11 @@ const PROPOSER: u64 = 16 * MIB;
 const OUTBOX: u64 = 16 * MIB;
 /// A client process's limit, excluding one oversized message.
 const CLIENT: u64 = 64 * MIB;
-/// The limit for unflushed rows: two 32 MiB overlays, plus the overshoot of the entry that fills one.
+/// The limit for unflushed rows: two 32 MiB overlays, plus the overshoot of the entry that fills
+/// one.
 const OVERLAYS: u64 = 160 * MIB;
-/// The limit for unwritten log records: the log's own limit, plus what is in flight when it is reached.
+/// The limit for unwritten log records: the log's own limit, plus what is in flight when it is
+/// reached.
 const LOG: u64 = 320 * MIB;
 
 /// The memory limits of a run.
@@ -36,7 +39,8 @@ pub(crate) struct Bounds {
 }
 
 impl Bounds {
-    /// The limit for a component. A request that exceeds the whole admission budget is admitted alone.
+    /// The limit for a component. A request that exceeds the whole admission budget is admitted
+    /// alone.
     fn of(self, component: Component, single: u64) -> u64 {
         match component {
             // One budget for messages, and an equal one for everything else.

@@ -1,6 +1,6 @@
-//! Continuously checks the invariants of a sharded cluster. For example, each shard's copy of the cluster
-//! metadata never reverts to an older revision, member IDs are never reused, and a node deletes its replica
-//! only after the node has left that Raft group.
+//! Continuously checks the invariants of a sharded cluster. For example, each shard's copy of the
+//! cluster metadata never reverts to an older revision, member IDs are never reused, and a node
+//! deletes its replica only after the node has left that Raft group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,7 +16,8 @@ use crate::world::{NodeHost, World};
 type Outcome = Result<(), String>;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
-/// Delay before a replica's deletion is checked, so that its removal from the group has certainly been observed.
+/// Delay before a replica's deletion is checked, so that its removal from the group has certainly
+/// been observed.
 const DELETION_CHECK_DELAY: Duration = Duration::from_secs(2);
 
 /// A Raft group: its shard and its cluster id.
@@ -168,7 +169,8 @@ impl Invariants {
         })
     }
 
-    /// Checks that a shard's copy equals the catalogue at its revision and never regresses, and that no shard is founded twice.
+    /// Checks that a shard's copy equals the catalogue at its revision and never regresses, and
+    /// that no shard is founded twice.
     fn check_catalogue_copy(&mut self, shard: &Shard) -> Outcome {
         let id = shard.id();
         let state = shard.state().read();

@@ -1,5 +1,5 @@
-//! Checks that replicas converge after faults end. Every running node must have applied the same entries, and
-//! its state must match a replay of the log.
+//! Checks that replicas converge after faults end. Every running node must have applied the same
+//! entries, and its state must match a replay of the log.
 
 use std::time::Duration;
 
@@ -21,7 +21,8 @@ struct FinalState {
     membership: Vec<u8>,
 }
 
-/// Compares the running nodes with each other and with the replay. Returns how many rows were compared.
+/// Compares the running nodes with each other and with the replay. Returns how many rows were
+/// compared.
 pub(super) fn check(
     replicas: &[Hosted],
     log: &CommittedLog,
@@ -75,7 +76,8 @@ fn check_agreement(final_states: &[FinalState], at: Duration, report: &mut Repor
     }
 }
 
-/// Compares a node's rows with the replay's, and detects missing and extra ones. Returns how many matched.
+/// Compares a node's rows with the replay's, and detects missing and extra ones. Returns how many
+/// matched.
 fn compare_rows(
     node: usize,
     state: &impl Read,

@@ -1,5 +1,5 @@
-//! Counts the writes, reads and deliveries that the checks examined. If there are too few, the simulation is
-//! reported as inconclusive instead of passing.
+//! Counts the writes, reads and deliveries that the checks examined. If there are too few, the
+//! simulation is reported as inconclusive instead of passing.
 
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ const WORKLOAD_TIME_MIN: Duration = Duration::from_secs(60);
 /// The minimum numbers of writes, reads and deliveries to check against the log.
 const FLOORS: [(&str, u64); 3] = [("writes", 20), ("reads", 5), ("deliveries", 5)];
 
-/// Whether the clients have completed too few operations for the time they ran. Counts only responses that are always matched to a log entry.
+/// Whether the clients have completed too few operations for the time they ran. Counts only
+/// responses that are always matched to a log entry.
 pub(crate) fn has_too_few_ops(events: &[Event], worked: Duration) -> bool {
     let past = HistoryIndex::of(events);
     let mut counts = [0, 0, past.deliveries.len() as u64];
@@ -61,7 +62,8 @@ pub(crate) struct Judged {
 }
 
 impl Judged {
-    /// Explains why too little was checked for a run of this length, or returns `None` if coverage is sufficient.
+    /// Explains why too little was checked for a run of this length, or returns `None` if coverage
+    /// is sufficient.
     pub(crate) fn shortfall(&self, worked: Duration) -> Option<String> {
         if !self.finished {
             return Some("the run did not come to its end, so nobody looked back at it".into());

@@ -13,7 +13,8 @@ use crate::world::{Hosted, World, leading};
 
 /// Ticks between checks.
 const CHECK_EVERY_TICKS: u64 = 20;
-/// Deadline for a leader with a full disk to transfer leadership, while a healthy successor is available.
+/// Deadline for a leader with a full disk to transfer leadership, while a healthy successor is
+/// available.
 const HAND_OVER_MAX: Duration = Duration::from_secs(6);
 /// Deadline for the leader to notice that a majority of disks is full.
 const REFUSE_MAX: Duration = Duration::from_secs(3);
@@ -194,7 +195,8 @@ fn is_voter(replica: &Hosted, leader: &Hosted) -> bool {
         .is_voter(replica.shard.replica.node_id())
 }
 
-/// Whether `other` could take over from `leader`. A replica that is itself low on disk space could not.
+/// Whether `other` could take over from `leader`. A replica that is itself low on disk space could
+/// not.
 fn could_lead(other: &Hosted, leader: &Hosted) -> bool {
     let is_close =
         other.shard.replica.last_index() + LAG_ENTRIES_MAX > leader.shard.replica.last_index();

@@ -1,5 +1,5 @@
-//! Builds short client histories and logs for unit tests of the checks. The default queue is `q`, and events
-//! are one millisecond apart.
+//! Builds short client histories and logs for unit tests of the checks. The default queue is `q`,
+//! and events are one millisecond apart.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Checks that no publish succeeds while all nodes are low on disk space. Each node must reserve its last
-//! free space for operations that delete data.
+//! Checks that no publish succeeds while all nodes are low on disk space. Each node must reserve
+//! its last free space for operations that delete data.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +9,8 @@ use crate::history::{Answer, Call, Event, What};
 use crate::world::{Hosted, World};
 
 const CHECK: &str = "reserve";
-/// How long the leader may keep accepting publishes after a shortage begins: one disk check (every 250 ms), plus a heartbeat to learn about the other nodes' disks.
+/// How long the leader may keep accepting publishes after a shortage begins: one disk check (every
+/// 250 ms), plus a heartbeat to learn about the other nodes' disks.
 const GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// The periods during which every running node reported low disk space.
@@ -37,7 +38,8 @@ impl Shortages {
         }
     }
 
-    /// Checks that no publish both started and succeeded within such a period, once the leader could know about it.
+    /// Checks that no publish both started and succeeded within such a period, once the leader
+    /// could know about it.
     pub(super) fn check(&self, events: &[Event], report: &mut Report) {
         let mut begun = BTreeMap::new();
         for event in events {

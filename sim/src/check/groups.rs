@@ -1,4 +1,5 @@
-//! Determines which Raft group a replica belongs to. A data shard can have several in turn, because it is founded again if its founder loses its disk right away.
+//! Determines which Raft group a replica belongs to. A data shard can have several in turn, because
+//! it is founded again if its founder loses its disk right away.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -43,8 +44,8 @@ struct Replica {
 pub(super) struct Groups(BTreeMap<(usize, u32), Replica>);
 
 impl Groups {
-    /// The group of the replica that applied an entry, and whether it replaces another on its node. A replica
-    /// applies entries before the node lists it, so this reads its identity file.
+    /// The group of the replica that applied an entry, and whether it replaces another on its node.
+    /// A replica applies entries before the node lists it, so this reads its identity file.
     pub(super) fn find(&mut self, node: Node, applied: &Applied<'_>) -> Option<(Group, bool)> {
         if applied.shard == 0 {
             return Some((Group::default(), false));

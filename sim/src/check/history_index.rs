@@ -1,5 +1,5 @@
-//! Indexes the recorded client calls for the checks: pairs each call with its response, and groups publishes,
-//! deliveries and acknowledgements by queue.
+//! Indexes the recorded client calls for the checks: pairs each call with its response, and groups
+//! publishes, deliveries and acknowledgements by queue.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -116,7 +116,8 @@ impl QueueHistory<'_> {
         !self.deletes.is_empty()
     }
 
-    /// The event index of the first stat response that shows the queue empty after the last receipt.
+    /// The event index of the first stat response that shows the queue empty after the last
+    /// receipt.
     pub(super) fn drained(&self) -> Option<usize> {
         let last = self
             .sends
@@ -139,7 +140,8 @@ pub(super) struct HistoryIndex<'a> {
     pub(super) deliveries: Vec<Delivery<'a>>,
     /// The queue names that any client tried to delete.
     pub(super) deleted: BTreeSet<&'a str>,
-    /// Queues and positions that were parked when a data loss cut the history short of the final peek.
+    /// Queues and positions that were parked when a data loss cut the history short of the final
+    /// peek.
     pub(super) parked_at_end: Vec<(String, u64)>,
 }
 
@@ -337,7 +339,8 @@ impl<'a> HistoryIndex<'a> {
 }
 
 impl QueueHistory<'_> {
-    /// Marks rejected operations as unknown. If a queue was deleted, an earlier attempt may have succeeded before the deletion.
+    /// Marks rejected operations as unknown. If a queue was deleted, an earlier attempt may have
+    /// succeeded before the deletion.
     fn mark_refusals_unknown(&mut self, past: &HistoryIndex<'_>) {
         let is_refused = |op: &OpId| {
             let op = past.ops.get(op);

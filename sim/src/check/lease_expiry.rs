@@ -1,8 +1,8 @@
-//! Checks that the client library never hands the application a message whose lease (visibility timeout) has
-//! expired, even after a process pause or a stalled connection.
+//! Checks that the client library never hands the application a message whose lease (visibility
+//! timeout) has expired, even after a process pause or a stalled connection.
 //!
-//! Leases expire by the cluster's clock, which under one leader may run up to 10% slower than the client's.
-//! The check therefore allows 10/9 of the lease's duration.
+//! Leases expire by the cluster's clock, which under one leader may run up to 10% slower than the
+//! client's. The check therefore allows 10/9 of the lease's duration.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,7 +13,8 @@ use super::log_effects::LogEffects;
 use super::report::Report;
 
 const CHECK: &str = "handed-over";
-/// A newly elected leader's timestamps may lag its predecessor's, which delays lease expiry by up to this much.
+/// A newly elected leader's timestamps may lag its predecessor's, which delays lease expiry by up
+/// to this much.
 const SLACK: Duration = Duration::from_millis(300);
 
 /// Checks the first delivery of each lease. Returns how many were checked.

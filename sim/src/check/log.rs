@@ -1,5 +1,5 @@
-//! Checks Raft's state machine safety: at each log index, all nodes apply the same entry and reach the same
-//! state hash, including after restarts.
+//! Checks Raft's state machine safety: at each log index, all nodes apply the same entry and reach
+//! the same state hash, including after restarts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -113,7 +113,8 @@ impl CommittedLog {
         self.last.remove(&node);
     }
 
-    /// Checks that the indexes applied by one process increase, and counts the jumps that snapshots cause.
+    /// Checks that the indexes applied by one process increase, and counts the jumps that snapshots
+    /// cause.
     fn check_progress(&mut self, node: Node, at: Duration, index: u64, report: &mut Report) {
         let slot = self.last.entry(node.id).or_insert((node.life, None));
         if slot.0 != node.life {

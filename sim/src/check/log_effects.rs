@@ -1,4 +1,5 @@
-//! Indexes the effects of committed log entries, so that checks can find the entry behind a client operation.
+//! Indexes the effects of committed log entries, so that checks can find the entry behind a client
+//! operation.
 
 use std::collections::BTreeMap;
 
@@ -64,7 +65,8 @@ pub(super) struct Settled {
     /// The outcome in its wire encoding.
     pub(super) outcome: i32,
     pub(super) delay_ms: u64,
-    /// Why it was rejected, if it was. The outer `None` means unknown: the command named the message twice, and only one was rejected.
+    /// Why it was rejected, if it was. The outer `None` means unknown: the command named the
+    /// message twice, and only one was rejected.
     pub(super) refusal: Option<Option<&'static str>>,
 }
 
@@ -88,7 +90,8 @@ pub(super) struct Done<C> {
     pub(super) outcome: Outcome,
 }
 
-/// The existing queues by name, each with its `default` subscription's settings and its creation time.
+/// The existing queues by name, each with its `default` subscription's settings and its creation
+/// time.
 pub(super) type Listing = BTreeMap<String, (Option<Settings>, u64)>;
 
 /// Effects of committed entries, indexed by the identifiers that clients know.
@@ -336,7 +339,8 @@ impl LogEffects {
                         .ok_or("NO_POSITION")
                         .map(|(position, duplicate)| {
                             let there = stored.and_then(|queue| queue.find(position));
-                            // If the same entry deleted the queue, there is nothing to compare with.
+                            // If the same entry deleted the queue, there is nothing to compare
+                            // with.
                             let is_there = there.is_none_or(|row| is_same(row, &bytes, duplicate));
                             Stored {
                                 position,
@@ -461,7 +465,8 @@ impl LogEffects {
     }
 }
 
-/// The number at the start of a message's body and the body's length, or `None` if it has no number.
+/// The number at the start of a message's body and the body's length, or `None` if it has no
+/// number.
 pub(super) fn body(encoded: &Bytes) -> Option<(u64, usize)> {
     let body = Message::decode(encoded.clone()).ok()?.body;
     let number = body.first_chunk::<8>()?;
@@ -516,7 +521,8 @@ pub(super) fn reason(refusal: &Refusal) -> &'static str {
     }
 }
 
-/// Whether `stored` is the message with these bytes or, for a duplicate, another message with the same id.
+/// Whether `stored` is the message with these bytes or, for a duplicate, another message with the
+/// same id.
 fn is_same(stored: &naive::Message, bytes: &Bytes, duplicate: bool) -> bool {
     let id = || {
         Message::decode(bytes.clone())

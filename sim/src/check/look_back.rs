@@ -1,4 +1,5 @@
-//! Checks the client history at the end of a run. Each namespace and partition has its own positions and lives in one shard's log, so each is checked separately.
+//! Checks the client history at the end of a run. Each namespace and partition has its own
+//! positions and lives in one shard's log, so each is checked separately.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

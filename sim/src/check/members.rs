@@ -29,7 +29,8 @@ impl Ids {
         }
         for Hosted { shard, .. } in replicas {
             let membership = shard.replica.membership();
-            // Ignore uncommitted memberships, which may exist only on a leader that has since failed.
+            // Ignore uncommitted memberships, which may exist only on a leader that has since
+            // failed.
             for member in membership.members.iter().filter(|_| membership.committed) {
                 self.observe(member.id, member.peer.incarnation, world.elapsed(), report);
             }

@@ -1,12 +1,14 @@
-//! The correctness checks of the simulator. Failures cite a guarantee in `docs/guarantees.md` by its label.
+//! The correctness checks of the simulator. Failures cite a guarantee in `docs/guarantees.md` by
+//! its label.
 //!
-//! There are two independent layers. The first uses the Raft log: all nodes must apply the same entries
-//! (`log`), and their state (`replay`) and responses (`linearizability`) must match a simple reference model
-//! of the state machine. The second uses only the recorded client calls and responses (`blackbox`).
+//! There are two independent layers. The first uses the Raft log: all nodes must apply the same
+//! entries (`log`), and their state (`replay`) and responses (`linearizability`) must match a
+//! simple reference model of the state machine. The second uses only the recorded client calls and
+//! responses (`blackbox`).
 //!
-//! Other checks monitor running nodes (`state`, `members`, `disks`, `stalled_leader`), compare their final
-//! states (`convergence`), or scan the log for invalid commands and duplicate messages (`validate`,
-//! `scheduled`, `queue_copy`).
+//! Other checks monitor running nodes (`state`, `members`, `disks`, `stalled_leader`), compare
+//! their final states (`convergence`), or scan the log for invalid commands and duplicate messages
+//! (`validate`, `scheduled`, `queue_copy`).
 //!
 //! All of these run for each shard. `relays` and `catalogue` check what goes between shards.
 
@@ -125,7 +127,8 @@ impl Checker {
         }
     }
 
-    /// Records that a node's process applied an entry. The node itself calls this, so it must not run the state machine.
+    /// Records that a node's process applied an entry. The node itself calls this, so it must not
+    /// run the state machine.
     pub(crate) fn applied(&mut self, node: usize, life: u32, at: Duration, applied: &Applied<'_>) {
         let node = log::Node { id: node, life };
         self.report.shard = applied.shard;

@@ -1,5 +1,6 @@
-//! Checks that the user who sent each committed command had permission for it at that point in the log.
-//! Commands with outdated credentials are skipped here; the `replay` module checks that they are rejected.
+//! Checks that the user who sent each committed command had permission for it at that point in the
+//! log. Commands with outdated credentials are skipped here; the `replay` module checks that they
+//! are rejected.
 
 use std::collections::BTreeMap;
 
@@ -124,7 +125,8 @@ impl Users {
     }
 }
 
-/// Whether `user` may run `op`. Only the guest's operations are modelled in detail; the rest require a cluster administrator.
+/// Whether `user` may run `op`. Only the guest's operations are modelled in detail; the rest
+/// require a cluster administrator.
 fn is_permitted(user: &User, op: &Op) -> bool {
     let (permission, namespace, queue) = match op {
         Op::CreateQueue(one) => (Permission::Manage, &one.namespace, one.name.as_str()),

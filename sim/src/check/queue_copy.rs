@@ -1,5 +1,5 @@
-//! Checks that copying one queue to another never skips, reorders or duplicates a message, however often the
-//! copying is interrupted. In the committed log, the copy must be a prefix of its source.
+//! Checks that copying one queue to another never skips, reorders or duplicates a message, however
+//! often the copying is interrupted. In the committed log, the copy must be a prefix of its source.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Checks what no single shard can: a partition takes each relayed message once and unchanged, its source
-//! keeps it until then, and all partitions of a queue have the same definition.
+//! Checks what no single shard can: a partition takes each relayed message once and unchanged, its
+//! source keeps it until then, and all partitions of a queue have the same definition.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -181,7 +181,8 @@ impl Relays {
     }
 }
 
-/// Checks that every partition has exactly partition 0's definitions, once none is in transit. Returns how many were compared.
+/// Checks that every partition has exactly partition 0's definitions, once none is in transit.
+/// Returns how many were compared.
 pub(super) fn same_definitions(models: &[&Naive], at: Duration, report: &mut Report) -> u64 {
     let model_of = |namespace: &str| {
         let holds = |model: &&&Naive| match stored(namespace) {

@@ -1,5 +1,6 @@
-//! Replays the committed log through both the real state machine and a simple reference model of it. The two
-//! must return the same results, and the state hashes that the nodes reported must match the replay.
+//! Replays the committed log through both the real state machine and a simple reference model of
+//! it. The two must return the same results, and the state hashes that the nodes reported must
+//! match the replay.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,7 +26,8 @@ const INVARIANT: &str = "invariant";
 const REFERENCE: &str = "reference";
 const WORK: &str = "work";
 
-/// Each entry earns a budget of this many rows for full state scans, which keeps their cost linear in the length of the log.
+/// Each entry earns a budget of this many rows for full state scans, which keeps their cost linear
+/// in the length of the log.
 const ROWS_PER_ENTRY: u64 = 256;
 
 /// The in-memory state machine and the reference model that replay the log.
@@ -43,7 +45,8 @@ pub(super) struct Replay {
     /// The next index to replay.
     next: Option<u64>,
     unchecked: u64,
-    /// Set once the model cannot predict the state machine: they disagreed, or the log went beyond what is modelled.
+    /// Set once the model cannot predict the state machine: they disagreed, or the log went beyond
+    /// what is modelled.
     diverged: bool,
     /// The last index that the model followed before that.
     followed: u64,
@@ -91,7 +94,8 @@ impl Replay {
         if let Err(problem) = check::check(&self.store) {
             report.safety("P10", INVARIANT, at, format!("after {index}: {problem}"));
         }
-        // Data that awaits a sweep by later ticks is still stored, so tell the model about it first.
+        // Data that awaits a sweep by later ticks is still stored, so tell the model about it
+        // first.
         let same = compare::note_sweeps(&self.store, &mut self.naive)
             .and_then(|()| compare::reads(&self.store, &self.naive));
         if !self.diverged
@@ -190,7 +194,8 @@ impl Replay {
     }
 }
 
-/// The most rows that applying an entry may touch: its budget before it defers work, its commands, and the work that it has already begun.
+/// The most rows that applying an entry may touch: its budget before it defers work, its commands,
+/// and the work that it has already begun.
 fn rows_max() -> u64 {
     quorate_simpoint::entry_rows(ENTRY_ROWS) + ENTRY_WEIGHT + ENTRY_ROWS
 }

@@ -1,5 +1,5 @@
-//! Checks that a cron schedule never publishes twice for the same due time, despite leader changes and edits
-//! to the schedule. The check reads the committed log.
+//! Checks that a cron schedule never publishes twice for the same due time, despite leader changes
+//! and edits to the schedule. The check reads the committed log.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Checks that a leader whose log writes stall gives up leadership, instead of continuing to commit through
-//! its followers.
+//! Checks that a leader whose log writes stall gives up leadership, instead of continuing to commit
+//! through its followers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +10,8 @@ use super::report::Report;
 use crate::world::{Hosted, World};
 
 const CHECK: &str = "standing-leader";
-/// Covers five seconds for the log to count as stalled, and up to two attempts to transfer leadership.
+/// Covers five seconds for the log to count as stalled, and up to two attempts to transfer
+/// leadership.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A leader's log that is waiting for its disk.

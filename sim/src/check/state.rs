@@ -1,5 +1,6 @@
-//! Checks invariants of running nodes: Raft terms and indexes never move backwards, and the log and the state
-//! machine stay consistent with each other. It also periodically verifies one node's entire state.
+//! Checks invariants of running nodes: Raft terms and indexes never move backwards, and the log and
+//! the state machine stay consistent with each other. It also periodically verifies one node's
+//! entire state.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -102,7 +103,8 @@ impl Watch {
         }
     }
 
-    /// Forgets a node's observations if it restarted, because its indexes may then go back. A restart can happen within one tick.
+    /// Forgets a node's observations if it restarted, because its indexes may then go back. A
+    /// restart can happen within one tick.
     fn set_generation(&mut self, node: usize, life: u32) {
         if self.lives.insert(node, life) != Some(life) {
             self.seen.remove(&node);
@@ -113,7 +115,8 @@ impl Watch {
     fn observe(&mut self, node: usize, seen: Observation, at: Duration, report: &mut Report) {
         let name = node + 1;
         let before = self.seen.insert(node, seen).unwrap_or_default();
-        // A leader is identified by term and node id. Within one term, a higher node id may take over from a lower one.
+        // A leader is identified by term and node id. Within one term, a higher node id may take
+        // over from a lower one.
         if let (Some(now), Some(known)) = (seen.leader, before.leader)
             && seen.term == before.term
             && now < known

@@ -1,5 +1,5 @@
-//! Checks that the leader rejects invalid requests before proposing them, and that log entries stay within
-//! the size limits for replication and batching.
+//! Checks that the leader rejects invalid requests before proposing them, and that log entries stay
+//! within the size limits for replication and batching.
 
 use quorate_machine::limits::ENTRY_BYTES_MAX;
 use quorate_machine::versions;

@@ -1,5 +1,5 @@
-//! `quorate-sim drill`: runs one scripted scenario, such as a restore or an upgrade, on a simulated cluster
-//! under load.
+//! `quorate-sim drill`: runs one scripted scenario, such as a restore or an upgrade, on a simulated
+//! cluster under load.
 
 use std::process::ExitCode;
 

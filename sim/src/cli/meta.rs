@@ -1,4 +1,5 @@
-//! `quorate-sim meta`: checks determinism by running each seed twice and comparing the output byte for byte.
+//! `quorate-sim meta`: checks determinism by running each seed twice and comparing the output byte
+//! for byte.
 
 use std::io::Read;
 use std::ops::Range;
@@ -68,7 +69,8 @@ impl From<std::io::Error> for Differs {
     }
 }
 
-/// Runs a seed twice and compares the traces. A trace includes the history, and ends with hashes of the run and of the data files.
+/// Runs a seed twice and compares the traces. A trace includes the history, and ends with hashes of
+/// the run and of the data files.
 fn run_twice(seed: u64, seconds: u64) -> Result<Same, Differs> {
     let scratch = crate::scratch()?;
     // Nodes log their disk paths, so both runs use the same layout below separate roots.

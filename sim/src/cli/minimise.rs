@@ -1,5 +1,5 @@
-//! `quorate-sim minimise`: shrinks a failing simulation to the fewest faults and shortest time that still
-//! fail.
+//! `quorate-sim minimise`: shrinks a failing simulation to the fewest faults and shortest time that
+//! still fail.
 //!
 //! Each fault has its own random number generator, so removing one does not change the others.
 

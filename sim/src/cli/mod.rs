@@ -15,7 +15,8 @@ use quorate_simpoint::Bug;
 
 use crate::summary::{Counts, Figures};
 
-/// Finds what breaks Quorate's promises: a cluster, its network, its disks and its clients under one seed.
+/// Finds what breaks Quorate's promises: a cluster, its network, its disks and its clients under
+/// one seed.
 #[derive(Debug, Parser)]
 #[command(name = "quorate-sim", version)]
 struct Cli {
@@ -39,7 +40,8 @@ enum Cmd {
     Drill(drill::Args),
 }
 
-/// Runs the command line. Exit codes: 0 clean, 2 usage error, 10 safety violation, 11 liveness violation, 12 crash, 13 nondeterminism, 14 inconclusive.
+/// Runs the command line. Exit codes: 0 clean, 2 usage error, 10 safety violation, 11 liveness
+/// violation, 12 crash, 13 nondeterminism, 14 inconclusive.
 pub fn main() -> ExitCode {
     match Cli::parse().subcommand {
         Cmd::Run(args) => run::run(args),

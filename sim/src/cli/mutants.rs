@@ -1,6 +1,6 @@
-//! `quorate-sim mutants`: mutation testing of the simulator. It enables deliberate bugs in Quorate one at a
-//! time, and counts the seeds for which the simulator detects each. `sim/mutants.txt` lists, for each bug,
-//! the simulation settings to use and the checks that should detect it.
+//! `quorate-sim mutants`: mutation testing of the simulator. It enables deliberate bugs in Quorate
+//! one at a time, and counts the seeds for which the simulator detects each. `sim/mutants.txt`
+//! lists, for each bug, the simulation settings to use and the checks that should detect it.
 
 use std::ops::Range;
 use std::path::Path;
@@ -29,7 +29,8 @@ pub(super) struct Args {
     /// How many run at once; default one per core
     #[arg(long)]
     jobs: Option<usize>,
-    /// How long each cluster works before it is healed, in simulated seconds; default as recorded for the bug
+    /// How long each cluster works before it is healed, in simulated seconds; default as recorded
+    /// for the bug
     #[arg(long)]
     seconds: Option<u64>,
     /// Tries this profile instead of the recorded one, and accepts any check

@@ -1,4 +1,5 @@
-//! Runs the simulation of each seed in a child process, with a wall-clock timeout, and collects its result.
+//! Runs the simulation of each seed in a child process, with a wall-clock timeout, and collects its
+//! result.
 
 use std::fs::File;
 use std::io;
@@ -102,7 +103,8 @@ pub(super) struct Running {
 }
 
 impl Running {
-    /// Returns the exit status if the process has ended. Kills it if it has exceeded its time limit.
+    /// Returns the exit status if the process has ended. Kills it if it has exceeded its time
+    /// limit.
     pub(super) fn poll(&mut self) -> io::Result<Option<ExitStatus>> {
         if real_now().saturating_sub(self.started) > self.task.limit {
             self.child.kill()?;
@@ -153,7 +155,8 @@ fn crashed(task: &Task, status: ExitStatus, output: &str) -> Summary {
     }
 }
 
-/// Runs tasks, `jobs` at a time, and passes each result to `wanted` in completion order. Starts no more tasks once `wanted` returns `false`.
+/// Runs tasks, `jobs` at a time, and passes each result to `wanted` in completion order. Starts no
+/// more tasks once `wanted` returns `false`.
 pub(super) fn all(
     tasks: impl Iterator<Item = Task>,
     jobs: usize,

@@ -1,4 +1,5 @@
-//! `quorate-sim sweep`: runs the simulation for a range of seeds in parallel and summarizes the results.
+//! `quorate-sim sweep`: runs the simulation for a range of seeds in parallel and summarizes the
+//! results.
 
 use std::io::IsTerminal;
 use std::ops::Range;

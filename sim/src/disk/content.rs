@@ -73,7 +73,8 @@ impl Content {
         }
     }
 
-    /// The file's contents after a power loss that keeps, loses or tears each pending write. A resize is either kept or lost.
+    /// The file's contents after a power loss that keeps, loses or tears each pending write. A
+    /// resize is either kept or lost.
     pub(super) fn torn(&self, rng: &mut Rng) -> Bytes {
         let mut file = self.durable.clone();
         for change in &self.pending {

@@ -67,7 +67,8 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// The directory's entries after the crash. Unsynced changes are all kept or all lost, because a journal preserves their order.
+    /// The directory's entries after the crash. Unsynced changes are all kept or all lost, because
+    /// a journal preserves their order.
     fn names(&mut self, dir: Inode, now: BTreeMap<OsString, Inode>) -> BTreeMap<OsString, Inode> {
         let synced = self.medium.names.get(&dir).cloned().unwrap_or_default();
         let keep = match self.loss {

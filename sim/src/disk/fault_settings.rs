@@ -1,4 +1,5 @@
-//! Settings that make a simulated disk misbehave, such as when it loses power, fails a sync or drops writes.
+//! Settings that make a simulated disk misbehave, such as when it loses power, fails a sync or
+//! drops writes.
 
 use super::Loss;
 
@@ -7,14 +8,17 @@ use super::Loss;
 pub(crate) struct Failure {
     /// The disk operation at which it happens, counted from 0 since the mount.
     pub(crate) op: u64,
-    /// Whether that operation completes first. Only then can a write be durable although its callbacks never have an effect outside the process.
+    /// Whether that operation completes first. Only then can a write be durable although its
+    /// callbacks never have an effect outside the process.
     pub(crate) after: bool,
     /// What happens to unsynced writes.
     pub(crate) loss: Loss,
 }
 
 impl Failure {
-    /// Whether the power fails at the next operation, which follows `ops` others. Half of the tearing failures wait for a log batch. Batches are almost the only synchronous writes, and a random operation would rarely be one.
+    /// Whether the power fails at the next operation, which follows `ops` others. Half of the
+    /// tearing failures wait for a log batch. Batches are almost the only synchronous writes, and a
+    /// random operation would rarely be one.
     pub(super) fn is_at(self, ops: u64, is_batch: bool) -> bool {
         let waits = self.loss == Loss::Torn && self.op.is_multiple_of(2) && !is_batch;
         !self.after && ops >= self.op && !waits
@@ -58,9 +62,11 @@ pub(crate) struct DiskFaults {
     pub(crate) failure: Option<Failure>,
     /// The next sync fails. Its data stays readable but never becomes durable.
     pub(crate) fail_sync: bool,
-    /// How many of the next writes are acknowledged but never stored. In LMDB pages, only the values are lost: see [`super::pages`].
+    /// How many of the next writes are acknowledged but never stored. In LMDB pages, only the
+    /// values are lost: see [`super::pages`].
     pub(crate) lose_writes: u32,
-    /// How many of the next writes land at the wrong offset in their file. In LMDB pages, only the values do.
+    /// How many of the next writes land at the wrong offset in their file. In LMDB pages, only the
+    /// values do.
     pub(crate) misdirect_writes: u32,
     /// The next write of each of these kinds is acknowledged but never stored.
     pub(crate) lose_at_turn: Vec<Turn>,

@@ -69,7 +69,8 @@ impl Image {
         true
     }
 
-    /// Hashes the contents. In an LMDB file only the values count, because the rest of a page may hold nondeterministic leftovers from memory.
+    /// Hashes the contents. In an LMDB file only the values count, because the rest of a page may
+    /// hold nondeterministic leftovers from memory.
     pub(crate) fn hash(&self) -> u64 {
         let mut hash = XxHash3_64::new();
         for (path, saved) in &self.files {

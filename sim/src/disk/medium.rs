@@ -93,7 +93,8 @@ impl Medium {
         self.work.writes + self.work.syncs
     }
 
-    /// Call before an operation. Fails if the power is off or is due to fail now, so that a dead process does not spend its last tick acting as if the write had succeeded.
+    /// Call before an operation. Fails if the power is off or is due to fail now, so that a dead
+    /// process does not spend its last tick acting as if the write had succeeded.
     fn before_op(&mut self) -> Result<(), c_int> {
         self.before_write(false)
     }
@@ -111,7 +112,9 @@ impl Medium {
         }
     }
 
-    /// Call after an operation has been counted, since the power may be due to fail now. The write reaches the real file only after this returns, so the image is taken later. No other write is accepted meanwhile.
+    /// Call after an operation has been counted, since the power may be due to fail now. The write
+    /// reaches the real file only after this returns, so the image is taken later. No other write
+    /// is accepted meanwhile.
     fn after_op(&mut self) {
         if let Some(Failure {
             op,
@@ -177,7 +180,9 @@ impl Medium {
         self.files.entry(stat.st_ino).or_default()
     }
 
-    /// Preserves a deleted file whose deletion is not yet durable, because it reappears after a power failure. A real file system would not reuse its inode or blocks before then, so it gets another inode number here.
+    /// Preserves a deleted file whose deletion is not yet durable, because it reappears after a
+    /// power failure. A real file system would not reuse its inode or blocks before then, so it
+    /// gets another inode number here.
     fn preserve_deleted(&mut self, fd: c_int, inode: Inode) {
         self.renumber(
             path_of(fd)
@@ -207,7 +212,8 @@ impl Medium {
         self.names.extend(names.map(|names| (number, names)));
     }
 
-    /// Makes a directory's entries durable. A subdirectory stays a directory, even if it is removed before its own sync and reappears after a power failure.
+    /// Makes a directory's entries durable. A subdirectory stays a directory, even if it is removed
+    /// before its own sync and reappears after a power failure.
     fn sync_names(&mut self, dir: &Path, number: Inode) {
         let Ok(names) = list(dir) else { return };
         for (name, &inode) in names.iter().filter(|(name, _)| dir.join(name).is_dir()) {
@@ -224,7 +230,8 @@ impl Medium {
         // Safety: takes no pointer.
         let through = unsafe { libc::fcntl(fd, libc::F_GETFL) } & libc::O_DSYNC != 0;
         let is_batch = through && bytes.starts_with(BATCH);
-        // A real disk would reject an unaligned `O_DIRECT` write, and the log would silently fall back to the page cache.
+        // A real disk would reject an unaligned `O_DIRECT` write, and the log would silently fall
+        // back to the page cache.
         let is_aligned =
             (bytes.as_ptr().addr() | bytes.len() | offset as usize).is_multiple_of(4096);
         assert!(
@@ -285,7 +292,8 @@ impl Medium {
         !self.is_dead() && self.trouble.failure.is_some_and(fails)
     }
 
-    /// Tears a synchronous write during a power failure. Any of its sectors within the file's durable length may survive.
+    /// Tears a synchronous write during a power failure. Any of its sectors within the file's
+    /// durable length may survive.
     fn tear(&mut self, fd: c_int, bytes: &[u8], offset: u64) {
         let Some(stat) = stat(fd) else { return };
         let content = self.content(fd, &stat);
@@ -303,7 +311,8 @@ impl Medium {
             .extend(sectors.map(|(sector, at)| Change::Put(at, sector.to_vec())));
     }
 
-    /// The changes that result from a lost or misdirected write. In an LMDB page, everything but the values is written correctly.
+    /// The changes that result from a lost or misdirected write. In an LMDB page, everything but
+    /// the values is written correctly.
     fn corrupt_write(&mut self, stat: &libc::stat, bytes: &[u8], offset: u64) -> Vec<Change> {
         let whole = || Change::Put(offset, bytes.to_vec());
         let is_lmdb = stat.st_size as usize > 2 * 4096;
@@ -346,7 +355,8 @@ impl Medium {
         changes
     }
 
-    /// The changes that result from a lost or misdirected log batch. The last batch is written after all when the power fails, because a node could not detect its loss.
+    /// The changes that result from a lost or misdirected log batch. The last batch is written
+    /// after all when the power fails, because a node could not detect its loss.
     fn withhold(&mut self, stat: &libc::stat, bytes: &[u8], offset: u64) -> Vec<Change> {
         self.work.lies += 1;
         self.withheld = Some((stat.st_ino, Change::Put(offset, bytes.to_vec())));
@@ -407,7 +417,8 @@ impl Medium {
         } else {
             let content = self.content(fd, &stat);
             if fails {
-                // The pages are marked clean and never written. The length is in the journal, so it is retried.
+                // The pages are marked clean and never written. The length is in the journal, so it
+                // is retried.
                 content
                     .pending
                     .retain(|change| matches!(change, Change::Resize(_)));
@@ -419,7 +430,8 @@ impl Medium {
         Ok(())
     }
 
-    /// Simulates bit rot: overwrites bytes both on the disk and in the page cache. Returns `false` if the file does not exist.
+    /// Simulates bit rot: overwrites bytes both on the disk and in the page cache. Returns `false`
+    /// if the file does not exist.
     pub(crate) fn rot(&mut self, path: &Path, at: u64, bytes: &[u8]) -> bool {
         use std::os::unix::fs::FileExt;
         let done = crate::interpose::unseen(|| {

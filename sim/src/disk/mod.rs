@@ -1,8 +1,9 @@
 //! Simulated disks, which track the data that would survive a power failure.
 //!
-//! Nodes write to real files, which LMDB needs for mmap, and these act as the page cache. The simulator
-//! separately keeps each file's last synced contents and all later writes. An `O_DSYNC` write is durable at
-//! once but flushes no other write. A file name is durable once its directory is synced.
+//! Nodes write to real files, which LMDB needs for mmap, and these act as the page cache. The
+//! simulator separately keeps each file's last synced contents and all later writes. An `O_DSYNC`
+//! write is durable at once but flushes no other write. A file name is durable once its directory
+//! is synced.
 
 mod content;
 mod crash;

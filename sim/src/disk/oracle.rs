@@ -1,5 +1,5 @@
-//! Differential test of the simulated disk: runs random file operations, crashes, and compares the result
-//! with a simple model that replays each file's full history.
+//! Differential test of the simulated disk: runs random file operations, crashes, and compares the
+//! result with a simple model that replays each file's full history.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -59,7 +59,8 @@ impl FileHistory {
         file
     }
 
-    /// The contents after only the synced and synchronous writes, applied in the order in which they became durable.
+    /// The contents after only the synced and synchronous writes, applied in the order in which
+    /// they became durable.
     fn durable(&self) -> Vec<u8> {
         let mut file = Vec::new();
         let mut from = 0;
@@ -260,7 +261,8 @@ impl Drop for HookGuard {
     }
 }
 
-/// Runs random file operations in `dir` and crashes, then restores the surviving files and crashes again. Returns the number of operations.
+/// Runs random file operations in `dir` and crashes, then restores the surviving files and crashes
+/// again. Returns the number of operations.
 ///
 /// # Errors
 /// Describes how the simulated disk and the model disagree.
@@ -312,7 +314,8 @@ pub fn against_naive(seed: u64, dir: &Path) -> Result<u64, String> {
     Ok(acts)
 }
 
-/// Checks that a restart finds the surviving files, and that a later power failure loses what a killed process had not synced.
+/// Checks that a restart finds the surviving files, and that a later power failure loses what a
+/// killed process had not synced.
 fn check_restart(disks: &Rc<Disks>, image: &Image, root: &Path) -> Result<(), String> {
     image.restore(root).map_err(|e| e.to_string())?;
     let medium = disks.mount(root, Some(image)).map_err(|e| e.to_string())?;
@@ -338,7 +341,8 @@ fn check_restart(disks: &Rc<Disks>, image: &Image, root: &Path) -> Result<(), St
     }
 }
 
-/// Tests injected failures. Data whose sync failed stays readable until the next power loss. A full disk rejects only growth. A directory whose removal was not synced reappears.
+/// Tests injected failures. Data whose sync failed stays readable until the next power loss. A full
+/// disk rejects only growth. A directory whose removal was not synced reappears.
 ///
 /// # Errors
 /// Describes the step that failed.

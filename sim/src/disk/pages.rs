@@ -1,7 +1,7 @@
 //! Locates the stored values in an LMDB database file, so that injected corruption hits only those.
 //!
-//! LMDB does not validate its own B-tree structure, so corrupting that could crash the whole simulator. Tests
-//! with real processes cover that case.
+//! LMDB does not validate its own B-tree structure, so corrupting that could crash the whole
+//! simulator. Tests with real processes cover that case.
 
 use std::ops::Range;
 
@@ -119,14 +119,16 @@ fn walk(file: &[u8], number: u64, depth: usize, found: &mut Vec<Range<usize>>) {
     }
 }
 
-/// The byte ranges of the values in LMDB pages that are about to be written. Excludes LMDB's free list, which uses the same kinds of page.
+/// The byte ranges of the values in LMDB pages that are about to be written. Excludes LMDB's free
+/// list, which uses the same kinds of page.
 pub(super) fn values_in_write(bytes: &[u8]) -> Vec<Range<usize>> {
     let flags = u16_at(bytes, 10).unwrap_or(0);
     if !bytes.len().is_multiple_of(PAGE) || bytes.is_empty() {
         return Vec::new();
     }
     if flags & OVERFLOW != 0 {
-        // A free list starts with its length, which is small. A row starts with a checksum, and a record with its magic bytes.
+        // A free list starts with its length, which is small. A row starts with a checksum, and a
+        // record with its magic bytes.
         let is_list = u64_at(bytes, HEADER).is_none_or(|first| first < 1 << 32);
         return if is_list {
             Vec::new()

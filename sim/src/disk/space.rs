@@ -81,7 +81,8 @@ impl Space {
         is_there
     }
 
-    /// Charges a write of `len` bytes at `offset` to a file that has `held` bytes allocated. Returns how many bytes fit.
+    /// Charges a write of `len` bytes at `offset` to a file that has `held` bytes allocated.
+    /// Returns how many bytes fit.
     pub(super) fn write(&self, offset: u64, len: u64, held: u64) -> u64 {
         let new = (offset + len).saturating_sub(held.max(offset));
         if self.take(new) {

@@ -1,4 +1,5 @@
-//! Runs scheduled backups while leaders crash and the backup store fails, then restores the newest backup.
+//! Runs scheduled backups while leaders crash and the backup store fails, then restores the newest
+//! backup.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,5 +1,5 @@
-//! Tests that the cluster keeps the correct time when all three nodes restart and one node's wall clock is
-//! wrong by a year.
+//! Tests that the cluster keeps the correct time when all three nodes restart and one node's wall
+//! clock is wrong by a year.
 
 use quorate_client::ReplicaStatus;
 

@@ -1,5 +1,6 @@
-//! Tests that compacting each node's database file loses no messages, even if the power fails. The database
-//! refers to message bodies that are still stored in the Raft log, and these must stay readable.
+//! Tests that compacting each node's database file loses no messages, even if the power fails. The
+//! database refers to message bodies that are still stored in the Raft log, and these must stay
+//! readable.
 
 use super::harness::{NODES, Outcome, Stage};
 use crate::disk::Loss;

@@ -1,5 +1,5 @@
-//! Tests `quorate cluster drain`: a drained node hands over leadership, and hands it over again if it wins a
-//! later election.
+//! Tests `quorate cluster drain`: a drained node hands over leadership, and hands it over again if
+//! it wins a later election.
 
 use super::harness::{Outcome, Stage, ms};
 

@@ -1,5 +1,5 @@
-//! Tests request forwarding: clients can reach only one follower, while the other two nodes take turns
-//! leading and failing.
+//! Tests request forwarding: clients can reach only one follower, while the other two nodes take
+//! turns leading and failing.
 
 use super::harness::{LOAD, NODES, Outcome, Stage};
 use crate::disk::Loss;

@@ -1,5 +1,5 @@
-//! Tests that the node that created the cluster with `--bootstrap` does not create a second one after losing
-//! its disk. It must rejoin its peers, even if they are down when it starts.
+//! Tests that the node that created the cluster with `--bootstrap` does not create a second one
+//! after losing its disk. It must rejoin its peers, even if they are down when it starts.
 
 use super::harness::{NODES, Outcome, Stage, ms};
 use super::restore::back_up;

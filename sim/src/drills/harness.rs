@@ -1,5 +1,5 @@
-//! Shared setup for scripted scenarios (drills), such as a restore or an upgrade: a simulated three-node
-//! cluster under load, with helpers for operator actions.
+//! Shared setup for scripted scenarios (drills), such as a restore or an upgrade: a simulated
+//! three-node cluster under load, with helpers for operator actions.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -325,7 +325,8 @@ impl Stage {
         self.world.nodes[node].with_image(|image| *image = Image::default());
     }
 
-    /// Whether all members are running and agree that they are the only members, all of them voters.
+    /// Whether all members are running and agree that they are the only members, all of them
+    /// voters.
     pub fn is_whole(&self) -> bool {
         let shards: Vec<_> = self
             .world

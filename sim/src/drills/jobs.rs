@@ -261,7 +261,8 @@ fn check_outcomes(stage: &mut Stage, history: &History) -> Outcome {
     Ok(())
 }
 
-/// Checks a tenant's rate limit using the lease times in the trace, since arrivals at a worker can bunch up after a failover.
+/// Checks a tenant's rate limit using the lease times in the trace, since arrivals at a worker can
+/// bunch up after a failover.
 fn check_rate(stage: &mut Stage, tenant: u32) -> Outcome {
     let mut times = stage.operator_call("read the traces", move |client| async move {
         let mut times = Vec::new();

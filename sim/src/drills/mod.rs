@@ -1,7 +1,7 @@
 //! Drills: scripted scenarios that run an operational procedure under load, with power failures.
 //!
-//! Restores and forced recoveries may lose acknowledged writes, which the normal checks forbid. Drills
-//! therefore use their own workload, which knows how much loss is allowed (`orders.rs`).
+//! Restores and forced recoveries may lose acknowledged writes, which the normal checks forbid.
+//! Drills therefore use their own workload, which knows how much loss is allowed (`orders.rs`).
 
 mod amqp;
 mod backups;
@@ -74,7 +74,8 @@ pub(crate) enum Drill {
     Stale,
     /// AMQP confirms and transactions, while leaders and the gateway die.
     Amqp,
-    /// Dead letters, fan-outs and one-shot calls, while targets fill, an owner is deleted and leaders die.
+    /// Dead letters, fan-outs and one-shot calls, while targets fill, an owner is deleted and
+    /// leaders die.
     Conservation,
     /// Rate limits, statuses and a fan-in, while leaders and workers die.
     Jobs,
@@ -86,7 +87,8 @@ pub(crate) enum Drill {
     LostDefinitions,
     /// Kafka transactions, compaction and a group while nodes fail, then a backup and its restore.
     Kafka,
-    /// A Kafka transaction's partition, and then its coordinator, is recovered from a lagging replica.
+    /// A Kafka transaction's partition, and then its coordinator, is recovered from a lagging
+    /// replica.
     KafkaRecovery,
     /// Many days with backups, upgrades, lost disks and a restore.
     Year,

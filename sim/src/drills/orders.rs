@@ -1,8 +1,8 @@
-//! An order-processing application that runs during scripted scenarios (drills) and immediately detects lost,
-//! duplicated or reordered messages.
+//! An order-processing application that runs during scripted scenarios (drills) and immediately
+//! detects lost, duplicated or reordered messages.
 //!
-//! It publishes numbered orders and consumes them, and counts both steps transactionally in the key-value
-//! store. A second queue, the archive, keeps copies of recent orders.
+//! It publishes numbered orders and consumes them, and counts both steps transactionally in the
+//! key-value store. A second queue, the archive, keeps copies of recent orders.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

@@ -1,5 +1,5 @@
-//! Tests recovery from the permanent loss of two of three nodes. The operator forces the survivor, which
-//! lacks the latest writes, to continue alone. The other two then rejoin with empty disks.
+//! Tests recovery from the permanent loss of two of three nodes. The operator forces the survivor,
+//! which lacks the latest writes, to continue alone. The other two then rejoin with empty disks.
 
 use quorate_client::Reason;
 
@@ -48,7 +48,8 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
                 stage.fail_power_within(survivor, ops);
                 stage.operator_call_for(survivor, "recover", async |client, name| {
                     match client.cluster().recover(&name).await {
-                        // An earlier attempt succeeded but its response was lost, so the node is now a majority.
+                        // An earlier attempt succeeded but its response was lost, so the node is
+                        // now a majority.
                         Err(error) if error.reason() == Some(&Reason::MemberUnfit) => Ok(()),
                         answer => answer,
                     }

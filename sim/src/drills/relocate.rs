@@ -1,5 +1,5 @@
-//! Tests that the cluster keeps working when nodes restart with new addresses, first one at a time and then
-//! all at once.
+//! Tests that the cluster keeps working when nodes restart with new addresses, first one at a time
+//! and then all at once.
 
 use super::harness::{NODES, Outcome, Stage};
 

@@ -1,4 +1,5 @@
-//! Takes a backup, writes more data, destroys all nodes and restores the backup, while clients keep running.
+//! Takes a backup, writes more data, destroys all nodes and restores the backup, while clients keep
+//! running.
 
 use bytes::Bytes;
 

@@ -1,5 +1,5 @@
-//! Tests that a node with an empty disk receives a complete Raft snapshot, although its network connection
-//! never stays up long enough for a whole transfer.
+//! Tests that a node with an empty disk receives a complete Raft snapshot, although its network
+//! connection never stays up long enough for a whole transfer.
 
 use bytes::Bytes;
 

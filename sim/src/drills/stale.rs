@@ -1,6 +1,6 @@
-//! Tests two cases in which a client must stop without being notified by the server. A producer must not
-//! resume a session that another producer took over, and a consumer must not return a buffered message whose
-//! lease (visibility timeout) has expired.
+//! Tests two cases in which a client must stop without being notified by the server. A producer
+//! must not resume a session that another producer took over, and a consumer must not return a
+//! buffered message whose lease (visibility timeout) has expired.
 
 use std::cell::Cell;
 use std::rc::Rc;

@@ -1,8 +1,8 @@
-//! Simulates a year of operation under light load: weekly backups, monthly upgrades, a lost disk every
-//! quarter, and one restore halfway through.
+//! Simulates a year of operation under light load: weekly backups, monthly upgrades, a lost disk
+//! every quarter, and one restore halfway through.
 //!
-//! Each day runs for a few seconds, and then the clocks jump to the next day. Sessions, message leases,
-//! delays and TTLs therefore age by whole days, but timers such as heartbeats do not.
+//! Each day runs for a few seconds, and then the clocks jump to the next day. Sessions, message
+//! leases, delays and TTLs therefore age by whole days, but timers such as heartbeats do not.
 
 use std::fmt::Write as _;
 use std::path::Path;

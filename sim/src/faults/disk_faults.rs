@@ -1,5 +1,5 @@
-//! Scripted tests of how the cluster handles a disk that hangs or fills up while a client publishes. Each can
-//! also run with that handling disabled, to show that the test then fails.
+//! Scripted tests of how the cluster handles a disk that hangs or fills up while a client
+//! publishes. Each can also run with that handling disabled, to show that the test then fails.
 
 use std::cell::Cell;
 use std::path::Path;
@@ -21,7 +21,9 @@ const MIB: u64 = 1 << 20;
 const BYTES: usize = 64 << 10;
 /// The log's bound.
 const LOG_BYTES_MAX: u64 = MIB;
-/// How long a log write may block before the log counts as stalled. If the log also accepts no more entries, another node must lead within `BLOCKED_MAX`: a tenth of this, plus the time for a leadership transfer.
+/// How long a log write may block before the log counts as stalled. If the log also accepts no more
+/// entries, another node must lead within `BLOCKED_MAX`: a tenth of this, plus the time for a
+/// leadership transfer.
 const STALL: Duration = Duration::from_secs(5);
 const BLOCKED_MAX: Duration = Duration::from_millis(1500);
 /// How long the disk fault lasts.
@@ -32,13 +34,15 @@ const FAULT_DURATION: Duration = Duration::from_secs(20);
 pub enum Ill {
     /// The leader's disk hangs, and another node must take over.
     LeaderHangs,
-    /// The leader's disk hangs and its write queue fills up, and another node must take over at once.
+    /// The leader's disk hangs and its write queue fills up, and another node must take over at
+    /// once.
     LeaderBlocked,
     /// A follower's disk hangs, and the leader's log must stay within its limit.
     FollowerHangs,
     /// A follower has only its reserve left, and replication must not fill its disk.
     FollowerFull,
-    /// Both followers have little more than their reserves, and the leader must reject publishes in time.
+    /// Both followers have little more than their reserves, and the leader must reject publishes in
+    /// time.
     FollowersFull,
 }
 
@@ -56,7 +60,8 @@ impl Ill {
         .find_map(|(known, ill)| (known == name).then_some(ill))
     }
 
-    /// How many messages the queue keeps. Where the log must not grow, it keeps so few that entries can soon be purged.
+    /// How many messages the queue keeps. Where the log must not grow, it keeps so few that entries
+    /// can soon be purged.
     fn kept(self) -> Option<u64> {
         matches!(
             self,

@@ -1,5 +1,5 @@
-//! Tests that a node stops when its state machine diverges from the other replicas, and that those replicas
-//! keep running. The node may be the leader or a follower.
+//! Tests that a node stops when its state machine diverges from the other replicas, and that those
+//! replicas keep running. The node may be the leader or a follower.
 
 use std::cell::Cell;
 use std::path::Path;
@@ -61,7 +61,8 @@ fn is_stopped(world: &World, node: usize) -> bool {
     matches!(world.nodes[node].phase(), Phase::Ended(ended) if ended.cause == Cause::Differs)
 }
 
-/// Makes one of three nodes apply entries differently: the leader if `leads` is set, otherwise a follower. With `unseen`, replicas do not compare digests.
+/// Makes one of three nodes apply entries differently: the leader if `leads` is set, otherwise a
+/// follower. With `unseen`, replicas do not compare digests.
 ///
 /// # Errors
 /// If no node stops, or the wrong one does.

@@ -1,10 +1,11 @@
-//! Injects network, disk, clock and process faults, on a schedule generated from the simulation's seed.
+//! Injects network, disk, clock and process faults, on a schedule generated from the simulation's
+//! seed.
 //!
-//! Like a process supervisor, this module also restarts a stopped node once no fault keeps that node down.
-//! Only nodes with damaged disks may fail to come back.
+//! Like a process supervisor, this module also restarts a stopped node once no fault keeps that
+//! node down. Only nodes with damaged disks may fail to come back.
 //!
-//! No fault corrupts LMDB's B-tree structure, which would crash the simulator. No fault forces a log purge
-//! either, because small log size limits already cause them.
+//! No fault corrupts LMDB's B-tree structure, which would crash the simulator. No fault forces a
+//! log purge either, because small log size limits already cause them.
 
 mod clock;
 mod disk;
@@ -205,7 +206,8 @@ impl Faults {
         }
     }
 
-    /// Advances by one tick. The plan's time starts with the first call. Keep calling it after [`Faults::heal`], so that a process that is still shutting down gets restarted.
+    /// Advances by one tick. The plan's time starts with the first call. Keep calling it after
+    /// [`Faults::heal`], so that a process that is still shutting down gets restarted.
     pub(crate) fn step(&mut self, world: &mut World, history: &History) {
         let now = world.elapsed();
         let began = match self.began {
@@ -318,7 +320,8 @@ impl Faults {
         }
     }
 
-    /// Ends all faults: repairs links and disks, resets clocks to their initial offsets, and starts every node that can recover.
+    /// Ends all faults: repairs links and disks, resets clocks to their initial offsets, and starts
+    /// every node that can recover.
     pub(crate) fn heal(&mut self, world: &mut World, history: &History) {
         history.note("all faults end");
         let is_stranded = Vec::from_iter(world.nodes.iter().map(|node| node.is_stranded()));
@@ -370,7 +373,8 @@ impl Faults {
         self.next == self.plan.faults.len() && self.active.is_empty()
     }
 
-    /// Whether a node may stay down at the end of the run, because it was damaged and reported that.
+    /// Whether a node may stay down at the end of the run, because it was damaged and reported
+    /// that.
     pub(crate) fn is_out(&self, node: usize) -> bool {
         self.ledger.is_out(node)
     }
@@ -380,7 +384,8 @@ impl Faults {
         self.counts.clone()
     }
 
-    /// Reports nodes that exited unexpectedly, failed to exit, or did not recover. Call it long enough after [`Faults::heal`].
+    /// Reports nodes that exited unexpectedly, failed to exit, or did not recover. Call it long
+    /// enough after [`Faults::heal`].
     pub(crate) fn violations(&self, world: &World) -> Vec<Violation> {
         let mut found = self.ledger.violations().to_vec();
         found.extend(self.ledger.missed_exits(world));

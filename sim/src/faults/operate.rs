@@ -1,4 +1,5 @@
-//! Operator actions among the faults. Those that are API calls go to the [operator](crate::operator).
+//! Operator actions among the faults. Those that are API calls go to the
+//! [operator](crate::operator).
 
 use super::{FaultContext, Injector};
 use crate::disk::Loss;
@@ -62,7 +63,8 @@ impl Injector for StopShard {
     }
 }
 
-/// A bare majority of a shard's nodes: those that hold the fewest replicas, and data nodes before members.
+/// A bare majority of a shard's nodes: those that hold the fewest replicas, and data nodes before
+/// members.
 pub(crate) fn majority_of(world: &World, shard: u32) -> Vec<usize> {
     let replicas = world.replicas();
     let mut nodes = world.hosts_of(shard);

@@ -1,4 +1,5 @@
-//! Tracks which nodes are down, whether a fault is keeping them down, and which have had disk damage.
+//! Tracks which nodes are down, whether a fault is keeping them down, and which have had disk
+//! damage.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -119,12 +120,14 @@ impl Outages {
             })
     }
 
-    /// Allows the cluster to remove the node at any later time, since a leader may be slow to do so.
+    /// Allows the cluster to remove the node at any later time, since a leader may be slow to do
+    /// so.
     pub(crate) fn may_be_removed(&mut self, node: usize) {
         self.removable.insert(node);
     }
 
-    /// Gives a removed node an empty disk, as its operator would. A node that restarts in a new pod does that itself.
+    /// Gives a removed node an empty disk, as its operator would. A node that restarts in a new pod
+    /// does that itself.
     fn empty_if_removed(&self, world: &World, node: usize, history: &History) {
         let host = &world.nodes[node];
         if host.is_in_pods() {
@@ -152,7 +155,8 @@ impl Outages {
         }
     }
 
-    /// Whether the node was damaged and has reported that. A node that exited for another reason, such as a full disk, is restarted.
+    /// Whether the node was damaged and has reported that. A node that exited for another reason,
+    /// such as a full disk, is restarted.
     pub(super) fn is_out(&self, node: usize) -> bool {
         // A node whose data was set aside can be restarted.
         let reports_damage = |cause| is_disk_damage(cause) && cause != Cause::SetAside;

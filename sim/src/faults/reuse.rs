@@ -1,8 +1,9 @@
-//! Tests that a node detects a lost first write to a reused log segment file, a case that random faults
-//! rarely hit.
+//! Tests that a node detects a lost first write to a reused log segment file, a case that random
+//! faults rarely hit.
 //!
-//! The log has two safeguards: it erases the start of the segment before reuse, and it ends the previous
-//! segment with a summary. The test also drops one of those two writes, to show that the other is enough.
+//! The log has two safeguards: it erases the start of the segment before reuse, and it ends the
+//! previous segment with a summary. The test also drops one of those two writes, to show that the
+//! other is enough.
 
 use std::path::Path;
 use std::rc::Rc;
@@ -43,7 +44,8 @@ pub enum Start {
     Whole,
 }
 
-/// Makes a single node lose the writes, and then cuts its power. With `unseen`, the remaining safeguard is disabled.
+/// Makes a single node lose the writes, and then cuts its power. With `unseen`, the remaining
+/// safeguard is disabled.
 ///
 /// # Errors
 /// If the run does not get that far.

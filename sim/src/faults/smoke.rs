@@ -1,5 +1,5 @@
-//! Smoke test for fault injection: injects a seed's faults while one client generates load, and checks that
-//! the cluster has a leader at the end.
+//! Smoke test for fault injection: injects a seed's faults while one client generates load, and
+//! checks that the cluster has a leader at the end.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -21,7 +21,9 @@ const LEADS_WITHIN: Duration = Duration::from_secs(10);
 const SETTLES_WITHIN: Duration = Duration::from_secs(20);
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Runs a seed's fault plan, minus the faults numbered in `without`, with the disks below `dir`. Returns a report. The binary must invoke [`interpose!`](crate::interpose!), and the thread must be new.
+/// Runs a seed's fault plan, minus the faults numbered in `without`, with the disks below `dir`.
+/// Returns a report. The binary must invoke [`interpose!`](crate::interpose!), and the thread must
+/// be new.
 ///
 /// # Errors
 /// What went wrong, with the plan and the history of the run.

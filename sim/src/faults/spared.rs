@@ -1,6 +1,6 @@
-//! Tests that replication does not fill the disk of a follower that is low on space, and that the follower
-//! later catches up. Each scenario can also run with that protection disabled, to show that the test then
-//! fails.
+//! Tests that replication does not fill the disk of a follower that is low on space, and that the
+//! follower later catches up. Each scenario can also run with that protection disabled, to show
+//! that the test then fails.
 
 use std::path::Path;
 use std::rc::Rc;
@@ -22,16 +22,19 @@ const MIB: u64 = 1 << 20;
 /// What happens to the follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Spared {
-    /// It was down, and lacks more data than fits on its disk. All of it could arrive between two heartbeats.
+    /// It was down, and lacks more data than fits on its disk. All of it could arrive between two
+    /// heartbeats.
     Behind,
-    /// It lags as in `Behind`, and the leader needs either it or the other follower, which is nearly full.
+    /// It lags as in `Behind`, and the leader needs either it or the other follower, which is
+    /// nearly full.
     Needed,
     /// Leadership moves to a node that never sends it an entry.
     NewLeader,
 }
 
 impl Spared {
-    /// Free pages in the state count as free space. So where the other follower must be nearly full, the reserve is well above their size.
+    /// Free pages in the state count as free space. So where the other follower must be nearly
+    /// full, the reserve is well above their size.
     fn reserve_bytes(self) -> u64 {
         if self == Spared::Needed {
             2 * DISK_RESERVE_BYTES
@@ -41,7 +44,8 @@ impl Spared {
     }
 }
 
-/// Runs a scenario on three nodes, one of them low on disk space. With `unseen`, the protection is disabled.
+/// Runs a scenario on three nodes, one of them low on disk space. With `unseen`, the protection is
+/// disabled.
 ///
 /// # Errors
 /// If the cluster does not behave as the scenario expects.
@@ -138,7 +142,8 @@ fn run_new_leader(world: &mut World, led: usize, follower: usize) -> Result<Stri
     until(world, "a snapshot of the first leader", |world| {
         purged(world).is_some()
     })?;
-    // Stall the follower, so that it answers no log probe that the new leader sends before it has the follower's disk report.
+    // Stall the follower, so that it answers no log probe that the new leader sends before it has
+    // the follower's disk report.
     world.nodes[follower].stall_disk(true);
     // The leader steps down because it is low on disk space.
     world.nodes[led].space.leave(10 * MIB);

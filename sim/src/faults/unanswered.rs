@@ -58,7 +58,8 @@ fn until(world: &mut World, what: &str, is_done: impl Fn(&World) -> bool) -> Res
     Ok(())
 }
 
-/// Repeatedly creates a queue on a single node, and cuts the power after a different disk operation each time. Returns how many of the unconfirmed queues existed afterwards, and how many did not.
+/// Repeatedly creates a queue on a single node, and cuts the power after a different disk operation
+/// each time. Returns how many of the unconfirmed queues existed afterwards, and how many did not.
 ///
 /// # Errors
 /// If a confirmed queue was lost, or the run failed for another reason.

@@ -6,12 +6,14 @@ use std::rc::Rc;
 
 use super::{armed, raw};
 
-/// Observes the simulation thread's file operations. An error is the errno that the caller receives.
+/// Observes the simulation thread's file operations. An error is the errno that the caller
+/// receives.
 pub(crate) trait Hook {
     /// Called before a write. Returns how many of the bytes to write.
     fn write(&self, fd: c_int, bytes: &[u8], offset: u64) -> Result<usize, c_int>;
 
-    /// Called before preallocating up to offset `to`. Returns `true` if the real file only needs that length, without allocated space.
+    /// Called before preallocating up to offset `to`. Returns `true` if the real file only needs
+    /// that length, without allocated space.
     fn allocate(&self, fd: c_int, to: u64) -> Result<bool, c_int>;
 
     /// Called before a resize.
@@ -145,7 +147,8 @@ pub unsafe fn fallocate64(fd: c_int, mode: c_int, offset: i64, len: i64) -> c_in
     }
 }
 
-/// Extends a file without allocating space, so that the real files use only what was written to them.
+/// Extends a file without allocating space, so that the real files use only what was written to
+/// them.
 fn lengthen(fd: c_int, to: u64) -> c_int {
     let mut stat = std::mem::MaybeUninit::<libc::stat>::uninit();
     // Safety: the pointer is to a `stat`, which is initialized if the call succeeded.

@@ -1,8 +1,9 @@
-//! Intercepts libc calls for time, randomness and file writes, to make the simulation deterministic.
+//! Intercepts libc calls for time, randomness and file writes, to make the simulation
+//! deterministic.
 //!
 //! Dependencies such as `HashMap`, `rand`, h2 and LMDB call libc directly. A binary overrides those
-//! functions, for both Rust and C code, by invoking the [`interpose!`](crate::interpose!) macro; linking this
-//! library is not enough. Only the thread that called [`arm`] gets simulated results.
+//! functions, for both Rust and C code, by invoking the [`interpose!`](crate::interpose!) macro;
+//! linking this library is not enough. Only the thread that called [`arm`] gets simulated results.
 
 mod clock;
 mod files;
@@ -37,8 +38,8 @@ pub(crate) fn armed() -> bool {
 )]
 pub struct NotInterposed;
 
-/// Switches this thread to simulated time and to randomness derived from `seed`. Call it once, before the
-/// thread uses any randomness.
+/// Switches this thread to simulated time and to randomness derived from `seed`. Call it once,
+/// before the thread uses any randomness.
 ///
 /// # Errors
 /// [`NotInterposed`] if the binary does not invoke [`interpose!`](crate::interpose!).
@@ -57,8 +58,8 @@ pub fn arm(seed: u64) -> Result<(), NotInterposed> {
     Ok(())
 }
 
-/// Runs `work` on a new thread. Hash map keys and random generators are seeded once per thread, so a run on a
-/// reused thread would not be reproducible.
+/// Runs `work` on a new thread. Hash map keys and random generators are seeded once per thread, so
+/// a run on a reused thread would not be reproducible.
 ///
 /// # Panics
 /// If `work` panics or the thread cannot be spawned.
@@ -70,8 +71,8 @@ pub(crate) fn on_a_fresh_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     })
 }
 
-/// Overrides the libc functions for time, randomness and file writes so that the simulator controls them.
-/// Invoke it once, in the binary's main file.
+/// Overrides the libc functions for time, randomness and file writes so that the simulator controls
+/// them. Invoke it once, in the binary's main file.
 #[macro_export]
 macro_rules! interpose {
     () => {

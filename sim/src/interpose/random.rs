@@ -1,5 +1,5 @@
-//! Replaces system randomness with a seeded SplitMix64 generator (Steele, Lea, Flood: "Fast splittable
-//! pseudorandom number generators", 2014).
+//! Replaces system randomness with a seeded SplitMix64 generator (Steele, Lea, Flood: "Fast
+//! splittable pseudorandom number generators", 2014).
 
 use std::cell::Cell;
 use std::ffi::{c_int, c_void};

@@ -29,7 +29,8 @@ pub(crate) enum Shape {
     Ring,
     /// Two halves, and one node that reaches both.
     Bridge { bridge: usize, half: Vec<usize> },
-    /// All nodes reach only this one. Only it could be elected, and the old leader's heartbeats keep it from trying.
+    /// All nodes reach only this one. Only it could be elected, and the old leader's heartbeats
+    /// keep it from trying.
     Star(Target),
     /// Drops everything that one node sends.
     Mute(Target),
@@ -89,7 +90,8 @@ pub(crate) enum Fault {
     Flap { shape: Shape, every: Duration },
     /// Holds the messages of one node, or of all hosts, until the fault ends.
     Hold(Option<Target>),
-    /// The process dies or the power fails after `ops` more disk operations. The node restarts when the fault ends.
+    /// The process dies or the power fails after `ops` more disk operations. The node restarts when
+    /// the fault ends.
     Crash {
         whom: Target,
         ops: u64,
@@ -120,7 +122,8 @@ pub(crate) enum Fault {
     Full(Target),
     /// A disk is slow.
     SlowDisk { whom: Target, latency: Latency },
-    /// The node crashes, and its disk is corrupted before it restarts. Like the next three faults, it targets only the plan's damageable nodes.
+    /// The node crashes, and its disk is corrupted before it restarts. Like the next three faults,
+    /// it targets only the plan's damageable nodes.
     AtRest {
         node: usize,
         victim: Victim,
@@ -139,19 +142,22 @@ pub(crate) enum Fault {
         lost: u32,
         misdirected: u32,
     },
-    /// A node's disk is wiped while few nodes have the newest entries. A minority is first cut off for `behind`, and other up-to-date nodes go down at the same time as the wipe.
+    /// A node's disk is wiped while few nodes have the newest entries. A minority is first cut off
+    /// for `behind`, and other up-to-date nodes go down at the same time as the wipe.
     LostDisk {
         node: usize,
         behind: Duration,
         loss: Loss,
     },
-    /// The leader is cut off from its peers but not from clients. The peers restart, which makes them forget its lease, and their connections to it are refused.
+    /// The leader is cut off from its peers but not from clients. The peers restart, which makes
+    /// them forget its lease, and their connections to it are refused.
     Depose { loss: Loss },
     /// The log's device stalls, the state's does not; then the power fails.
     LogStalls { whom: Target, loss: Loss },
     /// A running or crashed member is removed, and rejoins as a new one.
     Remove { whom: Target, dead: Option<Loss> },
-    /// The nodes restart gracefully with the next version, one at a time. Meanwhile the leader is repeatedly asked to raise the active version.
+    /// The nodes restart gracefully with the next version, one at a time. Meanwhile the leader is
+    /// repeatedly asked to raise the active version.
     Upgrade { apart: Duration },
     /// Each node's disk has `left` bytes free, and the write that exceeds that is cut short.
     Scarce { left: Vec<u64> },
@@ -159,7 +165,8 @@ pub(crate) enum Fault {
     Hang(Target),
     /// A running node's data directory is deleted.
     Gone { node: usize },
-    /// A node stays down for `away`, and then crashes repeatedly while it receives a snapshot, each time within `ops_max` disk operations.
+    /// A node stays down for `away`, and then crashes repeatedly while it receives a snapshot, each
+    /// time within `ops_max` disk operations.
     CrashInstalling {
         whom: Target,
         away: Duration,
@@ -421,7 +428,8 @@ impl fmt::Display for Fault {
 /// A fault with its start and end times.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Scheduled {
-    /// Its number in the plan, which stays the same when others are left out. It seeds the fault's random choices.
+    /// Its number in the plan, which stays the same when others are left out. It seeds the fault's
+    /// random choices.
     pub(crate) number: usize,
     /// Measured from the start of the fault schedule.
     pub(crate) at: Duration,

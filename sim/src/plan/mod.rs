@@ -1,5 +1,6 @@
-//! Generates a simulation's plan, meaning its cluster settings and fault schedule, from the seed. Each part
-//! uses its own random number generator, so adding a random choice to one part does not change the others.
+//! Generates a simulation's plan, meaning its cluster settings and fault schedule, from the seed.
+//! Each part uses its own random number generator, so adding a random choice to one part does not
+//! change the others.
 
 mod action;
 mod draw;
@@ -68,7 +69,8 @@ pub(crate) struct Plan {
     pub(crate) clocks_off_ms: Vec<i64>,
     /// The enabled kinds of fault.
     pub(crate) kinds: BTreeSet<Kind>,
-    /// The only nodes that may be damaged. They are always a minority, so that committed data survives.
+    /// The only nodes that may be damaged. They are always a minority, so that committed data
+    /// survives.
     pub(crate) damageable: Vec<usize>,
     /// Sorted by start time.
     pub(crate) faults: Vec<Scheduled>,
@@ -151,7 +153,8 @@ impl Plan {
         self.layout = layout;
     }
 
-    /// Schedules one upgrade that spans most of the run, since a randomly drawn one often ends before its last node.
+    /// Schedules one upgrade that spans most of the run, since a randomly drawn one often ends
+    /// before its last node.
     fn draw_faults_around_an_upgrade(&mut self) {
         self.kinds
             .retain(|kind| !matches!(kind, Kind::Upgrade | Kind::Remove) && !kind.damages());
@@ -249,7 +252,8 @@ impl Plan {
             }
         }
         drawn.extend(self.draw_actions(profile));
-        drawn.sort_by_key(|(at, _, fault)| (*at, fault.kind())); // stable, and one kind's times only grow
+        // Stable, and one kind's times only grow.
+        drawn.sort_by_key(|(at, _, fault)| (*at, fault.kind()));
         let numbered = drawn.into_iter().enumerate();
         self.faults = numbered
             .map(|(number, (at, until, fault))| Scheduled {
@@ -445,7 +449,8 @@ fn raft(rng: &mut Rng) -> quorate_raft::Settings {
     let election_ms_max = rng.between(election_ms_min + 100, 1500);
     let log_bytes_max = match rng.below(3) {
         0 => 64 << 20,
-        // A run writes a few MiB, at least a block per entry. With a lower limit than that, returning followers need snapshots.
+        // A run writes a few MiB, at least a block per entry. With a lower limit than that,
+        // returning followers need snapshots.
         _ => rng.magnitude(16 << 10, 2 << 20),
     };
     quorate_raft::Settings {
@@ -508,7 +513,9 @@ fn kinds(rng: &mut Rng) -> BTreeSet<Kind> {
         .collect()
 }
 
-/// Removes kinds that conflict. Only a minority may be damaged, and no node while members are being removed. Upgrades exclude faults that make a node rejoin, because a node with the old version would be rejected if the active version was raised in its absence.
+/// Removes kinds that conflict. Only a minority may be damaged, and no node while members are being
+/// removed. Upgrades exclude faults that make a node rejoin, because a node with the old version
+/// would be rejected if the active version was raised in its absence.
 fn without_conflicts(seed: u64, nodes: usize, mut kinds: BTreeSet<Kind>) -> BTreeSet<Kind> {
     if kinds.contains(&Kind::Upgrade) {
         let has_conflict = kinds

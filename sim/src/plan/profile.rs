@@ -1,6 +1,6 @@
-//! Parses profiles: option strings such as `faults=crash` that fix some of a simulation's faults, clients and
-//! limits, and leave the rest to the seed. Unlike a seed, a profile describes the same scenario after the
-//! code changes.
+//! Parses profiles: option strings such as `faults=crash` that fix some of a simulation's faults,
+//! clients and limits, and leave the rest to the seed. Unlike a seed, a profile describes the same
+//! scenario after the code changes.
 
 use std::str::FromStr;
 
@@ -8,7 +8,8 @@ use clap::Parser;
 
 use super::{Action, Ending, Kind, Spread, Target};
 
-/// Parsed from words such as `plain faults=crash,log-stalls actors=bulk`. `docs/simulation.md` lists them.
+/// Parsed from words such as `plain faults=crash,log-stalls actors=bulk`. `docs/simulation.md`
+/// lists them.
 #[derive(Debug, Clone, Default, Parser)]
 #[command(name = "--profile", no_binary_name = true, disable_help_flag = true)]
 pub(crate) struct Profile {

@@ -1,5 +1,5 @@
-//! Tests that generated fault schedules are reproducible, inject only faults that the cluster should survive,
-//! and respect the options that the user fixed.
+//! Tests that generated fault schedules are reproducible, inject only faults that the cluster
+//! should survive, and respect the options that the user fixed.
 
 use std::collections::BTreeSet;
 

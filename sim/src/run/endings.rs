@@ -1,6 +1,6 @@
-//! What happens to one shard or partition after the faults are healed, while the clients keep working.
-//! Without other faults, the checks can demand progress, and know exactly which data an operator has given
-//! up.
+//! What happens to one shard or partition after the faults are healed, while the clients keep
+//! working. Without other faults, the checks can demand progress, and know exactly which data an
+//! operator has given up.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -116,7 +116,8 @@ impl Run {
         Ok(true)
     }
 
-    /// Stops a shard's majority, such that partition 0 and shard 0 keep theirs. Returns `false` if that is impossible.
+    /// Stops a shard's majority, such that partition 0 and shard 0 keep theirs. Returns `false` if
+    /// that is impossible.
     fn stop_a_shard(&mut self, placement: &Placement, rng: &mut Rng) -> Result<bool, Stop> {
         let world = &self.world;
         let is_down = |shard: u32, stopped: &[usize]| {
@@ -149,7 +150,8 @@ impl Run {
         })
     }
 
-    /// Destroys and repairs a data shard. Spares partition 0 of a partitioned namespace, for which the manual has different steps.
+    /// Destroys and repairs a data shard. Spares partition 0 of a partitioned namespace, for which
+    /// the manual has different steps.
     fn lose_a_shard(&mut self, placement: &Placement, rng: &mut Rng) -> Result<bool, Stop> {
         let is_spared = |shard: u32| shard == 0 || placement.0.len() > 1 && shard == placement.0[0];
         let mut shards = self.world.shard_ids();

@@ -1,8 +1,8 @@
 //! Runs the whole simulation for one seed and reports whether it passed.
 //!
-//! An operator prepares the seed's layout. Clients send requests while faults are injected. Then all faults
-//! end, and within a time limit every recoverable node must serve requests, the queues must be emptied and
-//! the replicas must agree. Finally, all recorded client calls are checked.
+//! An operator prepares the seed's layout. Clients send requests while faults are injected. Then
+//! all faults end, and within a time limit every recoverable node must serve requests, the queues
+//! must be emptied and the replicas must agree. Finally, all recorded client calls are checked.
 
 mod endings;
 mod settled;
@@ -221,7 +221,8 @@ impl Run {
         self.until(most, "agreement", compared, |run| {
             run.is_whole() && settled::have_compared(&run.world)
         })?;
-        // The leader may have written more entries during these waits, and the last checks compare all nodes.
+        // The leader may have written more entries during these waits, and the last checks compare
+        // all nodes.
         self.until(most, "convergence", same, is_same)?;
         self.late.append(&mut self.faults.violations(&self.world));
         self.check_client_stats();
@@ -229,7 +230,8 @@ impl Run {
         Ok(())
     }
 
-    /// Prepares the layout. No fault starts meanwhile, because the plan's time begins with the first `Faults::step`.
+    /// Prepares the layout. No fault starts meanwhile, because the plan's time begins with the
+    /// first `Faults::step`.
     fn set_up(&mut self) -> Result<(), Stop> {
         if !self.plan.layout.needs_setup() {
             return Ok(());
@@ -261,7 +263,8 @@ impl Run {
         self.await_operator()
     }
 
-    /// Lets the clients continue without faults until there are enough operations to check. They may have been mostly idle, or held up by faults.
+    /// Lets the clients continue without faults until there are enough operations to check. They
+    /// may have been mostly idle, or held up by faults.
     fn work_until_covered(&mut self) -> Result<(), Stop> {
         let end = self.world.elapsed() + EXTRA_WORK_MAX;
         while self
@@ -283,7 +286,8 @@ impl Run {
         Ok(())
     }
 
-    /// Advances everything by one tick. `Faults` is stepped even after healing, because a node may still exit from an earlier fault and need a restart.
+    /// Advances everything by one tick. `Faults` is stepped even after healing, because a node may
+    /// still exit from an earlier fault and need a restart.
     fn step_all(&mut self) -> Result<(), Stop> {
         self.faults.step(&mut self.world, &self.history);
         for request in self.faults.take_requests() {

@@ -21,7 +21,8 @@ pub(super) fn have_applied_the_same(world: &World) -> bool {
     })
 }
 
-/// Whether every replica has a committed membership that lists each running replica once, as a voter, and each data shard is on the nodes that the catalogue assigns.
+/// Whether every replica has a committed membership that lists each running replica once, as a
+/// voter, and each data shard is on the nodes that the catalogue assigns.
 pub(super) fn has_members(world: &World) -> bool {
     let are_voters = |replicas: Vec<Hosted>| {
         replicas.iter().all(|replica| {
@@ -63,7 +64,8 @@ pub(super) fn have_compared(world: &World) -> bool {
     })
 }
 
-/// The outboxes that are not empty. A message that was accepted for a missing queue waits for that queue.
+/// The outboxes that are not empty. A message that was accepted for a missing queue waits for that
+/// queue.
 pub(super) fn in_transit(world: &World, lasts: impl Fn(&str) -> bool) -> Vec<Outbound> {
     let leaders = by_shard(world).filter_map(|replicas| Some(leading(&replicas)?.shard.clone()));
     let all =

@@ -26,7 +26,8 @@ impl Run {
             if self.world.elapsed() >= OPERATOR_MAX {
                 return Err(self.timed_out("setup", "the layout is not ready".into()));
             }
-            // Hooks are faults: if most responses are lost, a request of several entries rarely ends.
+            // Hooks are faults: if most responses are lost, a request of several entries rarely
+            // ends.
             if self.world.elapsed() >= OPERATOR_MAX / 2 {
                 has_paused_hooks |= self.points.enable_hooks(false);
             }

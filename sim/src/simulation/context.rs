@@ -1,5 +1,6 @@
-//! The handle that an application under test uses inside a simulation: to connect to the cluster, mark points
-//! at which it may be crashed, write log lines, and get simulated time and seeded random numbers.
+//! The handle that an application under test uses inside a simulation: to connect to the cluster,
+//! mark points at which it may be crashed, write log lines, and get simulated time and seeded
+//! random numbers.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -59,9 +60,9 @@ impl Context {
         self.host.connect(timeout)
     }
 
-    /// Marks a place where the program may be killed, such as between a side effect and its acknowledgement.
-    /// If it is, this never returns, and the program restarts from the beginning within a second.
-    /// See [`Simulation::crash_percent`](crate::Simulation::crash_percent).
+    /// Marks a place where the program may be killed, such as between a side effect and its
+    /// acknowledgement. If it is, this never returns, and the program restarts from the beginning
+    /// within a second. See [`Simulation::crash_percent`](crate::Simulation::crash_percent).
     pub async fn crash_point(&self, name: &str) {
         if self.crash.get().is_none() {
             let Some(downtime) = self.crash_points.visit(name) else {
@@ -81,8 +82,8 @@ impl Context {
             .note(format!("{}: {line}", self.name));
     }
 
-    /// Returns how many times the program has started, including this time. A killed program restarts from
-    /// the beginning, and only state kept outside the simulation survives.
+    /// Returns how many times the program has started, including this time. A killed program
+    /// restarts from the beginning, and only state kept outside the simulation survives.
     pub fn starts(&self) -> u32 {
         self.host.lives()
     }

@@ -1,4 +1,5 @@
-//! Runs a user's simulation over a range of seeds, one process per seed, and minimises the first failure.
+//! Runs a user's simulation over a range of seeds, one process per seed, and minimises the first
+//! failure.
 
 use std::fs::{self, File};
 use std::io;
@@ -17,7 +18,8 @@ use crate::shrink::shrink;
 
 /// The environment variable that gives a child process its seed.
 const SEED: &str = "QUORATE_SIM_SEED";
-/// The environment variable that names the file in which a child lists its injected faults and its kind of failure.
+/// The environment variable that names the file in which a child lists its injected faults and its
+/// kind of failure.
 const RESULT: &str = "QUORATE_SIM_RESULT";
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 const SHOWN_LINES_MAX: usize = 100;
@@ -64,8 +66,8 @@ impl Explorer {
         }
     }
 
-    /// Sets the wall-clock time after which a seed is killed and fails. That catches code that blocks or
-    /// loops without awaiting, which stops simulated time.
+    /// Sets the wall-clock time after which a seed is killed and fails. That catches code that
+    /// blocks or loops without awaiting, which stops simulated time.
     #[must_use]
     pub fn timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
@@ -77,11 +79,13 @@ impl Explorer {
         Self { minimises, ..self }
     }
 
-    /// Runs `test` for each seed until one fails, and prints the lowest failing seed. Set `QUORATE_SIM_SEED`
-    /// to rerun a single seed, and `QUORATE_SIM_FAULTS` to inject only some of its faults.
+    /// Runs `test` for each seed until one fails, and prints the lowest failing seed. Set
+    /// `QUORATE_SIM_SEED` to rerun a single seed, and `QUORATE_SIM_FAULTS` to inject only some of
+    /// its faults.
     ///
-    /// Each seed re-executes the current binary with the same arguments, so call this at the start of `main`.
-    /// The exit code is 0 if all seeds pass, 1 if one fails, and 2 if they cannot be run.
+    /// Each seed re-executes the current binary with the same arguments, so call this at the start
+    /// of `main`. The exit code is 0 if all seeds pass, 1 if one fails, and 2 if they cannot be
+    /// run.
     pub fn run(self, test: impl FnOnce(u64) -> Result<(), Failure> + Send) -> ExitCode {
         let searched = match std::env::var(SEED).map(|seed| seed.parse()) {
             Ok(Ok(seed)) => run_one(seed, test),
@@ -248,7 +252,8 @@ fn run_one(
     test: impl FnOnce(u64) -> Result<(), Failure> + Send,
 ) -> io::Result<ExitCode> {
     let (outcome, faults) = on_a_fresh_thread(|| {
-        // An assertion after the simulation is a failure like any other. Its message has been printed.
+        // An assertion after the simulation is a failure like any other. Its message has been
+        // printed.
         let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| test(seed)));
         let outcome = outcome.unwrap_or_else(|panic| {
             let text = panic

@@ -26,9 +26,9 @@ pub use explore::{Explorer, explore};
 
 /// A simulated cluster and the client programs that run against it.
 ///
-/// Nodes and clients run production code. The seed determines timing, network and disk behaviour, crashes and
-/// task order. A simulation takes over the clock and randomness, so run only one per process. Use
-/// [`explore`](crate::explore) to run many seeds.
+/// Nodes and clients run production code. The seed determines timing, network and disk behaviour,
+/// crashes and task order. A simulation takes over the clock and randomness, so run only one per
+/// process. Use [`explore`](crate::explore) to run many seeds.
 pub struct Simulation {
     seed: u64,
     nodes: usize,
@@ -73,8 +73,8 @@ pub enum Failure {
     Promise(Violation),
     /// A node or client program panicked.
     Panic(String),
-    /// The binary does not invoke `quorate_sim::interpose!()`, or the temporary directory could not be
-    /// created.
+    /// The binary does not invoke `quorate_sim::interpose!()`, or the temporary directory could not
+    /// be created.
     Setup(String),
 }
 
@@ -139,15 +139,16 @@ impl Simulation {
         self
     }
 
-    /// Sets the chance that a program is killed at a [crash point](Context::crash_point) during the fault
-    /// period. The default is 20.
+    /// Sets the chance that a program is killed at a [crash point](Context::crash_point) during the
+    /// fault period. The default is 20.
     #[must_use]
     pub fn crash_percent(mut self, percent: u64) -> Self {
         self.crash_percent = percent;
         self
     }
 
-    /// Adds a check that runs after all programs have finished. If it returns an error, the simulation fails.
+    /// Adds a check that runs after all programs have finished. If it returns an error, the
+    /// simulation fails.
     #[must_use]
     pub fn check<E: fmt::Display>(
         mut self,
@@ -197,8 +198,9 @@ impl Simulation {
         self.killable_program(name, 0, work)
     }
 
-    /// Like [`program`](Simulation::program), but the program has a `percent` chance of being killed in each
-    /// simulated second of the fault period. It restarts from the beginning within three seconds.
+    /// Like [`program`](Simulation::program), but the program has a `percent` chance of being
+    /// killed in each simulated second of the fault period. It restarts from the beginning within
+    /// three seconds.
     #[must_use]
     pub fn killable_program<F, Fut, E>(
         mut self,
@@ -224,8 +226,8 @@ impl Simulation {
         self
     }
 
-    /// Runs until every program has finished and the fault period is over. For a reproducible run, call this
-    /// on a new thread, as [`explore`](crate::explore) does.
+    /// Runs until every program has finished and the fault period is over. For a reproducible run,
+    /// call this on a new thread, as [`explore`](crate::explore) does.
     ///
     /// # Errors
     /// The first [`Failure`], such as a program error, a timeout or a violated guarantee.

@@ -1,5 +1,5 @@
-//! Records the faults and events of one run in which a user's application is simulated. If the run fails,
-//! the record is used to minimise the faults and to print what led to the failure.
+//! Records the faults and events of one run in which a user's application is simulated. If the run
+//! fails, the record is used to minimise the faults and to print what led to the failure.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

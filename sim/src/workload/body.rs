@@ -1,5 +1,5 @@
-//! Builds and verifies the bodies of test messages. Each holds a unique number, its own length and padding
-//! derived from both, so that a consumer can detect corruption.
+//! Builds and verifies the bodies of test messages. Each holds a unique number, its own length and
+//! padding derived from both, so that a consumer can detect corruption.
 
 use bytes::{Bytes, BytesMut};
 use quorate_client::{Message, Meta};
@@ -20,7 +20,8 @@ pub(crate) fn message(queue: &str, number: u64, bytes: usize) -> Message<Bytes> 
     }
 }
 
-/// Returns a body's number and length. The length is 0 if the workload cannot have published this message to this queue.
+/// Returns a body's number and length. The length is 0 if the workload cannot have published this
+/// message to this queue.
 pub(crate) fn check(queue: &str, body: &Bytes, meta: &Meta) -> (u64, usize) {
     let Some((number, rest)) = body.split_first_chunk::<8>() else {
         return (0, 0);

@@ -1,5 +1,5 @@
-//! The context in which a simulated client makes and records its calls: its identity, its connection to the
-//! cluster, and the state that it shares with other clients.
+//! The context in which a simulated client makes and records its calls: its identity, its
+//! connection to the cluster, and the state that it shares with other clients.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -121,7 +121,8 @@ pub(crate) struct Cx {
 }
 
 impl Cx {
-    /// Returns this actor at another site. Each site's history is checked separately, so it has another identity there.
+    /// Returns this actor at another site. Each site's history is checked separately, so it has
+    /// another identity there.
     pub(crate) fn at(&self, site: Site) -> Self {
         let namespace = self
             .shared
@@ -157,7 +158,8 @@ impl Cx {
         self.at(self.shared.plan.exact(self.site))
     }
 
-    /// Creates a queue with the layout's number of partitions, but at most `most`. Only the replay checks it.
+    /// Creates a queue with the layout's number of partitions, but at most `most`. Only the replay
+    /// checks it.
     pub(crate) async fn create_spread(
         &self,
         name: &str,
@@ -192,7 +194,8 @@ impl Cx {
         self.shared.history.saw(self.who, what);
     }
 
-    /// Makes a call and records its start and end. Returns its value, or the recorded answer on failure.
+    /// Makes a call and records its start and end. Returns its value, or the recorded answer on
+    /// failure.
     pub(crate) async fn call<T>(
         &self,
         call: Call,
@@ -219,7 +222,8 @@ impl Cx {
         self.call(call, work, |_| Answer::Done).await.map(drop)
     }
 
-    /// Awaits a client call. The client has its own timeouts; a longer one here catches calls that hang anyway.
+    /// Awaits a client call. The client has its own timeouts; a longer one here catches calls that
+    /// hang anyway.
     pub(crate) async fn bounded<T>(
         &self,
         work: impl Future<Output = Result<T, Error>>,
@@ -261,7 +265,8 @@ fn is_quiet(quiet: Quiet) -> bool {
     interpose::elapsed().as_millis() as u64 % quiet.period_ms < quiet.quiet_ms
 }
 
-/// Classifies an error according to its documentation. Only some errors guarantee that the call had no effect.
+/// Classifies an error according to its documentation. Only some errors guarantee that the call had
+/// no effect.
 pub(crate) fn answer(error: &Error) -> Answer {
     match error {
         _ if error.reason() == Some(&Reason::InTransit) => Answer::Unknown(error.to_string()),

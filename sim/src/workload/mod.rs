@@ -1,9 +1,9 @@
 //! The workload: simulated clients that exercise every API operation and record the results.
 //!
-//! `plan.rs` configures the clients, `actors/` implements their behaviour, and `operations/` wraps each call.
-//! Each simulated process runs several clients, and occasionally crashes and restarts. `outbox.rs` holds the
-//! producer state that survives a crash. `site.rs` spreads the clients over the layout, and `flows/` has
-//! workflows.
+//! `plan.rs` configures the clients, `actors/` implements their behaviour, and `operations/` wraps
+//! each call. Each simulated process runs several clients, and occasionally crashes and restarts.
+//! `outbox.rs` holds the producer state that survives a crash. `site.rs` spreads the clients over
+//! the layout, and `flows/` has workflows.
 
 mod actors;
 mod body;
@@ -124,7 +124,8 @@ impl Workload {
         self.shared.book.clone()
     }
 
-    /// Kills and restarts client processes, or after [`Workload::quiesce`] advances the shutdown. Call it once per tick.
+    /// Kills and restarts client processes, or after [`Workload::quiesce`] advances the shutdown.
+    /// Call it once per tick.
     pub(crate) fn step(&mut self, world: &mut World) {
         match self.phase {
             Phase::Working => {
@@ -142,7 +143,9 @@ impl Workload {
         }
     }
 
-    /// Stops the workload: producers wait for their receipts, other actors exit, and the remaining messages are then acknowledged. Call it once the cluster is healed; [`Workload::step`] does the rest.
+    /// Stops the workload: producers wait for their receipts, other actors exit, and the remaining
+    /// messages are then acknowledged. Call it once the cluster is healed; [`Workload::step`] does
+    /// the rest.
     pub(crate) fn quiesce(&mut self, world: &mut World) {
         if self.phase != Phase::Working {
             return;

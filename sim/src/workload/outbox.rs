@@ -1,6 +1,6 @@
-//! Tracks the messages that a simulated producer has sent and whether each was stored. This record survives
-//! the producer's crashes. After a reconnect, the last sequence number that the server stored shows which
-//! unconfirmed messages arrived.
+//! Tracks the messages that a simulated producer has sent and whether each was stored. This record
+//! survives the producer's crashes. After a reconnect, the last sequence number that the server
+//! stored shows which unconfirmed messages arrived.
 
 /// A message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,7 +43,8 @@ pub(crate) enum Reopened {
 }
 
 impl Outbox {
-    /// Records that the session was opened, and uses `last_seq` to resolve the unconfirmed messages.
+    /// Records that the session was opened, and uses `last_seq` to resolve the unconfirmed
+    /// messages.
     pub(crate) fn opened(&mut self, last_seq: u64) -> Reopened {
         let messages = std::mem::take(&mut self.messages);
         let Some(base) = self.base.replace(last_seq) else {
@@ -89,7 +90,8 @@ impl Outbox {
         self.messages.len() - 1
     }
 
-    /// Records the response for the message at `place`. Ignores responses that arrive after the session was reopened, since the message is then resolved or its index reused.
+    /// Records the response for the message at `place`. Ignores responses that arrive after the
+    /// session was reopened, since the message is then resolved or its index reused.
     pub(crate) fn answered(&mut self, place: usize, body: u64, fate: Fate) {
         if let Some((_, known)) = self
             .messages

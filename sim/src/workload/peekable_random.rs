@@ -1,5 +1,5 @@
-//! A random number generator whose next value can be read in advance. The simulator uses it to predict and
-//! record the random name that the client library will give a producer session.
+//! A random number generator whose next value can be read in advance. The simulator uses it to
+//! predict and record the random name that the client library will give a producer session.
 
 use std::sync::Arc;
 

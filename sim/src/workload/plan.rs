@@ -1,5 +1,5 @@
-//! Generates a simulation's workload from its seed: the queues, the client processes and how each client
-//! behaves.
+//! Generates a simulation's workload from its seed: the queues, the client processes and how each
+//! client behaves.
 
 use std::time::Duration;
 
@@ -77,7 +77,8 @@ pub(crate) struct ProducerPlan {
     pub(crate) queue: usize,
     /// `None` lets the client choose a random name.
     pub(crate) session: Option<String>,
-    /// Whether another actor uses the same session name, so that neither can tell which messages were stored.
+    /// Whether another actor uses the same session name, so that neither can tell which messages
+    /// were stored.
     pub(crate) shared_session: bool,
     pub(crate) ttl_ms: u64,
     pub(crate) window: u32,
@@ -198,7 +199,8 @@ pub(crate) struct WorkloadPlan {
     pub(crate) queues: Vec<QueuePlan>,
     pub(crate) hosts: Vec<HostPlan>,
     pub(crate) actors: Vec<ActorPlan>,
-    /// How many consumers in a row may crash holding a message before it is parked; `None` means the default.
+    /// How many consumers in a row may crash holding a message before it is parked; `None` means
+    /// the default.
     pub(crate) max_deaths: Option<u32>,
 }
 
@@ -247,7 +249,8 @@ impl WorkloadPlan {
             role,
         };
         let mut actors: Vec<ActorPlan> = roles.into_iter().map(place).collect();
-        // These use their own streams, forked after all others, so that they do not change a seed's other actors.
+        // These use their own streams, forked after all others, so that they do not change a seed's
+        // other actors.
         actors.extend(draw_recreate_actors(&mut rng.fork(), hosts.len() as u64));
         actors.extend(draw_bulk_actor(&mut rng.fork(), hosts.len()));
         actors.extend(draw_users_actor(&mut rng.fork(), hosts.len()));

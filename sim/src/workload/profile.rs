@@ -1,5 +1,6 @@
-//! Applies the `--profile` option to the workload that a seed generates, for example by adding clients. These
-//! clients are busier than randomly generated ones, so that a short simulation is enough.
+//! Applies the `--profile` option to the workload that a seed generates, for example by adding
+//! clients. These clients are busier than randomly generated ones, so that a short simulation is
+//! enough.
 
 use std::time::Duration;
 
@@ -31,7 +32,8 @@ impl WorkloadPlan {
         if plan.layout.has_flows {
             plan.add(vec![Role::Flows(Duty::Submit), Role::Flows(Duty::Serve)]);
         }
-        // The model cannot tell whether a forwarded copy fits: the quota counts the bytes of stored rows.
+        // The model cannot tell whether a forwarded copy fits: the quota counts the bytes of stored
+        // rows.
         if plan.layout.limits_bytes() {
             let forwards = |role: &Role| {
                 matches!(

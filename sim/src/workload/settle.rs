@@ -1,5 +1,5 @@
-//! Records how simulated consumers respond to deliveries, singly or in batches: by acknowledging a message,
-//! requeuing it or asking for more time.
+//! Records how simulated consumers respond to deliveries, singly or in batches: by acknowledging a
+//! message, requeuing it or asking for more time.
 
 use std::future::Future;
 
@@ -55,7 +55,8 @@ impl BatchedSettle {
     }
 }
 
-/// Waits for `batched`, which must be all of the consumer's batched settles since the last call. Returns `true` if each succeeded or was rejected, so that every lease's state is known.
+/// Waits for `batched`, which must be all of the consumer's batched settles since the last call.
+/// Returns `true` if each succeeded or was rejected, so that every lease's state is known.
 pub(crate) async fn settled(cx: &Cx, consumer: &Consumer, batched: Vec<BatchedSettle>) -> bool {
     let failures = cx.bounded(consumer.settled()).await;
     let mut certain = true;

@@ -53,8 +53,8 @@ impl fmt::Display for Site {
 }
 
 impl WorkloadPlan {
-    /// Where the messages of one of the plan's queues are. The history follows them by their positions, so
-    /// they all go to one partition.
+    /// Where the messages of one of the plan's queues are. The history follows them by their
+    /// positions, so they all go to one partition.
     pub(crate) fn site_of_queue(&self, nth: usize) -> Site {
         let namespaces = &self.layout.namespaces;
         let whole = Site::whole(namespaces[nth % namespaces.len()]);

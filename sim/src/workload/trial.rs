@@ -1,5 +1,5 @@
-//! Smoke test for the simulated clients: runs them against nodes that occasionally crash, with only basic
-//! checks, such as that no call hangs and no message is lost.
+//! Smoke test for the simulated clients: runs them against nodes that occasionally crash, with only
+//! basic checks, such as that no call hangs and no message is lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -32,7 +32,8 @@ pub struct Trial {
     pub history: String,
 }
 
-/// Runs a seed's workload for `seconds`, and then until it is drained. `dir` must be an empty directory.
+/// Runs a seed's workload for `seconds`, and then until it is drained. `dir` must be an empty
+/// directory.
 ///
 /// # Errors
 /// Describes what ended the run early.

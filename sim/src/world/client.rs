@@ -71,7 +71,9 @@ impl ClientHost {
         })
     }
 
-    /// Pauses or resumes the host's work. As for a node (see [`Fault::Pause`](crate::plan::Fault::Pause)), time and the client library's timers keep running, so the caller must also hold the host's network traffic.
+    /// Pauses or resumes the host's work. As for a node (see
+    /// [`Fault::Pause`](crate::plan::Fault::Pause)), time and the client library's timers keep
+    /// running, so the caller must also hold the host's network traffic.
     pub(crate) fn pause(&self, paused: bool) {
         let by = self.paused.get();
         self.paused

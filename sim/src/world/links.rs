@@ -1,5 +1,5 @@
-//! Connects a node to the simulated network. When the node's process dies, its connections stop carrying
-//! data.
+//! Connects a node to the simulated network. When the node's process dies, its connections stop
+//! carrying data.
 
 use std::io;
 use std::net::SocketAddr;

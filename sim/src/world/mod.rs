@@ -1,4 +1,5 @@
-//! The simulated environment: the hosts that run nodes and clients, the network between them, and time.
+//! The simulated environment: the hosts that run nodes and clients, the network between them, and
+//! time.
 
 mod client;
 mod clock;
@@ -63,7 +64,8 @@ pub(crate) struct WorldOptions {
     pub(crate) unanswered_bytes_max: u64,
     /// Whether nodes set aside unusable data and rejoin as new members.
     pub(crate) rejoin: bool,
-    /// Whether a node restarts in a new pod each time. A removed node then clears its disk by itself.
+    /// Whether a node restarts in a new pod each time. A removed node then clears its disk by
+    /// itself.
     pub(crate) pods: bool,
     /// Whether nodes may restart with new addresses.
     pub(crate) nodes_move: bool,
@@ -163,15 +165,16 @@ impl World {
         }
     }
 
-    /// Ends a node's process at once. With [`Loss::Nothing`] its host stays up and refuses connections;
-    /// otherwise the host is silent.
+    /// Ends a node's process at once. With [`Loss::Nothing`] its host stays up and refuses
+    /// connections; otherwise the host is silent.
     pub(crate) fn crash(&mut self, id: usize, loss: Loss) {
         let node = Rc::clone(&self.nodes[id]);
         if !node.end(&self.disks, loss) {
             return;
         }
         match loss {
-            Loss::Nothing => self.sim.bounce(node.name()), // drops all tasks; the new main task only waits
+            // Drops all tasks; the new main task only waits.
+            Loss::Nothing => self.sim.bounce(node.name()),
             Loss::Unsynced | Loss::Torn => {
                 self.net.power_off(&mut self.sim, id);
                 self.sim.crash(node.name());

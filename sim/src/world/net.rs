@@ -1,7 +1,8 @@
-//! The simulated network, in which faults can cut a link, hold back its messages, drop them or delay them.
+//! The simulated network, in which faults can cut a link, hold back its messages, drop them or
+//! delay them.
 //!
-//! The underlying network simulator, Turmoil, stores one state per link, but faults can overlap. This module
-//! combines them: cutting overrides holding back, which overrides loss and latency.
+//! The underlying network simulator, Turmoil, stores one state per link, but faults can overlap.
+//! This module combines them: cutting overrides holding back, which overrides loss and latency.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -88,7 +89,8 @@ impl Net {
         &self.hosts[host]
     }
 
-    /// Cuts the link from one host to another, which loses the messages in flight. Each cut needs its own [`Net::mend`].
+    /// Cuts the link from one host to another, which loses the messages in flight. Each cut needs
+    /// its own [`Net::mend`].
     pub(crate) fn cut(&mut self, sim: &mut turmoil::Sim<'_>, from: usize, to: usize) {
         self.change(sim, from, to, |link| *link.cut(from, to) += 1);
     }
@@ -98,7 +100,8 @@ impl Net {
         self.change(sim, from, to, |link| *link.cut(from, to) -= 1);
     }
 
-    /// Makes connection attempts from one host to another fail with a refusal instead of silence. Each call with `true` needs one with `false`.
+    /// Makes connection attempts from one host to another fail with a refusal instead of silence.
+    /// Each call with `true` needs one with `false`.
     pub(crate) fn reject(&self, from: usize, to: usize, rejected: bool) {
         self.reach.set_rejected(from, to, rejected);
     }
@@ -113,7 +116,8 @@ impl Net {
         self.change(sim, a, b, |link| link.held -= 1);
     }
 
-    /// Sets the loss rate per million messages for fault `who`, or clears it with `None`. Turmoil does not retransmit, so a connection that loses a segment stalls until a timeout closes it.
+    /// Sets the loss rate per million messages for fault `who`, or clears it with `None`. Turmoil
+    /// does not retransmit, so a connection that loses a segment stalls until a timeout closes it.
     pub(crate) fn lose(
         &mut self,
         sim: &mut turmoil::Sim<'_>,
@@ -162,7 +166,8 @@ impl Net {
         self.links.values().all(Link::is_whole)
     }
 
-    /// Whether the links between nodes have no faults, and are fast enough for heartbeats to be answered in time.
+    /// Whether the links between nodes have no faults, and are fast enough for heartbeats to be
+    /// answered in time.
     pub(crate) fn is_healthy_between_nodes(&self, heartbeat: Duration) -> bool {
         let between_nodes = self.links.iter().filter(|((_, b), _)| *b < self.nodes);
         self.latency.1 * 4 < heartbeat && between_nodes.map(|(_, link)| link).all(Link::is_whole)

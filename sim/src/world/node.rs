@@ -207,7 +207,8 @@ impl NodeHost {
         self.gate.borrow().stall_log(stalled);
     }
 
-    /// Stalls or resumes the whole disk. Pending operations block while the process keeps running. A restart clears the stall.
+    /// Stalls or resumes the whole disk. Pending operations block while the process keeps running.
+    /// A restart clears the stall.
     pub(crate) fn stall_disk(&self, stalled: bool) {
         self.gate.borrow().stall_disk(stalled);
     }
@@ -283,7 +284,8 @@ impl NodeHost {
         }
     }
 
-    /// Whether the process has lost power or exited. It runs until the end of the tick, but nothing that it does counts.
+    /// Whether the process has lost power or exited. It runs until the end of the tick, but nothing
+    /// that it does counts.
     pub(crate) fn is_gone(&self) -> bool {
         self.gate.borrow().is_closed()
     }
@@ -323,7 +325,8 @@ impl NodeHost {
         if gate.is_dead() {
             return Some(medium.borrow().lost().unwrap_or(Loss::Torn));
         }
-        // After a storage failure, some pages look written but are not. Only a power loss reveals that, so cut the power half of the time.
+        // After a storage failure, some pages look written but are not. Only a power loss reveals
+        // that, so cut the power half of the time.
         let from_store_error = self.fatal.lock().is_some();
         let after_failure = || match from_store_error && self.rng.borrow_mut().percent(50) {
             true => Loss::Unsynced,
@@ -332,7 +335,8 @@ impl NodeHost {
         gate.has_aborted().then(after_failure)
     }
 
-    /// Records the end of the process and saves its disk image. Returns `false` if none was running.
+    /// Records the end of the process and saves its disk image. Returns `false` if none was
+    /// running.
     pub(super) fn end(&self, disks: &Disks, loss: Loss) -> bool {
         if self.image.borrow().is_some() {
             return false;
@@ -340,7 +344,8 @@ impl NodeHost {
         let medium = self.medium();
         // Errors that follow a power failure are not the cause of the exit.
         let by_power = medium.borrow().lost().is_some();
-        medium.borrow_mut().lose_power(loss); // keeps the earlier image if the power was already off
+        // Keeps the earlier image if the power was already off.
+        medium.borrow_mut().lose_power(loss);
         // There is no image of a disk whose files were removed.
         *self.image.borrow_mut() = Some(medium.borrow_mut().take_image().unwrap_or_default());
         disks.unmount(&self.root());

@@ -1,8 +1,8 @@
 //! Decides whether a simulated connection attempt succeeds, is refused or gets no response.
 //!
-//! The underlying network simulator, Turmoil, reports a lost SYN as a refusal, whereas real TCP retransmits
-//! it. The difference matters: a follower starts an election immediately if the leader refuses connections,
-//! but waits for a timeout if the leader is silent.
+//! The underlying network simulator, Turmoil, reports a lost SYN as a refusal, whereas real TCP
+//! retransmits it. The difference matters: a follower starts an election immediately if the leader
+//! refuses connections, but waits for a timeout if the leader is silent.
 
 use std::collections::{BTreeMap, BTreeSet};
 

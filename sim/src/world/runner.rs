@@ -1,5 +1,5 @@
-//! Runs a node's disk I/O workers as async tasks instead of threads. Their disk calls take no simulated time,
-//! so this module adds a delay before them to model disk latency.
+//! Runs a node's disk I/O workers as async tasks instead of threads. Their disk calls take no
+//! simulated time, so this module adds a delay before them to model disk latency.
 
 use std::future::Future;
 use std::path::Path;

@@ -1,6 +1,8 @@
-//! A cashier charges orders while the simulator crashes nodes, cuts the network and kills the cashier.
+//! A cashier charges orders while the simulator crashes nodes, cuts the network and kills the
+//! cashier.
 //!
-//! `cargo run` finds a double charge. `cargo run -- fixed` passes, because it uses an idempotency key.
+//! `cargo run` finds a double charge. `cargo run -- fixed` passes, because it uses an idempotency
+//! key.
 
 use std::cell::RefCell;
 use std::process::ExitCode;

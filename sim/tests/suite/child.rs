@@ -1,5 +1,5 @@
-//! Helpers that run each simulation in its own child process. A simulation is reproducible from its seed only
-//! if nothing else in the process has used random numbers first.
+//! Helpers that run each simulation in its own child process. A simulation is reproducible from its
+//! seed only if nothing else in the process has used random numbers first.
 
 use std::path::Path;
 use std::process::{Command, ExitCode, Output};

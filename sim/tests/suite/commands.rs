@@ -1,5 +1,5 @@
-//! Tests the `quorate-sim` command: that it is deterministic, validates its arguments, passes the scenarios
-//! in `regressions.txt`, and runs the examples in the documentation.
+//! Tests the `quorate-sim` command: that it is deterministic, validates its arguments, passes the
+//! scenarios in `regressions.txt`, and runs the examples in the documentation.
 
 use std::path::{Path, PathBuf};
 

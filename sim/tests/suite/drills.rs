@@ -1,5 +1,5 @@
-//! Tests that each scripted scenario (drill), such as a restore or an upgrade, passes normally and fails when
-//! a deliberate bug is enabled in the feature that it covers.
+//! Tests that each scripted scenario (drill), such as a restore or an upgrade, passes normally and
+//! fails when a deliberate bug is enabled in the feature that it covers.
 
 use libtest_mimic::Trial;
 

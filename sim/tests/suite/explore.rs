@@ -1,5 +1,5 @@
-//! Tests the API with which users simulate their own applications: the search for a failing seed, and the
-//! template project.
+//! Tests the API with which users simulate their own applications: the search for a failing seed,
+//! and the template project.
 
 use std::path::Path;
 use std::process::{Command, ExitCode, Output};

@@ -1,5 +1,5 @@
-//! Runs hand-written fault scenarios and short random ones. Each hand-written scenario must pass, and must
-//! fail when a deliberate bug is switched on.
+//! Runs hand-written fault scenarios and short random ones. Each hand-written scenario must pass,
+//! and must fail when a deliberate bug is switched on.
 
 use std::path::Path;
 
@@ -98,7 +98,8 @@ fn unanswered(dir: &Path) -> Result<String, String> {
     }
 }
 
-/// Runs the divergence scenario. `how` says which node diverges, and whether digest comparison is disabled.
+/// Runs the divergence scenario. `how` says which node diverges, and whether digest comparison is
+/// disabled.
 fn divergence(how: &[&str], dir: &Path) -> Result<String, String> {
     let leads = how.contains(&"leader");
     let planted = how.contains(&"planted");
@@ -123,7 +124,8 @@ fn disk_fault(how: &[&str], dir: &Path) -> Result<String, String> {
     )
 }
 
-/// Runs a scenario with a follower that is low on disk space. `how` names it, and says whether the protection is disabled.
+/// Runs a scenario with a follower that is low on disk space. `how` names it, and says whether the
+/// protection is disabled.
 fn spared(how: &[&str], dir: &Path) -> Result<String, String> {
     let spared = match how.first().copied() {
         Some("during-catch-up") => Spared::Behind,
@@ -145,7 +147,8 @@ fn fails_if_planted(result: Result<String, String>, planted: bool) -> Result<Str
     }
 }
 
-/// Runs the segment reuse scenario. `how` says which other write is lost, and whether the safeguard is disabled.
+/// Runs the segment reuse scenario. `how` says which other write is lost, and whether the safeguard
+/// is disabled.
 fn reuse(how: &[&str], dir: &Path) -> Result<String, String> {
     let lost = if how.contains(&"without-erase") {
         Lost::Erase

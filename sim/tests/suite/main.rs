@@ -1,5 +1,5 @@
-//! The simulator's integration tests. Each seed, scripted scenario and deliberately injected bug is a
-//! separate test. The slow ones are marked as ignored and run in `cargo xtask full`.
+//! The simulator's integration tests. Each seed, scripted scenario and deliberately injected bug is
+//! a separate test. The slow ones are marked as ignored and run in `cargo xtask full`.
 
 mod child;
 mod commands;

@@ -1,5 +1,6 @@
-//! Mutation tests: the simulator must detect every deliberate bug that can be enabled in Quorate, either in a
-//! scripted scenario or within 20 seeds of the random faults listed for that bug in `mutants.txt`.
+//! Mutation tests: the simulator must detect every deliberate bug that can be enabled in Quorate,
+//! either in a scripted scenario or within 20 seeds of the random faults listed for that bug in
+//! `mutants.txt`.
 
 use libtest_mimic::Trial;
 use quorate_simpoint::Bug;

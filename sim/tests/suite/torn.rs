@@ -1,5 +1,6 @@
-//! Tests that the Raft log recovers from torn writes and detects missing ones. Each scenario must pass
-//! normally, and fail when a deliberate recovery bug is enabled. Random simulations rarely find these bugs.
+//! Tests that the Raft log recovers from torn writes and detects missing ones. Each scenario must
+//! pass normally, and fail when a deliberate recovery bug is enabled. Random simulations rarely
+//! find these bugs.
 
 use std::fs;
 use std::path::Path;
@@ -110,7 +111,8 @@ fn damage(dir: &Path, change: impl FnOnce(&mut [u8])) {
     fs::write(&file, bytes).expect("it can be written");
 }
 
-/// Opens the log, appends each record as a batch, and crashes. Returns the records that were there before.
+/// Opens the log, appends each record as a batch, and crashes. Returns the records that were there
+/// before.
 fn open_and_append(dir: &Path, appends: &[Record]) -> Result<Vec<Record>, Error> {
     let dir = DataDir::open(dir)?;
     if dir.identity().is_none() {

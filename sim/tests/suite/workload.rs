@@ -1,5 +1,6 @@
-//! Runs the simulated clients against nodes that crash. With every seed, the queues must end up empty with no
-//! message lost. Across all seeds, every basic API operation must succeed at least once.
+//! Runs the simulated clients against nodes that crash. With every seed, the queues must end up
+//! empty with no message lost. Across all seeds, every basic API operation must succeed at least
+//! once.
 
 use std::path::Path;
 

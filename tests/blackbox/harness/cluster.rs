@@ -10,7 +10,8 @@ use tempfile::TempDir;
 
 use super::{Command, Node, Output, runtime, s, until};
 
-/// A cluster under test. Dropping it kills the nodes and then removes the directory, so the field order matters.
+/// A cluster under test. Dropping it kills the nodes and then removes the directory, so the field
+/// order matters.
 pub struct Cluster {
     nodes: Vec<Node>,
     dir: TempDir,
@@ -72,7 +73,8 @@ impl Cluster {
         cluster
     }
 
-    /// Gives every node these flags and a bootstrap list of the current addresses, effective at its next start.
+    /// Gives every node these flags and a bootstrap list of the current addresses, effective at its
+    /// next start.
     pub fn set_flags(&mut self, flags: &[&str]) {
         let members: Vec<String> = self
             .nodes
@@ -212,7 +214,8 @@ impl Cluster {
             .collect()
     }
 
-    /// The name and purged log index of each reachable member. `cluster status` does not show this index.
+    /// The name and purged log index of each reachable member. `cluster status` does not show this
+    /// index.
     pub fn purged(&self) -> Vec<(String, u64)> {
         let client = self.client(s(10));
         let status = runtime()
@@ -307,7 +310,8 @@ impl Cluster {
         self.nodes[index].wait_ready();
     }
 
-    /// Waits until every member is reachable and has applied the same index. Then asserts that the digests match, which means the states are identical (P10).
+    /// Waits until every member is reachable and has applied the same index. Then asserts that the
+    /// digests match, which means the states are identical (P10).
     pub fn converge(&self) -> Vec<Replica> {
         let mut seen = Vec::new();
         let what = "all members at the same index";

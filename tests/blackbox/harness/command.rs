@@ -224,7 +224,8 @@ impl Output {
         self
     }
 
-    /// Panics unless the command failed with this exit code, wrote nothing to standard output, and wrote every string in `expected` to standard error.
+    /// Panics unless the command failed with this exit code, wrote nothing to standard output, and
+    /// wrote every string in `expected` to standard error.
     #[track_caller]
     pub fn fails(&self, code: i32, expected: &[&str]) {
         let all = format!("{}:\n{}{}", self.shown, self.stdout, self.stderr);
@@ -262,7 +263,8 @@ impl Output {
     }
 }
 
-/// Reads a whole file that a child may still be writing. Uses a positional read because the file offset is shared.
+/// Reads a whole file that a child may still be writing. Uses a positional read because the file
+/// offset is shared.
 fn text(file: &File) -> String {
     let length = file.metadata().expect("a scratch file has a length").len();
     let mut bytes = vec![0; usize::try_from(length).expect("a length in memory")];

@@ -115,8 +115,8 @@ impl Curl {
         self.ok(&format!("GET {path}"), "")
     }
 
-    /// Posts each body with its headers, 32 at a time. Returns the response bodies in the order of the
-    /// requests.
+    /// Posts each body with its headers, 32 at a time. Returns the response bodies in the order of
+    /// the requests.
     pub fn post_all(
         &self,
         path: &str,
@@ -163,7 +163,8 @@ impl Reply {
         serde_json::from_str(&self.body).unwrap_or_default()
     }
 
-    /// Asserts that the response is a JSON problem document with this status, and that it contains `text`.
+    /// Asserts that the response is a JSON problem document with this status, and that it contains
+    /// `text`.
     #[track_caller]
     pub fn fails(&self, status: u16, text: &str) {
         assert!(

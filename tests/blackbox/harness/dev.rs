@@ -17,7 +17,8 @@ pub struct Dev {
 }
 
 impl Dev {
-    /// Starts `dev` on free ports with its temporary files under `scratch`, and waits for the ready line.
+    /// Starts `dev` on free ports with its temporary files under `scratch`, and waits for the ready
+    /// line.
     pub fn start(nodes: u16, flags: &[&str], scratch: &Path) -> Self {
         let port_base = ports::free_range(nodes * PORTS_PER_NODE).to_string();
         let nodes = nodes.to_string();

@@ -51,7 +51,8 @@ impl Drop for SmallVolume {
     }
 }
 
-/// An `LD_PRELOAD` library that blocks every sync and synchronous write while a marker file exists. With `NO_DIRECT` set, it rejects `O_DIRECT`, as tmpfs does before Linux 6.6.
+/// An `LD_PRELOAD` library that blocks every sync and synchronous write while a marker file exists.
+/// With `NO_DIRECT` set, it rejects `O_DIRECT`, as tmpfs does before Linux 6.6.
 pub struct Stall {
     dir: TempDir,
 }

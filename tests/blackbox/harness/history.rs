@@ -1,7 +1,7 @@
 //! Records what clients observed and checks it against the guarantees.
 //!
-//! Publishers send numbered orders, each under its own key. Workers acknowledge an order and publish it to a
-//! second queue in one transaction. A reader polls the last position.
+//! Publishers send numbered orders, each under its own key. Workers acknowledge an order and
+//! publish it to a second queue in one transaction. A reader polls the last position.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -111,7 +111,9 @@ impl History {
         Ok(())
     }
 
-    /// Positions define a total order of calls, with each read placed after the last publish it saw. The history is linearizable if no call ended before one that precedes it in this order began.
+    /// Positions define a total order of calls, with each read placed after the last publish it
+    /// saw. The history is linearizable if no call ended before one that precedes it in this order
+    /// began.
     fn check_linearizable(&self) -> Result<(), String> {
         let reads = self
             .reads

@@ -15,7 +15,8 @@ use super::{Cluster, runtime, s, until};
 
 /// The number of keys, which is also the number of publishers and of workers.
 const KEYS: u8 = 4;
-/// The pause between two calls by a publisher or the reader, long enough for the workers to keep up.
+/// The pause between two calls by a publisher or the reader, long enough for the workers to keep
+/// up.
 const PAUSE: Duration = Duration::from_millis(20);
 /// A healthy cluster completes any operation within this time.
 const WAIT_TIMEOUT: Duration = s(90);
@@ -68,7 +69,8 @@ impl Load {
         load
     }
 
-    /// Runs `act`, then waits until every publisher and at least one worker succeed again. Returns the longest gap between receipts.
+    /// Runs `act`, then waits until every publisher and at least one worker succeed again. Returns
+    /// the longest gap between receipts.
     pub fn measure_gap(&self, act: impl FnOnce()) -> Duration {
         let Workload { began, history, .. } = &*self.workload;
         let from = began.elapsed();

@@ -52,7 +52,8 @@ pub fn root() -> &'static Path {
         .expect("the member is node/cli")
 }
 
-/// Polls until `check` returns something. After `timeout` it panics, and names `what` it waited for.
+/// Polls until `check` returns something. After `timeout` it panics, and names `what` it waited
+/// for.
 pub fn until<T>(what: &str, timeout: Duration, mut check: impl FnMut() -> Option<T>) -> T {
     let began = Instant::now();
     loop {

@@ -1,4 +1,5 @@
-//! Simulates hosts with network namespaces, and a router that drops and delays IP packets between them. The router uses one TUN device per host, because not every kernel has `netem`.
+//! Simulates hosts with network namespaces, and a router that drops and delays IP packets between
+//! them. The router uses one TUN device per host, because not every kernel has `netem`.
 
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
@@ -30,7 +31,8 @@ const IFF_NO_PI: u16 = 0x1000;
 #[derive(Clone, Copy, Default)]
 pub struct Link {
     pub loss_percent: u32,
-    /// Each packet gets a random delay between half of this and all of it, so packets are reordered.
+    /// Each packet gets a random delay between half of this and all of it, so packets are
+    /// reordered.
     pub delay: Duration,
 }
 
@@ -54,7 +56,8 @@ impl Network {
     /// Creates the network and runs `test` on the clients' host.
     pub fn run(test: impl FnOnce(&Network) + Send) {
         on_a_thread(|| {
-            // The thread stays in the last namespace created, and everything that it spawns inherits it.
+            // The thread stays in the last namespace created, and everything that it spawns
+            // inherits it.
             let hosts: Result<_, _> = (0..HOSTS).map(Host::enter_new).collect();
             let hosts = hosts.expect("this test needs root and iproute2 for network namespaces");
             let network = Arc::new(Network {
@@ -76,7 +79,8 @@ impl Network {
         )
     }
 
-    /// Applies `link` to each (sender, receiver) pair that `is_chosen` selects, and heals all other links.
+    /// Applies `link` to each (sender, receiver) pair that `is_chosen` selects, and heals all other
+    /// links.
     pub fn set(&self, link: Link, is_chosen: impl Fn(usize, usize) -> bool) {
         let of = |from, to| {
             if is_chosen(from, to) {

@@ -1,5 +1,5 @@
-//! A node binary that stands in for a future release in upgrade tests. It supports one more format version,
-//! which differs only in its number.
+//! A node binary that stands in for a future release in upgrade tests. It supports one more format
+//! version, which differs only in its number.
 
 use clap::Parser;
 use quorate_machine::Versions;

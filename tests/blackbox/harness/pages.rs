@@ -78,7 +78,8 @@ pub fn blocks(page: &str) -> Vec<Block> {
     found
 }
 
-/// Creates a directory for `PATH` under `scratch`, with a `quorate` symlink to the binary under test.
+/// Creates a directory for `PATH` under `scratch`, with a `quorate` symlink to the binary under
+/// test.
 pub fn bin(scratch: &Path) -> PathBuf {
     let bin = scratch.join("bin");
     fs::create_dir_all(&bin).expect("a directory for the command");
@@ -87,7 +88,8 @@ pub fn bin(scratch: &Path) -> PathBuf {
 }
 
 impl Block {
-    /// Runs the commands. Returns a description of the mismatch if the output differs from the page.
+    /// Runs the commands. Returns a description of the mismatch if the output differs from the
+    /// page.
     pub fn run(&self, page: &str, endpoints: &str, bin: &Path) -> Option<String> {
         let path = format!(
             "{}:{}",

@@ -5,8 +5,8 @@ use std::net::{Ipv4Addr, TcpListener};
 
 use parking_lot::Mutex;
 
-/// Below the range of outgoing ports: a stopped node must find its port free when it restarts, and a peer
-/// that dials it meanwhile must not connect to itself.
+/// Below the range of outgoing ports: a stopped node must find its port free when it restarts, and
+/// a peer that dials it meanwhile must not connect to itself.
 const FIRST: u16 = 10_000;
 const BLOCK_PORTS: u16 = 50;
 const BLOCKS: u16 = 400;

@@ -9,7 +9,8 @@ use crate::harness::root;
 const NEEDED: &str = "this test needs Python 3.9 or newer with venv and pip, found as `python3`: \
                       install python3, python3-venv and python3-pip, or take it from python.org";
 
-/// Returns the Python interpreter of a virtual environment with these requirements. Creates the environment if it is missing or out of date.
+/// Returns the Python interpreter of a virtual environment with these requirements. Creates the
+/// environment if it is missing or out of date.
 pub fn installed(requirements: &str, name: &str) -> PathBuf {
     let wanted = fs::read_to_string(root().join(requirements)).expect("the requirements");
     let check =

@@ -25,7 +25,8 @@ impl Page {
         below.lines().take_while(|line| line.starts_with("  "))
     }
 
-    /// The commands below `Examples:`, which are indented by four spaces. A line indented by two is a description, and one indented by six or more is a continuation.
+    /// The commands below `Examples:`, which are indented by four spaces. A line indented by two is
+    /// a description, and one indented by six or more is a continuation.
     pub fn examples(&self) -> Vec<String> {
         let mut commands: Vec<String> = Vec::new();
         for line in self

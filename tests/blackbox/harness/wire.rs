@@ -8,7 +8,8 @@ use http_body_util::StreamBody;
 use tonic::Status;
 use tonic::body::Body;
 
-/// Builds a gRPC request with this body. Unless `is_all` is set, the body then stalls forever instead of ending.
+/// Builds a gRPC request with this body. Unless `is_all` is set, the body then stalls forever
+/// instead of ending.
 pub fn request(path: &str, body: Vec<Bytes>, is_all: bool) -> http::Request<Body> {
     let pieces = iter(body).map(|piece| Ok::<_, Status>(Frame::data(piece)));
     let body = if is_all {

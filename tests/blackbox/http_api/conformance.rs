@@ -1,4 +1,5 @@
-//! Conditional requests (RFC 9110), CloudEvents, event streams without a leader, and quotas on keys.
+//! Conditional requests (RFC 9110), CloudEvents, event streams without a leader, and quotas on
+//! keys.
 
 use std::io::{Read as _, Write as _};
 

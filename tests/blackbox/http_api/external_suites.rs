@@ -1,4 +1,5 @@
-//! Suites in other languages: schemathesis against the OpenAPI description, and the console in a browser.
+//! Suites in other languages: schemathesis against the OpenAPI description, and the console in a
+//! browser.
 
 use std::path::Path;
 

@@ -83,7 +83,8 @@ impl Run {
         }
     }
 
-    /// Asserts that a queue has each key's numbers once and in order. Returns how many messages it has.
+    /// Asserts that a queue has each key's numbers once and in order. Returns how many messages it
+    /// has.
     fn check(&self, queue: &str) -> u64 {
         let mut next = BTreeMap::<String, u64>::new();
         let mut from = Value::from(1);

@@ -226,7 +226,8 @@ fn thousands_of_idle_streaming_readers_do_not_block_deliveries() {
     all_get("UNKNOWN_QUEUE");
 }
 
-/// JSON escapes each byte as six, so two unread responses exceed the send budget although the messages fit.
+/// JSON escapes each byte as six, so two unread responses exceed the send budget although the
+/// messages fit.
 #[test]
 fn auto_ack_receive_delays_the_ack_until_memory_for_the_response_is_available() {
     let (cluster, api) = single_node(&[], r#"{"auto_ack":true}"#);

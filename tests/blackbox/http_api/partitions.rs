@@ -433,8 +433,8 @@ fn adding_partitions_requires_the_partitions_endpoint_and_the_remap_keys_option(
     );
 }
 
-/// Creates `q` with partitions 1 and 3 in shard 1, and gives the two shards different leaders. Returns the
-/// names of the nodes that lead shard 0, shard 1 and none.
+/// Creates `q` with partitions 1 and 3 in shard 1, and gives the two shards different leaders.
+/// Returns the names of the nodes that lead shard 0, shard 1 and none.
 fn spread_over_shards(api: &Curl) -> [String; 3] {
     assert_eq!(
         api.call(

@@ -239,7 +239,8 @@ fn every_route_needs_its_permission() {
         denied
             .into_iter()
             .for_each(|caller| assert_eq!(call(caller, route, body).status, 403, "{route}"));
-        // Name an unknown member: a real transfer would make the later routes wait for the new leader.
+        // Name an unknown member: a real transfer would make the later routes wait for the new
+        // leader.
         let body = if route.ends_with("/leader") {
             r#"{"to":"nobody"}"#
         } else {

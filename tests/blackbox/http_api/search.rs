@@ -1,4 +1,5 @@
-//! Tests searching messages by id, header, time and text, and selecting parked ones by kind or position.
+//! Tests searching messages by id, header, time and text, and selecting parked ones by kind or
+//! position.
 
 use serde_json::{Value, json};
 

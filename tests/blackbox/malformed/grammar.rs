@@ -110,7 +110,8 @@ impl Grammar {
             .collect()
     }
 
-    /// Generates a request body of one gRPC frame, or several for a stream. Some frame headers are deliberately wrong.
+    /// Generates a request body of one gRPC frame, or several for a stream. Some frame headers are
+    /// deliberately wrong.
     pub fn body(&self, call: &Call, random: &mut SmallRng) -> Vec<u8> {
         let mut body = Vec::new();
         for _ in 0..if call.is_stream {

@@ -1,4 +1,5 @@
-//! Tests that a node keeps serving in bounded memory when its ports receive garbage (guarantees P8 and P12).
+//! Tests that a node keeps serving in bounded memory when its ports receive garbage (guarantees P8
+//! and P12).
 //!
 //! Set `QUORATE_INPUTS=1000000` for a longer run.
 
@@ -131,7 +132,8 @@ async fn call_outcome(
     tokio::time::timeout(WAIT_TIMEOUT, answer).await.ok()?
 }
 
-/// Publishes continuously in a namespace whose quotas the random calls cannot change. Returns the message count.
+/// Publishes continuously in a namespace whose quotas the random calls cannot change. Returns the
+/// message count.
 async fn publish_continuously(client: Client, target: &Target) -> u64 {
     // On a slow machine, a retry can find the namespace that the first attempt created.
     let created = client

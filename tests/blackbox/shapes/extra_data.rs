@@ -5,7 +5,8 @@ use quorate_client::{Message, REPLY_TO};
 
 use crate::harness::{Cluster, Command, QUORATE, runtime, s, until};
 
-/// A script that adds what the fixture lacks, such as priorities, failures, gaps and many parked messages.
+/// A script that adds what the fixture lacks, such as priorities, failures, gaps and many parked
+/// messages.
 const EXTRA_DATA_SCRIPT: &str = r#"
 quorate() { "$QUORATE" "$@" >/dev/null; }
 for queue in gap later many others bytes asked copies; do quorate queue create $queue; done

@@ -4,7 +4,8 @@ use super::shape::BREAKDOWN;
 
 const PARTITION: &str = "partition?:number";
 
-/// The keys that partitions add to a subcommand's output, and a command that shows them in the namespace `wide`. Keys that need data shards are checked in `shards/partition_commands.rs`.
+/// The keys that partitions add to a subcommand's output, and a command that shows them in the
+/// namespace `wide`. Keys that need data shards are checked in `shards/partition_commands.rs`.
 pub(super) const PARTITIONED: &[(&str, &str, &str)] = &[
     (
         "queue create",

@@ -54,7 +54,8 @@ impl Shape {
         self.keys.keys()
     }
 
-    /// One line for each key, type and presence guarantee that programs can rely on, including nested objects.
+    /// One line for each key, type and presence guarantee that programs can rely on, including
+    /// nested objects.
     pub(super) fn lines(&self, path: &str) -> Vec<String> {
         let of_key = |(key, kind): (&String, &Kind)| {
             let path = format!("{path} .{key}");
@@ -94,7 +95,8 @@ impl Shape {
     }
 }
 
-/// Whether a value has the given type: `text`, `time`, `number`, `bool`, `object`, `texts` (an object of strings), `list-…`, or `@` and the name of a shape.
+/// Whether a value has the given type: `text`, `time`, `number`, `bool`, `object`, `texts` (an
+/// object of strings), `list-…`, or `@` and the name of a shape.
 fn has_type(value: &Value, kind: &str) -> bool {
     if let Some(kind) = kind.strip_suffix("|null") {
         return value.is_null() || has_type(value, kind);

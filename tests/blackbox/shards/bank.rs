@@ -1,5 +1,5 @@
-//! A bank on one partitioned queue. Transfers between accounts in different partitions keep the sum of all
-//! balances and each account's order, through crashes, a new node and a restore.
+//! A bank on one partitioned queue. Transfers between accounts in different partitions keep the sum
+//! of all balances and each account's order, through crashes, a new node and a restore.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -46,8 +46,8 @@ struct Account {
     misplaced: u64,
 }
 
-/// The worker's handler. The acknowledgement, the new balance and the credit are one log entry. The cluster
-/// then relays the credit to the other account's partition exactly once.
+/// The worker's handler. The acknowledgement, the new balance and the credit are one log entry. The
+/// cluster then relays the credit to the other account's partition exactly once.
 async fn post(job: Job<Posting>) -> Result<Transaction, Error> {
     let local = job.local();
     let (Posting::Debit(Transfer { from: name, .. }) | Posting::Credit(Transfer { to: name, .. })) =
@@ -136,7 +136,8 @@ fn progress(rt: &Runtime, client: &Client) -> (u64, u64) {
     (stat.acknowledged, stat.length + in_transit)
 }
 
-/// Partitions are counted at different instants, so one count can miss a credit. Two equal ones cannot.
+/// Partitions are counted at different instants, so one count can miss a credit. Two equal ones
+/// cannot.
 fn drain(rt: &Runtime, client: &Client) {
     let mut before = progress(rt, client);
     loop {

@@ -29,8 +29,8 @@ pub async fn create_queue(client: &Client) {
     created.await.expect("a queue");
 }
 
-/// Writes what a client of format version 6 writes in a partition: the waiter of the event `paid-N`, and the
-/// first of two children of the fan-in `lines-N`.
+/// Writes what a client of format version 6 writes in a partition: the waiter of the event
+/// `paid-N`, and the first of two children of the fan-in `lines-N`.
 pub async fn begin_as_before_version_7(client: &Client, partition: u32) {
     let id = format!("event/paid-{partition}");
     let stored = quorate_machine::message::Message {
@@ -61,7 +61,8 @@ pub async fn begin_as_before_version_7(client: &Client, partition: u32) {
         .expect("a commit");
 }
 
-/// Sends the missing steps of [`begin_as_before_version_7`] through a client. Returns their outcomes.
+/// Sends the missing steps of [`begin_as_before_version_7`] through a client. Returns their
+/// outcomes.
 pub async fn finish(client: &Client, partition: u32) -> Vec<StepOutcome> {
     let then = client.queue::<u32>("then");
     let steps = client
@@ -71,7 +72,8 @@ pub async fn finish(client: &Client, partition: u32) -> Vec<StepOutcome> {
     steps.commit_with_outcomes().await.expect("a commit").1
 }
 
-/// Consumes this many messages of `then`, none of which may have timed out, and returns them sorted.
+/// Consumes this many messages of `then`, none of which may have timed out, and returns them
+/// sorted.
 pub async fn receive_continuations(client: &Client, count: usize) -> Vec<u32> {
     let mut consumer = client
         .queue::<u32>("then")
@@ -123,7 +125,8 @@ fn steps_find_the_records_that_an_older_client_left_in_other_shards() {
     });
 }
 
-/// Creates the namespace `shop` with the queue `then`. Only `partition` has replicas on the nodes at indexes 3 and 4.
+/// Creates the namespace `shop` with the queue `then`. Only `partition` has replicas on the nodes
+/// at indexes 3 and 4.
 fn with_fragile_partition(partition: u64) -> Cluster {
     let mut cluster = start(2, &[]);
     run(

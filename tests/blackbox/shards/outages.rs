@@ -1,4 +1,5 @@
-//! Tests what commands report while a shard is down, a move is blocked, or a partition lacks a queue.
+//! Tests what commands report while a shard is down, a move is blocked, or a partition lacks a
+//! queue.
 
 use quorate_client::partition_of;
 use serde_json::json;

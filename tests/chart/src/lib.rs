@@ -1,5 +1,5 @@
-//! Helpers for testing the Helm chart. [`Release`] renders it, [`Object`] wraps a rendered manifest, and
-//! [`Schemas`] validates that against the Kubernetes API.
+//! Helpers for testing the Helm chart. [`Release`] renders it, [`Object`] wraps a rendered
+//! manifest, and [`Schemas`] validates that against the Kubernetes API.
 //!
 //! `helm/tools.sh` downloads Helm and the schemas once.
 

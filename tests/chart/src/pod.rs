@@ -58,7 +58,8 @@ impl Pod {
             .collect()
     }
 
-    /// The container's environment on a host with this address. `$(…)` references to earlier variables are expanded.
+    /// The container's environment on a host with this address. `$(…)` references to earlier
+    /// variables are expanded.
     #[track_caller]
     pub fn variables(&self, host_ip: &str) -> BTreeMap<String, String> {
         let mut known: BTreeMap<String, String> = BTreeMap::new();

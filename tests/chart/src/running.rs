@@ -6,7 +6,8 @@ use std::{env, fs};
 
 use tokio::time::Instant;
 
-/// The environment variable that names the binary under test. The default is the one built with the tests.
+/// The environment variable that names the binary under test. The default is the one built with the
+/// tests.
 const PROGRAM: &str = "QUORATE_PROGRAM";
 /// How often to poll a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

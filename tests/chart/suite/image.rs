@@ -1,4 +1,5 @@
-//! Builds the container image from the binary under test, without a registry, and runs its contents.
+//! Builds the container image from the binary under test, without a registry, and runs its
+//! contents.
 
 use std::process::Command;
 

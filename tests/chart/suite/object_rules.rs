@@ -41,7 +41,8 @@ pub fn errors(objects: &[Object]) -> Vec<String> {
     wrong
 }
 
-/// Service names are DNS labels that start with a letter. Other names may contain dots and start with a digit.
+/// Service names are DNS labels that start with a letter. Other names may contain dots and start
+/// with a digit.
 fn is_name(name: &str, of_service: bool) -> bool {
     let allowed = |c: char| {
         c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-' || c == '.' && !of_service

@@ -1,6 +1,8 @@
-//! Checks that alerts, runbooks and dashboards have valid references, and that each alert fires and resolves.
+//! Checks that alerts, runbooks and dashboards have valid references, and that each alert fires and
+//! resolves.
 //!
-//! `promtool` evaluates the expressions on synthetic series; `alerts/` fires each alert in a running cluster.
+//! `promtool` evaluates the expressions on synthetic series; `alerts/` fires each alert in a
+//! running cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -15,7 +17,8 @@ const DASHBOARDS: &str = "helm/quorate/dashboards";
 const PAGES: &str = "docs/operations/runbooks";
 const TABLE: &str = "node/src/service/metrics/table.rs";
 
-/// The series of three healthy nodes: a metric with its labels, its value on the leader n1, and its value on the others.
+/// The series of three healthy nodes: a metric with its labels, its value on the leader n1, and its
+/// value on the others.
 const HEALTHY_SERIES: [(&str, &str, &str); 32] = [
     ("quorate_build_info commit=1", "1", "1"),
     ("quorate_cluster_info cluster_id=c1", "1", "1"),
@@ -75,7 +78,9 @@ const HEALTHY_SERIES: [(&str, &str, &str); 32] = [
     ("quorate_queue_oldest_age_seconds queue=q", "20", ""),
 ];
 
-/// The series that change, and the alerts that must fire at given minutes. None may fire at minute 8. A change is a series prefix, in which `n` matches all nodes, and per-minute values in promtool's notation, in which `=` is the healthy value. A prefix that matches nothing adds a series.
+/// The series that change, and the alerts that must fire at given minutes. None may fire at minute 8.
+/// A change is a series prefix, in which `n` matches all nodes, and per-minute values in promtool's
+/// notation, in which `=` is the healthy value. A prefix that matches nothing adds a series.
 type Case = (
     &'static [(&'static str, &'static str)],
     &'static [(u32, &'static [&'static str])],

@@ -48,7 +48,8 @@ pub fn dist(parts: &[&str]) -> bool {
     run(command("tests/release/build.sh").args(parts))
 }
 
-/// Cargo caches packaged crates by version and target directory, and would verify against an earlier run's.
+/// Cargo caches packaged crates by version and target directory, and would verify against an
+/// earlier run's.
 fn crates() -> bool {
     let target = format!(
         "target/package-{}",

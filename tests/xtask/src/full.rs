@@ -1,4 +1,5 @@
-//! The full tier: everything that CI leaves out. It records the steps that pass, so that it can resume.
+//! The full tier: everything that CI leaves out. It records the steps that pass, so that it can
+//! resume.
 
 use std::fs;
 use std::path::Path;
@@ -126,14 +127,16 @@ fn benchmarks() -> bool {
     check("micro") & check("rivals")
 }
 
-/// librdkafka's test 174 has a time limit that an unoptimised server exceeds. `release` reuses this build.
+/// librdkafka's test 174 has a time limit that an unoptimised server exceeds. `release` reuses this
+/// build.
 fn kafka() -> bool {
     step("optimised server", || {
         cargo("build --locked --package quorate-cli --profile dist", &[])
     }) && clients::check_with("dist", clients::KAFKA, "full")
 }
 
-/// The image's size limit applies only to an optimised server, which the product's tests do not have.
+/// The image's size limit applies only to an optimised server, which the product's tests do not
+/// have.
 fn release() -> bool {
     let server = clients::built("dist").join("quorate");
     let image = || run::run(command("helm/image/test.sh").arg(&server));

@@ -8,8 +8,8 @@ const WATCHED: &str = "--cfg fuzzing -Cpasses=sancov-module -Cllvm-args=-sanitiz
                        -Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table \
                        -Cllvm-args=-sanitizer-coverage-trace-compares";
 
-/// Runs every fuzz target for so many seconds. Inputs that lead to new places are kept in its corpus, of
-/// which the first ones are in the repository; one that fails lies in `tests/fuzz`.
+/// Runs every fuzz target for so many seconds. Inputs that lead to new places are kept in its
+/// corpus, of which the first ones are in the repository; one that fails lies in `tests/fuzz`.
 pub fn run(seconds: &str) -> bool {
     let dir = Path::new("tests/fuzz");
     let host = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);

@@ -4,7 +4,8 @@ use crate::run::{PRODUCT, SIMULATOR, both, cargo, command, root, run};
 use crate::summary::step;
 
 const WORKSPACES: [&str; 2] = [PRODUCT, SIMULATOR];
-/// Warnings are errors. Pages may link to private items, except the client's, whose crate denies that itself.
+/// Warnings are errors. Pages may link to private items, except the client's, whose crate denies
+/// that itself.
 const RUSTDOC: &str =
     r#"build.rustdocflags=["-D","warnings","-A","rustdoc::private_intra_doc_links"]"#;
 

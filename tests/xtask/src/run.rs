@@ -22,7 +22,8 @@ pub fn cargo(args: &str, more: &[&str]) -> bool {
 pub fn command(program: &str) -> Command {
     let mut command = Command::new(program);
     command.current_dir(root());
-    // `cargo run` sets these for xtask. Build scripts that watch them would run again in the inner cargo.
+    // `cargo run` sets these for xtask. Build scripts that watch them would run again in the inner
+    // cargo.
     let is_own =
         |name: &String| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
     for name in std::env::vars_os()

@@ -21,7 +21,8 @@ pub fn tidy() -> bool {
     })
 }
 
-/// The edit loop. It selects the whole workspace, so that it shares its features and builds with `test`.
+/// The edit loop. It selects the whole workspace, so that it shares its features and builds with
+/// `test`.
 pub fn check() -> bool {
     // The one that is skipped fills entries to their limits, which takes a minute.
     let mut tests = runner(
@@ -33,14 +34,16 @@ pub fn check() -> bool {
     lint::format() && tidy() && step("unit and state-machine tests", || run_tests(tests))
 }
 
-/// What needs only Rust, a C compiler and curl. Later steps run although one fails, to show every failure.
+/// What needs only Rust, a C compiler and curl. Later steps run although one fails, to show every
+/// failure.
 pub fn test() -> bool {
     if !succeeds("curl --version") {
         eprintln!("the tests need curl");
         return false;
     }
     let product = || {
-        // Only nextest leaves them out. They are selected by name, because `--doc` would rebuild the node.
+        // Only nextest leaves them out. They are selected by name, because `--doc` would rebuild
+        // the node.
         let doc_tests = !has_nextest()
             || step("doc tests", || {
                 cargo_tests(&format!("test --quiet {PACKAGES} -- .rs"))

@@ -44,7 +44,8 @@ pub(super) enum Action {
     /// The keys of `Subscription` that change.
     UpdateSubscription(Changes),
     Redrive,
-    /// Redrives or discards some parked messages, at most `per_second` of them per second unless that is 0.
+    /// Redrives or discards some parked messages, at most `per_second` of them per second unless
+    /// that is 0.
     Unpark {
         which: settings::Selector,
         discard: bool,
@@ -55,7 +56,8 @@ pub(super) enum Action {
     Stats,
 }
 
-/// The arguments are a queue, a subscription and the action. Names that the action does not need are empty.
+/// The arguments are a queue, a subscription and the action. Names that the action does not need
+/// are empty.
 pub(super) async fn run(
     state: Arc<State>,
     (queue, sub, action): (String, String, Action),

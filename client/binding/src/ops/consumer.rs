@@ -1,8 +1,8 @@
 //! Consumers.
 //!
-//! Messages stay in the Rust consumer until the application asks for them, so that it can still drop those
-//! behind a retry (guarantee P3). The host must not take messages ahead. `take` never waits and `wait` never
-//! takes, so cancelling a call loses nothing.
+//! Messages stay in the Rust consumer until the application asks for them, so that it can still
+//! drop those behind a retry (guarantee P3). The host must not take messages ahead. `take` never
+//! waits and `wait` never takes, so cancelling a call loses nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -167,7 +167,8 @@ pub(super) async fn open(state: Arc<State>, options: Options) -> Answer {
     Ok(empty_reply(()))
 }
 
-/// Returns up to `limit` buffered messages. The consumer stays usable after `NO_LEADER` or `TIMEOUT`.
+/// Returns up to `limit` buffered messages. The consumer stays usable after `NO_LEADER` or
+/// `TIMEOUT`.
 pub(super) fn take(state: &State, (id, limit): (u64, usize)) -> Answer {
     let open = state.consumers.get(id)?;
     open.readable.set(false);
@@ -238,7 +239,8 @@ pub(super) async fn settle(
     ))
 }
 
-/// Does not wait for the server. Replies with the failures so far; `flush` and `close` report the others.
+/// Does not wait for the server. Replies with the failures so far; `flush` and `close` report the
+/// others.
 pub(super) async fn ack_later(state: Arc<State>, (id, leases): (u64, Vec<Lease>)) -> Answer {
     let open = state.consumers.get(id)?;
     let mut failed = Vec::new();

@@ -16,9 +16,11 @@ use crate::wire::{Big, Blob, DeliveryInfo, Incoming, Millis, Reply, snake_case};
 pub(super) enum Look {
     /// The current settings, in the form used to create them.
     Settings,
-    /// Waits up to `wait_ms` for the message to be finished or parked. Replies with `null` for an unknown id.
+    /// Waits up to `wait_ms` for the message to be finished or parked. Replies with `null` for an
+    /// unknown id.
     Status { id: String, wait_ms: Millis },
-    /// One page of parked messages, possibly empty. Pass its `next` as the next `from`. Both are `null` at the ends of the listing.
+    /// One page of parked messages, possibly empty. Pass its `next` as the next `from`. Both are
+    /// `null` at the ends of the listing.
     Parked {
         which: Selector,
         from: Option<Cursor>,

@@ -1,6 +1,7 @@
 //! Reads a queue as a log, a page at a time.
 //!
-//! Usually a position marks where the next page starts. No single position covers all partitions of a queue, so a reader across partitions stays open until the host closes it.
+//! Usually a position marks where the next page starts. No single position covers all partitions of
+//! a queue, so a reader across partitions stays open until the host closes it.
 
 use std::time::Duration;
 
@@ -124,7 +125,8 @@ async fn by_position(
     ))
 }
 
-/// Reads a page. Waits only for the first message, so cancelling loses none. A later error is returned with the page.
+/// Reads a page. Waits only for the first message, so cancelling loses none. A later error is
+/// returned with the page.
 async fn take(
     reader: &mut Reader,
     count: u64,

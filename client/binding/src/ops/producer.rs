@@ -51,7 +51,8 @@ pub(super) async fn open(state: Arc<State>, options: Options) -> Answer {
 #[derive(Serialize)]
 #[serde(untagged)]
 enum Published {
-    /// A run of consecutive messages: the first position, the count, whether they are duplicates, and the partition.
+    /// A run of consecutive messages: the first position, the count, whether they are duplicates,
+    /// and the partition.
     Stored(Big, u64, bool, Option<u32>),
     /// The error of one message.
     Failed(Value),
@@ -98,7 +99,8 @@ pub(super) async fn publish(
     Ok(Reply::of(&results))
 }
 
-/// Waits for the messages in flight. With `keep`, the session stays on the server, to be resumed by name.
+/// Waits for the messages in flight. With `keep`, the session stays on the server, to be resumed by
+/// name.
 pub(super) async fn close(state: Arc<State>, (id, keep): (u64, bool)) -> Answer {
     let Some(open) = state.producers.remove(id) else {
         return Ok(empty_reply(()));

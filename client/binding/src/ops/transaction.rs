@@ -127,7 +127,8 @@ pub(super) enum Step {
         length: u64,
     },
     RequireHeld(Held),
-    /// A handler commits its own transaction: the worker, the number of its job, and the first position.
+    /// A handler commits its own transaction: the worker, the number of its job, and the first
+    /// position.
     OfJob(u64, u64, Big),
 }
 

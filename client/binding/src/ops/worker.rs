@@ -1,4 +1,5 @@
-//! Workers. The Rust worker keeps the leases and the order; its handler passes each job to the host.
+//! Workers. The Rust worker keeps the leases and the order; its handler passes each job to the
+//! host.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +17,8 @@ use super::transaction::{self, Step};
 use super::{Answer, State, empty_reply};
 use crate::wire::{Incoming, Millis, Reply, Settlement, With as _};
 
-/// If a cancelled handler never ends, its jobs are kept for the grace period, and at least this long.
+/// If a cancelled handler never ends, its jobs are kept for the grace period, and at least this
+/// long.
 const ENDING_KEPT_MIN: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
@@ -29,7 +31,8 @@ pub(super) struct Open {
 
 #[derive(Default)]
 struct Jobs {
-    /// Running jobs by call number, starting at 1. Bounded by the concurrency. The jobs of a batch share a number.
+    /// Running jobs by call number, starting at 1. Bounded by the concurrency. The jobs of a batch
+    /// share a number.
     running: BTreeMap<u64, (Vec<Job<Bytes>>, oneshot::Sender<Handled>)>,
     last: u64,
     /// The highest call number that the host has taken.
@@ -162,7 +165,8 @@ impl Drop for Registered<'_> {
     }
 }
 
-/// Runs until it is stopped or fails. From then on `take` fails with `CLOSED`, and all jobs are cancelled.
+/// Runs until it is stopped or fails. From then on `take` fails with `CLOSED`, and all jobs are
+/// cancelled.
 pub(super) async fn run(state: Arc<State>, options: Options) -> Answer {
     let ending_kept = options
         .grace_ms
@@ -265,7 +269,8 @@ pub(super) enum Finished {
     Commit(Vec<Step>, Option<u32>),
     /// The handler got `NO_LEADER`. It is rerun without counting an attempt.
     Again(String),
-    /// A requirement failed with this message. The same failure twice in a row counts as an attempt.
+    /// A requirement failed with this message. The same failure twice in a row counts as an
+    /// attempt.
     Conflict(String),
     /// The handler got an error that has `backpressure` set.
     Backpressure(String),

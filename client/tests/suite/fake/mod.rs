@@ -1,4 +1,5 @@
-//! A fake single-queue server that implements sessions, sequence numbers and leases without replication.
+//! A fake single-queue server that implements sessions, sequence numbers and leases without
+//! replication.
 
 mod admin;
 pub mod pipes;
@@ -77,7 +78,8 @@ pub struct State {
     pub no_commit_stream: bool,
     /// Refuses the nth `Transact` call for this reason, and never answers the others.
     pub refuses_only: Option<(usize, &'static str)>,
-    /// Simulates a server that ignores `arrival` and times out waiting for a transaction's messages.
+    /// Simulates a server that ignores `arrival` and times out waiting for a transaction's
+    /// messages.
     pub in_transit: bool,
     /// How many transactions each request had.
     pub commits: Vec<usize>,
@@ -115,7 +117,9 @@ impl Fake {
     where
         Io: quorate_client::Io + Connected,
     {
-        // Interest in a span is cached process-wide by the first thread that reaches it. So every thread needs a subscriber that enables it, or the tests that inspect spans and logs find none.
+        // Interest in a span is cached process-wide by the first thread that reaches it. So every
+        // thread needs a subscriber that enables it, or the tests that inspect spans and logs find
+        // none.
         static RECORDED: std::sync::Once = std::sync::Once::new();
         RECORDED.call_once(|| {
             tracing::subscriber::set_global_default(tracing_subscriber::registry()).unwrap()
@@ -299,7 +303,8 @@ impl State {
         })
     }
 
-    /// Ends the session. An error means that the response is lost and the stream ends, with or without a status.
+    /// Ends the session. An error means that the response is lost and the stream ends, with or
+    /// without a status.
     fn close(&mut self, epoch: u64) -> Result<publish_response::Response, Option<Status>> {
         let reason = match &self.producer {
             None => Some("UNKNOWN_PRODUCER"),
@@ -328,7 +333,8 @@ impl State {
         loses
     }
 
-    /// The responses that a settle causes on a `total` subscription: the revocations, then the new leases.
+    /// The responses that a settle causes on a `total` subscription: the revocations, then the new
+    /// leases.
     fn redeliver(&mut self, settle: &v1::Settle) -> Vec<receive_response::Response> {
         let back = |range: &&v1::SettleRange| range.outcome >= i32::from(v1::Outcome::Retry);
         let Some(first) = settle

@@ -21,7 +21,8 @@ async fn assert_reaches(client: &Client, number: u64, status: Status) {
     );
 }
 
-/// Sets up the shop one minute after a report time, so that no report is due until the test advances the clock. Returns the time of the next report.
+/// Sets up the shop one minute after a report time, so that no report is due until the test
+/// advances the clock. Returns the time of the next report.
 async fn set_up_after_report_time(cluster: &TestCluster, client: &Client) -> SystemTime {
     let next = set_up(client).await.unwrap().next.unwrap();
     client.schedules().delete("shop-nightly").await.unwrap(); // skip this night's report

@@ -1,5 +1,5 @@
-//! Tests each handler by calling it directly and committing the transaction that it returns. Handlers read
-//! the key-value store, so each test has a cluster, but no worker.
+//! Tests each handler by calling it directly and committing the transaction that it returns.
+//! Handlers read the key-value store, so each test has a cluster, but no worker.
 #![allow(clippy::unwrap_used)] // a test fails by panicking
 
 use std::time::Duration;

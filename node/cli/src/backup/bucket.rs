@@ -1,5 +1,5 @@
-//! Reads and writes backups in S3 or an S3-compatible store. The `AWS_…` environment variables supply the
-//! endpoint and credentials.
+//! Reads and writes backups in S3 or an S3-compatible store. The `AWS_…` environment variables
+//! supply the endpoint and credentials.
 
 use std::io;
 use std::sync::Arc;
@@ -50,7 +50,8 @@ impl Object {
         })
     }
 
-    /// Starts an upload of roughly `bytes` bytes. The object appears only when the upload is finished.
+    /// Starts an upload of roughly `bytes` bytes. The object appears only when the upload is
+    /// finished.
     pub(super) async fn write(&self, bytes: u64) -> io::Result<WriteMultipart> {
         let upload = self.store.put_multipart(&self.path).await?;
         Ok(WriteMultipart::new_with_chunk_size(
@@ -59,8 +60,8 @@ impl Object {
         ))
     }
 
-    /// Downloads an object in one request, because some stores mishandle `Range`. Only resuming a broken
-    /// download needs it.
+    /// Downloads an object in one request, because some stores mishandle `Range`. Only resuming a
+    /// broken download needs it.
     pub(super) async fn read(
         bucket: &str,
         key: &str,

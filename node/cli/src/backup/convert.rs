@@ -20,7 +20,8 @@ The old directories are only read. Start the node with `quorate serve`. The
 other nodes join it with new data directories.
 ")]
 pub(crate) struct Args {
-    /// Data directories of the stopped nodes, at least of a majority. The most recent one is converted.
+    /// Data directories of the stopped nodes, at least of a majority. The most recent one is
+    /// converted.
     #[arg(value_name = "OLD_DIR", required = true)]
     from: Vec<PathBuf>,
     /// Data directory to create. It must not contain a node's data.

@@ -1,4 +1,5 @@
-//! Reads and writes backups as local files. A new file gets its final name only when it is complete.
+//! Reads and writes backups as local files. A new file gets its final name only when it is
+//! complete.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,7 +15,8 @@ const PIECE_BYTES: usize = 256 << 10;
 /// Bytes written between syncs. One long sync would stall a Raft log on the same disk.
 const SYNC_BYTES: usize = 16 << 20;
 
-/// A temporary file that is renamed when finished, and deleted if dropped earlier. Only its owner can read it.
+/// A temporary file that is renamed when finished, and deleted if dropped earlier. Only its owner
+/// can read it.
 pub(super) struct NewFile {
     file: File,
     partial: TempPath,

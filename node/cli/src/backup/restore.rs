@@ -1,4 +1,5 @@
-//! `quorate cluster restore`: creates the data directory of a new cluster's first node from a backup.
+//! `quorate cluster restore`: creates the data directory of a new cluster's first node from a
+//! backup.
 
 use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -34,8 +35,8 @@ pub(crate) struct Args {
     /// Name of the node that will use the directory.
     #[arg(long, default_value = "n1")]
     name: String,
-    /// After restoring the backup, replay the log in this data directory, which belongs to a stopped node of
-    /// the old cluster.
+    /// After restoring the backup, replay the log in this data directory, which belongs to a
+    /// stopped node of the old cluster.
     #[arg(long, value_name = "DIR")]
     log_from: Option<PathBuf>,
     /// Last log entry to replay [default: the end of the log].
@@ -44,8 +45,8 @@ pub(crate) struct Args {
     /// Replay the log only up to this time, such as 2026-12-24T18:00:00Z.
     #[arg(long, value_name = "TIME", requires = "log_from", conflicts_with = "to_index", value_parser = time)]
     to_time: Option<SystemTime>,
-    /// Restore only this data shard, into the directory of a stopped node of the same cluster. Then start the
-    /// node, and run `quorate shard refound`.
+    /// Restore only this data shard, into the directory of a stopped node of the same cluster. Then
+    /// start the node, and run `quorate shard refound`.
     #[arg(long, value_name = "ID", conflicts_with_all = ["log_from", "name"], value_parser = clap::value_parser!(u32).range(1..))]
     shard: Option<u32>,
     /// Output format.

@@ -1,4 +1,5 @@
-//! Connects the load generator to a cluster: producers and consumers, spread over the benchmark's queues.
+//! Connects the load generator to a cluster: producers and consumers, spread over the benchmark's
+//! queues.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -42,7 +43,8 @@ struct Keys {
 
 impl Cluster {
     pub(super) fn new(args: &Args, queues: &[String]) -> Result<Self, Failure> {
-        // Enough credit to keep a consumer busy for a round trip, capped to bound the client's memory.
+        // Enough credit to keep a consumer busy for a round trip, capped to bound the client's
+        // memory.
         let share = u64::from(args.window) * u64::from(args.producers) / u64::from(args.consumers);
         let credit = u32::try_from((share * 2).clamp(256, 16_384)).unwrap_or(16_384);
         let producing = clients(args)?;

@@ -1,4 +1,5 @@
-//! `quorate bench`: measures throughput and latency, and verifies delivery guarantees during the run.
+//! `quorate bench`: measures throughput and latency, and verifies delivery guarantees during the
+//! run.
 
 mod cluster;
 mod report;
@@ -58,8 +59,8 @@ Examples:
     quorate bench pipeline --keys 1000 --partitions 4 --shards 1 --seconds 2
 ")]
     Pipeline(Args),
-    /// Benchmark transactions: each one acknowledges a message, writes a key and publishes a follow-up
-    /// message.
+    /// Benchmark transactions: each one acknowledges a message, writes a key and publishes a
+    /// follow-up message.
     #[command(after_help = "\
 Examples:
   Run eight workers:
@@ -78,7 +79,8 @@ Examples:
     },
 }
 
-/// In `bench transact`, producers pause at a backlog of twice the depth per worker, but never below this many messages.
+/// In `bench transact`, producers pause at a backlog of twice the depth per worker, but never below
+/// this many messages.
 const WAITING_MIN: u32 = 512;
 
 /// If consumers receive nothing for this long, the missing messages count as lost.
@@ -108,16 +110,17 @@ pub(super) struct Args {
     /// Number of queues to spread the load over, 1 to 10000.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     queues: u32,
-    /// Give messages one of this many keys in turn, and deliver them in order by key [default: no keys].
+    /// Give messages one of this many keys in turn, and deliver them in order by key [default: no
+    /// keys].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     keys: Option<u32>,
-    /// Divide each queue into this many partitions, up to 1024. The namespace keeps the partitions and shards
-    /// that this adds, so use one for benchmarks. Transactions keep their message's key and write the KV keys
-    /// of its partition [default: 1].
+    /// Divide each queue into this many partitions, up to 1024. The namespace keeps the partitions
+    /// and shards that this adds, so use one for benchmarks. Transactions keep their message's key
+    /// and write the KV keys of its partition [default: 1].
     #[arg(long, value_name = "P", value_parser = partition::count())]
     partitions: Option<u32>,
-    /// Use at most this many shards, 1 to 64, if the namespace needs more partitions. 1 keeps them in the
-    /// namespace's own shard [default: a data shard for each].
+    /// Use at most this many shards, 1 to 64, if the namespace needs more partitions. 1 keeps them
+    /// in the namespace's own shard [default: a data shard for each].
     #[arg(long, value_name = "N", value_parser = partition::shards(), requires = "partitions")]
     shards: Option<u32>,
     /// Total publish rate of all producers, in messages per second [default: no limit].
@@ -336,7 +339,8 @@ async fn count_stored(client: &Client, names: &[String]) -> Result<u64, Failure>
     Ok(length)
 }
 
-/// Deletes the workers' KV keys and the queues, including those whose creation had an unknown outcome.
+/// Deletes the workers' KV keys and the queues, including those whose creation had an unknown
+/// outcome.
 async fn clean_up(
     client: &Client,
     args: &Args,

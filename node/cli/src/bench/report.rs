@@ -21,7 +21,8 @@ pub(super) struct Report {
     end_to_end: Percentiles,
     /// Commit latency, for the transaction workload.
     pub(super) commit: Percentiles,
-    /// Whether the received messages passed verification. Without consumers, whether the stored count matches.
+    /// Whether the received messages passed verification. Without consumers, whether the stored
+    /// count matches.
     pub(super) verified: bool,
 }
 

@@ -1,5 +1,5 @@
-//! The `bench transact` workload: for each message, a worker acknowledges it, records its progress in a key
-//! and publishes a follow-up message, all in one transaction.
+//! The `bench transact` workload: for each message, a worker acknowledges it, records its progress
+//! in a key and publishes a follow-up message, all in one transaction.
 
 use bytes::Bytes;
 use futures::stream::FuturesUnordered;
@@ -18,8 +18,8 @@ pub(crate) struct Shape {
     /// Maximum transactions in flight per worker, 1 to 1024.
     #[arg(long, value_name = "N", default_value_t = BATCH, value_parser = clap::value_parser!(u32).range(1..=1024))]
     pub(super) depth: u32,
-    /// Write this many KV keys in turn, up to 500000, and require the version of each [default: one key per
-    /// worker, no requirement].
+    /// Write this many KV keys in turn, up to 500000, and require the version of each [default: one
+    /// key per worker, no requirement].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=500_000))]
     kv_keys: Option<u32>,
 }

@@ -1,5 +1,5 @@
-//! Injects a plan's faults, one at a time. The leader's interceptor starts each at the command that it is
-//! aimed at, and [`Faults::finish`] ends it.
+//! Injects a plan's faults, one at a time. The leader's interceptor starts each at the command that
+//! it is aimed at, and [`Faults::finish`] ends it.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -25,10 +25,12 @@ use super::plan::{Fault, Kind, Plan};
 use super::stage::{POLL, Sessions, Stage};
 use super::timeline::{Kind as Event, Place, Timeline};
 
-/// How long a pause waits for the replacements' first acknowledgement, and how long they work after it.
+/// How long a pause waits for the replacements' first acknowledgement, and how long they work after
+/// it.
 const TAKEOVER_MAX: Duration = Duration::from_secs(8);
 const HEAD_START_MAX: Duration = Duration::from_secs(2);
-/// Replacements without an acknowledgement for this long have finished. Resumed workers get as long.
+/// Replacements without an acknowledgement for this long have finished. Resumed workers get as
+/// long.
 const IDLE: Duration = Duration::from_millis(400);
 /// Maximum number of writes remembered to distinguish retries from first attempts.
 const WRITES_MAX: usize = 1_000_000;
@@ -115,7 +117,8 @@ impl Faults {
         self.timeline.lock().add(Event::Note, text, Vec::new());
     }
 
-    /// Counts the messages that can trigger each kind. Starts a fault that is due, unless one is active.
+    /// Counts the messages that can trigger each kind. Starts a fault that is due, unless one is
+    /// active.
     fn trigger(
         &self,
         occurred: &[(Kind, usize)],
@@ -342,7 +345,8 @@ impl Faults {
     }
 }
 
-/// Injects the part of a fault that must happen before its command continues. Returns the text for the timeline.
+/// Injects the part of a fault that must happen before its command continues. Returns the text for
+/// the timeline.
 fn inject(stage: &Stage, kind: Kind, leader: Option<usize>) -> Option<String> {
     Some(match kind {
         Kind::KillBeforeAck | Kind::KillAfterAck => {

@@ -1,4 +1,5 @@
-//! `quorate test-cluster`: a temporary cluster for the pytest and Node.js fixtures, and for other languages.
+//! `quorate test-cluster`: a temporary cluster for the pytest and Node.js fixtures, and for other
+//! languages.
 
 use std::io;
 

@@ -1,4 +1,5 @@
-//! An AMQP gateway that can be killed with all its connections and tasks, and restarted on the same port.
+//! An AMQP gateway that can be killed with all its connections and tasks, and restarted on the same
+//! port.
 
 use std::io;
 use std::net::TcpListener;

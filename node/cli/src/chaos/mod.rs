@@ -1,4 +1,5 @@
-//! `quorate chaos`: runs a user's workers and check under fault plans, and reduces a plan that fails.
+//! `quorate chaos`: runs a user's workers and check under fault plans, and reduces a plan that
+//! fails.
 
 mod faults;
 pub(crate) mod fixture;
@@ -30,7 +31,8 @@ use trial::Trial;
 
 const TIMEOUT: &str = "2m";
 const REPORT_DIR: &str = "quorate-chaos";
-/// Time allowed for cleanup and the report after a signal. Unread output could otherwise block the exit forever.
+/// Time allowed for cleanup and the report after a signal. Unread output could otherwise block the
+/// exit forever.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a reduced plan is run again, to see how reliably it fails.
 const CONFIRMATIONS: u32 = 2;
@@ -69,8 +71,8 @@ pub(crate) struct Args {
     /// Draw only these kinds of fault
     #[arg(long, value_name = "KIND,…", value_delimiter = ',')]
     only: Vec<Kind>,
-    /// Run this plan instead of a seed's, such as kill-before-ack@3,kill-leader@1:500ms, or none. @3 means
-    /// the third message that can trigger the fault; docs/chaos.md explains the durations
+    /// Run this plan instead of a seed's, such as kill-before-ack@3,kill-leader@1:500ms, or none.
+    /// @3 means the third message that can trigger the fault; docs/chaos.md explains the durations
     #[arg(long, value_name = "PLAN", conflicts_with_all = ["seed", "seeds", "only"])]
     faults: Option<Plan>,
     /// Run each plan up to this many times, until it fails
@@ -270,7 +272,8 @@ impl Search {
         Ok(is_same)
     }
 
-    /// Returns whether the plan fails every time, trying other durations for its last fault if necessary.
+    /// Returns whether the plan fails every time, trying other durations for its last fault if
+    /// necessary.
     async fn confirm_reproducible(&mut self, failed: &mut Trial) -> Result<bool, Failure> {
         let faults = failed.injected.0.clone();
         let Some((last, earlier)) = faults.split_last() else {

@@ -16,12 +16,14 @@ use super::timeline::{Kind, Place, Timeline};
 
 /// What a client's command settles and publishes.
 pub(super) struct Write {
-    /// When the command was proposed. The timeline uses this because the reply comes after the deliveries that the command causes.
+    /// When the command was proposed. The timeline uses this because the reply comes after the
+    /// deliveries that the command causes.
     proposed: Instant,
     namespace: String,
     pub settles: Vec<(Outcome, Place)>,
     pub batches: Vec<PublishTo>,
-    /// Identifies the write across retries: whether it is a transaction, its producer and its sequence number.
+    /// Identifies the write across retries: whether it is a transaction, its producer and its
+    /// sequence number.
     pub identity: Option<(bool, u64, u64)>,
 }
 
@@ -100,7 +102,8 @@ impl Write {
         self.batches.iter().map(|batch| batch.lengths.len()).sum()
     }
 
-    /// A target queue that may be reported as full: any if the command also settles messages, otherwise one that rejects publishes at its limit.
+    /// A target queue that may be reported as full: any if the command also settles messages,
+    /// otherwise one that rejects publishes at its limit.
     pub(super) fn fillable(&self, state: &State) -> Option<&str> {
         let rejects = |queue: &str| {
             read::queue(&state.read(), &self.namespace, queue)
@@ -171,7 +174,8 @@ impl Write {
             (0..u64::from(count)).map(move |at| (first != 0).then_some((first + at, duplicate)))
         };
         let positions = Vec::from_iter(positions.iter().flat_map(each));
-        // If routing gave this queue only some of the batch, their contents are recorded on delivery.
+        // If routing gave this queue only some of the batch, their contents are recorded on
+        // delivery.
         let batch = self
             .batches
             .get(*nth as usize)

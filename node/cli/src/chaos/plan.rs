@@ -1,4 +1,5 @@
-//! Fault plans: drawn from a seed, and written as text such as `kill-before-ack@3:1s,kill-leader@1:500ms`.
+//! Fault plans: drawn from a seed, and written as text such as
+//! `kill-before-ack@3:1s,kill-leader@1:500ms`.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -25,7 +26,8 @@ pub(super) enum Kind {
     KillLeader,
     /// Cut the leader off from the other nodes during a write
     IsolateLeader,
-    /// Refuse publishes as if their queue were full: in a worker's transaction, or to a queue with a limit
+    /// Refuse publishes as if their queue were full: in a worker's transaction, or to a queue with
+    /// a limit
     FillQueue,
 }
 

@@ -15,8 +15,8 @@ use rustix::process::{
 use tempfile::TempDir;
 
 /// Starts a watchdog in the group, and then becomes the command, with the random mark `$1` in its
-/// environment. When our end of its pipe closes, even because we were killed, the watchdog kills the marked
-/// processes and the group. While it lives, the group's id cannot go to another process.
+/// environment. When our end of its pipe closes, even because we were killed, the watchdog kills
+/// the marked processes and the group. While it lives, the group's id cannot go to another process.
 const WRAPPER: &str = r#"exec 3<&0 </dev/null
 ( (trap '' HUP INT TERM; read -r _ <&3
    kill -s KILL $(grep -lsF "$1" /proc/[0-9]*/environ | cut -d/ -f3) 0) >/dev/null 2>&1 & )
@@ -86,7 +86,8 @@ impl Group {
     /// A signal fails only if its process has ended.
     pub(super) fn signal(&self, signal: Signal) {
         let group = Pid::from_child(&self.leader);
-        // Signal the group first, because finding escaped descendants takes time. Stop it rather than kill it, so that they can still be found through their parents.
+        // Signal the group first, because finding escaped descendants takes time. Stop it rather
+        // than kill it, so that they can still be found through their parents.
         let _ = kill_process_group(
             group,
             if signal == Signal::KILL {
@@ -205,7 +206,8 @@ pub(super) fn adopt_orphans() -> io::Result<()> {
     Ok(())
 }
 
-/// Kills and reaps the children that no group has claimed, except `spared`, which predate the user's commands.
+/// Kills and reaps the children that no group has claimed, except `spared`, which predate the
+/// user's commands.
 pub(super) fn kill_orphans(spared: &[Pid]) {
     while let Some(child) = children().into_iter().find(|child| !spared.contains(child)) {
         if kill_process(child, Signal::KILL)

@@ -67,7 +67,8 @@ impl<'a> Report<'a> {
             .filter(move |it| is_general(it) || it.messages.iter().any(&is_shown))
     }
 
-    /// Returns the faults, the events of the followed messages and the redeliveries of all others. If there are too many, it omits the least informative and returns their count.
+    /// Returns the faults, the events of the followed messages and the redeliveries of all others.
+    /// If there are too many, it omits the least informative and returns their count.
     fn short_timeline(&self) -> (Vec<&Event>, usize) {
         let rank = |event: &Event| {
             let followed = self

@@ -17,7 +17,8 @@ use super::gateway::Gateway;
 use super::process::{self, Environment, Group};
 
 pub(super) const POLL: Duration = Duration::from_millis(20);
-/// A running client reconnects within this time, so a session still without a stream belongs to a dead worker.
+/// A running client reconnects within this time, so a session still without a stream belongs to a
+/// dead worker.
 const RECONNECT: Duration = Duration::from_millis(700);
 
 pub(super) struct Stage {
@@ -158,7 +159,9 @@ impl Stage {
         )
     }
 
-    /// Ends the given sessions whose worker is gone, without waiting for their timeout. This does not count as a failed attempt. An HTTP receive has no stream to lose, so its lease simply expires.
+    /// Ends the given sessions whose worker is gone, without waiting for their timeout. This does
+    /// not count as a failed attempt. An HTTP receive has no stream to lose, so its lease simply
+    /// expires.
     pub(super) async fn end_abandoned(&self, sessions: &Sessions, since: Instant) {
         sleep(RECONNECT.saturating_sub(since.elapsed())).await;
         for (_, shard) in self.nodes.leaders() {

@@ -96,7 +96,8 @@ pub(super) enum Reason {
     Hit,
     /// Its queue got the same body again after a fault.
     Duplicate,
-    /// It was redelivered after a later message with its key had been settled, or it is that later one.
+    /// It was redelivered after a later message with its key had been settled, or it is that later
+    /// one.
     Reordered,
     Redelivered,
 }

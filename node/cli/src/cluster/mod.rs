@@ -20,7 +20,8 @@ use super::watch::Watch;
 
 #[derive(clap::Subcommand)]
 pub(super) enum Cmd {
-    /// Show whether the cluster has a quorum, how many failures it tolerates, and each member's state.
+    /// Show whether the cluster has a quorum, how many failures it tolerates, and each member's
+    /// state.
     #[command(after_help = "\
 Examples:
   Show the leader and each member's lag:
@@ -57,7 +58,8 @@ Examples:
     quorate cluster transfer-leader n2
 ")]
     TransferLeader {
-        /// Name of the new leader [default: the member with the longest log among those with healthy disks].
+        /// Name of the new leader [default: the member with the longest log among those with
+        /// healthy disks].
         name: Option<String>,
         /// The shard whose leadership moves.
         #[arg(long, value_name = "ID", default_value_t = 0)]
@@ -65,8 +67,8 @@ Examples:
         #[command(flatten)]
         options: Options,
     },
-    /// Prepare a node for shutdown: it gives up leadership and reports not ready, until it is restarted or
-    /// undrained.
+    /// Prepare a node for shutdown: it gives up leadership and reports not ready, until it is
+    /// restarted or undrained.
     #[command(after_help = "\
 Examples:
   Drain a node before maintenance:
@@ -94,7 +96,8 @@ Examples:
         #[command(flatten)]
         options: Options,
     },
-    /// Remove members before scaling down their pods: all whose name ends in an ordinal of N or higher.
+    /// Remove members before scaling down their pods: all whose name ends in an ordinal of N or
+    /// higher.
     #[command(after_help = "\
 Examples:
   Shrink from five pods, quorate-0 to quorate-4, to three:
@@ -168,8 +171,8 @@ Examples:
     quorate cluster version --raise
 ")]
     Version {
-        /// Raise the active version to the highest that every member can read and write. Nodes that run an
-        /// older release can then no longer take part
+        /// Raise the active version to the highest that every member can read and write. Nodes that
+        /// run an older release can then no longer take part
         #[arg(long)]
         raise: bool,
         #[command(flatten)]

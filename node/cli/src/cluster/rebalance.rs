@@ -24,7 +24,8 @@ pub(crate) struct Args {
     /// Only list the moves, which is the default.
     #[arg(long, group = "mode")]
     dry_run: bool,
-    /// Wait until no move is under way or planned. While balancing is paused, only repairs count as planned.
+    /// Wait until no move is under way or planned. While balancing is paused, only repairs count as
+    /// planned.
     #[arg(long, group = "mode")]
     wait: bool,
     /// Start no further moves for balance. Those under way are completed.
@@ -65,7 +66,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     print(&layout, args.options.output)
 }
 
-/// Whether a planned move will run. Even while balancing is paused, missing replicas are added and leaving nodes are vacated.
+/// Whether a planned move will run. Even while balancing is paused, missing replicas are added and
+/// leaving nodes are vacated.
 fn will_run(layout: &Layout, planned: &PlannedMove) -> bool {
     let is_leaving = |name: &String| {
         layout

@@ -1,5 +1,5 @@
-//! `quorate cluster remove` and `shrink`: remove one node, or the highest-numbered ones before their pods are
-//! scaled down.
+//! `quorate cluster remove` and `shrink`: remove one node, or the highest-numbered ones before
+//! their pods are scaled down.
 
 use std::collections::BTreeSet;
 
@@ -40,7 +40,8 @@ pub(super) async fn remove(name: &str, cancel: bool, options: &Options) -> Resul
     }
 }
 
-/// Moves the replicas of data shards off these nodes. All are marked as leaving first, so that no replica moves between them.
+/// Moves the replicas of data shards off these nodes. All are marked as leaving first, so that no
+/// replica moves between them.
 async fn vacate(cluster: &Cluster, names: &[String]) -> Result<(), Failure> {
     // An older server has no data shards, and does not know the calls below.
     if cluster
@@ -63,7 +64,8 @@ async fn vacate(cluster: &Cluster, names: &[String]) -> Result<(), Failure> {
     crate::shard::wait(cluster, is_done).await.map(drop)
 }
 
-/// Removes the members whose ordinal is `to` or higher, highest first. They leave one at a time to preserve the quorum.
+/// Removes the members whose ordinal is `to` or higher, highest first. They leave one at a time to
+/// preserve the quorum.
 pub(super) async fn run(to: u64, options: &Options) -> Result<(), Failure> {
     let cluster = options.connect_to(Needs::Shard(0)).await?.cluster();
     let members = cluster.members().await?.members;
@@ -86,7 +88,8 @@ pub(super) async fn run(to: u64, options: &Options) -> Result<(), Failure> {
     }
 }
 
-/// The names whose ordinal is `to` or higher, highest first. Takes a set because a member that is being replaced is listed twice.
+/// The names whose ordinal is `to` or higher, highest first. Takes a set because a member that is
+/// being replaced is listed twice.
 fn surplus(names: BTreeSet<String>, to: u64) -> Result<Vec<String>, Failure> {
     let numbered = names.iter().filter_map(|name| {
         let (set, number) = name.rsplit_once('-')?;

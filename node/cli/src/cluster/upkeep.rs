@@ -104,7 +104,8 @@ fn shard_suffix(shard: u32) -> String {
     }
 }
 
-/// The named node's replicas, or all replicas. The latter requires all to be reachable, because maintenance takes a replica out of service and may stop it.
+/// The named node's replicas, or all replicas. The latter requires all to be reachable, because
+/// maintenance takes a replica out of service and may stop it.
 async fn select_replicas(
     cluster: &Cluster,
     name: Option<String>,

@@ -1,4 +1,5 @@
-//! Prints the output of `quorate cluster version`: the data format versions that each member supports.
+//! Prints the output of `quorate cluster version`: the data format versions that each member
+//! supports.
 
 use quorate_client::{MemberVersions, Versions};
 use serde_json::{Value, json};

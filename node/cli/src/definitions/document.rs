@@ -29,7 +29,9 @@ section! {
 }
 
 section! {
-    /// Without `quotas`, the quotas are unchanged, so a team's file can omit them. With `partitions`, the namespace is in data shards, unless `starts-in-shard-0` marks it as created without partitions.
+    /// Without `quotas`, the quotas are unchanged, so a team's file can omit them. With
+    /// `partitions`, the namespace is in data shards, unless `starts-in-shard-0` marks it as
+    /// created without partitions.
     Namespace {
         partitions: Option<u32>,
         shards: Option<u32>,
@@ -259,7 +261,8 @@ impl Grant {
 }
 
 impl User {
-    /// Splits the grants into one per permission, so that their grouping does not affect comparisons.
+    /// Splits the grants into one per permission, so that their grouping does not affect
+    /// comparisons.
     pub(super) fn permissions(&self) -> Vec<quorate_client::Grant> {
         let single = |grant: &Grant, permission: Permission| quorate_client::Grant {
             namespace: non_default(grant.namespace.clone()).unwrap_or_else(|| "default".into()),

@@ -44,7 +44,8 @@ pub(crate) async fn run(Args { options }: Args) -> Result<(), Failure> {
     print_bytes_line(text.strip_suffix('\n').unwrap_or(&text).as_bytes())
 }
 
-/// Drops forward rules whose target queue was deleted. They forward nothing, and an import would reject them.
+/// Drops forward rules whose target queue was deleted. They forward nothing, and an import would
+/// reject them.
 async fn drop_dead_rules(client: &Client, document: &mut Document) {
     for (space, namespace) in &mut document.namespaces {
         let names: BTreeSet<String> = namespace.queues.keys().cloned().collect();

@@ -87,7 +87,8 @@ pub(crate) async fn run(
     }
 }
 
-/// Applies the steps, but defers queue and subscription quotas to the caller in `later`: a namespace may already exceed them, and a new queue briefly has a `default` subscription.
+/// Applies the steps, but defers queue and subscription quotas to the caller in `later`: a
+/// namespace may already exceed them, and a new queue briefly has a `default` subscription.
 async fn apply(
     client: &Client,
     steps: Vec<Step>,
@@ -160,8 +161,8 @@ fn read(file: &str) -> Result<Document, Failure> {
     })
 }
 
-/// The parser's limits. Its defaults refuse ordinary files, so these grow with the file: they stop only
-/// aliases that expand a small file beyond what a namespace's queues could need.
+/// The parser's limits. Its defaults refuse ordinary files, so these grow with the file: they stop
+/// only aliases that expand a small file beyond what a namespace's queues could need.
 fn parser_limits(bytes: usize) -> serde_saphyr::Options {
     const EVENTS_PER_QUEUE: usize = 200;
     let events = 4 * bytes + EVENTS_PER_QUEUE * QUEUES_MAX as usize;
@@ -203,7 +204,8 @@ fn verb_and_kind(action: &Action) -> (&'static str, &'static str) {
     }
 }
 
-/// Applies one action. The file specifies all settings of each item, so updates skip the revision check.
+/// Applies one action. The file specifies all settings of each item, so updates skip the revision
+/// check.
 async fn apply_action(client: &Client, path: &[String], action: Action) -> Result<(), Failure> {
     let name = &path[path.len() - 1];
     let queues = || client.in_namespace(&path[0]).queues();

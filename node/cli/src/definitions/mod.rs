@@ -1,5 +1,5 @@
-//! Export and import of definitions: a cluster's configuration as a file for version control, without
-//! messages or secrets.
+//! Export and import of definitions: a cluster's configuration as a file for version control,
+//! without messages or secrets.
 
 mod document;
 pub(super) mod export;

@@ -1,4 +1,5 @@
-//! Compares a definitions file with the cluster's current definitions and plans the operations to apply it.
+//! Compares a definitions file with the cluster's current definitions and plans the operations to
+//! apply it.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +23,8 @@ const DEFAULT: &str = "default";
 
 /// One call to the cluster.
 pub(super) struct Step {
-    /// The target's path: namespace, queue and subscription, as far as they apply. For a user, only the name.
+    /// The target's path: namespace, queue and subscription, as far as they apply. For a user, only
+    /// the name.
     pub(super) path: Vec<String>,
     pub(super) action: Action,
     /// The changes, as human-readable diff lines.
@@ -62,7 +64,8 @@ pub(super) enum Action {
     Revoke(Grant),
 }
 
-/// Plans the steps in dependency order: queues before the rules that forward to them, and revocations last.
+/// Plans the steps in dependency order: queues before the rules that forward to them, and
+/// revocations last.
 pub(super) fn plan(existing: &Document, wanted: &Document) -> Result<Vec<Step>, Failure> {
     if existing.users.is_empty() && !wanted.users.is_empty() {
         return Err(Failure::new(
@@ -152,7 +155,8 @@ fn check_spread(existing: Option<&Namespace>, wanted: &Namespace) -> Result<(), 
     Ok(())
 }
 
-/// Rejects a change of the partition count. Remapping keys needs a drained queue and the user's explicit consent.
+/// Rejects a change of the partition count. Remapping keys needs a drained queue and the user's
+/// explicit consent.
 fn check_count(existing: Option<&Queue>, wanted: &Queue) -> Result<(), Failure> {
     check_range("partitions", wanted.partitions, PARTITIONS_MAX)?;
     match (
@@ -167,7 +171,8 @@ fn check_count(existing: Option<&Queue>, wanted: &Queue) -> Result<(), Failure> 
     }
 }
 
-/// Existing subscriptions that the file omits while listing others for their queue. They remain, and keep retaining messages.
+/// Existing subscriptions that the file omits while listing others for their queue. They remain,
+/// and keep retaining messages.
 pub(super) fn unlisted(existing: &Document, wanted: &Document) -> Vec<String> {
     let mut found = Vec::new();
     for (space, namespace) in &wanted.namespaces {

@@ -38,7 +38,8 @@ section! {
 }
 
 impl Queue {
-    /// Converts settings, omitting defaults so that equivalent queues compare equal. Leaves partitions, compression, options and subscriptions unset.
+    /// Converts settings, omitting defaults so that equivalent queues compare equal. Leaves
+    /// partitions, compression, options and subscriptions unset.
     pub(super) fn of(settings: QueueSettings) -> Result<Self, Failure> {
         let retain = settings.retain;
         Ok(Self {
@@ -64,7 +65,8 @@ impl Queue {
         })
     }
 
-    /// Rejects a Kafka topic that does not exist yet. An ordinary queue in its place would lack the topic's settings and reject its transactions.
+    /// Rejects a Kafka topic that does not exist yet. An ordinary queue in its place would lack the
+    /// topic's settings and reject its transactions.
     pub(super) fn check_kind(&self, existing: Option<&Self>) -> Result<(), Failure> {
         if !self.kafka_topic || existing.is_some_and(|existing| existing.kafka_topic) {
             return Ok(());
@@ -75,7 +77,8 @@ impl Queue {
         ))
     }
 
-    /// Rejects settings that a partitioned queue cannot have. The cluster would too, but only after the import may have created permanent data shards.
+    /// Rejects settings that a partitioned queue cannot have. The cluster would too, but only after
+    /// the import may have created permanent data shards.
     pub(super) fn check_partitioned(&self) -> Result<(), Failure> {
         let unsupported = |what: String| {
             Err(Failure::new(

@@ -1,4 +1,5 @@
-//! Durations, sizes and enums in a definitions file, written with the same syntax as on the command line.
+//! Durations, sizes and enums in a definitions file, written with the same syntax as on the command
+//! line.
 
 use std::time::Duration;
 

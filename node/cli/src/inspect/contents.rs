@@ -15,10 +15,12 @@ use crate::partition::with_partition;
 use crate::units::{pluralize, rfc3339};
 use crate::{Failure, json};
 
-/// Give up after this many consecutive unreadable positions, which is far more than one damaged batch.
+/// Give up after this many consecutive unreadable positions, which is far more than one damaged
+/// batch.
 const UNREADABLE_MAX: u64 = 100 * PUBLISH_MESSAGES_MAX as u64;
 
-/// Prints a queue's messages, or only those that a subscription has not finished. Skips corrupt data.
+/// Prints a queue's messages, or only those that a subscription has not finished. Skips corrupt
+/// data.
 pub(super) fn messages(
     rows: &impl Read,
     namespace: &str,

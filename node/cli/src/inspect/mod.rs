@@ -42,15 +42,15 @@ pub(super) struct Args {
     /// Print the contents of the key-value store, one JSON object per line.
     #[arg(long, conflicts_with = "queue")]
     kv: bool,
-    /// Print what has yet to be relayed to other partitions, one JSON object per line. With --queue, only the
-    /// messages for that queue.
+    /// Print what has yet to be relayed to other partitions, one JSON object per line. With
+    /// --queue, only the messages for that queue.
     #[arg(long, conflicts_with_all = ["kv", "sub", "partition"])]
     in_transit: bool,
     /// Namespace of the queue or key-value store.
     #[arg(long, value_name = "NAME", default_value = "default")]
     namespace: String,
-    /// Partition of the queue or key-value store; `quorate shard list` shows its shard. Required for a
-    /// partitioned queue [default: 0].
+    /// Partition of the queue or key-value store; `quorate shard list` shows its shard. Required
+    /// for a partitioned queue [default: 0].
     #[arg(long, value_name = "K", value_parser = partition::number())]
     partition: Option<u32>,
     /// Output format.

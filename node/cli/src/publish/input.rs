@@ -11,7 +11,8 @@ use crate::Failure;
 
 /// Size of the read buffer.
 const BUFFER_BYTES: usize = 1024 * 1024;
-/// Maximum length of a JSON line. Each body byte may be escaped as six characters, and other fields need space too.
+/// Maximum length of a JSON line. Each body byte may be escaped as six characters, and other fields
+/// need space too.
 const OBJECT_BYTES_MAX: usize = 6 * BODY_BYTES_MAX + 1024 * 1024;
 
 /// The format of an input file.

@@ -45,12 +45,12 @@ pub(super) struct Args {
     /// Message body. Use --file instead to publish several messages.
     #[arg(required_unless_present = "file", conflicts_with = "file")]
     body: Option<String>,
-    /// Read messages from a file; - reads standard input. Stops at the first rejected line; no later line is
-    /// stored.
+    /// Read messages from a file; - reads standard input. Stops at the first rejected line; no
+    /// later line is stored.
     #[arg(long, value_name = "PATH|-")]
     file: Option<std::path::PathBuf>,
-    /// Format of the file. A jsonl object needs body or body_base64, and may have key, id, headers, subject,
-    /// delay or at, ttl and priority. Options supply the defaults for omitted fields.
+    /// Format of the file. A jsonl object needs body or body_base64, and may have key, id, headers,
+    /// subject, delay or at, ttl and priority. Options supply the defaults for omitted fields.
     #[arg(long, value_enum, default_value_t, conflicts_with = "body")]
     format: Form,
     /// Message key, at most 1 KiB; with --file, it applies to every message.
@@ -59,8 +59,8 @@ pub(super) struct Args {
     /// Take the key from this field of the JSON body.
     #[arg(long, value_name = "/JSON/POINTER", value_parser = pointer)]
     key_field: Option<String>,
-    /// Deduplication id, at most 256 bytes. While the message is in the queue, another with the same id is
-    /// not stored.
+    /// Deduplication id, at most 256 bytes. While the message is in the queue, another with the
+    /// same id is not stored.
     #[arg(long, conflicts_with = "id_field")]
     id: Option<String>,
     /// Take the id from this field of the JSON body.
@@ -85,7 +85,8 @@ pub(super) struct Args {
     /// Priority, from 0 to 127 (highest). Requires a queue with priorities enabled.
     #[arg(long, value_name = "0-127", default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=127))]
     priority: u8,
-    /// Store the messages in this partition, counted from 0 [default: chosen by the key, or else the id].
+    /// Store the messages in this partition, counted from 0 [default: chosen by the key, or else
+    /// the id].
     #[arg(long, value_name = "K", value_parser = partition::number())]
     partition: Option<u32>,
     /// Maximum number of unconfirmed messages in flight.
@@ -115,7 +116,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     .bind(&client, &args.queue)
     .await?;
     let queue = part.client.raw_queue(&args.queue);
-    // Stopping at a refusal sends everything through one partition, which hides the positions in the others, so a single message does without it.
+    // Stopping at a refusal sends everything through one partition, which hides the positions in
+    // the others, so a single message does without it.
     let producer = queue
         .producer()
         .window(args.window)
@@ -199,7 +201,8 @@ impl Run<'_> {
                 () = stop.requested() => return Err(Failure::new("interrupted", "")),
                 sent = producer.send(message) => match sent {
                     Ok(pending) => {
-                        // Lines enter at partition 0, and the number of partitions may rise meanwhile.
+                        // Lines enter at partition 0, and the number of partitions may rise
+                        // meanwhile.
                         let chosen = pending.partition().filter(|it| *it == 0 || self.report.whole);
                         self.report.sent_to(producer.partitions(), self.args.partition.or(chosen));
                         self.pending.push_back((number, pending));
@@ -213,7 +216,8 @@ impl Run<'_> {
         }
     }
 
-    /// Waits for the oldest receipt, then records all that are ready. Returns whether any line has failed. Waits forever if none is pending. Cancel safe.
+    /// Waits for the oldest receipt, then records all that are ready. Returns whether any line has
+    /// failed. Waits forever if none is pending. Cancel safe.
     async fn collect_receipts(&mut self) -> bool {
         let Some((number, pending)) = self.pending.front_mut() else {
             return std::future::pending().await;

@@ -93,7 +93,8 @@ impl Report {
     }
 
     pub(super) fn not_sent(&mut self, line: u64, error: Error) {
-        // Results arrive in line order, but a later line may have failed to send first. Keep the earliest failure.
+        // Results arrive in line order, but a later line may have failed to send first. Keep the
+        // earliest failure.
         if self.failed.as_ref().is_none_or(|(first, _)| line < *first) {
             self.failed = Some((line, error));
         }

@@ -7,7 +7,8 @@ use super::restored;
 use crate::output::warn;
 use crate::partition::{LOOKUP_MAX, Part, ask_each, count_of, list_text};
 
-/// Prints a queue's warnings to standard error. They are only advice, so a failure to fetch them is ignored.
+/// Prints a queue's warnings to standard error. They are only advice, so a failure to fetch them is
+/// ignored.
 pub(crate) async fn warn_about(client: &Client, name: &str) {
     warnings(client, name)
         .await
@@ -16,7 +17,8 @@ pub(crate) async fn warn_about(client: &Client, name: &str) {
         .for_each(|warning| warn(warning));
 }
 
-/// Fetches a queue's warnings. Their counts are per partition, so each names the partitions that it applies to.
+/// Fetches a queue's warnings. Their counts are per partition, so each names the partitions that it
+/// applies to.
 pub(super) async fn warnings(client: &Client, name: &str) -> Result<Vec<String>, Error> {
     let partitions = count_of(client, name).await?;
     if partitions == 0 {

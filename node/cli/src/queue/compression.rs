@@ -34,7 +34,8 @@ pub(crate) async fn apply(
     Ok(client.queues().set_compression(queue, given.into()).await?)
 }
 
-/// Sets the compression as the second step of `queue create`. It may replace the default, which an interrupted create leaves behind, but not another explicit choice.
+/// Sets the compression as the second step of `queue create`. It may replace the default, which an
+/// interrupted create leaves behind, but not another explicit choice.
 pub(super) async fn on_create(
     given: Option<CompressionArg>,
     client: &Client,

@@ -46,14 +46,15 @@ pub(crate) struct Args {
     /// Overflow policy; requires --max-length or --max-bytes [default: reject].
     #[arg(long, value_enum)]
     on_full: Option<FullArg>,
-    /// Retention rule: until-done, for:7d, size:10GiB, count:1000000 or latest-per-key; may be repeated.
-    /// until-done keeps a message until every subscription has finished with it. Without until-done, the
-    /// other rules (such as for:7d alone) also drop unread messages. To keep acknowledged messages for a week
-    /// and never drop unread ones, use `--retain until-done --retain for:7d` [default: until-done].
+    /// Retention rule: until-done, for:7d, size:10GiB, count:1000000 or latest-per-key; may be
+    /// repeated. until-done keeps a message until every subscription has finished with it. Without
+    /// until-done, the other rules (such as for:7d alone) also drop unread messages. To keep
+    /// acknowledged messages for a week and never drop unread ones, use
+    /// `--retain until-done --retain for:7d` [default: until-done].
     #[arg(long, value_name = "RULE", value_parser = rule)]
     retain: Vec<Rule>,
-    /// Route messages whose subject matches this pattern into the queue, such as orders.*.created or
-    /// orders.>; may be repeated.
+    /// Route messages whose subject matches this pattern into the queue, such as orders.*.created
+    /// or orders.>; may be repeated.
     #[arg(long, value_name = "PATTERN")]
     route: Vec<String>,
     /// Size of the message history kept for `quorate trace`, 64KiB to 1GiB [default: no tracing].
@@ -66,13 +67,13 @@ pub(crate) struct Args {
     /// Delivery order of the default subscription.
     #[arg(long, value_enum, default_value_t = OrderArg::None)]
     order: OrderArg,
-    /// Divide the queue into this many partitions, up to 1024, which can be on different nodes. A message's
-    /// key chooses its partition, or else its id. Limits and ids apply to each partition [default: 1,
-    /// but an existing queue may have more].
+    /// Divide the queue into this many partitions, up to 1024, which can be on different nodes. A
+    /// message's key chooses its partition, or else its id. Limits and ids apply to each partition
+    /// [default: 1, but an existing queue may have more].
     #[arg(long, value_name = "P", value_parser = partition::count())]
     partitions: Option<u32>,
-    /// Use at most this many shards, 1 to 64, if the namespace needs more partitions. 1 keeps them in the
-    /// namespace's own shard [default: a data shard for each].
+    /// Use at most this many shards, 1 to 64, if the namespace needs more partitions. 1 keeps them
+    /// in the namespace's own shard [default: a data shard for each].
     #[arg(long, value_name = "N", value_parser = partition::shards(), requires = "partitions")]
     shards: Option<u32>,
     #[command(flatten)]

@@ -61,10 +61,11 @@ Examples:
         #[command(flatten)]
         options: Options,
     },
-    /// Change the settings of a queue and its default subscription; omitted options keep their values.
+    /// Change the settings of a queue and its default subscription; omitted options keep their
+    /// values.
     Update(update::Args),
-    /// Remove all messages from every subscription of a queue, except those that consumers hold. On a
-    /// terminal, it asks first.
+    /// Remove all messages from every subscription of a queue, except those that consumers hold. On
+    /// a terminal, it asks first.
     #[command(after_help = "\
 Examples:
   Check the backlog, then purge it:
@@ -72,8 +73,8 @@ Examples:
     quorate queue purge orders
 ")]
     Purge(Destroy),
-    /// Delete a queue with all its messages and subscriptions. On a terminal, it asks first if messages would
-    /// be lost.
+    /// Delete a queue with all its messages and subscriptions. On a terminal, it asks first if
+    /// messages would be lost.
     #[command(after_help = "\
 Examples:
   Delete a queue:
@@ -274,7 +275,8 @@ fn summary(queue: &QueueInfo, is_complete: bool, frame: &mut Frame) -> Result<()
 }
 
 impl Destroy {
-    /// A client, once the user at a terminal has confirmed the loss of messages. Scripts are not asked.
+    /// A client, once the user at a terminal has confirmed the loss of messages. Scripts are not
+    /// asked.
     async fn confirmed(&self, action: &str) -> Result<Client, Failure> {
         let client = self.options.connect().await?;
         let mut pending = match check::warnings(&client, &self.name).await {

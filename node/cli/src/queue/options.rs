@@ -1,4 +1,5 @@
-//! The options of a queue in `queue create` and `queue show`: labels, lifetime and dead-letter exchange.
+//! The options of a queue in `queue create` and `queue show`: labels, lifetime and dead-letter
+//! exchange.
 
 use std::time::Duration;
 
@@ -41,7 +42,8 @@ fn different_options_error(name: &str) -> Failure {
 }
 
 impl OptionFlags {
-    /// Rejects options that a partitioned queue cannot have, before the queue is created without them.
+    /// Rejects options that a partitioned queue cannot have, before the queue is created without
+    /// them.
     pub(super) fn check_partitioned(&self) -> Result<(), Failure> {
         if !self.auto_delete && self.expires.is_none() && self.dead_letter_exchange.is_none() {
             return Ok(());

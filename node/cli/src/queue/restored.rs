@@ -22,7 +22,8 @@ pub(super) fn missing_queue_text(queue: &str, partitions: u32) -> String {
     )
 }
 
-/// Suggests a repair command. `partitions` is the count according to partition 0, if that has the queue.
+/// Suggests a repair command. `partitions` is the count according to partition 0, if that has the
+/// queue.
 fn repair_hint(queue: &str, partitions: Option<u32>) -> String {
     let queue = quoted(queue);
     match partitions {
@@ -57,7 +58,8 @@ pub(super) fn warn_if_lacking(queues: &[QueueDetails]) {
     }
 }
 
-/// Warns about queues that have more partitions according to another shard than according to partition 0. `only` limits the check to one queue.
+/// Warns about queues that have more partitions according to another shard than according to
+/// partition 0. `only` limits the check to one queue.
 pub(super) async fn warn_if_forgotten(client: &Client, only: Option<&str>) {
     for (what, action) in forgotten(client, only).await {
         warn(&format!("{what}. {CAUSE}: {action}"));

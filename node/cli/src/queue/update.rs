@@ -34,8 +34,8 @@ Examples:
 pub(crate) struct Args {
     /// The queue.
     name: String,
-    /// Default message TTL, counted from when a message becomes due; 0: never expire. Applies only to
-    /// messages published from now on.
+    /// Default message TTL, counted from when a message becomes due; 0: never expire. Applies only
+    /// to messages published from now on.
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     ttl: Option<Duration>,
     /// Enable or disable message priorities.
@@ -50,14 +50,15 @@ pub(crate) struct Args {
     /// Overflow policy when --max-length or --max-bytes is reached.
     #[arg(long, value_enum)]
     on_full: Option<FullArg>,
-    /// Retention rule: until-done, for:7d, size:10GiB, count:1000000 or latest-per-key; may be repeated.
-    /// Replaces the current rules, except that latest-per-key is fixed at creation. Without until-done, the
-    /// other rules (such as for:7d alone) also drop unread messages. To keep acknowledged messages for a week
-    /// and never drop unread ones, use `--retain until-done --retain for:7d`.
+    /// Retention rule: until-done, for:7d, size:10GiB, count:1000000 or latest-per-key; may be
+    /// repeated. Replaces the current rules, except that latest-per-key is fixed at creation.
+    /// Without until-done, the other rules (such as for:7d alone) also drop unread messages. To
+    /// keep acknowledged messages for a week and never drop unread ones, use
+    /// `--retain until-done --retain for:7d`.
     #[arg(long, value_name = "RULE", value_parser = rule)]
     retain: Vec<Rule>,
-    /// Route messages whose subject matches this pattern into the queue; may be repeated. Replaces all
-    /// current routes.
+    /// Route messages whose subject matches this pattern into the queue; may be repeated. Replaces
+    /// all current routes.
     #[arg(long, value_name = "PATTERN")]
     route: Vec<String>,
     /// Remove all routes.
@@ -72,11 +73,12 @@ pub(crate) struct Args {
     /// Raise the number of partitions, up to 1024; requires --remap-keys. It can never be lowered.
     #[arg(long, value_name = "P", value_parser = partition::count())]
     partitions: Option<u32>,
-    /// Accept that keys move to other partitions, while their stored messages, ids and local KV keys stay.
+    /// Accept that keys move to other partitions, while their stored messages, ids and local KV
+    /// keys stay.
     #[arg(long, requires = "partitions")]
     remap_keys: bool,
-    /// Use at most this many shards, 1 to 64, if the namespace needs more partitions. 1 keeps them in the
-    /// namespace's own shard [default: a data shard for each].
+    /// Use at most this many shards, 1 to 64, if the namespace needs more partitions. 1 keeps them
+    /// in the namespace's own shard [default: a data shard for each].
     #[arg(long, value_name = "N", value_parser = partition::shards(), requires = "partitions")]
     shards: Option<u32>,
     #[command(flatten)]

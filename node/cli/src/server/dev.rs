@@ -1,4 +1,5 @@
-//! `quorate dev`: runs a whole cluster in one process, for development and for testing applications.
+//! `quorate dev`: runs a whole cluster in one process, for development and for testing
+//! applications.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -53,8 +54,8 @@ pub struct Args {
     /// Directory for the nodes' data, reused at the next start
     #[arg(long, default_value = DATA_DIR, value_name = "DIR")]
     data_dir: PathBuf,
-    /// First port. Node i listens for clients on PORT + 10·(i−1), and uses the next two ports for peers and
-    /// HTTP; 0: pick free ports and print them
+    /// First port. Node i listens for clients on PORT + 10·(i−1), and uses the next two ports for
+    /// peers and HTTP; 0: pick free ports and print them
     #[arg(long, value_name = "PORT", default_value_t = 7400, value_parser = clap::value_parser!(u16).range(0..=65_000))]
     port_base: u16,
     /// Keep the data in a temporary directory that is deleted on exit
@@ -63,21 +64,25 @@ pub struct Args {
     /// Enable TLS and authentication. An administrator's token is written to the data directory
     #[arg(long)]
     secure: bool,
-    /// IP address for clients of every protocol, such as 0.0.0.0 in a container. An address beyond loopback
-    /// needs --secure or --insecure. Certificates cover localhost and this address, so with --secure give the
-    /// one that clients use
+    /// IP address for clients of every protocol, such as 0.0.0.0 in a container. An address beyond
+    /// loopback needs --secure or --insecure. Certificates cover localhost and this address, so
+    /// with --secure give the one that clients use
     #[arg(long, value_name = "IP", default_value_t = LOOPBACK, value_parser = ip)]
     listen: IpAddr,
-    /// Allow --listen beyond loopback without TLS. Until there are users, anyone who connects has full access
+    /// Allow --listen beyond loopback without TLS. Until there are users, anyone who connects has
+    /// full access
     #[arg(long, conflicts_with = "secure")]
     insecure: bool,
-    /// Host names under which a cluster without users answers HTTP requests, besides localhost and addresses
+    /// Host names under which a cluster without users answers HTTP requests, besides localhost and
+    /// addresses
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     http_hosts: Vec<String>,
-    /// Serve AMQP 0-9-1 on the first node, on port 5672 unless another is given. Log in as guest/guest
+    /// Serve AMQP 0-9-1 on the first node, on port 5672 unless another is given. Log in as
+    /// guest/guest
     #[arg(long, value_name = "PORT", num_args = 0..=1, default_missing_value = "5672", value_parser = clap::value_parser!(u16).range(1..))]
     amqp: Option<u16>,
-    /// Serve Kafka clients, on one port for each node from 9092 or the given one. 0 chooses free ports
+    /// Serve Kafka clients, on one port for each node from 9092 or the given one. 0 chooses free
+    /// ports
     #[arg(long, value_name = "PORT", num_args = 0..=1, default_missing_value = "9092", value_parser = clap::value_parser!(u16).range(..65_500))]
     kafka: Option<u16>,
 }
@@ -219,7 +224,8 @@ pub async fn run(args: Args) -> Result<(), Failure> {
             .filter_map(|it| quorate_kafka::Gateway::start(it, Default::default())),
     );
     let mut leadership = nodes[0].shard().leadership.clone();
-    // Drop the watch's read guard right away. Holding it would block other users of the leadership channel.
+    // Drop the watch's read guard right away. Holding it would block other users of the leadership
+    // channel.
     let led = async { leadership.wait_for(|l| l.leader.is_some()).await.is_ok() };
     tokio::select! {
         biased;
@@ -366,7 +372,8 @@ fn invalid_log_levels(e: Invalid) -> Failure {
     Failure::usage(e.to_string(), "correct the RUST_LOG environment variable")
 }
 
-/// Like the start failure of `serve`, but the hints refer to ports, because `dev` takes no addresses.
+/// Like the start failure of `serve`, but the hints refer to ports, because `dev` takes no
+/// addresses.
 fn dev_not_started(e: &StartError) -> Failure {
     match e {
         StartError::Listen { addr, source, .. }
@@ -412,7 +419,8 @@ fn configs(args: &Args, ports: &[u16], dir: &Path) -> Vec<Config> {
         config.peer_addr = addr(LOOPBACK, ports[1]);
         config.http_addr = addr(args.listen, ports[2]);
         config.insecure = args.insecure;
-        // Never empty: a container's port is often published on loopback, where DNS rebinding reaches it.
+        // Never empty: a container's port is often published on loopback, where DNS rebinding
+        // reaches it.
         config.http.hosts = [&args.http_hosts[..], &["localhost".into()]].concat();
         config.bootstrap = bootstrap.clone();
         config

@@ -1,6 +1,7 @@
 //! `--peer-fallback-host`: a second route to each peer, for when DNS has no answer or a stale one.
 //!
-//! Kubernetes' DNS caches a pod's former address, or its absence, for 30 s. A Service's address is stable.
+//! Kubernetes' DNS caches a pod's former address, or its absence, for 30 s. A Service's address is
+//! stable.
 
 use std::io;
 use std::sync::Arc;
@@ -61,7 +62,8 @@ impl Transport for Fallback {
         let mut own = self.inner.connect(addr);
         let Some(fallback) = fallback else { return own };
         let inner = self.inner.clone();
-        // Return only the primary address's error: a refused connection starts an election, and a Service without endpoints also refuses connections.
+        // Return only the primary address's error: a refused connection starts an election, and a
+        // Service without endpoints also refuses connections.
         Box::pin(async move {
             match tokio::time::timeout(HEAD_START, &mut own).await {
                 Ok(Err(error)) if error.kind() != io::ErrorKind::ConnectionRefused => {

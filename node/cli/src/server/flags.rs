@@ -7,8 +7,8 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::settings::{self, Settings};
 
-/// Flags of `serve`. Each but `--config` and `--print-config` is also a key of the file and a `QUORATE_…`
-/// variable.
+/// Flags of `serve`. Each but `--config` and `--print-config` is also a key of the file and a
+/// `QUORATE_…` variable.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -41,10 +41,12 @@ pub struct Args {
     /// Serve only metrics and health checks on --http-addr
     #[arg(long)]
     no_http_api: bool,
-    /// Comma-separated host names, besides localhost, under which a cluster without users serves the HTTP API
+    /// Comma-separated host names, besides localhost, under which a cluster without users serves
+    /// the HTTP API
     #[arg(long, value_name = "NAMES")]
     http_hosts: Option<String>,
-    /// Comma-separated origins, such as `https://app.example.com`, whose pages may call the HTTP API
+    /// Comma-separated origins, such as `https://app.example.com`, whose pages may call the HTTP
+    /// API
     #[arg(long, value_name = "ORIGINS")]
     http_cors_origins: Option<String>,
     /// How long the HTTP API remembers an Idempotency-Key [default: 1h]
@@ -57,18 +59,20 @@ pub struct Args {
     /// RabbitMQ definitions (JSON) whose policies give arguments to AMQP queues and exchanges
     #[arg(long, value_name = "FILE")]
     amqp_policy: Option<String>,
-    /// Maximum number of AMQP connections. Each also counts as up to two client connections [default: 1024]
+    /// Maximum number of AMQP connections. Each also counts as up to two client connections
+    /// [default: 1024]
     #[arg(long, value_name = "N")]
     amqp_connections_max: Option<String>,
-    /// Listen addresses (host:port, separated by commas) for Kafka clients, with the TLS settings of
-    /// --client-addr. Set it on every node [default: none]
+    /// Listen addresses (host:port, separated by commas) for Kafka clients, with the TLS settings
+    /// of --client-addr. Set it on every node [default: none]
     #[arg(long, value_name = "ADDRS")]
     kafka_addr: Option<String>,
     /// Addresses that Kafka clients use to reach this node, one for each of --kafka-addr
     /// [default: the listen addresses]
     #[arg(long, value_name = "ADDRS")]
     advertise_kafka_addr: Option<String>,
-    /// Namespace of Kafka clients whose SASL user name does not start with NAMESPACE: [default: default]
+    /// Namespace of Kafka clients whose SASL user name does not start with NAMESPACE: [default:
+    /// default]
     #[arg(long, value_name = "NAME")]
     kafka_namespace: Option<String>,
     /// Partitions of a Kafka topic that is created without a count [default: 1]
@@ -77,20 +81,21 @@ pub struct Args {
     /// Whether Kafka clients create missing topics by using them: true or false [default: true]
     #[arg(long, value_name = "BOOL")]
     kafka_auto_create: Option<String>,
-    /// Address (host:port) that clients use to reach this node, if it differs from the listen address, as in
-    /// a container. Each node needs its own, also behind a load balancer
+    /// Address (host:port) that clients use to reach this node, if it differs from the listen
+    /// address, as in a container. Each node needs its own, also behind a load balancer
     #[arg(long, value_name = "ADDR")]
     advertise_client_addr: Option<String>,
-    /// Address (host:port) that other nodes use to reach this node, if it differs from the listen address
+    /// Address (host:port) that other nodes use to reach this node, if it differs from the listen
+    /// address
     #[arg(long, value_name = "ADDR")]
     advertise_peer_addr: Option<String>,
     /// Second host name to try for a peer whose own name does not resolve or respond, such as
     /// {}-peer.example. {} stands for the first label of the peer's host name
     #[arg(long, value_name = "TEMPLATE")]
     peer_fallback_host: Option<String>,
-    /// Initial members of a new cluster: n1=host:7401,n2=host:7401,n3=host:7401. Only new nodes form a
-    /// cluster; the list is ignored afterwards. With --join, a node that is not in the list joins those
-    /// members
+    /// Initial members of a new cluster: n1=host:7401,n2=host:7401,n3=host:7401. Only new nodes
+    /// form a cluster; the list is ignored afterwards. With --join, a node that is not in the list
+    /// joins those members
     #[arg(long, value_name = "NAME=ADDR,…")]
     bootstrap: Option<String>,
     /// Peer addresses of an existing cluster to join: host:7401,… Ignored once the node is a member
@@ -99,15 +104,16 @@ pub struct Args {
     /// If the data directory is corrupt or has lost its log, move it aside and join as a new member
     #[arg(long)]
     rejoin: bool,
-    /// UID of the Kubernetes pod that runs the node. A removed member exits; when started in a different pod,
-    /// it deletes its old data and joins as a new member
+    /// UID of the Kubernetes pod that runs the node. A removed member exits; when started in a
+    /// different pod, it deletes its old data and joins as a new member
     #[arg(long, value_name = "UID")]
     pod_uid: Option<String>,
     /// Failure domain of this node. With three or more zones, none holds a majority of a data shard
     /// [default: none]
     #[arg(long, value_name = "NAME")]
     zone: Option<String>,
-    /// Nodes that join when shard 0 has this many members become data nodes; 0: no limit [default: 0]
+    /// Nodes that join when shard 0 has this many members become data nodes; 0: no limit [default:
+    /// 0]
     #[arg(long, value_name = "N")]
     voters_max: Option<String>,
     /// Replicas of each data shard, 3 or 5 [default: 3]
@@ -120,19 +126,20 @@ pub struct Args {
     /// New namespaces share existing data shards once there are this many per node [default: 4]
     #[arg(long, value_name = "N")]
     shards_per_node: Option<String>,
-    /// Data shards refuse requests on this node when it has not reached the leader of shard 0 for this long,
-    /// at least 5s; 0: never [default: 0]
+    /// Data shards refuse requests on this node when it has not reached the leader of shard 0 for
+    /// this long, at least 5s; 0: never [default: 0]
     #[arg(long, value_name = "DURATION")]
     catalogue_max_age: Option<String>,
-    /// Purge old Raft log entries when the log exceeds both this size and the size that queued messages need
-    /// [default: 512MiB]
+    /// Purge old Raft log entries when the log exceeds both this size and the size that queued
+    /// messages need [default: 512MiB]
     #[arg(long, value_name = "SIZE")]
     log_bytes_max: Option<String>,
-    /// Size limit for the log and, separately, the state; publishing stops at 90% of it [default: 1024GiB]
+    /// Size limit for the log and, separately, the state; publishing stops at 90% of it [default:
+    /// 1024GiB]
     #[arg(long, value_name = "SIZE")]
     map_bytes_max: Option<String>,
-    /// Maximum number of client connections, also capped by the open file limit. Beyond it, the connection
-    /// that has been idle longest is closed [default: 4096]
+    /// Maximum number of client connections, also capped by the open file limit. Beyond it, the
+    /// connection that has been idle longest is closed [default: 4096]
     #[arg(long, value_name = "N")]
     client_connections_max: Option<String>,
     /// Maximum number of connections with producers or consumers per user [default: 3072]
@@ -141,34 +148,35 @@ pub struct Args {
     /// Rate limit per user, in calls, batches and transactions per second; 0: no limit [default: 0]
     #[arg(long, value_name = "N")]
     user_requests_per_second: Option<String>,
-    /// Maximum number of subscriptions with their own metrics; those with the longest backlogs are chosen
-    /// [default: 1000]
+    /// Maximum number of subscriptions with their own metrics; those with the longest backlogs are
+    /// chosen [default: 1000]
     #[arg(long, value_name = "N")]
     metrics_subscriptions_max: Option<String>,
-    /// Disk space reserved for acknowledgements, purges and deletes. Publishing stops when the disk of the
-    /// log or the state has less than this free [default: 256MiB]
+    /// Disk space reserved for acknowledgements, purges and deletes. Publishing stops when the disk
+    /// of the log or the state has less than this free [default: 256MiB]
     #[arg(long, value_name = "SIZE")]
     disk_reserve: Option<String>,
-    /// Worker threads for clients and consensus, up to 1024; 0: one per core. With 1, a slow disk read delays
-    /// everything [default: 0]
+    /// Worker threads for clients and consensus, up to 1024; 0: one per core. With 1, a slow disk
+    /// read delays everything [default: 0]
     #[arg(long, value_name = "N")]
     threads: Option<String>,
     /// Interval between the leader's heartbeats to its followers [default: 100ms]
     #[arg(long, value_name = "DURATION")]
     heartbeat: Option<String>,
-    /// Raft election timeout. An unresponsive leader is replaced within twice this time [default: 800ms]
+    /// Raft election timeout. An unresponsive leader is replaced within twice this time [default:
+    /// 800ms]
     #[arg(long, value_name = "DURATION")]
     election_timeout: Option<String>,
-    /// The leader transfers leadership if pending log writes make no progress for this long; at least 500ms
-    /// [default: 5s]
+    /// The leader transfers leadership if pending log writes make no progress for this long; at
+    /// least 500ms [default: 5s]
     #[arg(long, value_name = "DURATION")]
     log_stall_after: Option<String>,
-    /// Rate limit in bytes per second for sending a snapshot to a member that is catching up, at least 1MiB;
-    /// 0: no limit [default: 0]
+    /// Rate limit in bytes per second for sending a snapshot to a member that is catching up, at
+    /// least 1MiB; 0: no limit [default: 0]
     #[arg(long, value_name = "SIZE")]
     snapshot_rate: Option<String>,
-    /// Automatically compact a member when the free space in its state file exceeds both this size and the
-    /// space in use; 0: never [default: 0]
+    /// Automatically compact a member when the free space in its state file exceeds both this size
+    /// and the space in use; 0: never [default: 0]
     #[arg(long, value_name = "SIZE")]
     compact_above: Option<String>,
     /// Destination of scheduled backups, which the leader writes: a directory or s3://BUCKET/FOLDER
@@ -181,14 +189,16 @@ pub struct Args {
     /// Number of scheduled backups to keep; 0: all [default: 24]
     #[arg(long, value_name = "N")]
     backup_keep: Option<String>,
-    /// Rate limit for scheduled backups in bytes per second, at least 64KiB; 0: no limit [default: 64MiB]
+    /// Rate limit for scheduled backups in bytes per second, at least 64KiB; 0: no limit [default:
+    /// 64MiB]
     #[arg(long, value_name = "SIZE")]
     backup_rate: Option<String>,
     /// Initialize the cluster from this backup if all --bootstrap nodes are new; ignored otherwise
     #[arg(long, value_name = "FILE|URL")]
     restore_from: Option<String>,
     /// The node's TLS certificate, for client and peer connections. It must have the URI name
-    /// quorate://CLUSTER/node/NAME; `quorate tls issue` creates one. TLS files are reloaded when they change
+    /// quorate://CLUSTER/node/NAME; `quorate tls issue` creates one. TLS files are reloaded when
+    /// they change
     #[arg(long, value_name = "FILE")]
     tls_cert: Option<String>,
     /// Private key of the node's TLS certificate
@@ -200,9 +210,9 @@ pub struct Args {
     /// CA certificates for verifying the other nodes of the cluster
     #[arg(long, value_name = "FILE")]
     tls_peer_ca: Option<String>,
-    /// File with a bootstrap token, a line of at least 32 characters. Until the first user exists, all
-    /// requests require this token; use it to create the first administrator. The file is not needed
-    /// afterwards
+    /// File with a bootstrap token, a line of at least 32 characters. Until the first user exists,
+    /// all requests require this token; use it to create the first administrator. The file is not
+    /// needed afterwards
     #[arg(long, value_name = "FILE")]
     first_token_file: Option<String>,
     /// Accept JSON Web Tokens (JWT) from this issuer, matched against the `iss` claim
@@ -211,25 +221,27 @@ pub struct Args {
     /// Required JWT audience, matched against the `aud` claim
     #[arg(long, value_name = "NAME")]
     jwt_audience: Option<String>,
-    /// The issuer's public keys as a JWK set (JWKS): an https URL, or a file, which is reloaded when it
-    /// changes
+    /// The issuer's public keys as a JWK set (JWKS): an https URL, or a file, which is reloaded
+    /// when it changes
     #[arg(long, value_name = "FILE|URL")]
     jwt_keys: Option<String>,
     /// JWT claim that holds the user name, such as `email` [default: sub]
     #[arg(long, value_name = "CLAIM")]
     jwt_user_claim: Option<String>,
-    /// Allow listening on non-loopback addresses even though anyone who can reach the node can connect
+    /// Allow listening on non-loopback addresses even though anyone who can reach the node can
+    /// connect
     #[arg(long)]
     insecure: bool,
-    /// Log level: error, warn, info, debug or trace, optionally per module, as in info,quorate_raft=debug.
-    /// SIGHUP reloads it from the configuration file [default: info]
+    /// Log level: error, warn, info, debug or trace, optionally per module, as in
+    /// info,quorate_raft=debug. SIGHUP reloads it from the configuration file [default: info]
     #[arg(long, value_name = "LEVELS")]
     log: Option<String>,
     /// Log format: text, or json for one object per line [default: text]
     #[arg(long, value_name = "FORMAT")]
     log_format: Option<String>,
-    /// OpenTelemetry collector to export traces to by OTLP over gRPC, such as http://127.0.0.1:4317. A
-    /// message gets spans only if its publisher samples the trace [default: none]
+    /// OpenTelemetry collector to export traces to by OTLP over gRPC, such as
+    /// http://127.0.0.1:4317. A message gets spans only if its publisher samples the trace
+    /// [default: none]
     #[arg(long, value_name = "URL")]
     otlp_endpoint: Option<String>,
     /// TOML configuration file with any of these settings
@@ -238,13 +250,15 @@ pub struct Args {
     /// Print the effective settings and their sources, then exit
     #[arg(long)]
     pub(super) print_config: bool,
-    /// The settings as [`Args::runtime`] found them: their file may be a pipe, which can be read only once.
+    /// The settings as [`Args::runtime`] found them: their file may be a pipe, which can be read
+    /// only once.
     #[arg(skip)]
     pub(super) first: Option<Result<Settings, settings::Error>>,
 }
 
 impl Args {
-    /// Builds the runtime that the settings specify. Invalid settings are reported later by [`super::serve::run`].
+    /// Builds the runtime that the settings specify. Invalid settings are reported later by
+    /// [`super::serve::run`].
     pub fn runtime(&mut self) -> std::io::Result<Runtime> {
         let settings = self
             .first

@@ -9,7 +9,8 @@ use tracing_subscriber::{Layer as _, Registry, fmt, reload};
 
 use super::recent::Lines;
 
-/// These libraries' messages below `error` help only their own developers. h2 warns about individual frames, so any client could flood the log.
+/// These libraries' messages below `error` help only their own developers. h2 warns about
+/// individual frames, so any client could flood the log.
 const LIBRARIES: &str = "openraft=error,h2=error";
 
 /// What is logged, and how.

@@ -1,4 +1,5 @@
-//! The settings for logging and backups. They are apart from the others, which a fuzz target compiles alone.
+//! The settings for logging and backups. They are apart from the others, which a fuzz target
+//! compiles alone.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Supplies this process's settings and recent log lines to debug bundles, with credentials redacted.
+//! Supplies this process's settings and recent log lines to debug bundles, with credentials
+//! redacted.
 
 use std::collections::VecDeque;
 use std::io;
@@ -48,7 +49,8 @@ impl Process for Recent {
     }
 }
 
-/// Redacts the user info and query of URLs. Other settings only name the files that contain secrets.
+/// Redacts the user info and query of URLs. Other settings only name the files that contain
+/// secrets.
 fn without_credentials(text: &str) -> String {
     let mut clean = String::with_capacity(text.len());
     let mut rest = text;

@@ -93,7 +93,8 @@ impl Secured {
         Ok(())
     }
 
-    /// Creates the administrator unless it exists. Returns example shell commands for using the cluster.
+    /// Creates the administrator unless it exists. Returns example shell commands for using the
+    /// cluster.
     pub(super) async fn open(&self, endpoints: &[String]) -> Result<[String; 3], Failure> {
         let ca = self.certificates.join("ca.crt");
         let client = Client::builder()

@@ -26,7 +26,8 @@ use crate::output::print_line;
 const REMOVED: u8 = 8;
 /// Exit code of a node whose release is too old or too new for the cluster's data format.
 const UNREADABLE: u8 = 7;
-/// Exit code of a node whose state has diverged from the other replicas. A restart would hide that from alerts.
+/// Exit code of a node whose state has diverged from the other replicas. A restart would hide that
+/// from alerts.
 const DIFFERS: u8 = 9;
 
 /// How long a stopped node may take to release its data directory.
@@ -127,7 +128,8 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
     }
 }
 
-/// Returns the failure for a fatal error. A removed node in a new pod first prepares its directory for rejoining.
+/// Returns the failure for a fatal error. A removed node in a new pod first prepares its directory
+/// for rejoining.
 async fn handle_fatal(config: &Config, why: &Fatal) -> Result<(), Failure> {
     let begin_anew = async || pod::begin_anew(config).map_err(StartError::from);
     if matches!(why, Fatal::Removed { .. }) && retry_while_in_use(begin_anew).await? {
@@ -182,7 +184,8 @@ async fn serve(
         () = stop.requested() => Ok(()),
         why = node.ended() => Err(why),
     };
-    // Set no exit deadline for a node that restarts in this process, which needs time to close its files.
+    // Set no exit deadline for a node that restarts in this process, which needs time to close its
+    // files.
     if matches!(&ended, Err(why) if !matches!(why, Fatal::Recovers { .. }) && !should_rejoin(why, config))
     {
         start_exit_deadline();
@@ -197,7 +200,8 @@ async fn serve(
     Ok(ended)
 }
 
-/// Retries an operation on a stopped node's directory while that is still in use. An in-flight response may hold it briefly after shutdown.
+/// Retries an operation on a stopped node's directory while that is still in use. An in-flight
+/// response may hold it briefly after shutdown.
 async fn retry_while_in_use<T>(
     attempt: impl AsyncFn() -> Result<T, StartError>,
 ) -> Result<T, Failure> {

@@ -1,5 +1,5 @@
-//! Resolves the settings of `serve`. Precedence: flag, `QUORATE_…` environment variable, configuration file,
-//! default.
+//! Resolves the settings of `serve`. Precedence: flag, `QUORATE_…` environment variable,
+//! configuration file, default.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -138,7 +138,8 @@ impl Settings {
         Ok(Self(all))
     }
 
-    /// Formats each setting's effective value and source as one line. The result is a valid settings file.
+    /// Formats each setting's effective value and source as one line. The result is a valid
+    /// settings file.
     pub fn print(&self) -> String {
         let lines = self.0.iter().map(|(key, (value, source))| {
             let source = match source {
@@ -268,7 +269,8 @@ impl Settings {
         }
     }
 
-    /// The hash of the token that creates the first user. A missing file is assumed to have been used already, and yields a hash that no token matches.
+    /// The hash of the token that creates the first user. A missing file is assumed to have been
+    /// used already, and yields a hash that no token matches.
     fn first_token(&self) -> Result<Option<[u8; 32]>, Invalid> {
         let key = "first-token-file";
         let Some((path, _)) = self.0.get(key) else {

@@ -1,4 +1,5 @@
-//! Handles SIGINT, SIGTERM and SIGHUP for a node, and bounds the shutdown time even if the disk hangs.
+//! Handles SIGINT, SIGTERM and SIGHUP for a node, and bounds the shutdown time even if the disk
+//! hangs.
 
 use std::future::pending;
 use std::time::Duration;
@@ -17,7 +18,8 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
 /// Exit code when graceful shutdown times out.
 const EXIT_SHUTDOWN_TIMEOUT: i32 = 6;
 
-/// A node's shutdown signal. A dedicated thread listens for it, because all runtime threads may be stuck in disk I/O.
+/// A node's shutdown signal. A dedicated thread listens for it, because all runtime threads may be
+/// stuck in disk I/O.
 pub(super) struct NodeStop {
     requested: CancellationToken,
 }
@@ -85,7 +87,8 @@ async fn until_stop(mut stop: Stop, mut hangup: Signal, reload: impl Fn()) {
     start_exit_deadline();
 }
 
-/// Forces the process to exit after `SHUTDOWN_TIMEOUT`, since a hung disk could block shutdown forever. The timer has its own thread, because all runtime threads may be waiting for that disk.
+/// Forces the process to exit after `SHUTDOWN_TIMEOUT`, since a hung disk could block shutdown
+/// forever. The timer has its own thread, because all runtime threads may be waiting for that disk.
 pub(super) fn start_exit_deadline() {
     let end = async {
         Threads.pause(SHUTDOWN_TIMEOUT).await;

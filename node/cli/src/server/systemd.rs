@@ -3,7 +3,8 @@
 use sd_notify::NotifyState;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Reports that the node is a member and is serving. This needs no quorum, so nodes can be restarted one after the other.
+/// Reports that the node is a member and is serving. This needs no quorum, so nodes can be
+/// restarted one after the other.
 pub(super) fn ready() {
     notify(NotifyState::Ready);
 }
@@ -12,7 +13,8 @@ pub(super) fn stopping() {
     notify(NotifyState::Stopping);
 }
 
-/// Sends watchdog pings, if systemd expects them. Like `/livez`, they show that the runtime is responsive.
+/// Sends watchdog pings, if systemd expects them. Like `/livez`, they show that the runtime is
+/// responsive.
 pub(super) fn watchdog() -> Option<AbortOnDropHandle<()>> {
     let interval = sd_notify::watchdog_enabled()? / 3;
     Some(AbortOnDropHandle::new(tokio::spawn(async move {

@@ -19,7 +19,8 @@ use crate::clock::now;
 /// How long a stopping node waits for the remaining spans to be exported.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Exports spans in batches, on a dedicated thread. Spans that the collector does not accept are dropped.
+/// Exports spans in batches, on a dedicated thread. Spans that the collector does not accept are
+/// dropped.
 pub(super) struct Collector {
     provider: SdkTracerProvider,
     tracer: SdkTracer,

@@ -23,9 +23,11 @@ Examples:
 pub(crate) struct Args {
     /// The queue.
     queue: String,
-    /// Subscription name: 1 to 128 characters from a-z A-Z 0-9 . _ -, starting with a letter or digit.
+    /// Subscription name: 1 to 128 characters from a-z A-Z 0-9 . _ -, starting with a letter or
+    /// digit.
     name: String,
-    /// Start at the oldest stored message, after the newest, at a position, at a time, or a duration ago.
+    /// Start at the oldest stored message, after the newest, at a position, at a time, or a
+    /// duration ago.
     #[arg(long, value_name = "earliest|latest|POSITION|TIME|1h", default_value = "earliest", value_parser = start)]
     from: Start,
     /// Delivery order.

@@ -14,17 +14,19 @@ pub(crate) struct LimitFlags {
     /// [default: 0].
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     keep_status: Option<Duration>,
-    /// Rate limit across all consumers, such as 50 (per second), 100/1m or 5000/1d; 0: no limit [default: 0].
+    /// Rate limit across all consumers, such as 50 (per second), 100/1m or 5000/1d; 0: no limit
+    /// [default: 0].
     #[arg(long, value_name = "N[/PERIOD]", value_parser = rate)]
     rate: Option<(u32, Duration)>,
-    /// Deliveries that --rate allows at once after an idle time [default: those of 100ms, at least 1].
+    /// Deliveries that --rate allows at once after an idle time [default: those of 100ms, at least
+    /// 1].
     #[arg(long, value_name = "N")]
     burst: Option<u32>,
     /// Maximum in-flight messages across all consumers; 0: no limit [default: 0].
     #[arg(long, value_name = "N")]
     max_concurrency: Option<u32>,
-    /// Apply --rate and --max-concurrency to each value of this header, such as a tenant; empty: to the whole
-    /// subscription.
+    /// Apply --rate and --max-concurrency to each value of this header, such as a tenant; empty: to
+    /// the whole subscription.
     #[arg(long, value_name = "HEADER")]
     limit_per: Option<String>,
 }

@@ -85,7 +85,8 @@ Examples:
     quorate sub resume orders billing -o json
 ")]
     Resume(Named),
-    /// Move a subscription to another position, to replay or skip messages. Current leases are revoked.
+    /// Move a subscription to another position, to replay or skip messages. Current leases are
+    /// revoked.
     Seek(seek::Args),
 }
 

@@ -23,7 +23,8 @@ pub(crate) struct Args {
     queue: String,
     /// The subscription.
     name: String,
-    /// Continue at the oldest stored message, after the newest, at a position, at a time, or a duration ago.
+    /// Continue at the oldest stored message, after the newest, at a position, at a time, or a
+    /// duration ago.
     #[arg(long, value_name = "earliest|latest|POSITION|TIME|1h", value_parser = start)]
     to: Start,
     #[command(flatten)]

@@ -53,7 +53,8 @@ impl FullArg {
         }
     }
 
-    /// The policy after an update: the given one, or else the previous one if there is still a limit.
+    /// The policy after an update: the given one, or else the previous one if there is still a
+    /// limit.
     pub(crate) fn changed(
         named: Option<Self>,
         limited: bool,
@@ -68,8 +69,8 @@ impl FullArg {
 /// Settings that may be changed later.
 #[derive(clap::Args)]
 pub(crate) struct SubFlags {
-    /// Lease duration (visibility timeout): time to settle a message before it is redelivered, 100ms to 12h
-    /// [default: 30s].
+    /// Lease duration (visibility timeout): time to settle a message before it is redelivered,
+    /// 100ms to 12h [default: 30s].
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     lease: Option<Duration>,
     /// Retry backoff range, from the first delay to the maximum, at most 30d [default: 1s..60s].
@@ -82,11 +83,12 @@ pub(crate) struct SubFlags {
     /// [default: 0].
     #[arg(long, value_name = "N")]
     max_attempts: Option<u32>,
-    /// Action for a message that has exhausted its attempts; requires --max-attempts [default: park].
+    /// Action for a message that has exhausted its attempts; requires --max-attempts [default:
+    /// park].
     #[arg(long, value_enum)]
     on_exhausted: Option<ExhaustedArg>,
-    /// Poison message limit: a message is exhausted after this many consumers in a row die while holding it,
-    /// 3 to 1000000 [default: 5].
+    /// Poison message limit: a message is exhausted after this many consumers in a row die while
+    /// holding it, 3 to 1000000 [default: 5].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(i64::from(DEATHS_MIN)..=i64::from(DEATHS_MAX)))]
     max_deaths: Option<u32>,
     /// Maximum in-flight messages per key, all to the same consumer, 1 to 256; requires --order key
@@ -99,15 +101,16 @@ pub(crate) struct SubFlags {
     /// Only messages with this header; may be repeated.
     #[arg(long, value_name = "K=V", value_parser = header)]
     filter_header: Vec<(String, String)>,
-    /// Publish a copy to another queue when a message is exhausted, parked by a consumer, expired or dropped,
-    /// such as exhausted,parked=dead. An empty queue name removes the rule. May be repeated [default: none].
+    /// Publish a copy to another queue when a message is exhausted, parked by a consumer, expired
+    /// or dropped, such as exhausted,parked=dead. An empty queue name removes the rule. May be
+    /// repeated [default: none].
     #[arg(long, value_name = "EVENT,...=QUEUE", value_parser = forward::rule)]
     forward: Vec<Rule>,
     /// Acknowledge messages before sending them, for at-most-once delivery [default: false].
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     auto_ack: Option<bool>,
-    /// Maximum backlog in messages, so that an abandoned subscription cannot fill the disk; 0: no limit
-    /// [default: 0].
+    /// Maximum backlog in messages, so that an abandoned subscription cannot fill the disk; 0: no
+    /// limit [default: 0].
     #[arg(long, value_name = "N")]
     max_lag: Option<u64>,
     /// Overflow policy when the backlog limit is reached; requires --max-lag [default: reject].

@@ -22,7 +22,8 @@ pub struct Config {
     pub connections_max: usize,
     /// Default arguments for queues and exchanges, besides the replicated ones.
     pub policies: Arc<Policies>,
-    /// The node's name. A restarted gateway releases the exclusive queues of its predecessor with this name.
+    /// The node's name. A restarted gateway releases the exclusive queues of its predecessor with
+    /// this name.
     pub node: String,
 }
 
@@ -92,8 +93,8 @@ impl Gateway {
         }
     }
 
-    /// Confirms what was received, requeues unacknowledged messages, and closes all connections. The caller
-    /// sets the deadline.
+    /// Confirms what was received, requeues unacknowledged messages, and closes all connections.
+    /// The caller sets the deadline.
     pub async fn stop(&self) {
         self.host.stopping.cancel();
         self.connections.close();

@@ -4,13 +4,15 @@ use std::time::Duration;
 
 /// Default maximum connections per node.
 pub const CONNECTIONS_DEFAULT: usize = 1024;
-/// Maximum over-limit connections that are sent a refusal concurrently. Further ones are just closed.
+/// Maximum over-limit connections that are sent a refusal concurrently. Further ones are just
+/// closed.
 pub const REFUSALS_MAX: usize = 16;
 /// Timeout for sending a refusal.
 pub const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum channels per connection.
 pub const CHANNELS_MAX: u16 = 2047;
-/// Maximum consumers per connection. Each uses a stream, and a cluster connection allows 1,024 streams.
+/// Maximum consumers per connection. Each uses a stream, and a cluster connection allows 1,024
+/// streams.
 pub const CONSUMERS_MAX: usize = 900;
 /// Maximum frame size in bytes.
 pub const FRAME_BYTES_MAX: u32 = 128 * 1024;
@@ -28,7 +30,8 @@ pub const REQUEST_OVERHEAD_BYTES: usize = 512;
 pub const BUFFERED_BYTES_MAX: usize = 32 << 20;
 /// Publishes up to this size are small, and do not wait behind large ones.
 pub const SMALL_BYTES_MAX: usize = 64 << 10;
-/// Per-node byte budget for small publishes, held from the content header until the message is stored.
+/// Per-node byte budget for small publishes, held from the content header until the message is
+/// stored.
 pub const SMALL_BUDGET_BYTES: usize = 96 << 20;
 /// Per-node byte budget for large publishes.
 pub const LARGE_BUDGET_BYTES: usize = 96 << 20;
@@ -36,8 +39,8 @@ pub const LARGE_BUDGET_BYTES: usize = 96 << 20;
 pub const TRANSACTION_BUDGET_BYTES: usize = 256 << 20;
 /// Per-node byte budget for deliveries not yet written to their clients.
 pub const DELIVERY_BUDGET_BYTES: usize = 384 << 20;
-/// While others wait for memory, a partly sent message may take this long, and one second more for each
-/// [`UPLOAD_BYTES_PER_SECOND_MIN`] that has arrived.
+/// While others wait for memory, a partly sent message may take this long, and one second more for
+/// each [`UPLOAD_BYTES_PER_SECOND_MIN`] that has arrived.
 pub const UPLOAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// See [`UPLOAD_TIMEOUT`].
 pub const UPLOAD_BYTES_PER_SECOND_MIN: u32 = 256 << 10;

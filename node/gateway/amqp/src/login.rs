@@ -1,4 +1,5 @@
-//! Authenticates connections. Each gets a client with its own credentials, so the cluster checks permissions.
+//! Authenticates connections. Each gets a client with its own credentials, so the cluster checks
+//! permissions.
 
 use std::collections::VecDeque;
 
@@ -28,7 +29,8 @@ impl Credentials {
                 })
             }
             "AMQPLAIN" => {
-                // The response is a table without its length prefix, although some clients include it.
+                // The response is a table without its length prefix, although some clients include
+                // it.
                 let fields =
                     table::parse(&[&(response.len() as u32).to_be_bytes(), response].concat())
                         .or_else(|| table::parse(response))?;
@@ -66,7 +68,8 @@ impl Logins {
         }
     }
 
-    /// Returns an authenticated client and its user name, which is `None` if the cluster has no users.
+    /// Returns an authenticated client and its user name, which is `None` if the cluster has no
+    /// users.
     pub(crate) async fn authenticate(
         &self,
         credentials: &Credentials,
@@ -89,7 +92,9 @@ impl Logins {
         }
     }
 
-    /// Returns the client that commits for all connections with these credentials. They share its session, so a new connection costs no log entry, and its first message cannot be overtaken while a session opens.
+    /// Returns the client that commits for all connections with these credentials. They share its
+    /// session, so a new connection costs no log entry, and its first message cannot be overtaken
+    /// while a session opens.
     pub(crate) fn publisher(&self, credentials: &Credentials, namespace: &str) -> Result<Client> {
         let mut all = self.publishers.lock();
         let at = all

@@ -93,7 +93,8 @@ impl Caller {
         self.spend(CHANGE_STEPS).await
     }
 
-    /// Reserves memory for the response. Never waits, because the request already holds other memory.
+    /// Reserves memory for the response. Never waits, because the request already holds other
+    /// memory.
     pub(crate) fn reserve(&self, bytes: usize) -> Result<(), Fault> {
         let mut usage = self.usage.lock();
         let total = usage.response_bytes.saturating_add(bytes);
@@ -135,7 +136,8 @@ impl Caller {
         self.reserve(bytes.saturating_sub(reserved))
     }
 
-    /// Charges steps and memory for topics, given with their partition counts. Each partition may repeat the topic's name.
+    /// Charges steps and memory for topics, given with their partition counts. Each partition may
+    /// repeat the topic's name.
     pub(crate) async fn spend_on_partitions(
         &self,
         topics: Vec<(&str, usize)>,
@@ -150,7 +152,8 @@ impl Caller {
         )
     }
 
-    /// Moves the request to the budget for waiting requests, so that it does not keep others from being read. Returns false if that budget is exhausted.
+    /// Moves the request to the budget for waiting requests, so that it does not keep others from
+    /// being read. Returns false if that budget is exhausted.
     pub(crate) fn move_to_waiting_budget(&self) -> bool {
         let mut usage = self.usage.lock();
         let Some((permit, bytes)) = &mut usage.request else {

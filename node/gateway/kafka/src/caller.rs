@@ -84,7 +84,8 @@ impl Caller {
         &self.gateway.service
     }
 
-    /// Closes the connection instead of responding, for an error that the response has no field for.
+    /// Closes the connection instead of responding, for an error that the response has no field
+    /// for.
     pub(crate) fn close(&self) {
         self.closes.store(true, Ordering::Relaxed);
     }
@@ -243,7 +244,8 @@ pub(crate) fn permit(context: &Context, permission: Permission, topic: &str) -> 
     )?)
 }
 
-/// Checks that the caller has one of some permissions on a key, which stands for a group or transactional id.
+/// Checks that the caller has one of some permissions on a key, which stands for a group or
+/// transactional id.
 pub(crate) fn permit_key(
     context: &Context,
     any_of: &[Permission],

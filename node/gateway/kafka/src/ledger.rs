@@ -1,6 +1,8 @@
-//! Reads and writes the state of groups and transactions, which may be larger than one value of the KV.
+//! Reads and writes the state of groups and transactions, which may be larger than one value of the
+//! KV.
 //!
-//! A state is split across consecutive keys, and each value starts with the number of parts. The first key's version is the state's version.
+//! A state is split across consecutive keys, and each value starts with the number of parts. The
+//! first key's version is the state's version.
 
 use bytes::Bytes;
 use kafka_protocol::ResponseError as Code;
@@ -58,7 +60,8 @@ pub(crate) async fn scan(
     }
 }
 
-/// Calls `each` for every state under a prefix. One that changes while its parts are read may be skipped.
+/// Calls `each` for every state under a prefix. One that changes while its parts are read may be
+/// skipped.
 pub(crate) async fn states<T: prost::Message + Default>(
     service: &Service,
     context: &Context,

@@ -1,8 +1,9 @@
 //! Serves Kafka's protocol on a Quorate node.
 //!
-//! `connection` reads requests and authenticates. `log` produces and fetches on the leader of a partition.
-//! `topics`, `groups` and `transactions` run on the leader of the namespace's first shard, its *home*, and
-//! keep their state in its `ledger`. `share` serves share groups. `cluster` calls other nodes.
+//! `connection` reads requests and authenticates. `log` produces and fetches on the leader of a
+//! partition. `topics`, `groups` and `transactions` run on the leader of the namespace's first
+//! shard, its *home*, and keep their state in its `ledger`. `share` serves share groups. `cluster`
+//! calls other nodes.
 
 /// Builds a protocol message with some fields set, since the library's structs allow no literals.
 macro_rules! build {

@@ -10,7 +10,8 @@ pub const REQUEST_BYTES_MAX: usize = 1 << 20;
 pub const DECODED_FACTOR: usize = 64;
 /// Maximum size of a request before authentication. Allocations up to this size need no budget.
 pub const SMALL_BYTES_MAX: usize = 64 << 10;
-/// Per-node budget for requests being read or handled. Each namespace gets a fair share of this and the next four budgets.
+/// Per-node budget for requests being read or handled. Each namespace gets a fair share of this and
+/// the next four budgets.
 pub const REQUEST_BUDGET_BYTES: usize = 256 << 20;
 /// Per-node budget for requests that wait for records.
 pub const WAITING_BUDGET_BYTES: usize = 512 << 20;
@@ -68,7 +69,8 @@ pub const SESSION_TIMEOUT_MS: std::ops::RangeInclusive<i32> = 1000..=1_800_000;
 pub const INITIAL_REBALANCE_DELAY: Duration = Duration::from_millis(500);
 /// The longest timeout of a transaction.
 pub const TRANSACTION_TIMEOUT_MS_MAX: i32 = 60 * 60 * 1000;
-/// A connection is closed if the offsets that it announced for a transaction take longer than this to arrive.
+/// A connection is closed if the offsets that it announced for a transaction take longer than this
+/// to arrive.
 pub const ANNOUNCED_OFFSETS_WAIT: Duration = Duration::from_secs(2);
 
 /// Timeout for a call to another node.

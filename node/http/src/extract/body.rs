@@ -25,7 +25,8 @@ const SETTINGS_BYTES_MAX: usize = 1024 * 1024;
 /// Large enough for the largest message in Base64.
 const MESSAGES_BYTES_MAX: usize = 24 * 1024 * 1024;
 
-/// A body of unknown length reserves memory as it arrives, up to this size. Beyond it, the maximum is reserved at once, so that large uploads cannot deadlock by each holding part of the budget.
+/// A body of unknown length reserves memory as it arrives, up to this size. Beyond it, the maximum
+/// is reserved at once, so that large uploads cannot deadlock by each holding part of the budget.
 const INCREMENTAL_BYTES_MAX: usize = 1024 * 1024;
 
 /// Bounds the total bytes parsed, since each rewritten number causes another pass.
@@ -143,7 +144,8 @@ fn timeout_error(received: usize) -> Problem {
     problem.action("send smaller requests, or use a faster connection")
 }
 
-/// A JSON object. The content type is ignored, because `curl -d` labels every body as a form. An empty body means `{}`.
+/// A JSON object. The content type is ignored, because `curl -d` labels every body as a form. An
+/// empty body means `{}`.
 pub struct JsonBody<T>(pub T);
 
 impl<T: DeserializeOwned> FromRequest<Node> for JsonBody<T> {
@@ -161,12 +163,14 @@ impl<T: DeserializeOwned> FromRequest<Node> for JsonBody<T> {
     }
 }
 
-/// Parses a large body. Tracking the field path is slower, so it is done in a second pass, and only after an error.
+/// Parses a large body. Tracking the field path is slower, so it is done in a second pass, and only
+/// after an error.
 pub fn parse_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
     serde_json::from_slice(bytes).or_else(|_| parse_with_field_paths(bytes))
 }
 
-/// Parses a type that borrows from the body. It must have no integers, since `1.0` is not rewritten to `1`.
+/// Parses a type that borrows from the body. It must have no integers, since `1.0` is not rewritten
+/// to `1`.
 pub fn parse_borrowed<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T> {
     let bytes = text::without_bom(bytes).map_err(|error| Problem::field("body", error))?;
     let mut json = serde_json::Deserializer::from_slice(if bytes.trim_ascii().is_empty() {
@@ -200,7 +204,8 @@ fn parse_with_field_paths<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
     }
 }
 
-/// The byte range of the `.0`, if the error is about an integer written as `600000.0`. Only numbers that the parser rejects are rewritten, so JSON message bodies stay unchanged.
+/// The byte range of the `.0`, if the error is about an integer written as `600000.0`. Only numbers
+/// that the parser rejects are rewritten, so JSON message bodies stay unchanged.
 fn zero_fraction(bytes: &[u8], error: &serde_json::Error) -> Option<Range<usize>> {
     let lines = bytes
         .split_inclusive(|byte| *byte == b'\n')

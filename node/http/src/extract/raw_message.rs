@@ -114,7 +114,8 @@ pub fn read(headers: &HeaderMap, body: Bytes) -> Result<Message> {
     })
 }
 
-/// Python and Node.js send headers as Latin-1. Accepting that would give one key or tenant two encodings.
+/// Python and Node.js send headers as Latin-1. Accepting that would give one key or tenant two
+/// encodings.
 fn not_utf8(header: &str) -> Problem {
     let action = "send UTF-8 bytes, a key as Quorate-Key-Base64, or the message in a JSON batch";
     Problem::field(header, "is not valid UTF-8").action(action)

@@ -1,4 +1,5 @@
-//! Rejects parameters, conditions and bodies that a route would ignore. `purge?dry_run=true` must not purge.
+//! Rejects parameters, conditions and bodies that a route would ignore. `purge?dry_run=true` must
+//! not purge.
 
 use axum::body::{HttpBody as _, to_bytes};
 use axum::extract::Request;

@@ -1,4 +1,5 @@
-//! Middleware for every `/v1` request: access checks, connection limits, and forwarding to the leader.
+//! Middleware for every `/v1` request: access checks, connection limits, and forwarding to the
+//! leader.
 
 mod accepts;
 mod origin;
@@ -78,7 +79,8 @@ pub async fn handle_request(
     }
 }
 
-/// Middleware for a handler's subrequests to partitions. The original request has already passed the access checks.
+/// Middleware for a handler's subrequests to partitions. The original request has already passed
+/// the access checks.
 pub async fn handle_subrequest(State(gate): State<Gate>, request: Request, next: Next) -> Response {
     gate.serve(request, next)
         .await
@@ -136,7 +138,8 @@ impl Gate {
         }
     }
 
-    /// Skipped for a forwarded request, which the follower has checked against the client's own connection.
+    /// Skipped for a forwarded request, which the follower has checked against the client's own
+    /// connection.
     fn check_access(&self, request: &Request) -> Result<()> {
         let connection = request.extensions().get::<Connection>();
         if connection.is_some_and(|connection| connection.is_forwarded) {
@@ -153,7 +156,8 @@ impl Gate {
     }
 }
 
-/// Turns an error into a server-sent event, because `EventSource` reconnects when a stream ends, but never after an error status.
+/// Turns an error into a server-sent event, because `EventSource` reconnects when a stream ends,
+/// but never after an error status.
 async fn error_as_event(problem: Response) -> Response {
     let data = axum::body::to_bytes(problem.into_body(), SHORT_BYTES_MAX)
         .await
@@ -167,7 +171,8 @@ async fn error_as_event(problem: Response) -> Response {
     ([(CONTENT_TYPE, EVENT_STREAM)], event).into_response()
 }
 
-/// Buffers a short response, so that the client gets an error instead of a truncated body if the leader dies.
+/// Buffers a short response, so that the client gets an error instead of a truncated body if the
+/// leader dies.
 async fn buffer_if_short(response: Response) -> Result<Response> {
     let length = response
         .headers()

@@ -29,7 +29,9 @@ pub fn cors(origins: &[String]) -> Option<CorsLayer> {
     (!origins.is_empty()).then_some(layer)
 }
 
-/// Prevents DNS rebinding, where a site points its own name at this node and becomes same-origin. The site has no credentials, so only a cluster without users is at risk. A node that is not on loopback is checked only if its host names are configured.
+/// Prevents DNS rebinding, where a site points its own name at this node and becomes same-origin.
+/// The site has no credentials, so only a cluster without users is at risk. A node that is not on
+/// loopback is checked only if its host names are configured.
 pub(super) fn check_host(port: &Port, headers: &HeaderMap) -> Result<()> {
     let hosts = &port.settings.hosts;
     let Some(host) = headers

@@ -1,4 +1,5 @@
-//! Collections that stop parsing at a limit. A body full of `{}` would otherwise use a hundred times its size in memory.
+//! Collections that stop parsing at a limit. A body full of `{}` would otherwise use a hundred
+//! times its size in memory.
 
 use std::fmt;
 use std::marker::PhantomData;

@@ -18,8 +18,8 @@ const BASE64: &str = "_base64";
 /// A loose bound for parsing. The exact limit is checked when the message is published.
 pub const HEADERS_PARSED_MAX: usize = 96;
 
-/// Headers by name. Several with one name are an array. Values that are not UTF-8 are in Base64, under the
-/// name followed by `_base64`.
+/// Headers by name. Several with one name are an array. Values that are not UTF-8 are in Base64,
+/// under the name followed by `_base64`.
 #[derive(Clone, Default)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[cfg_attr(test, schema(value_type = BTreeMap<String, HeaderValues>))]

@@ -27,7 +27,8 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// Rejects a lease from another partition, since positions and tokens are unique only within one.
+    /// Rejects a lease from another partition, since positions and tokens are unique only within
+    /// one.
     pub fn check_in(&self, partition: u32) -> Result<()> {
         if self.partition.unwrap_or(0) == partition {
             return Ok(());
@@ -92,8 +93,8 @@ impl<'de> Deserialize<'de> for Lease {
     }
 }
 
-/// `ack`: done. `retry`: failed, and counts an attempt. `release`: given back without counting one. `extend`:
-/// still being processed. `park`: set aside for an operator.
+/// `ack`: done. `retry`: failed, and counts an attempt. `release`: given back without counting one.
+/// `extend`: still being processed. `park`: set aside for an operator.
 #[derive(Clone, Copy, Default, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
@@ -114,8 +115,8 @@ pub struct Settlement {
     pub lease: Lease,
     #[serde(default)]
     outcome: Outcome,
-    /// With `retry` and `release`: when the message is ready again. With `extend`: the new length of the
-    /// lease.
+    /// With `retry` and `release`: when the message is ready again. With `extend`: the new length
+    /// of the lease.
     delay_ms: Option<u64>,
     /// With `retry` and `park`: why. It is cut to 256 bytes.
     reason: Option<String>,

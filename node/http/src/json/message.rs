@@ -30,7 +30,8 @@ pub struct NewMessage {
     /// Messages of one key keep their order where the subscription's order is `key`.
     key: Option<String>,
     key_base64: Option<String>,
-    /// While the queue has an unfinished message with this id, the new one is a duplicate and is not stored.
+    /// While the queue has an unfinished message with this id, the new one is a duplicate and is
+    /// not stored.
     id: Option<String>,
     /// Such as `orders.eu.created`, for routes and filters.
     subject: Option<String>,
@@ -89,7 +90,8 @@ impl NewMessage {
     }
 }
 
-/// Converts a JSON value to a body. Nesting is limited, because `RawValue` accepts depths that consumers' parsers reject.
+/// Converts a JSON value to a body. Nesting is limited, because `RawValue` accepts depths that
+/// consumers' parsers reject.
 pub fn json_body(field: &str, json: &RawValue) -> Result<Bytes> {
     let mut depth = 0;
     let mut in_string = false;

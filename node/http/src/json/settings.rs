@@ -31,13 +31,14 @@ macro_rules! choice {
 }
 
 choice! {
-    /// `none`: consumers compete. `key`: one consumer at a time for each key. `total`: one consumer at a
-    /// time.
+    /// `none`: consumers compete. `key`: one consumer at a time for each key. `total`: one consumer
+    /// at a time.
     Order { None, Key, Total }
 }
 
 choice! {
-    /// What becomes of an exhausted message. `park-key` and `block` also hold up the messages behind it.
+    /// What becomes of an exhausted message. `park-key` and `block` also hold up the messages
+    /// behind it.
     OnExhausted { Park, #[serde(alias = "park_key")] ParkKey, Block, Discard }
 }
 
@@ -205,7 +206,8 @@ with_delivery! {
         #[serde(skip_serializing_if = "Option::is_none")]
         #[cfg_attr(test, schema(maximum = 1024))]
         pub partitions: Option<u32>,
-        /// If the namespace has to gain partitions for it: how many shards they use at most. Default: 64.
+        /// If the namespace has to gain partitions for it: how many shards they use at most.
+        /// Default: 64.
         #[serde(skip_serializing_if = "Option::is_none")]
         #[cfg_attr(test, schema(maximum = 64))]
         pub shards: Option<u32>,

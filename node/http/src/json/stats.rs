@@ -4,8 +4,8 @@ use quorate_machine::read::Stat;
 use quorate_node::service::rates::Rates;
 use serde::{Deserialize, Serialize};
 
-/// The backlog and the throughput of one or more subscriptions. Counts are exact. Those of a partitioned
-/// queue are sums over its partitions, which are read at different instants.
+/// The backlog and the throughput of one or more subscriptions. Counts are exact. Those of a
+/// partitioned queue are sums over its partitions, which are read at different instants.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Stats {
@@ -35,7 +35,8 @@ pub struct Stats {
     pub published_per_second: f64,
     pub acknowledged_per_second: f64,
     pub failed_per_second: f64,
-    /// For a partitioned queue: messages on their way to their partition. They are not in `length` yet.
+    /// For a partitioned queue: messages on their way to their partition. They are not in `length`
+    /// yet.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub in_transit: Option<u64>,
 }

@@ -1,4 +1,5 @@
-//! Sends subrequests to partitions with the caller's credentials. Each passes through the gate and reaches the partition's leader, which authenticates and authorizes it.
+//! Sends subrequests to partitions with the caller's credentials. Each passes through the gate and
+//! reaches the partition's leader, which authenticates and authorizes it.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -47,7 +48,8 @@ impl OriginalRequest {
                 credentials.append(&name, value.clone());
             }
         }
-        // The request may already have been forwarded once. Its subrequests may be forwarded again. That cannot loop, because each names its partition and so never fans out.
+        // The request may already have been forwarded once. Its subrequests may be forwarded again.
+        // That cannot loop, because each names its partition and so never fans out.
         let connection = parts.extensions.get().cloned().map(|it| Connection {
             is_forwarded: false,
             ..it

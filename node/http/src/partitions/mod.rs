@@ -1,6 +1,8 @@
 //! Makes a partitioned queue look like one queue.
 //!
-//! A request without `?partition=` arrives at the leader of partition 0, where the service rejects it with `PARTITION_REQUIRED`. Its handler then sends a [`Subrequest`] to each partition and merges the responses. An unpartitioned queue therefore has no overhead.
+//! A request without `?partition=` arrives at the leader of partition 0, where the service rejects
+//! it with `PARTITION_REQUIRED`. Its handler then sends a [`Subrequest`] to each partition and
+//! merges the responses. An unpartitioned queue therefore has no overhead.
 
 mod ask;
 pub mod poll;
@@ -50,8 +52,8 @@ impl<T> Outcome<T> {
 #[cfg_attr(test, derive(utoipa::IntoParams))]
 #[cfg_attr(test, into_params(parameter_in = Query))]
 pub struct Partial {
-    /// Leaves partitions that do not answer out of the sums and lists them in `unavailable_partitions`,
-    /// instead of failing.
+    /// Leaves partitions that do not answer out of the sums and lists them in
+    /// `unavailable_partitions`, instead of failing.
     partial: Option<bool>,
 }
 

@@ -1,7 +1,8 @@
 //! A long poll over all partitions of a queue.
 //!
-//! Waiting in a receive at each partition would lease messages that the response cannot hold, and lose them
-//! with `auto_ack`. So the poll asks which partitions have ready messages, and receives from one at a time.
+//! Waiting in a receive at each partition would lease messages that the response cannot hold, and
+//! lose them with `auto_ack`. So the poll asks which partitions have ready messages, and receives
+//! from one at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -31,17 +32,21 @@ const PROBES_AHEAD: usize = 8;
 /// A partition whose probe takes longer than this loses its turn.
 const SLOW_PROBE_AFTER: Duration = Duration::from_millis(250);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often a partition's leader checks for ready messages. With more partitions than this, the interval is 1 ms per partition, which bounds the reads for an idle queue.
+/// How often a partition's leader checks for ready messages. With more partitions than this, the
+/// interval is 1 ms per partition, which bounds the reads for an idle queue.
 const INTERVAL_MS_MIN: u32 = 25;
 /// The delays before a partition is probed again after an empty receive, or after a failure.
 const PAUSE_EMPTY: Duration = Duration::from_millis(25);
 const PAUSE_FAILED: Duration = Duration::from_millis(500);
-/// When to retry with unchanged counts, since a message can become deliverable without changing them.
+/// When to retry with unchanged counts, since a message can become deliverable without changing
+/// them.
 const RETRY_UNCHANGED: Duration = Duration::from_secs(2);
 const STOPPING: CommandError = CommandError::Unavailable(Unavailable::ShuttingDown);
 const NO_MESSAGES: &str = r#"{"messages":[]}"#;
 
-/// A digest of a subscription's counts. Messages that wait behind their key count as ready, so a receive may return nothing. Since a receive writes to the log, it is not repeated until the counts change.
+/// A digest of a subscription's counts. Messages that wait behind their key count as ready, so a
+/// receive may return nothing. Since a receive writes to the log, it is not repeated until the
+/// counts change.
 type CountsDigest = u64;
 type WatchLock = tokio::sync::Mutex<()>;
 
@@ -49,7 +54,8 @@ type WatchLock = tokio::sync::Mutex<()>;
 #[derive(Default)]
 pub struct Polls {
     count: AtomicU64,
-    /// Only the first poll that waits for a subscription watches its partitions. Otherwise one message would make every poll write to the log.
+    /// Only the first poll that waits for a subscription watches its partitions. Otherwise one
+    /// message would make every poll write to the log.
     watch_locks: Mutex<BTreeMap<[String; 3], Weak<WatchLock>>>,
 }
 
@@ -81,7 +87,8 @@ struct Poll {
     unavailable: BTreeSet<u32>,
 }
 
-/// Returns the response of the first partition that has messages, or else the partitions that did not respond.
+/// Returns the response of the first partition that has messages, or else the partitions that did
+/// not respond.
 pub async fn receive(
     caller: &Caller,
     queue: String,
@@ -107,7 +114,8 @@ pub async fn receive(
         tried: BTreeMap::new(),
         unavailable: BTreeSet::new(),
     };
-    // Hashed, because a caller that alternates between queues would otherwise always start at the same partition.
+    // Hashed, because a caller that alternates between queues would otherwise always start at the
+    // same partition.
     let first = of_key(
         &caller
             .node
@@ -146,7 +154,8 @@ impl Poll {
         let probe = self.probe.clone();
         let partitions = self.partitions;
         let mut slow = Vec::new();
-        // Probes are spawned, because one that is not polled could block the link that the receive needs.
+        // Probes are spawned, because one that is not polled could block the link that the receive
+        // needs.
         let start = move |step| {
             let partition = (first + step) % partitions;
             let task = tokio::spawn(

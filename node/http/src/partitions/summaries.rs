@@ -81,7 +81,8 @@ pub async fn walk(
     }
 }
 
-/// The visible partitioned queues in a range of names, with their partition counts. Empty if the request names a partition.
+/// The visible partitioned queues in a range of names, with their partition counts. Empty if the
+/// request names a partition.
 pub async fn partitioned_queues(
     caller: &Caller,
     after: &str,
@@ -104,7 +105,8 @@ pub async fn partitioned_queues(
     Ok(found)
 }
 
-/// Reads a page of queues with the statistics of the context's partition. Also returns whether there may be more.
+/// Reads a page of queues with the statistics of the context's partition. Also returns whether
+/// there may be more.
 async fn read_page(
     caller: &Caller,
     context: &Context,

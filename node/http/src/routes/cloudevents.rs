@@ -1,6 +1,7 @@
 //! Publishes CloudEvents 1.0 in the binary, structured and batched modes of the HTTP binding.
 //!
-//! Every mode is stored as the binary one: the data is the body, and each attribute is a `ce-` header.
+//! Every mode is stored as the binary one: the data is the body, and each attribute is a `ce-`
+//! header.
 
 use std::collections::BTreeMap;
 
@@ -63,8 +64,8 @@ struct Batched<'a>(
 
 /// Publish CloudEvents
 ///
-/// An event's `source` and `id` become the message's id, its `type` the subject, and its `partitionkey` the
-/// key.
+/// An event's `source` and `id` become the message's id, its `type` the subject, and its
+/// `partitionkey` the key.
 #[cfg_attr(test, utoipa::path(post, path = "/v1/queues/{queue}/events", tag = "messages", params(IdempotencyKey),
     request_body(content(
         (CloudEvent = "application/cloudevents+json"),
@@ -214,7 +215,8 @@ fn event_to_message(
     if required("specversion")? != "1.0" {
         return Err(Problem::field("specversion", "must be 1.0"));
     }
-    // Spaces in the source are escaped, as in a URI reference, so the first space separates it from the id.
+    // Spaces in the source are escaped, as in a URI reference, so the first space separates it from
+    // the id.
     let mut id = format!(
         "{} {}",
         required("source")?.replace(' ', "%20"),

@@ -26,7 +26,8 @@ pub const ROUTES: &[Route] = routes![
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct MemberReport {
-    /// In shard 0: `leader`, `follower`, `learner` or `candidate`. A data node has `data` and no log figures.
+    /// In shard 0: `leader`, `follower`, `learner` or `candidate`. A data node has `data` and no
+    /// log figures.
     role: String,
     term: u64,
     /// The index of the last entry in its log.
@@ -231,7 +232,8 @@ async fn drain(
 
 /// Remove a member
 ///
-/// A node with replicas of data shards is marked as leaving. The response is 429 until they have moved.
+/// A node with replicas of data shards is marked as leaving. The response is 429 until they have
+/// moved.
 #[cfg_attr(test, utoipa::path(delete, path = "/v1/cluster/members/{member}", tag = "cluster",
     responses((status = NO_CONTENT, description = "Removed."))))]
 async fn remove_member(caller: Caller, Path(name): Path<String>) -> Result<StatusCode> {

@@ -41,8 +41,8 @@ struct Signalled {
 
 /// Signal an event
 ///
-/// The body is the event: at most 4 KiB of JSON, or empty for `null`. Repeating the request is safe, and with
-/// an idempotency key it returns the first outcome.
+/// The body is the event: at most 4 KiB of JSON, or empty for `null`. Repeating the request is
+/// safe, and with an idempotency key it returns the first outcome.
 #[cfg_attr(test, utoipa::path(post, path = "/v1/events/{*name}", tag = "messages", params(IdempotencyKey),
     request_body(content = Option<serde_json::Value>, content_type = "application/json"),
     responses((status = OK, description = "Committed. Check the outcome.", body = Signalled))))]

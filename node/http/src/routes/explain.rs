@@ -20,10 +20,12 @@ const OBSTACLES_MAX: usize = 1000;
 /// - `paused`: the subscription is paused.
 /// - `no_consumer`: no consumer is attached.
 /// - `away`: `consumer` is disconnected and holds `count` messages.
-/// - `active`: in order `total`, `consumer` holds `count` messages and gets no more until it settles some.
+/// - `active`: in order `total`, `consumer` holds `count` messages and gets no more until it
+///   settles some.
 /// - `no_credit`: all `count` consumers hold as many messages as they asked for.
 /// - `empty`: every message is done.
-/// - `looking`: `count` positions are not scanned yet, because the subscription is new or was moved.
+/// - `looking`: `count` positions are not scanned yet, because the subscription is new or was
+///   moved.
 /// - `delayed`: `count` messages are not due yet.
 /// - `alone`: consumers died with the message at `position`, so it waits for an idle consumer.
 /// - `retrying`: the message at `position` is retried at `until`, and `count` wait behind it.
@@ -33,10 +35,14 @@ const OBSTACLES_MAX: usize = 1000;
 /// - `failed`: `count` messages wait for a retry.
 /// - `parked`: `count` messages are parked, and nothing waits for them.
 /// - `leased`: consumers hold `count` messages, among them the one at `position`.
-/// - `rate_limit`: `count` messages wait until `until`. With a limit per `header`, `key` is the tenant.
-/// - `concurrency_limit`: `limit` messages are leased, and `count` wait. The tenant is given likewise.
-/// - `fan_in`: the fan-in `name` has `count` `of` its children, and lacks `missing`. It times out at `until`.
-/// - `step_rejected`: `count` relayed steps did not fit their records; the last at `name`, for `reason`.
+/// - `rate_limit`: `count` messages wait until `until`. With a limit per `header`, `key` is the
+///   tenant.
+/// - `concurrency_limit`: `limit` messages are leased, and `count` wait. The tenant is given
+///   likewise.
+/// - `fan_in`: the fan-in `name` has `count` `of` its children, and lacks `missing`. It times out
+///   at `until`.
+/// - `step_rejected`: `count` relayed steps did not fit their records; the last at `name`, for
+///   `reason`.
 /// - `unavailable`: `partition` did not answer.
 /// - `in_transit`: `count` messages wait in `partition` to be relayed to their own.
 #[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]

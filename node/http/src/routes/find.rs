@@ -72,7 +72,8 @@ struct AllMatches {
 
 /// Search all queues
 ///
-/// Looks up the id, and scans the newest messages and the parked ones, in about 20 subscriptions per request.
+/// Looks up the id, and scans the newest messages and the parked ones, in about 20 subscriptions
+/// per request.
 #[cfg_attr(test, utoipa::path(get, path = "/v1/search", tag = "messages", params(FindQuery),
     responses((status = OK, description = "By queue name.", body = AllMatches))))]
 async fn find_messages(
@@ -127,13 +128,15 @@ async fn find_messages(
         ))
     };
     let mut found = found.into_iter().map(to_json).collect::<Result<Vec<_>>>()?;
-    // Partition 0 has every queue, so the other partitions' pages reach at least as far as its page.
+    // Partition 0 has every queue, so the other partitions' pages reach at least as far as its
+    // page.
     let mut answers = caller
         .same_request()
         .each::<AllMatches>(1..queues.values().copied().max().unwrap_or(0));
     let mut bytes = found.iter().map(|(_, one)| one.get().len()).sum();
     loop {
-        // Many requests can wait here at once, so the matches collected so far count against the send budget.
+        // Many requests can wait here at once, so the matches collected so far count against the
+        // send budget.
         let _earlier = respond::reserve(service, &caller.context, bytes)?;
         let Some((_, answer)) = answers.next().await else {
             break;

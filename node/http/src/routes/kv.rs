@@ -116,7 +116,8 @@ struct Deleted {
 
 /// Delete keys by prefix
 ///
-/// It is not atomic, and one request deletes a limited number of keys. Schedules and AMQP policies stay.
+/// It is not atomic, and one request deletes a limited number of keys. Schedules and AMQP policies
+/// stay.
 #[cfg_attr(test, utoipa::path(delete, path = "/v1/kv", tag = "kv", params(Prefix),
     responses((status = OK, description = "What was deleted.", body = Deleted))))]
 async fn delete_keys(
@@ -302,7 +303,8 @@ async fn write_if_match(
         .service()
         .keys(&caller.context, std::slice::from_ref(&put.key))
         .await?;
-    // An absent key requires `u64::MAX`, which never matches. A retry with an idempotency key still gets its first result.
+    // An absent key requires `u64::MAX`, which never matches. A retry with an idempotency key still
+    // gets its first result.
     write_at(
         caller,
         headers,

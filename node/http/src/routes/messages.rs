@@ -1,4 +1,5 @@
-//! Searches messages by their delivery state, and shows, traces, reschedules and cancels single ones.
+//! Searches messages by their delivery state, and shows, traces, reschedules and cancels single
+//! ones.
 
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_DISPOSITION;
@@ -142,8 +143,8 @@ struct FoundMessage {
 struct FoundMessages {
     /// In the order of the scan.
     messages: Vec<FoundMessage>,
-    /// Absent at the end of the queue. Otherwise pass it as `from`, even if this page is empty: one request
-    /// scans a bounded number of messages.
+    /// Absent at the end of the queue. Otherwise pass it as `from`, even if this page is empty: one
+    /// request scans a bounded number of messages.
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<u64>,
 }

@@ -1,4 +1,5 @@
-//! The handlers, one module for each kind of resource. A handler's doc comment is its description in OpenAPI.
+//! The handlers, one module for each kind of resource. A handler's doc comment is its description
+//! in OpenAPI.
 
 mod cloudevents;
 mod cluster;

@@ -43,8 +43,8 @@ struct Namespace {
     name: String,
     /// The shard that holds it.
     shard: u32,
-    /// The shard of each partition. The counts of consumers, producers, keys and bytes are sums over them,
-    /// and the quotas apply to each.
+    /// The shard of each partition. The counts of consumers, producers, keys and bytes are sums
+    /// over them, and the quotas apply to each.
     partition_shards: Vec<u32>,
     /// False if a shard did not answer, so that the counts are unknown.
     available: bool,

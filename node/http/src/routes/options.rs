@@ -22,7 +22,8 @@ pub struct SubscriptionOptions {
     rate: u32,
     /// Requires `rate`. Default: 1 second.
     rate_period_ms: u64,
-    /// The most deliveries at once after an idle time. Requires `rate`. Default: those of 100 ms, at least 1.
+    /// The most deliveries at once after an idle time. Requires `rate`. Default: those of 100 ms,
+    /// at least 1.
     burst: u32,
     /// The most messages that are leased at the same time.
     max_concurrency: u32,
@@ -53,7 +54,8 @@ impl From<SubOptions> for SubscriptionOptions {
 
 /// Set a subscription's limits and status retention
 ///
-/// Replaces all options; those that are left out are removed. The subscription shows them as `options`.
+/// Replaces all options; those that are left out are removed. The subscription shows them as
+/// `options`.
 #[cfg_attr(test, utoipa::path(put, path = "/v1/queues/{queue}/subscriptions/{subscription}/options", tag = "subscriptions",
     request_body = SubscriptionOptions,
     responses((status = OK, description = "The options, with their defaults.", body = SubscriptionOptions))))]

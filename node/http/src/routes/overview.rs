@@ -176,8 +176,9 @@ async fn list_queues(
     caller.json_response(&Queues { queues, more })
 }
 
-/// `parked`: it has parked messages. `paused`: it is paused with a backlog. `no_consumer`: nobody takes its
-/// messages. `failing`: messages wait for a retry. `stalled`: it has consumers, but they acknowledge nothing.
+/// `parked`: it has parked messages. `paused`: it is paused with a backlog. `no_consumer`: nobody
+/// takes its messages. `failing`: messages wait for a retry. `stalled`: it has consumers, but they
+/// acknowledge nothing.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
@@ -314,8 +315,8 @@ struct RatePoint {
     failed_per_second: f64,
     length: u64,
     parked: u64,
-    /// The history keeps only the 200 busiest subscriptions of an interval. If there were more, or a
-    /// partition has no point near this time, the values may be too low.
+    /// The history keeps only the 200 busiest subscriptions of an interval. If there were more, or
+    /// a partition has no point near this time, the values may be too low.
     partial: bool,
 }
 

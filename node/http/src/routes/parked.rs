@@ -26,7 +26,8 @@ pub const ROUTES: &[Route] = routes![parked_reasons, redrive, discard];
 struct ReasonsQuery {
     /// From this position on.
     from: Option<u64>,
-    /// Groups reasons that differ only in quoted text and words with a digit, which `reason` shows as `…`.
+    /// Groups reasons that differ only in quoted text and words with a digit, which `reason` shows
+    /// as `…`.
     by_kind: Option<bool>,
 }
 
@@ -102,8 +103,8 @@ fn not_null<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     T::deserialize(input).map(Some)
 }
 
-/// Selects the parked messages that match every condition; all of them if there is none. In a partitioned
-/// queue, positions and `resume` require `partition`.
+/// Selects the parked messages that match every condition; all of them if there is none. In a
+/// partitioned queue, positions and `resume` require `partition`.
 #[derive(Clone, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
@@ -189,15 +190,16 @@ struct Unparked {
     messages: u64,
     /// Whether the cluster continues with more in the background.
     background: bool,
-    /// A dry run or a selection by reason, kind or positions scans at most 20,000 messages. If this is set,
-    /// repeat the request with it as `resume`.
+    /// A dry run or a selection by reason, kind or positions scans at most 20,000 messages. If this
+    /// is set, repeat the request with it as `resume`.
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<u64>,
 }
 
 /// Make parked messages ready again
 ///
-/// They return to their places in the order, at attempt 1. Redriving a message of a parked key frees the key.
+/// They return to their places in the order, at attempt 1. Redriving a message of a parked key
+/// frees the key.
 #[cfg_attr(test, utoipa::path(post, path = "/v1/queues/{queue}/subscriptions/{subscription}/parked/redrive", tag = "parked",
     request_body = Option<UnparkRequest>, responses((status = OK, description = "Redriven.", body = Unparked))))]
 async fn redrive(

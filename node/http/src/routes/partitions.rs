@@ -31,8 +31,8 @@ struct Repartition {
     /// As when adding partitions to the namespace, if it has too few.
     #[serde(default)]
     shards: u32,
-    /// Required if the number changes. Keys move to other partitions, while their stored messages, ids and
-    /// KV keys stay, so their order holds only if the queue is drained first.
+    /// Required if the number changes. Keys move to other partitions, while their stored messages,
+    /// ids and KV keys stay, so their order holds only if the queue is drained first.
     #[serde(default)]
     remap_keys: bool,
 }
@@ -44,8 +44,8 @@ struct NewPartitions {
     /// The number that the namespace is to have at least.
     #[cfg_attr(test, schema(minimum = 1, maximum = 1024))]
     partitions: u32,
-    /// Partitions from this number on share the shards of the earlier ones. 1 keeps all in the shard of
-    /// partition 0. Default: 64.
+    /// Partitions from this number on share the shards of the earlier ones. 1 keeps all in the
+    /// shard of partition 0. Default: 64.
     #[serde(default)]
     #[cfg_attr(test, schema(maximum = 64))]
     shards: u32,

@@ -50,7 +50,8 @@ pub struct Raw(Vec<u8>);
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Receipt {
-    /// In a partitioned queue it is of the request's partition, and absent if the message went to another.
+    /// In a partitioned queue it is of the request's partition, and absent if the message went to
+    /// another.
     #[serde(skip_serializing_if = "Option::is_none")]
     position: Option<u64>,
     /// The queue already had a message with this id, at `position`.
@@ -73,7 +74,8 @@ pub struct Placement {
     /// Which message of the request it is, counted from 0.
     index: usize,
     queue: String,
-    /// In a partitioned queue it is of the request's partition, and absent if the message went to another.
+    /// In a partitioned queue it is of the request's partition, and absent if the message went to
+    /// another.
     #[serde(skip_serializing_if = "Option::is_none")]
     position: Option<u64>,
     /// The queue already had a message with this id, at `position`.

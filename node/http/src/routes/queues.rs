@@ -123,8 +123,8 @@ async fn show_queue(
 
 /// Create a queue, or replace its settings
 ///
-/// Creating a queue that exists with the same settings does nothing. With `If-Match`, replaces the queue's
-/// own settings; those that are left out return to their defaults, except `compression`.
+/// Creating a queue that exists with the same settings does nothing. With `If-Match`, replaces the
+/// queue's own settings; those that are left out return to their defaults, except `compression`.
 #[cfg_attr(test, utoipa::path(put, path = "/v1/queues/{queue}", tag = "queues", params(IfMatch),
     request_body = Option<QueueSettings>,
     responses(

@@ -32,7 +32,8 @@ struct ReadQuery {
     /// `earliest` (the default), `latest`, a position, or a time in RFC 3339.
     #[cfg_attr(test, param(value_type = Option<String>))]
     from: Option<Start>,
-    /// The most messages. For a page, at most 1000, and 100 by default. For a stream, no limit by default.
+    /// The most messages. For a page, at most 1000, and 100 by default. For a stream, no limit by
+    /// default.
     #[cfg_attr(test, param(minimum = 1))]
     count: Option<u64>,
     /// Streams server-sent events, as `Accept: text/event-stream` does.
@@ -68,8 +69,8 @@ fn to_message(stored: Stored) -> Result<Message> {
 
 /// Read or follow a queue
 ///
-/// Returns stored messages, acknowledged or not. A stream has the events `message` (its id is the position),
-/// `missing`, and a final `problem` if it fails. `Last-Event-ID` resumes it.
+/// Returns stored messages, acknowledged or not. A stream has the events `message` (its id is the
+/// position), `missing`, and a final `problem` if it fails. `Last-Event-ID` resumes it.
 #[cfg_attr(test, utoipa::path(get, path = "/v1/queues/{queue}/messages", tag = "messages", params(ReadQuery),
     responses((status = OK, description = "A page, or a stream.",
         content((MessagePage = "application/json"), (String = "text/event-stream"))))))]
@@ -109,7 +110,8 @@ async fn read_page(
     let mut all = MessagePage::default();
     let mut bytes = 0;
     for _ in 0..READS_MAX {
-        // Many requests can wait here at once, so the pages read so far count against the send budget.
+        // Many requests can wait here at once, so the pages read so far count against the send
+        // budget.
         let _earlier = respond::reserve(caller.service(), &caller.context, bytes)?;
         let left = count - all.messages.len() as u64;
         let part = caller

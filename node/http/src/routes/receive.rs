@@ -31,8 +31,8 @@ pub const ROUTES: &[Route] = routes![receive, receive_from, settle, settle_in];
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields, default)]
 struct ReceiveRequest {
-    /// The most messages to return. Default: 1. A response also ends at about 4 MiB, and has the messages of
-    /// only one partition.
+    /// The most messages to return. Default: 1. A response also ends at about 4 MiB, and has the
+    /// messages of only one partition.
     #[cfg_attr(test, schema(maximum = 512))]
     count: u32,
     /// How long to wait for the first message. Default: not at all.
@@ -76,7 +76,8 @@ struct Deliveries {
 
 /// Receive messages
 ///
-/// Leases messages of the subscription `default`. A message that is not settled in time is delivered again.
+/// Leases messages of the subscription `default`. A message that is not settled in time is
+/// delivered again.
 #[cfg_attr(test, utoipa::path(post, path = "/v1/queues/{queue}/receive", tag = "messages", request_body = Option<ReceiveRequest>,
     responses((status = OK, description = "The messages.", body = Deliveries))))]
 async fn receive(
@@ -248,8 +249,8 @@ struct Settled {
 
 /// Settle leases
 ///
-/// Acknowledges, retries, releases, extends or parks messages of the subscription `default`. Each lease
-/// succeeds or fails on its own.
+/// Acknowledges, retries, releases, extends or parks messages of the subscription `default`. Each
+/// lease succeeds or fails on its own.
 #[cfg_attr(test, utoipa::path(post, path = "/v1/queues/{queue}/settle", tag = "messages", params(NeedlessKey),
     request_body = Settlements, responses((status = OK, description = "A result for each lease.", body = Settled))))]
 async fn settle(
@@ -321,7 +322,8 @@ async fn settle_in(
     }))
 }
 
-/// Sends each partition its settlements as the client wrote them. Fails only if every partition fails.
+/// Sends each partition its settlements as the client wrote them. Fails only if every partition
+/// fails.
 async fn settle_by_partition(
     caller: &Caller,
     all: Vec<Settlement>,

@@ -1,4 +1,5 @@
-//! The caller's identity, and browser sessions. A session is a token in a cookie, so every node accepts it.
+//! The caller's identity, and browser sessions. A session is a token in a cookie, so every node
+//! accepts it.
 
 use axum::Json;
 use axum::http::header::SET_COOKIE;
@@ -85,8 +86,8 @@ fn cookie(
 
 /// Start a browser session
 ///
-/// Exchanges the request's password or token for a cookie that lasts 12 hours. The cookie counts only in
-/// requests that also have an `X-Requested-With` header.
+/// Exchanges the request's password or token for a cookie that lasts 12 hours. The cookie counts
+/// only in requests that also have an `X-Requested-With` header.
 #[cfg_attr(test, utoipa::path(post, path = "/v1/session", tag = "users",
     responses((status = NO_CONTENT, description = "The cookie is set."))))]
 async fn log_in(caller: Caller, headers: HeaderMap) -> Result<impl IntoResponse> {

@@ -29,7 +29,8 @@ pub const ROUTES: &[Route] = routes![message_status, cancel_by_id];
 struct StatusQuery {
     /// Default: `default`.
     subscription: Option<String>,
-    /// Waits up to this long for the state `done` or `parked`. Requires the option `keep_status_ms`.
+    /// Waits up to this long for the state `done` or `parked`. Requires the option
+    /// `keep_status_ms`.
     #[cfg_attr(test, param(maximum = 60000))]
     wait_ms: Option<u64>,
 }
@@ -168,7 +169,8 @@ async fn in_any_partition(
     }
 }
 
-/// Finds the partition with the latest message that has the request's id. The message's key may have placed it in any partition.
+/// Finds the partition with the latest message that has the request's id. The message's key may
+/// have placed it in any partition.
 async fn partition_of_id(caller: &Caller, partitions: u32) -> Result<u32> {
     #[derive(Deserialize)]
     struct Found {
@@ -193,7 +195,8 @@ async fn partition_of_id(caller: &Caller, partitions: u32) -> Result<u32> {
 
 /// Cancel a message by its id
 ///
-/// Cancels it in every subscription that has not finished with it. A consumer that holds it loses its lease.
+/// Cancels it in every subscription that has not finished with it. A consumer that holds it loses
+/// its lease.
 #[cfg_attr(test, utoipa::path(delete, path = "/v1/queues/{queue}/ids/{*id}", tag = "messages",
     responses((status = NO_CONTENT, description = "Cancelled."))))]
 async fn cancel_by_id(

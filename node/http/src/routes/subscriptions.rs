@@ -69,7 +69,8 @@ pub struct Subscription {
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct PartitionStats {
     partition: u32,
-    /// Absent if the partition did not answer. `in_transit` counts the messages that wait to leave it.
+    /// Absent if the partition did not answer. `in_transit` counts the messages that wait to leave
+    /// it.
     #[serde(skip_serializing_if = "Option::is_none")]
     stats: Option<Stats>,
 }
@@ -85,7 +86,8 @@ impl Subscription {
         }]);
     }
 
-    /// Adds a partition's subscription of the same name. `found` is `None` if the partition did not respond.
+    /// Adds a partition's subscription of the same name. `found` is `None` if the partition did not
+    /// respond.
     pub fn add(&mut self, partition: u32, found: Option<&[Self]>) {
         let part = found.map(|all| all.iter().find(|one| one.name == self.name));
         let stats = part.map(|part| part.map(|it| it.stats).unwrap_or_default());
@@ -199,8 +201,8 @@ async fn show_subscription(
 
 /// Create a subscription, or replace its settings
 ///
-/// Creating a subscription that exists with the same settings does nothing. With `If-Match`, replaces its
-/// settings; those that are left out return to their defaults.
+/// Creating a subscription that exists with the same settings does nothing. With `If-Match`,
+/// replaces its settings; those that are left out return to their defaults.
 #[cfg_attr(test, utoipa::path(put, path = "/v1/queues/{queue}/subscriptions/{subscription}", tag = "subscriptions",
     params(IfMatch), request_body = Option<SubscriptionSettings>,
     responses(

@@ -61,8 +61,8 @@ struct TransactRequest {
     put: Vec<Put>,
 }
 
-/// One of: `key` has `version` (0: is absent); `queue` ends at `last_position`; a subscription of `queue` has
-/// fewer than `length_below` messages; `lease` is current.
+/// One of: `key` has `version` (0: is absent); `queue` ends at `last_position`; a subscription of
+/// `queue` has fewer than `length_below` messages; `lease` is current.
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
@@ -139,8 +139,8 @@ struct Committed {
 
 /// Commit a transaction
 ///
-/// Checks preconditions, settles leases, publishes and writes keys atomically. Leases of a partitioned
-/// queue must be of one partition, in which the transaction then runs.
+/// Checks preconditions, settles leases, publishes and writes keys atomically. Leases of a
+/// partitioned queue must be of one partition, in which the transaction then runs.
 #[cfg_attr(test, utoipa::path(post, path = "/v1/transact", tag = "messages", params(IdempotencyKey),
     request_body = TransactRequest, responses((status = OK, description = "Committed.", body = Committed))))]
 async fn transact(caller: Caller, body: MessagesBody) -> Result<Response> {
@@ -224,7 +224,8 @@ async fn transact(caller: Caller, body: MessagesBody) -> Result<Response> {
 }
 
 impl TransactRequest {
-    /// The partition of the request's leases, to which it must be forwarded. `None` if they have none, or the request has `named` one.
+    /// The partition of the request's leases, to which it must be forwarded. `None` if they have
+    /// none, or the request has `named` one.
     fn target_partition(&self, named: Option<u32>) -> Result<Option<u32>> {
         let required = self.require.iter().filter_map(|one| one.lease.as_ref());
         let mut leases = self.settle.iter().map(|one| &one.lease).chain(required);
@@ -236,7 +237,8 @@ impl TransactRequest {
         if named.is_some() {
             return Ok(None);
         }
-        // A KV key that all workers share would silently become a separate key in each partition. Reply keys are safe, because a reply is awaited in the partition of its request.
+        // A KV key that all workers share would silently become a separate key in each partition.
+        // Reply keys are safe, because a reply is awaited in the partition of its request.
         let is_portable = self.require.iter().all(|one| one.lease.is_some())
             && self.put.iter().all(|put| put.key.starts_with(REPLY_PREFIX))
             && self.cancel.is_empty()
@@ -321,7 +323,8 @@ fn precondition(given: Precondition) -> Result<Require> {
 /// A queue name, empty for routing by subject, with the encoded messages.
 type Batch = (String, Vec<Bytes>);
 
-/// Groups adjacent messages for the same queue into batches. Also returns the index of each batch's first message.
+/// Groups adjacent messages for the same queue into batches. Also returns the index of each batch's
+/// first message.
 fn batches(all: Vec<PublishTo>) -> Result<(Vec<Batch>, Vec<usize>)> {
     let mut batches = Vec::<Batch>::new();
     let mut first_indexes = Vec::new();

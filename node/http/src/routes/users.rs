@@ -190,7 +190,8 @@ struct NewUser {
 
 /// Create a user
 ///
-/// The first user has to be a cluster administrator with a password. From then on, requests need credentials.
+/// The first user has to be a cluster administrator with a password. From then on, requests need
+/// credentials.
 #[cfg_attr(test, utoipa::path(put, path = "/v1/users/{user}", tag = "users", request_body = Option<NewUser>,
     responses((status = CREATED, description = "Created."))))]
 async fn create_user(
@@ -262,7 +263,8 @@ async fn update_user(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Rejects a revocation that matches no grant, which would otherwise report success and change nothing.
+/// Rejects a revocation that matches no grant, which would otherwise report success and change
+/// nothing.
 fn check_grants_exist(info: &UserInfo, revoked: &[command::Grant]) -> Result<()> {
     let is_held = |less: &&command::Grant| {
         info.user.grants.iter().any(|held| {

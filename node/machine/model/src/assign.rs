@@ -26,7 +26,8 @@ impl Queue {
 }
 
 impl Naive {
-    /// Call before a publish, because limits on ready messages allow for what consumers would take at once.
+    /// Call before a publish, because limits on ready messages allow for what consumers would take
+    /// at once.
     pub(crate) fn update_free_credit(&mut self) {
         for queue in self
             .queues
@@ -44,7 +45,8 @@ impl Naive {
         }
     }
 
-    /// Assigns ready messages in every subscription. Where the machine reports that it stopped early, the model assigns the same number.
+    /// Assigns ready messages in every subscription. Where the machine reports that it stopped
+    /// early, the model assigns the same number.
     pub(crate) fn assign_all(&mut self) {
         let mut given: BTreeMap<(u64, u32), u64> = BTreeMap::new();
         // A subscription that was unfinished before and has no step now assigned nothing.
@@ -92,7 +94,8 @@ impl Naive {
 }
 
 impl Sub {
-    /// The subscription's consumers. One that is on standby, or has not migrated after a seek or purge, has no credit.
+    /// The subscription's consumers. One that is on standby, or has not migrated after a seek or
+    /// purge, has no credit.
     fn consumer_credits(&self, all: &BTreeMap<u64, Consumer>) -> Vec<ConsumerCredit> {
         let own = || {
             all.iter()
@@ -240,7 +243,8 @@ impl Sub {
         });
     }
 
-    /// Gives the first eligible consumer the lowest available message of a key that it already holds.
+    /// Gives the first eligible consumer the lowest available message of a key that it already
+    /// holds.
     fn assign_from_held_key(
         &mut self,
         sizes: &Sizes,
@@ -290,7 +294,8 @@ impl Sub {
             .any(|position| self.row(*position).is_suspect())
     }
 
-    /// The next suspect message, and an idle consumer for it. The earliest attached consumer is preferred.
+    /// The next suspect message, and an idle consumer for it. The earliest attached consumer is
+    /// preferred.
     fn next_suspect(&self, sizes: &Sizes, consumers: &[ConsumerCredit]) -> Option<(u64, u64)> {
         let suspect = self
             .available()

@@ -24,7 +24,8 @@ use crate::view;
 /// `Ok`, or a description of the mismatch.
 pub type Same = Result<(), String>;
 
-/// Names a queue in the machine's reads. For a partitioned queue, the namespace includes the partition.
+/// Names a queue in the machine's reads. For a partitioned queue, the namespace includes the
+/// partition.
 #[derive(Clone, Copy)]
 struct QueueName<'a> {
     namespace: &'a str,
@@ -62,7 +63,9 @@ pub fn answers(applied: &Applied, expected: &[Outcome], naive: &Naive) -> Same {
     )
 }
 
-/// Records in the model which garbage the machine has not swept yet. Until the sweep, the first stored position must not be compared. Any garbage of a deleted queue makes a tick due at once, whatever its kind.
+/// Records in the model which garbage the machine has not swept yet. Until the sweep, the first
+/// stored position must not be compared. Any garbage of a deleted queue makes a tick due at once,
+/// whatever its kind.
 pub fn note_sweeps(store: &impl Read, naive: &mut Naive) -> Same {
     let table = Table::Garbage as u8;
     let mut from = vec![table];
@@ -79,7 +82,8 @@ pub fn note_sweeps(store: &impl Read, naive: &mut Naive) -> Same {
             .map(u64::from_be_bytes);
         let queue = naive.queues.values_mut().find(|queue| Some(queue.id) == id);
         match (key[1], queue) {
-            // A consumer that still had to migrate, end or be assigned messages may have detached meanwhile.
+            // A consumer that still had to migrate, end or be assigned messages may have detached
+            // meanwhile.
             (1 | 2 | 8 | 9 | 10 | 14..=16, _) | (_, None) => naive.unswept = true,
             (3..=6 | 12 | 13, Some(queue)) => queue.is_unswept = true,
             // The model itself tracks unfinished scans, detaches and assignments.
@@ -121,7 +125,8 @@ pub fn deadline(applied: &Applied, naive: &Naive) -> Same {
             )),
         };
     }
-    // The machine's deadline may be earlier. Unswept messages can be due for a sweep or for expiry, and a retention timer can outlive a batch that was removed for another reason.
+    // The machine's deadline may be earlier. Unswept messages can be due for a sweep or for expiry,
+    // and a retention timer can outlive a batch that was removed for another reason.
     let has_other_bounds = |queue: &Queue| {
         let Retain {
             for_ms,
@@ -698,7 +703,8 @@ fn compare_log(
         .map(|(position, row)| (position, row.published_at_ms, row.due_ms, row.bytes.clone()))
         .collect();
     same(&format!("what {name} stores"), &found, &expected)?;
-    // A superseded message may or may not be reported as missing, depending on whether its batch aged out first.
+    // A superseded message may or may not be reported as missing, depending on whether its batch
+    // aged out first.
     let is_superseded =
         |position: &u64| queue.positions().contains(position) && queue.is_superseded(*position);
     missing.retain(|position| !is_superseded(position));

@@ -65,7 +65,8 @@ pub(crate) fn class_of(copy: &Message, names: &[String]) -> String {
 }
 
 impl Naive {
-    /// Builds the dead letter with its updated history. Also returns the queues that it must not return to.
+    /// Builds the dead letter with its updated history. Also returns the queues that it must not
+    /// return to.
     fn build_dead_letter(
         &self,
         one: &Unsent,
@@ -259,7 +260,8 @@ impl Naive {
         finer.pop()
     }
 
-    /// Decides whether a dead letter must wait. It waits with its class, unless the cause blocks every class.
+    /// Decides whether a dead letter must wait. It waits with its class, unless the cause blocks
+    /// every class.
     fn must_wait(&mut self, one: &Unsent, copy: &Message, why: Blocked) -> Option<CopyResult> {
         let namespace = parts(&one.to).0;
         let name = copy.exchange().to_string();

@@ -107,7 +107,8 @@ fn matches_topic(pattern: &[&str], key: &[&str]) -> bool {
     }
 }
 
-/// The headers that bindings see. Since version 6, those include packed ones and the summary of deaths.
+/// The headers that bindings see. Since version 6, those include packed ones and the summary of
+/// deaths.
 pub(crate) fn headers_of(message: &Message, has_outboxes: bool) -> Vec<(&[u8], Option<&[u8]>)> {
     let mut all: Vec<_> = message
         .headers
@@ -346,7 +347,8 @@ impl Naive {
         self.route_message(namespace, message, checks_owners).0
     }
 
-    /// Routes a message. Returns the queues reached, and the header names that bindings on the path match on.
+    /// Routes a message. Returns the queues reached, and the header names that bindings on the path
+    /// match on.
     fn route_message(
         &self,
         namespace: &str,
@@ -455,7 +457,8 @@ impl Naive {
         self.publish_to(namespace, name, &messages, 0)
     }
 
-    /// The indexes, counted from `first`, of the messages that a stopped binding would have routed. Fails unless the command tolerates rejections.
+    /// The indexes, counted from `first`, of the messages that a stopped binding would have routed.
+    /// Fails unless the command tolerates rejections.
     fn missed_by_stopped_bindings(
         &self,
         command: &Transact,
@@ -528,7 +531,8 @@ impl Naive {
             }
         }
         let tolerates = command.tolerance() == Tolerance::Rejected;
-        // Partitioned queues go first and are never deferred, because the response must report what is in transit.
+        // Partitioned queues go first and are never deferred, because the response must report what
+        // is in transit.
         let is_plain =
             |own: &Self, queue: &str| own.queues[&path(namespace, queue)].partitioning.is_none();
         let mut queues = Vec::from_iter(queues);

@@ -1,4 +1,5 @@
-//! Fan-outs that take several entries, in the reference model. Each pending copy carries its own messages.
+//! Fan-outs that take several entries, in the reference model. Each pending copy carries its own
+//! messages.
 
 use prost::Message as _;
 use quorate_machine::command::ForwardOn;
@@ -42,7 +43,8 @@ impl Naive {
         }
     }
 
-    /// Whether a message that reaches this many queues is stored separately from the rest of its batch.
+    /// Whether a message that reaches this many queues is stored separately from the rest of its
+    /// batch.
     pub(crate) fn is_shared(&self, message: &Message, queues: usize) -> bool {
         self.has_outboxes && queues > 1 && message.body.len() >= SHARED_BYTES_MIN
     }

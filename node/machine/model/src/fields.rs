@@ -1,4 +1,5 @@
-//! The reference model's valid ranges for command fields, and the defaults that replace zero values.
+//! The reference model's valid ranges for command fields, and the defaults that replace zero
+//! values.
 
 use prost::Message as _;
 use quorate_machine::command::{

@@ -50,7 +50,8 @@ pub(crate) fn check(rules: &Forward, queue: &str) -> Result<(), Refusal> {
 }
 
 impl Sub {
-    /// Records that a message triggered a forward rule or dead-lettering, with its state at that moment.
+    /// Records that a message triggered a forward rule or dead-lettering, with its state at that
+    /// moment.
     pub(crate) fn give_up(&mut self, position: u64, on: ForwardOn) {
         if self.forward.to(on).is_empty() && !self.dead_letters {
             return;
@@ -81,7 +82,8 @@ impl Sub {
     }
 }
 
-/// Builds the forwarded copy of a message. `None` if it would loop, or has passed through too many queues.
+/// Builds the forwarded copy of a message. `None` if it would loop, or has passed through too many
+/// queues.
 fn copy(
     stored: &Message,
     mut forward_headers: Vec<Header>,
@@ -219,7 +221,8 @@ impl Naive {
         }
     }
 
-    /// After an entry's commands, forwards as many copies as the machine reports, or all without a report.
+    /// After an entry's commands, forwards as many copies as the machine reports, or all without a
+    /// report.
     pub(crate) fn forward_all(&mut self) {
         self.enqueue_given_up();
         self.forwarded.clear();

@@ -1,4 +1,5 @@
-//! Messages that triggered a forward rule in the reference model, and their copies awaiting publication.
+//! Messages that triggered a forward rule in the reference model, and their copies awaiting
+//! publication.
 
 use quorate_machine::command::ForwardOn;
 use quorate_machine::message::{self, Header};
@@ -36,7 +37,8 @@ pub struct Unsent {
     pub(crate) only: Option<String>,
     /// Some of the routed messages have a shared body.
     pub(crate) singly: bool,
-    /// Its class, if it was set aside with copies that route alike, or that a queue finds unsuitable.
+    /// Its class, if it was set aside with copies that route alike, or that a queue finds
+    /// unsuitable.
     pub(crate) class: Option<String>,
     /// It has been pending for lack of a route.
     pub(crate) has_waited: bool,
@@ -48,6 +50,7 @@ pub struct Unsent {
     pub(crate) copy: Option<message::Message>,
     /// Replaces `copy` in an entry of format version 1.
     pub(crate) first_version_copy: Option<message::Message>,
-    /// The dead-letter exchange, if that is the target. `copy` is then the message with its history.
+    /// The dead-letter exchange, if that is the target. `copy` is then the message with its
+    /// history.
     pub(crate) dead_letter: Option<quorate_machine::command::DeadLetter>,
 }

@@ -1,4 +1,5 @@
-//! Facts that the model takes from the machine's responses, because it counts neither rows nor stored bytes.
+//! Facts that the model takes from the machine's responses, because it counts neither rows nor
+//! stored bytes.
 
 use quorate_machine::Applied;
 use quorate_machine::command::{Batch, Op};
@@ -64,7 +65,8 @@ impl Naive {
         self.follow(entry, &hints.steps)
     }
 
-    /// Accepts the machine's report of a reached byte quota, provided that the command stores data and the namespace has such a quota.
+    /// Accepts the machine's report of a reached byte quota, provided that the command stores data
+    /// and the namespace has such a quota.
     pub(crate) fn check_bytes(&self, op: &Op) -> Result<(), Refusal> {
         match op {
             _ if self.hint != Some(Hint::OverQuota) => Ok(()),

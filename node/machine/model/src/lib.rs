@@ -1,18 +1,20 @@
-//! A simple reference model of the replicated state machine, used as a test oracle. It keeps one struct per
-//! message and subscription, shares only interface types with the real machine, and implements each rule of
-//! `docs/semantics.md` directly.
+//! A simple reference model of the replicated state machine, used as a test oracle. It keeps one
+//! struct per message and subscription, shares only interface types with the real machine, and
+//! implements each rule of `docs/semantics.md` directly.
 //!
-//! [`naive::Naive`] executes commands, [`view`] normalizes its responses and the machine's, and [`compare`]
-//! checks that they match. The machine's tests feed both with random commands; the simulator feeds them a
-//! run's committed log.
+//! [`naive::Naive`] executes commands, [`view`] normalizes its responses and the machine's, and
+//! [`compare`] checks that they match. The machine's tests feed both with random commands; the
+//! simulator feeds them a run's committed log.
 //!
-//! Limits that only bound the machine's work are not modelled: deadlines, rows and parcels per entry; the
-//! number of queues, producers and consumers; messages scanned and batches removed per entry; dropped
-//! forwards before version 6; and the conversion of a large or rate-limited unpark into a job. Stored bytes
-//! are not counted, so the model trusts the machine's rejections for that quota ([`hints`]).
+//! Limits that only bound the machine's work are not modelled: deadlines, rows and parcels per
+//! entry; the number of queues, producers and consumers; messages scanned and batches removed per
+//! entry; dropped forwards before version 6; and the conversion of a large or rate-limited unpark
+//! into a job. Stored bytes are not counted, so the model trusts the machine's rejections for that
+//! quota ([`hints`]).
 //!
-//! [`naive::Naive`] models one shard, with its [`partitions`]. It does not know how partition 0 regains lost
-//! definitions. Log queues have their own model, in the machine's `tests/suite/logs/model.rs`.
+//! [`naive::Naive`] models one shard, with its [`partitions`]. It does not know how partition 0
+//! regains lost definitions. Log queues have their own model, in the machine's
+//! `tests/suite/logs/model.rs`.
 
 mod access;
 mod acts;

@@ -62,7 +62,8 @@ pub struct Message {
     pub content: message::Message,
     /// When it is due.
     pub due_ms: u64,
-    /// The TTL, counted from `due_ms`: the message's own, or else the queue's at the time of the publish. 0 means none.
+    /// The TTL, counted from `due_ms`: the message's own, or else the queue's at the time of the
+    /// publish. 0 means none.
     pub ttl_ms: u64,
     /// No tick has processed its expiry yet.
     pub expiry_is_ahead: bool,
@@ -70,11 +71,13 @@ pub struct Message {
     pub is_lost: bool,
     /// A forward rule published it, in an entry of version 2 or later.
     pub was_forwarded: bool,
-    /// What it counts against a limit on ready bytes: its body size, if the queue had that limit at the time of the publish.
+    /// What it counts against a limit on ready bytes: its body size, if the queue had that limit at
+    /// the time of the publish.
     pub limited_bytes: u64,
 }
 
-/// The last position and token used under a queue name. A new queue with that name continues from them.
+/// The last position and token used under a queue name. A new queue with that name continues from
+/// them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Ends {
     /// The last position used.
@@ -127,7 +130,8 @@ pub struct Row {
     pub tenant: u64,
     /// The progress that a consumer last reported.
     pub progress: Bytes,
-    /// It no longer expires, because it was parked individually, or its TTL ran out while its key was parked.
+    /// It no longer expires, because it was parked individually, or its TTL ran out while its key
+    /// was parked.
     pub is_kept: bool,
 }
 
@@ -178,7 +182,8 @@ pub struct Sub {
     pub numbers_from: u64,
     /// The consumer that the round-robin served last.
     pub served_last: u64,
-    /// Consumers that have not migrated since a seek or purge, with their unrevoked leases in position order.
+    /// Consumers that have not migrated since a seek or purge, with their unrevoked leases in
+    /// position order.
     pub following: BTreeMap<u64, Vec<Lease>>,
     /// Counters since it was created or last moved by a seek.
     pub counts: Counts,
@@ -186,7 +191,8 @@ pub struct Sub {
     pub options: SubOptions,
     /// It has or had a rate or concurrency limit.
     pub had_limits: bool,
-    /// By tenant: when its token bucket is full again, in nanoseconds, and until when it counts as empty.
+    /// By tenant: when its token bucket is full again, in nanoseconds, and until when it counts as
+    /// empty.
     pub buckets: BTreeMap<u64, (u128, Option<u64>)>,
     /// The finished messages, by id.
     pub statuses: BTreeMap<String, crate::status::Record>,
@@ -213,7 +219,8 @@ pub struct Queue {
     pub created_at_ms: u64,
     /// The last position used under its name before it was created.
     pub before: u64,
-    /// The last token issued by a deleted subscription of this queue, or of an earlier queue with its name.
+    /// The last token issued by a deleted subscription of this queue, or of an earlier queue with
+    /// its name.
     pub last_token: u64,
     /// The message at position `p` is at index `p - 1 - before`.
     pub messages: Vec<Message>,
@@ -225,7 +232,8 @@ pub struct Queue {
     pub subs: BTreeMap<String, Sub>,
     /// The highest subscription number used so far.
     pub last_sub: u32,
-    /// The machine may store unneeded messages until the next tick, so the first stored position must not be compared.
+    /// The machine may store unneeded messages until the next tick, so the first stored position
+    /// must not be compared.
     pub is_unswept: bool,
     /// The trace events that apply to all subscriptions.
     pub traced: Vec<Event>,
@@ -364,9 +372,11 @@ pub struct Naive {
     pub kv: BTreeMap<String, Kept>,
     /// Exchanges and bindings, by the id of their namespace.
     pub topologies: BTreeMap<u32, crate::exchanges::Topology>,
-    /// Ended consumers whose leases are not released yet, with their queue id, their subscription number, and whether they died.
+    /// Ended consumers whose leases are not released yet, with their queue id, their subscription
+    /// number, and whether they died.
     pub leaving: BTreeMap<u64, (u64, u32, bool)>,
-    /// Ended consumers whose subscription was deleted or renumbered before their leases were released.
+    /// Ended consumers whose subscription was deleted or renumbered before their leases were
+    /// released.
     pub left_behind: BTreeSet<u64>,
     /// Consumers of deleted subscriptions that have not ended yet.
     pub ending: BTreeMap<u64, Consumer>,
@@ -383,7 +393,8 @@ pub struct Naive {
     /// The outboxes that a tick in the current entry found due.
     pub(crate) due_outboxes: Vec<u64>,
     pub(crate) last_outbox: u64,
-    /// The machine's work budget per entry, if it is not the default. It determines how many queues get a routed message at once.
+    /// The machine's work budget per entry, if it is not the default. It determines how many queues
+    /// get a routed message at once.
     pub entry_rows: Option<u64>,
     /// The queues whose copies the current transaction has deferred to later entries.
     pub(crate) deferred: BTreeSet<String>,
@@ -397,7 +408,8 @@ pub struct Naive {
     pub effects: Vec<Effect>,
     /// The consumers that attached with `once` in the current entry.
     pub attached_once: Vec<u64>,
-    /// The steps that the machine reported and the model has not replayed yet. With `None`, the model does all work that is due.
+    /// The steps that the machine reported and the model has not replayed yet. With `None`, the
+    /// model does all work that is due.
     pub told: Option<Vec<Step>>,
     /// The steps that the machine rolled back for the current command.
     pub undone: Vec<Step>,
@@ -425,7 +437,8 @@ pub struct Naive {
     pub(crate) data_loss_epoch: u64,
     /// No position, token or version below this is issued any more.
     pub(crate) numbers_from: u64,
-    /// For each subscription that waits to scan: the first other one that had a turn in the meantime.
+    /// For each subscription that waits to scan: the first other one that had a turn in the
+    /// meantime.
     pub(crate) passed_over: BTreeMap<(u64, u32), (u64, u32)>,
 }
 

@@ -10,7 +10,8 @@ use crate::partitions::Placing;
 use crate::validate::validate;
 
 impl Naive {
-    /// Applies a log entry whose format the caller has checked. Returns a response for each command; the effects are in [`Naive::effects`].
+    /// Applies a log entry whose format the caller has checked. Returns a response for each
+    /// command; the effects are in [`Naive::effects`].
     pub fn apply(&mut self, entry: &Batch) -> Vec<Outcome> {
         self.begin(entry.format_version, entry.time_ms);
         let answers = entry

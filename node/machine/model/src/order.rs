@@ -1,4 +1,5 @@
-//! Message ordering in the reference model: ordering domains, and the leases that a requeue revokes.
+//! Message ordering in the reference model: ordering domains, and the leases that a requeue
+//! revokes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -68,7 +69,8 @@ impl Sub {
         }
     }
 
-    /// The next message of each ordering domain, if it is ready and its key is not parked, in position order.
+    /// The next message of each ordering domain, if it is ready and its key is not parked, in
+    /// position order.
     pub(crate) fn domain_heads(&self) -> Vec<u64> {
         let mut domain_heads = Vec::new();
         let mut keys: BTreeSet<&Bytes> = BTreeSet::new();

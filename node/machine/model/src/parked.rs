@@ -182,7 +182,8 @@ impl Sub {
             .collect()
     }
 
-    /// Returns how many messages are ready again, including those that were parked only with their keys, whose rows stayed `Ready`.
+    /// Returns how many messages are ready again, including those that were parked only with their
+    /// keys, whose rows stayed `Ready`.
     fn redrive(&mut self, positions: &[u64], mut keys: Vec<Bytes>) -> usize {
         keys.extend(
             positions
@@ -201,7 +202,8 @@ impl Sub {
         freed
     }
 
-    /// Discards an individually parked message, and unparks its key. Returns false if there is no such message.
+    /// Discards an individually parked message, and unparks its key. Returns false if there is no
+    /// such message.
     pub(crate) fn take_parked(&mut self, position: u64) -> bool {
         let found = self
             .find(position)
@@ -313,7 +315,8 @@ impl Naive {
         messages
     }
 
-    /// Saves the rest of a job for a later tick, if the machine reports one. Returns the job's id, or 0.
+    /// Saves the rest of a job for a later tick, if the machine reports one. Returns the job's id,
+    /// or 0.
     fn save_unfinished_job(&mut self, job: Job) -> u64 {
         match take_step(&mut self.told, |step| step.kind == Kind::JobLeft) {
             Some(step) => {

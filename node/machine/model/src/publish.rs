@@ -158,7 +158,8 @@ impl Naive {
 }
 
 impl Queue {
-    /// Stores messages together, skipping those whose id the queue already has. Returns their positions.
+    /// Stores messages together, skipping those whose id the queue already has. Returns their
+    /// positions.
     pub(crate) fn store_messages(
         &mut self,
         messages: &[Bytes],
@@ -360,7 +361,8 @@ impl Queue {
         }
     }
 
-    /// Whether an unscanned message is still kept. Retention may delete its batch without waiting for the scan.
+    /// Whether an unscanned message is still kept. Retention may delete its batch without waiting
+    /// for the scan.
     pub(crate) fn keeps_unscanned(&self, position: u64) -> bool {
         let mut batches = self
             .batches
@@ -383,7 +385,8 @@ impl Queue {
             .then_some(last)
     }
 
-    /// For each message, the position of an earlier one with the same id, in the queue or in this publish.
+    /// For each message, the position of an earlier one with the same id, in the queue or in this
+    /// publish.
     fn find_duplicates(&self, messages: &[Bytes], is_joining: bool) -> Vec<Option<u64>> {
         let mut known: Vec<Option<u64>> = Vec::new();
         let mut new: Vec<String> = Vec::new();
@@ -412,7 +415,8 @@ impl Queue {
         known
     }
 
-    /// Records the batches of a publish. A duplicate ends a batch. With `open`, the first messages extend the previous batch.
+    /// Records the batches of a publish. A duplicate ends a batch. With `open`, the first messages
+    /// extend the previous batch.
     fn record_batches(&mut self, positions: &[PositionRun], published_at_ms: u64, mut open: bool) {
         for run in positions {
             let first = run.first_position;

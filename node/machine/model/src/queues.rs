@@ -160,7 +160,8 @@ impl Naive {
         Ok(Reply::Done)
     }
 
-    /// Adds a tombstone for a deleted queue. If there are too many, the oldest is merged into the namespace's floor.
+    /// Adds a tombstone for a deleted queue. If there are too many, the oldest is merged into the
+    /// namespace's floor.
     fn add_tombstone(&mut self, namespace: &str, name: &str, ends: Ends) -> Result<(), Refusal> {
         let mut space = self.space(namespace)?;
         if ends.position <= space.floor.position && ends.token <= space.floor.token {
@@ -188,7 +189,8 @@ impl Naive {
         Ok(())
     }
 
-    /// Ends the consumers of a queue, or of one of its subscriptions: as many as the machine reports. Ticks end the rest.
+    /// Ends the consumers of a queue, or of one of its subscriptions: as many as the machine
+    /// reports. Ticks end the rest.
     pub(crate) fn end_consumers(&mut self, queue: u64, sub: Option<u32>) {
         self.forget_leaving(|place| place.0 == queue && sub.is_none_or(|sub| sub == place.1));
         let is_over = |row: &Consumer| row.queue == queue && sub.is_none_or(|sub| row.sub == sub);
@@ -212,7 +214,8 @@ impl Naive {
         }
     }
 
-    /// Ends the reported consumers of deleted subscriptions. Stops at one that is not ending yet, since its step may belong to a later command of the entry. Returns how many ended.
+    /// Ends the reported consumers of deleted subscriptions. Stops at one that is not ending yet,
+    /// since its step may belong to a later command of the entry. Returns how many ended.
     pub(crate) fn end_reported_consumers(&mut self) -> usize {
         let mut steps = 0;
         let Self {

@@ -164,7 +164,8 @@ impl Naive {
         .collect()
     }
 
-    /// At the start of an entry, drops as many excess messages as the machine reports, or all without a report.
+    /// At the start of an entry, drops as many excess messages as the machine reports, or all
+    /// without a report.
     pub(crate) fn trim_all(&mut self) {
         let mut steps = Vec::new();
         while let Some(step) = take_step(&mut self.told, |step| {

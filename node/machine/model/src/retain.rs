@@ -73,7 +73,8 @@ impl Queue {
                 .is_some_and(|too_old_ms| too_old_ms <= time_ms)
     }
 
-    /// Marks the batches that exceed the retention limits. Without `until_done`, also drops their unfinished messages.
+    /// Marks the batches that exceed the retention limits. Without `until_done`, also drops their
+    /// unfinished messages.
     pub(crate) fn retain(&mut self, time_ms: u64, effects: &mut Vec<Effect>) {
         for at in 0..self.batches.len() {
             if self.exceeds_retention(&self.batches[at], time_ms) {

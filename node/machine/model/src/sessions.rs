@@ -133,7 +133,8 @@ impl Naive {
         }))
     }
 
-    /// Zeroes the credit of consumers that attached with `once` in this entry and got messages in the effects from index `from` on.
+    /// Zeroes the credit of consumers that attached with `once` in this entry and got messages in
+    /// the effects from index `from` on.
     pub(crate) fn end_credit_once(&mut self, from: usize) {
         for id in std::mem::take(&mut self.attached_once) {
             let is_own =
@@ -199,7 +200,8 @@ impl Naive {
         let number = row.sub;
         let now_ms = self.now_ms;
         let sub = self.sub_of(queue, number);
-        // No other consumer holds messages in these ordering domains, so there are no later leases to revoke.
+        // No other consumer holds messages in these ordering domains, so there are no later leases
+        // to revoke.
         let held = sub.held(consumer);
         let is_left = |step: &Step| step.kind == Kind::Leaving && step.first == consumer;
         let left = take_step(&mut self.told, is_left).map(|step| step.end);
@@ -223,7 +225,8 @@ impl Naive {
         Ok(Reply::Done)
     }
 
-    /// In a tick, releases the leases of ended consumers, as far as the machine reports. Returns true if none remain.
+    /// In a tick, releases the leases of ended consumers, as far as the machine reports. Returns
+    /// true if none remain.
     pub(crate) fn release_ended_leases(&mut self) -> bool {
         let some = !self.leaving.is_empty();
         let mut steps = 0;
@@ -249,14 +252,16 @@ impl Naive {
         if some && steps == 0 {
             self.record_mismatch("nothing was released of what ended consumers hold".into());
         }
-        // A tick also visits consumers whose subscription was deleted. It may run out of budget, but always visits at least one, so no step means that none is left.
+        // A tick also visits consumers whose subscription was deleted. It may run out of budget,
+        // but always visits at least one, so no step means that none is left.
         if steps == 0 {
             self.left_behind.clear();
         }
         self.leaving.is_empty() && self.left_behind.is_empty()
     }
 
-    /// Stops waiting to release the leases of ended consumers whose subscription was deleted or renumbered.
+    /// Stops waiting to release the leases of ended consumers whose subscription was deleted or
+    /// renumbered.
     pub(crate) fn forget_leaving(&mut self, is_gone: impl Fn((u64, u32)) -> bool) {
         let gone = self
             .leaving

@@ -102,7 +102,8 @@ fn extends_range(last: &SettleRange, next: &SettleRange) -> bool {
 }
 
 impl Sub {
-    /// The positions of a range that the consumer holds under the given tokens. The others are added to `refused`.
+    /// The positions of a range that the consumer holds under the given tokens. The others are
+    /// added to `refused`.
     fn held_in_range(
         &self,
         consumer: u64,
@@ -139,7 +140,8 @@ impl Sub {
             && (1..=self.last_token).contains(&token)
     }
 
-    /// Settles the held messages of a range. Returns those that were retried or released but not requeued.
+    /// Settles the held messages of a range. Returns those that were retried or released but not
+    /// requeued.
     pub(crate) fn settle_range(
         &mut self,
         range: &SettleRange,

@@ -111,7 +111,8 @@ impl Queue {
         }
     }
 
-    /// Rebuilds a subscription's rows, and scans from `start` as far as the machine reports, or to the end without a report.
+    /// Rebuilds a subscription's rows, and scans from `start` as far as the machine reports, or to
+    /// the end without a report.
     fn rescan_from(&self, sub: &mut Sub, start: u64, now_ms: u64, told: &mut Option<Vec<Step>>) {
         self.messages
             .iter()
@@ -188,7 +189,8 @@ impl Queue {
 }
 
 impl Sub {
-    /// Migrates consumers after a seek or purge, revoking their leases: as far as the machine reports, or all without a report. Returns the number of steps.
+    /// Migrates consumers after a seek or purge, revoking their leases: as far as the machine
+    /// reports, or all without a report. Returns the number of steps.
     pub(crate) fn migrate_consumers(
         &mut self,
         told: &mut Option<Vec<Step>>,
@@ -237,7 +239,8 @@ impl Naive {
             .collect()
     }
 
-    /// Migrates as many of a subscription's consumers as the machine reports, or all without a report. Returns the number of steps.
+    /// Migrates as many of a subscription's consumers as the machine reports, or all without a
+    /// report. Returns the number of steps.
     pub(crate) fn migrate_sub_consumers(&mut self, queue: u64, sub: u32) -> usize {
         let mut told = self.told.take();
         let mut effects = Vec::new();
@@ -413,7 +416,8 @@ impl Naive {
         let consumers = self.consumers_of(old.queue, old.id);
         let queue = self.queue(&command.namespace, &command.queue)?;
         let position = queue.resolve(&command.to, now_ms)?;
-        // A consumer that has not migrated since the previous seek has no new leases, so it keeps its entry.
+        // A consumer that has not migrated since the previous seek has no new leases, so it keeps
+        // its entry.
         let mut following = old.following.clone();
         for consumer in &consumers {
             let held = || {

@@ -1,7 +1,8 @@
 //! Timers in the reference model: message expiry, delays, retries and lease expiry.
 //!
-//! Due timers are sorted and processed one at a time. If the machine reports its progress ([`Naive::told`]),
-//! the model does the same amount of work, and records any ordering mismatch in [`Naive::wrong`].
+//! Due timers are sorted and processed one at a time. If the machine reports its progress
+//! ([`Naive::told`]), the model does the same amount of work, and records any ordering mismatch in
+//! [`Naive::wrong`].
 
 use quorate_machine::command::{Away, ForwardOn, Reschedule};
 use quorate_machine::effect::Effect;
@@ -143,7 +144,8 @@ impl Naive {
         due
     }
 
-    /// Replays the steps that the machine reports for its tick, and checks that they skip no earlier timer.
+    /// Replays the steps that the machine reports for its tick, and checks that they skip no
+    /// earlier timer.
     fn replay_tick(&mut self, due: Vec<Due>) {
         if take_step(&mut self.told, |step| step.kind == Kind::Tick).is_none() {
             self.record_mismatch("a tick does not say that it began".into());
@@ -475,7 +477,8 @@ impl Queue {
         }
     }
 
-    /// Drops the messages before `to` from the batches that overlap `from..to`. Returns an error if one of them is within the retention limits at this time.
+    /// Drops the messages before `to` from the batches that overlap `from..to`. Returns an error if
+    /// one of them is within the retention limits at this time.
     fn expire_batches(
         &mut self,
         time_ms: u64,
@@ -528,7 +531,8 @@ impl Sub {
         })
     }
 
-    /// Expires a lease. If that requeues the message or parks its key, the later leases in its domain expire too if they are due, and are revoked otherwise.
+    /// Expires a lease. If that requeues the message or parks its key, the later leases in its
+    /// domain expire too if they are due, and are revoked otherwise.
     fn expire_lease(
         &mut self,
         position: u64,

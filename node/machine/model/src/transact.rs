@@ -1,5 +1,5 @@
-//! Transactions in the reference model. They modify the state directly, and restore it if any part is
-//! rejected.
+//! Transactions in the reference model. They modify the state directly, and restore it if any part
+//! is rejected.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -478,7 +478,8 @@ impl Naive {
 }
 
 impl Sub {
-    /// The positions of a range, if one consumer holds all of them under the given tokens. Otherwise the error is the first position that does not match.
+    /// The positions of a range, if one consumer holds all of them under the given tokens.
+    /// Otherwise the error is the first position that does not match.
     fn held_with_tokens(&self, range: &SettleRange, leaving: &[u64]) -> Result<Vec<u64>, u64> {
         let holder = |position: u64| match self.find(position)?.at {
             At::Leased { consumer, .. } if !leaving.contains(&consumer) => Some(consumer),

@@ -55,7 +55,8 @@ impl Naive {
             || known.any(|known| permits(&known.user.grants, namespace, any_of, resource, name))
     }
 
-    /// Like `may`, for the owner of an exchange or binding. A deleted user's last grants still apply, as far as its surviving heir has the same permission.
+    /// Like `may`, for the owner of an exchange or binding. A deleted user's last grants still
+    /// apply, as far as its surviving heir has the same permission.
     pub(crate) fn topology_may(
         &self,
         owner: u64,

@@ -1,4 +1,5 @@
-//! Invariant checks for order `key`: each key's lane, its queued messages and its next deliverable message.
+//! Invariant checks for order `key`: each key's lane, its queued messages and its next deliverable
+//! message.
 
 use std::collections::BTreeMap;
 

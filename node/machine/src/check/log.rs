@@ -1,4 +1,5 @@
-//! Invariant checks for log queues: the rows about their chunks, their transactions and the key index.
+//! Invariant checks for log queues: the rows about their chunks, their transactions and the key
+//! index.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Checks every structural invariant of the state with a full scan. Tests and the simulator can run it after
-//! any entry.
+//! Checks every structural invariant of the state with a full scan. Tests and the simulator can run
+//! it after any entry.
 
 mod kv;
 mod lanes;
@@ -27,7 +27,8 @@ use crate::tables::key::{Due, Fields};
 use crate::tables::{SubId, Table, key, row};
 use view::{View, ensure, failed, scan};
 
-/// Returns the first violated invariant, if any. Call it only between entries, when every message that could be leased has been.
+/// Returns the first violated invariant, if any. Call it only between entries, when every message
+/// that could be leased has been.
 pub fn check(store: &impl Read) -> Result<(), String> {
     let mut view = View::read(store)?;
     for (id, queue) in view.queues.clone() {
@@ -68,7 +69,8 @@ pub fn check(store: &impl Read) -> Result<(), String> {
     })
 }
 
-/// Checks that the index tables hold the expected rows, plus only rows that a sweep or tick has yet to remove.
+/// Checks that the index tables hold the expected rows, plus only rows that a sweep or tick has yet
+/// to remove.
 fn check_indexes(store: &impl Read, view: &View) -> Result<(), String> {
     let mut found = BTreeSet::new();
     for table in [

@@ -51,7 +51,8 @@ pub(super) fn count(
     Ok(())
 }
 
-/// Checks that every namespace with quotas has a name, and that no name is both in use and tombstoned.
+/// Checks that every namespace with quotas has a name, and that no name is both in use and
+/// tombstoned.
 pub(super) fn check(store: &impl Read) -> Result<(), String> {
     let named = scan(store, &key::all(Table::NamespaceName))?;
     let tombstones = scan(store, &key::all(Table::NamespaceTombstone))?;

@@ -46,7 +46,8 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
     Ok(())
 }
 
-/// The counters of tenants match their runs, and a tenant within its limits offers its first throttled run.
+/// The counters of tenants match their runs, and a tenant within its limits offers its first
+/// throttled run.
 pub(super) fn check_tenants(
     store: &impl Read,
     view: &mut View,

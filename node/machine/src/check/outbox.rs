@@ -1,4 +1,5 @@
-//! Invariant checks for outboxes: their counters and timers, and the bodies that are pinned or shared.
+//! Invariant checks for outboxes: their counters and timers, and the bodies that are pinned or
+//! shared.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Invariant checks for retention: enforcement progress, and the index of the latest message per key.
+//! Invariant checks for retention: enforcement progress, and the index of the latest message per
+//! key.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +28,8 @@ pub(super) fn check(
     check_latest_index(store, id, queue, &chunks)
 }
 
-/// Checks that the chunks before `kept_from` are outside the retention limits, that later ones are within them, and that a timer fires before the next one expires.
+/// Checks that the chunks before `kept_from` are outside the retention limits, that later ones are
+/// within them, and that a timer fires before the next one expires.
 fn check_retention_start(
     store: &impl Read,
     id: QueueId,
@@ -99,7 +101,8 @@ fn check_retention_start(
     })
 }
 
-/// Checks that each index row names the last stored message of its key, and that the counts per chunk match.
+/// Checks that each index row names the last stored message of its key, and that the counts per
+/// chunk match.
 fn check_latest_index(
     store: &impl Read,
     id: QueueId,
@@ -123,7 +126,8 @@ fn check_latest_index(
     }
     let mut counts: BTreeMap<u64, u32> = BTreeMap::new();
     let rows = scan(store, &key::of_queue(Table::Latest, id))?;
-    // If other retention limits apply, or once did, a key's latest message may be deleted before an earlier one that a subscription still needs.
+    // If other retention limits apply, or once did, a key's latest message may be deleted before an
+    // earlier one that a subscription still needs.
     ensure(
         bounds.has_front() || queue.passed_to != 0 || rows.len() == last.len(),
         || {

@@ -22,7 +22,8 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
             )
         })?;
     }
-    // These released versions may collect an expired queue's leases before its consumers, which are unusable.
+    // These released versions may collect an expired queue's leases before its consumers, which are
+    // unusable.
     let sweeps_early =
         (EXCHANGES..JOINS).contains(&crate::read::active_version(store).map_err(failed)?);
     let mut waiting = 0;

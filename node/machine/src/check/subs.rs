@@ -136,7 +136,8 @@ fn backlog_bytes(
     Ok(bytes)
 }
 
-/// Checks that lease tokens are unique and were issued, and that every holder is attached to this subscription (P4).
+/// Checks that lease tokens are unique and were issued, and that every holder is attached to this
+/// subscription (P4).
 fn check_tokens(store: &impl Read, id: SubId, sub: &Sub, runs: &[Run]) -> Result<(), String> {
     let mut spans = Vec::new();
     for run in runs {
@@ -174,7 +175,8 @@ fn check_tokens(store: &impl Read, id: SubId, sub: &Sub, runs: &[Run]) -> Result
     })
 }
 
-/// Checks that every message that could be leased is, and that order `total` has a single holder (P3).
+/// Checks that every message that could be leased is, and that order `total` has a single holder
+/// (P3).
 fn check_assignment(
     store: &impl Read,
     id: SubId,
@@ -205,7 +207,8 @@ fn check_assignment(
         ),
     )?;
     if !sub.is_total() {
-        // While suspected poison messages are delivered alone, the first consumer gets nothing else.
+        // While suspected poison messages are delivered alone, the first consumer gets nothing
+        // else.
         let aside = u32::from(sub.suspects > 0);
         let ready = sub.returned - sub.suspects + (seen_end - sub.cursor);
         ensure(ready == 0 || sub.waiting <= aside || sub.paused, || {

@@ -1,5 +1,5 @@
-//! Invariant checks for the tombstones of deleted queues: one per name, none for a live queue, numbered in
-//! order of deletion.
+//! Invariant checks for the tombstones of deleted queues: one per name, none for a live queue,
+//! numbered in order of deletion.
 
 use super::view::{View, ensure, failed, scan};
 use crate::limits::TOMBSTONES_MAX;

@@ -1,4 +1,5 @@
-//! Invariant checks for message traces: the byte count matches the queue's counter, and rows have no gaps.
+//! Invariant checks for message traces: the byte count matches the queue's counter, and rows have
+//! no gaps.
 
 use super::view::{View, ensure, failed, scan};
 use crate::store::Read;

@@ -1,4 +1,5 @@
-//! Shared helpers for the invariant checks: the decoded queue and subscription rows, and table scans.
+//! Shared helpers for the invariant checks: the decoded queue and subscription rows, and table
+//! scans.
 
 use std::collections::{BTreeMap, BTreeSet};
 

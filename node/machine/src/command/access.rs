@@ -17,7 +17,8 @@ pub enum Access<'a> {
     Transaction(&'a Transact),
     /// To be the named user, or a cluster administrator.
     User(&'a str),
-    /// None: it names a session that only its stream knows, and that was authorized when it was opened.
+    /// None: it names a session that only its stream knows, and that was authorized when it was
+    /// opened.
     Session,
     /// To be a cluster administrator.
     ClusterAdmin,

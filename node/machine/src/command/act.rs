@@ -11,7 +11,8 @@ pub struct Actor {
     pub token: String,
 }
 
-/// Audits an operation that is not a command, such as a change of membership or of the active version.
+/// Audits an operation that is not a command, such as a change of membership or of the active
+/// version.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct RecordAudit {
     /// What was done.

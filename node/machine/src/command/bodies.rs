@@ -1,7 +1,8 @@
 //! The optional last fields of an entry: the messages of its commands, grouped by queue.
 //!
-//! Publishes to one queue form one chunk. If their bytes are adjacent in the entry, the chunk's body is a
-//! slice of it and stays in the log; otherwise it is a copy. The layout never changes what an entry means.
+//! Publishes to one queue form one chunk. If their bytes are adjacent in the entry, the chunk's
+//! body is a slice of it and stays in the log; otherwise it is a copy. The layout never changes
+//! what an entry means.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,8 @@ const BYTES_TAG: u32 = 5;
 /// Continues the fields of [`Batch`]. Since version 3.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Bodies {
-    /// For each publish of the entry, in order: 0 if its messages are in the command, or else their offset in `bytes` plus 1. Empty if all are 0.
+    /// For each publish of the entry, in order: 0 if its messages are in the command, or else their
+    /// offset in `bytes` plus 1. Empty if all are 0.
     #[prost(uint32, repeated, tag = "4")]
     places: Vec<u32>,
     #[prost(bytes = "bytes", tag = "5")]
@@ -74,7 +76,8 @@ impl Op {
     }
 }
 
-/// The batches that have an element in `places`. Log appends are excluded, since they never share a chunk.
+/// The batches that have an element in `places`. Log appends are excluded, since they never share a
+/// chunk.
 fn parts<'a>(ops: impl Iterator<Item = &'a mut Op>) -> Vec<Part<'a>> {
     ops.filter(|op| !matches!(op, Op::Append(_)))
         .flat_map(Op::batches)
@@ -86,7 +89,8 @@ impl Part<'_> {
         self.lengths.iter().copied().map(u64::from).sum()
     }
 
-    /// Messages that do not match their lengths stay in the command, which is then rejected. Compressed ones stay too, because they get their own chunk.
+    /// Messages that do not match their lengths stay in the command, which is then rejected.
+    /// Compressed ones stay too, because they get their own chunk.
     fn may_join(&self) -> bool {
         (1..=JOINED_BYTES_MAX / 2).contains(&self.messages.len())
             && self.len() == self.messages.len() as u64
@@ -103,7 +107,8 @@ pub(super) struct GroupedBodies {
 }
 
 impl GroupedBodies {
-    /// Moves the messages that can share a chunk out of their commands. Offsets fit in a `u32`, since an entry is far below 4 GiB.
+    /// Moves the messages that can share a chunk out of their commands. Offsets fit in a `u32`,
+    /// since an entry is far below 4 GiB.
     pub(super) fn extract<'a>(ops: impl Iterator<Item = &'a mut Op>) -> Self {
         let mut parts = parts(ops);
         let mut places = vec![0; parts.len()];

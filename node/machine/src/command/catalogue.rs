@@ -1,7 +1,7 @@
 //! The catalogue's records, and the commands that change and copy them.
 //!
-//! Shard 0 owns the catalogue: users, the [`Layout`] and each [`Placement`]. Every data shard keeps a copy in
-//! its own state, because applying a command reads users.
+//! Shard 0 owns the catalogue: users, the [`Layout`] and each [`Placement`]. Every data shard keeps
+//! a copy in its own state, because applying a command reads users.
 
 use bytes::Bytes;
 
@@ -98,8 +98,8 @@ pub struct ShardEntry {
     /// It once lost all its replicas, and was recreated at an operator's request.
     #[prost(bool, tag = "7")]
     pub was_lost: bool,
-    /// Where its numbers continued after its last recovery. A history with a lower value lacks that recovery.
-    /// Since version 7.
+    /// Where its numbers continued after its last recovery. A history with a lower value lacks that
+    /// recovery. Since version 7.
     #[prost(uint64, tag = "8")]
     pub numbers_from: u64,
 }
@@ -127,7 +127,8 @@ pub struct Placement {
     pub floor: Floor,
 }
 
-/// The numbers at which a namespace continues, so that it reuses none of an earlier one with its name.
+/// The numbers at which a namespace continues, so that it reuses none of an earlier one with its
+/// name.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Floor {
     /// The last position that was used.
@@ -217,7 +218,8 @@ pub struct SyncCatalogue {
     /// The target revision. Refused if the copy has already begun a newer one.
     #[prost(uint64, tag = "2")]
     pub revision: u64,
-    /// The number of steps that the copy has applied. Any other value is refused, since the changes were computed for that state.
+    /// The number of steps that the copy has applied. Any other value is refused, since the changes
+    /// were computed for that state.
     #[prost(uint64, tag = "3")]
     pub step: u64,
     /// The users that differ.
@@ -232,8 +234,8 @@ pub struct SyncCatalogue {
     /// Present in the last step, which completes the copy.
     #[prost(message, optional, tag = "7")]
     pub layout: Option<Layout>,
-    /// See [`Layout::numbers_from`]. New namespaces and sessions start there, because the lost history may
-    /// have had them too.
+    /// See [`Layout::numbers_from`]. New namespaces and sessions start there, because the lost
+    /// history may have had them too.
     #[prost(uint64, tag = "8")]
     pub numbers_from: u64,
 }

@@ -78,7 +78,8 @@ pub struct Detach {
     /// The consumer session.
     #[prost(uint64, tag = "1")]
     pub consumer: u64,
-    /// Refused unless it is the session's generation: a session that was resumed meanwhile lives on.
+    /// Refused unless it is the session's generation: a session that was resumed meanwhile lives
+    /// on.
     #[prost(uint64, tag = "2")]
     pub generation: u64,
     /// The consumer did not detach itself: it disconnected and did not return in time.
@@ -95,7 +96,8 @@ pub struct Settle {
     /// The leases and their outcomes. Each message succeeds or fails independently.
     #[prost(message, repeated, tag = "2")]
     pub ranges: Vec<SettleRange>,
-    /// Failure reasons, which the ranges refer to by number. Since version 6, a stack trace may follow each, as [`quorate_terms::failure`] describes.
+    /// Failure reasons, which the ranges refer to by number. Since version 6, a stack trace may
+    /// follow each, as [`quorate_terms::failure`] describes.
     #[prost(string, repeated, tag = "3")]
     pub reasons: Vec<String>,
 }
@@ -118,8 +120,8 @@ pub struct SettleRange {
     /// Its meaning depends on the [`Outcome`].
     #[prost(uint64, tag = "5")]
     pub delay_ms: u64,
-    /// For [`Outcome::Retry`] and [`Outcome::Park`]: number of the reason in [`Settle::reasons`], counted
-    /// from 1; 0: none.
+    /// For [`Outcome::Retry`] and [`Outcome::Park`]: number of the reason in [`Settle::reasons`],
+    /// counted from 1; 0: none.
     #[prost(uint32, tag = "6")]
     pub reason: u32,
 }
@@ -137,13 +139,15 @@ pub enum Outcome {
     Unspecified = 0,
     /// Done.
     Ack = 1,
-    /// Failed: counts an attempt; ready again after `delay_ms`, or the subscription's backoff if that is 0.
-    /// Since version 6, a delay of 1 means immediately.
+    /// Failed: counts an attempt; ready again after `delay_ms`, or the subscription's backoff if
+    /// that is 0. Since version 6, a delay of 1 means immediately.
     Retry = 2,
     /// Returned or deferred: counts no attempt; ready again after `delay_ms`.
     Release = 3,
-    /// Still being processed: the lease ends `delay_ms` from now, or after the subscription's lease time if that is 0.
+    /// Still being processed: the lease ends `delay_ms` from now, or after the subscription's lease
+    /// time if that is 0.
     Extend = 4,
-    /// Set aside until it is redriven or discarded. If the subscription parks whole keys, the key's later messages are held too.
+    /// Set aside until it is redriven or discarded. If the subscription parks whole keys, the key's
+    /// later messages are held too.
     Park = 5,
 }

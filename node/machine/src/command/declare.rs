@@ -55,7 +55,8 @@ macro_rules! operations {
                 match self { $(Self::$name($c) => $access,)* }
             }
 
-            /// The event, namespace and subject for the audit log; `None` if the operation is not audited.
+            /// The event, namespace and subject for the audit log; `None` if the operation is not
+            /// audited.
             pub fn audit(&self) -> Option<AuditEvent<'_>> {
                 match self { $(Self::$name($c) => $audit,)* }
             }
@@ -69,12 +70,14 @@ macro_rules! operations {
                 match self { $(Self::$name($c) => $validate,)* }
             }
 
-            /// An upper bound on the rows that applying it touches, as far as that is known without the state.
+            /// An upper bound on the rows that applying it touches, as far as that is known without
+            /// the state.
             pub fn weight(&self) -> u64 {
                 SMALL + match self { $(Self::$name($c) => $weight,)* }
             }
 
-            /// The refusal that this state would give, if that is known before the operation is applied.
+            /// The refusal that this state would give, if that is known before the operation is
+            /// applied.
             ///
             /// # Errors
             /// The store failed.

@@ -1,4 +1,5 @@
-//! Forward rules, which copy the messages that a subscription gives up on to another queue (dead-lettering).
+//! Forward rules, which copy the messages that a subscription gives up on to another queue
+//! (dead-lettering).
 
 /// For each event, the queue in the same namespace that gets a copy; empty for none.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]

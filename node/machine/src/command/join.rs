@@ -17,7 +17,8 @@ pub struct Join {
     /// For a fan-in: the number of children.
     #[prost(uint32, tag = "4")]
     pub of: u32,
-    /// The timeout of a wait or a fan-in, counted from when the record's partition applies this step.
+    /// The timeout of a wait or a fan-in, counted from when the record's partition applies this
+    /// step.
     #[prost(uint64, tag = "5")]
     pub timeout_ms: u64,
     /// The queue of `message`. Empty for a signal.
@@ -29,11 +30,12 @@ pub struct Join {
     /// For a signal: the event's JSON.
     #[prost(string, tag = "8")]
     pub event: String,
-    /// The partition of its record: 0, unless the leader found one that an older client left in another.
+    /// The partition of its record: 0, unless the leader found one that an older client left in
+    /// another.
     #[prost(uint32, tag = "9")]
     pub home: u32,
-    /// Only between partitions: instead of a step, it cancels the waiter in `queue`. Without a queue, it
-    /// deletes the record.
+    /// Only between partitions: instead of a step, it cancels the waiter in `queue`. Without a
+    /// queue, it deletes the record.
     #[prost(bool, tag = "10")]
     pub removes: bool,
     /// With `removes`: keeps the record if it is still open. See [`Join::is_continued`].
@@ -42,8 +44,8 @@ pub struct Join {
 }
 
 impl Join {
-    /// Whether a transaction's first step with this key is a child or a signal. Deleting the key then spares
-    /// an open record, because puts come first and the step would lose it.
+    /// Whether a transaction's first step with this key is a child or a signal. Deleting the key
+    /// then spares an open record, because puts come first and the step would lose it.
     pub fn is_continued(all: &[Self], key: &str) -> bool {
         all.iter()
             .find(|join| join.key == key)

@@ -1,6 +1,7 @@
 //! Commands for log queues, which Kafka clients see as topics. Since version 6.
 //!
-//! They number messages by *offset*, which starts at 0 in each queue, even if an earlier queue had the same name.
+//! They number messages by *offset*, which starts at 0 in each queue, even if an earlier queue had
+//! the same name.
 
 use bytes::Bytes;
 
@@ -26,7 +27,8 @@ pub struct LogSettings {
     /// If set, only the latest message of each key is kept.
     #[prost(message, optional, tag = "3")]
     pub compaction: Option<Compaction>,
-    /// The topic configuration under its Kafka names. The state machine reads only the segment limits.
+    /// The topic configuration under its Kafka names. The state machine reads only the segment
+    /// limits.
     #[prost(message, repeated, tag = "4")]
     pub configs: Vec<LogConfig>,
 }
@@ -54,8 +56,8 @@ pub struct LogConfig {
 }
 
 impl LogSettings {
-    /// The age and size of Kafka's active segment, which compaction spares. They come from `configs`, because
-    /// topics from before version 7 have them only there.
+    /// The age and size of Kafka's active segment, which compaction spares. They come from
+    /// `configs`, because topics from before version 7 have them only there.
     pub(crate) fn segment(&self) -> (u64, u64) {
         if self.configs.is_empty() {
             return (0, 0);
@@ -71,7 +73,8 @@ impl LogSettings {
         (age_ms, number("segment.bytes", SEGMENT_BYTES))
     }
 
-    /// The equivalent retention settings. A log needs no subscription, so it always has a limit. Any subscription that it has still gets every message.
+    /// The equivalent retention settings. A log needs no subscription, so it always has a limit.
+    /// Any subscription that it has still gets every message.
     pub(crate) fn retain(&self) -> Retain {
         let for_ms = if self.retention_ms > TTL_MS_MAX {
             0
@@ -127,7 +130,8 @@ pub struct UpdateLog {
     pub revision: u64,
 }
 
-/// Appends a batch at consecutive offsets of one partition, regardless of its keys. Works on any queue.
+/// Appends a batch at consecutive offsets of one partition, regardless of its keys. Works on any
+/// queue.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Append {
     /// The partition, as `namespace@partition`.
@@ -177,7 +181,8 @@ pub struct Sequence {
     /// An earlier batch may have failed, so this one must not be the first that the partition sees.
     #[prost(bool, tag = "5")]
     pub follows: bool,
-    /// Who may use the producer id. The same id with another owner is a different producer, so no user can take over another's sequence numbers.
+    /// Who may use the producer id. The same id with another owner is a different producer, so no
+    /// user can take over another's sequence numbers.
     #[prost(fixed64, tag = "6")]
     pub owner: u64,
 }
@@ -197,7 +202,8 @@ pub struct Mark {
     /// See [`Sequence::epoch`].
     #[prost(uint32, tag = "4")]
     pub epoch: u32,
-    /// Grows with each transaction of the producer, so a late command changes nothing. 0: the open one.
+    /// Grows with each transaction of the producer, so a late command changes nothing. 0: the open
+    /// one.
     #[prost(uint64, tag = "5")]
     pub serial: u64,
     /// A [`Marker`].
@@ -220,7 +226,8 @@ pub enum Marker {
     Abort = 2,
 }
 
-/// Deletes the messages below an offset of a log queue. Subscriptions still get those that are in their backlog.
+/// Deletes the messages below an offset of a log queue. Subscriptions still get those that are in
+/// their backlog.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct TrimLog {
     /// The partition, as `namespace@partition`.

@@ -1,8 +1,8 @@
 //! The contents of a log entry: a batch of commands, stamped with the leader's time.
 //!
-//! The encoding is protobuf, written by prost from the types below: fields are found by their tags, and byte
-//! fields of a decoded batch are slices of the entry. Tags are frozen. Prost skips unknown ones, so what is
-//! added belongs to a new version: see [`crate::versions`].
+//! The encoding is protobuf, written by prost from the types below: fields are found by their tags,
+//! and byte fields of a decoded batch are slices of the entry. Tags are frozen. Prost skips unknown
+//! ones, so what is added belongs to a new version: see [`crate::versions`].
 
 use bytes::Bytes;
 
@@ -68,10 +68,12 @@ pub use transact::{
 };
 pub use user::{ApiToken, Caller, Grant, Permission, PutUser, Resource, Scram, Subject, User};
 
-/// One entry of the log. Read it with [`crate::versions::read`], since its messages may be stored after the commands.
+/// One entry of the log. Read it with [`crate::versions::read`], since its messages may be stored
+/// after the commands.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Batch {
-    /// The format version needed to read it. This must always be the first field: see [`crate::versions::of_entry`].
+    /// The format version needed to read it. This must always be the first field: see
+    /// [`crate::versions::of_entry`].
     #[prost(uint32, tag = "1")]
     pub format_version: u32,
     /// The leader's clock when it proposed the entry, in milliseconds since 1970.
@@ -93,7 +95,8 @@ impl From<Op> for Command {
 }
 
 impl Batch {
-    /// A batch in the newest version that this program can write. A leader uses the active version instead.
+    /// A batch in the newest version that this program can write. A leader uses the active version
+    /// instead.
     pub fn new(time_ms: u64, commands: Vec<Command>) -> Self {
         Self {
             format_version: crate::FORMAT_VERSION,
@@ -102,7 +105,8 @@ impl Batch {
         }
     }
 
-    /// Encodes the entry. The leader does this once, and the network, the log and apply share the bytes.
+    /// Encodes the entry. The leader does this once, and the network, the log and apply share the
+    /// bytes.
     pub fn encode(&self) -> Bytes {
         prost::Message::encode_to_vec(self).into()
     }
@@ -126,7 +130,8 @@ pub struct GiveNodeIds {
 /// See [`Op::BeginEpoch`].
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct BeginEpoch {
-    /// The new minimum for positions, tokens, key versions and session ids. It is above any that the lost history may have issued.
+    /// The new minimum for positions, tokens, key versions and session ids. It is above any that
+    /// the lost history may have issued.
     #[prost(uint64, tag = "1")]
     pub numbers_from: u64,
 }

@@ -2,11 +2,12 @@
 
 use crate::limits::{IDEMPOTENCY_KEYS_DEFAULT, KV_BYTES_MAX, KV_BYTES_PER_KEY, KV_KEYS_MAX};
 
-/// Starts the KV keys that record idempotency keys. Its first character is a Unicode noncharacter, which
-/// applications do not use and which sorts after all their keys.
+/// Starts the KV keys that record idempotency keys. Its first character is a Unicode noncharacter,
+/// which applications do not use and which sorts after all their keys.
 pub const IDEMPOTENCY_PREFIX: &str = "\u{10FFFF}once/";
 
-/// Keys that only record a refused Kafka topic. Since version 7, they are deleted with their namespace.
+/// Keys that only record a refused Kafka topic. Since version 7, they are deleted with their
+/// namespace.
 pub const REFUSED_TOPIC_PREFIX: &str = "$kafka/refused/";
 
 /// Creates, changes or deletes a namespace.

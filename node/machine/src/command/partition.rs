@@ -21,7 +21,8 @@ pub struct PartitionQueue {
     /// The caller accepts that keys move to other partitions.
     #[prost(bool, tag = "4")]
     pub remaps_keys: bool,
-    /// The leader found that the namespace has too few partitions. The command is then only checked, and refused.
+    /// The leader found that the namespace has too few partitions. The command is then only
+    /// checked, and refused.
     #[prost(bool, tag = "5")]
     pub lacks_partitions: bool,
     /// A queue that already has this number does not take over the local keys. Since version 7.
@@ -29,7 +30,8 @@ pub struct PartitionQueue {
     pub is_idempotent: bool,
 }
 
-/// Delivers the oldest parcels of one outbox to their target partition, which skips any that it already has.
+/// Delivers the oldest parcels of one outbox to their target partition, which skips any that it
+/// already has.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Relay {
     /// The target, as `namespace@partition`.
@@ -52,8 +54,8 @@ pub struct Relay {
     pub floor: u64,
 }
 
-/// Replaces the list of a namespace's partitions that are down. Messages without a key go to the others.
-/// Since version 7.
+/// Replaces the list of a namespace's partitions that are down. Messages without a key go to the
+/// others. Since version 7.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct AvoidPartitions {
     /// The namespace, without a partition.
@@ -79,13 +81,15 @@ pub enum Cargo {
 }
 
 impl Cargo {
-    /// Whether its target may pass messages on. The source then keeps a parcel until those have arrived too.
+    /// Whether its target may pass messages on. The source then keeps a parcel until those have
+    /// arrived too.
     pub fn is_passed_on(self) -> bool {
         matches!(self, Self::Unplaced | Self::Joins)
     }
 }
 
-/// Messages that were published together. They have consecutive numbers, which a shard never reuses.
+/// Messages that were published together. They have consecutive numbers, which a shard never
+/// reuses.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Parcel {
     /// The number of the first message.
@@ -109,13 +113,15 @@ pub struct Parcel {
     /// For placed and routed messages: the id of their queue in partition 0.
     #[prost(uint64, tag = "7")]
     pub origin: u64,
-    /// For placed messages: the number of the source's latest definition of their queue. They wait until the target has it too.
+    /// For placed messages: the number of the source's latest definition of their queue. They wait
+    /// until the target has it too.
     #[prost(uint64, tag = "8")]
     pub defined: u64,
     /// It is the message of a fan-in or an event. Since version 7.
     #[prost(bool, tag = "9")]
     pub is_join: bool,
-    /// On a step: its source still has earlier messages for its queue. On that step's stored message: it is not relayed until those have left. Since version 7.
+    /// On a step: its source still has earlier messages for its queue. On that step's stored
+    /// message: it is not relayed until those have left. Since version 7.
     #[prost(bool, tag = "10")]
     pub is_behind: bool,
 }
@@ -160,7 +166,8 @@ pub struct TrimRelayed {
     pub numbers: Vec<u64>,
 }
 
-/// All settings of a partitioned queue after a change. A partition adopts them, unless it has newer ones.
+/// All settings of a partitioned queue after a change. A partition adopts them, unless it has newer
+/// ones.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Definition {
     /// The queue.
@@ -178,7 +185,8 @@ pub struct Definition {
     /// Sorted by name.
     #[prost(message, repeated, tag = "5")]
     pub subs: Vec<SubDefinition>,
-    /// Its id in partition 0, which distinguishes it from earlier and later queues of the same name.
+    /// Its id in partition 0, which distinguishes it from earlier and later queues of the same
+    /// name.
     #[prost(uint64, tag = "6")]
     pub origin: u64,
     /// The number of the last definition from before a data loss that the sender has.
@@ -190,7 +198,8 @@ pub struct Definition {
     /// The subscriptions that this change created, updated or deleted.
     #[prost(string, repeated, tag = "9")]
     pub changed_subs: Vec<String>,
-    /// The definition before this change, with only those subscriptions. Absent if nothing has changed.
+    /// The definition before this change, with only those subscriptions. Absent if nothing has
+    /// changed.
     #[prost(message, optional, boxed, tag = "10")]
     pub before: Option<Box<Definition>>,
     /// If it is returned to partition 0: the number of the outdated definition that it answers.

@@ -17,7 +17,8 @@ pub struct OpenProducer {
     /// Identifies the client that opens it: 16 random bytes.
     #[prost(bytes = "bytes", tag = "4")]
     pub holder: Bytes,
-    /// The session to resume, as returned in [`crate::reply::ProducerOpened`]. Refused if it has ended or has another holder by now. 0 takes the session over, or creates it.
+    /// The session to resume, as returned in [`crate::reply::ProducerOpened`]. Refused if it has
+    /// ended or has another holder by now. 0 takes the session over, or creates it.
     #[prost(uint64, tag = "5")]
     pub resume: u64,
 }
@@ -61,13 +62,15 @@ pub struct Publish {
     /// [compressed](crate::compression) them.
     #[prost(bytes = "bytes", tag = "8")]
     pub messages: Bytes,
-    /// The bitwise OR of all the messages' [`crate::message::attributes`]. Admission parses each message anyway, so this saves the state machine from doing it again.
+    /// The bitwise OR of all the messages' [`crate::message::attributes`]. Admission parses each
+    /// message anyway, so this saves the state machine from doing it again.
     #[prost(uint32, tag = "9")]
     pub attributes: u32,
 }
 
 impl Publish {
-    /// Packs encoded messages for [`Publish::lengths`] and [`Publish::messages`]. They should have passed [`crate::admit`], which rejects any length that would saturate a `u32` here.
+    /// Packs encoded messages for [`Publish::lengths`] and [`Publish::messages`]. They should have
+    /// passed [`crate::admit`], which rejects any length that would saturate a `u32` here.
     pub fn pack(messages: &[impl AsRef<[u8]>]) -> (Vec<u32>, Bytes) {
         let mut packed = BytesMut::with_capacity(messages.iter().map(|m| m.as_ref().len()).sum());
         let mut lengths = Vec::with_capacity(messages.len());

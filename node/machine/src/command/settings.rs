@@ -31,7 +31,8 @@ pub struct QueueSettings {
 }
 
 impl QueueSettings {
-    /// These settings, keeping the existing queue's compression unless they ask for a different one.
+    /// These settings, keeping the existing queue's compression unless they ask for a different
+    /// one.
     pub(crate) fn for_existing(self, existing: &Self) -> Self {
         let keeps = match (self.compression(), existing.compression()) {
             (Compression::Unspecified, _) | (Compression::Lz4, Compression::Unspecified) => {
@@ -60,10 +61,13 @@ pub enum Compression {
     Zstd = 3,
 }
 
-/// The retention policy. Messages are deleted in whole batches, as they were published. `for_ms`, `bytes`, `count` and `latest_per_key` are limits, and a batch is retained only while all of them keep it. Setting no limit implies `until_done`.
+/// The retention policy. Messages are deleted in whole batches, as they were published. `for_ms`,
+/// `bytes`, `count` and `latest_per_key` are limits, and a batch is retained only while all of them
+/// keep it. Setting no limit implies `until_done`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
 pub struct Retain {
-    /// Keeps messages until every subscription is done with them. Without it, messages outside the limits are deleted even if they are not done.
+    /// Keeps messages until every subscription is done with them. Without it, messages outside the
+    /// limits are deleted even if they are not done.
     #[prost(bool, tag = "1")]
     pub until_done: bool,
     /// Keeps a batch for this many milliseconds after it was published; 0: no limit.
@@ -75,7 +79,8 @@ pub struct Retain {
     /// Keeps a batch until this many messages follow it; 0: no limit.
     #[prost(uint64, tag = "4")]
     pub count: u64,
-    /// Keeps the latest message of each key. Every message needs one. Fixed when the queue is created.
+    /// Keeps the latest message of each key. Every message needs one. Fixed when the queue is
+    /// created.
     #[prost(bool, tag = "5")]
     pub latest_per_key: bool,
 }
@@ -107,7 +112,8 @@ pub struct Settings {
     /// The longest backoff, in milliseconds.
     #[prost(uint64, tag = "4")]
     pub backoff_last_ms: u64,
-    /// The percentage by which a backoff may be shortened. The amount is derived from the entry that records the failure.
+    /// The percentage by which a backoff may be shortened. The amount is derived from the entry
+    /// that records the failure.
     #[prost(uint32, optional, tag = "5")]
     pub jitter_percent: Option<u32>,
     /// A message is exhausted after this many failures; 0: never.
@@ -125,7 +131,8 @@ pub struct Settings {
     /// The maximum backlog, in messages; 0: no limit.
     #[prost(uint64, tag = "10")]
     pub max_lag: u64,
-    /// An [`OnFull`]: what happens to a publish that would make it lag further; only with `max_lag`.
+    /// An [`OnFull`]: what happens to a publish that would make it lag further; only with
+    /// `max_lag`.
     #[prost(enumeration = "OnFull", tag = "11")]
     pub on_lag: i32,
     /// A message is also exhausted once this many consumers in a row have died while holding it.

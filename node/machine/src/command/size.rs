@@ -13,7 +13,8 @@ use crate::versions::BATCHED;
 
 /// Tag of [`Batch::commands`].
 const COMMANDS_TAG: u32 = 3;
-/// Grouping its messages may make an entry slightly longer, so one near the size limit is left as it is.
+/// Grouping its messages may make an entry slightly longer, so one near the size limit is left as
+/// it is.
 const GROUPED_BYTES_MAX: usize = COMMAND_BYTES_MAX / 4;
 
 /// A command with its encoded length and its weight, which are computed once.
@@ -51,8 +52,9 @@ impl Measured {
         self.weight
     }
 
-    /// Compresses the batches that it publishes. `setting` gets the namespace and queue of each, with its
-    /// lengths and bytes. Only the entries of [version 6](crate::versions::OUTBOXES) may hold the result.
+    /// Compresses the batches that it publishes. `setting` gets the namespace and queue of each,
+    /// with its lengths and bytes. Only the entries of [version 6](crate::versions::OUTBOXES) may
+    /// hold the result.
     pub fn compress(
         &mut self,
         policy: Policy,
@@ -89,7 +91,8 @@ impl Measured {
 }
 
 impl Batch {
-    /// Encodes an entry with these commands. [`crate::versions::read`] decodes it to the same batch as the output of [`Batch::encode`].
+    /// Encodes an entry with these commands. [`crate::versions::read`] decodes it to the same batch
+    /// as the output of [`Batch::encode`].
     pub fn pack(format_version: u32, time_ms: u64, mut commands: Vec<Measured>) -> Bytes {
         let head = Batch {
             format_version,

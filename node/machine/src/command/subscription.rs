@@ -6,8 +6,8 @@ use crate::message::Header;
 /// Selects a subscription's messages: those that match all given criteria.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Filter {
-    /// A pattern of subjects: tokens between dots, `*` for any one token, a last `>` for one or more. Empty:
-    /// any subject.
+    /// A pattern of subjects: tokens between dots, `*` for any one token, a last `>` for one or
+    /// more. Empty: any subject.
     #[prost(string, tag = "1")]
     pub subject: String,
     /// Headers that a message must have, with these values.
@@ -71,7 +71,8 @@ pub struct CreateSub {
     pub is_share_group: bool,
 }
 
-/// Replaces a subscription's settings (except its order), forward rules and filter. The filter applies only to messages published from now on.
+/// Replaces a subscription's settings (except its order), forward rules and filter. The filter
+/// applies only to messages published from now on.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct UpdateSub {
     /// Namespace of the queue.
@@ -111,7 +112,8 @@ pub struct DeleteSub {
     pub name: String,
 }
 
-/// Pauses or resumes a subscription. While paused it grants no new leases, but existing ones continue.
+/// Pauses or resumes a subscription. While paused it grants no new leases, but existing ones
+/// continue.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Pause {
     /// Namespace of the queue.
@@ -128,7 +130,8 @@ pub struct Pause {
     pub paused: bool,
 }
 
-/// Moves a subscription to another position. Its leases are revoked, earlier messages are done, and later ones start afresh.
+/// Moves a subscription to another position. Its leases are revoked, earlier messages are done, and
+/// later ones start afresh.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Seek {
     /// Namespace of the queue.
@@ -157,13 +160,15 @@ pub struct SubOptions {
     /// Only with `rate`; by default a second.
     #[prost(uint64, tag = "3")]
     pub rate_period_ms: u64,
-    /// Maximum deliveries at once after an idle period. Only with `rate`; by default 100 ms worth, and at least one.
+    /// Maximum deliveries at once after an idle period. Only with `rate`; by default 100 ms worth,
+    /// and at least one.
     #[prost(uint32, tag = "4")]
     pub burst: u32,
     /// Maximum messages leased at the same time.
     #[prost(uint32, tag = "5")]
     pub max_concurrency: u32,
-    /// The limits apply to each value of this header, a *tenant*, instead of the whole subscription.
+    /// The limits apply to each value of this header, a *tenant*, instead of the whole
+    /// subscription.
     #[prost(string, tag = "6")]
     pub limit_per: String,
 }

@@ -1,11 +1,12 @@
-//! The table of operations. One row declares an operation; `declare.rs` generates [`Op`], [`Command`] and the
-//! dispatch from it.
+//! The table of operations. One row declares an operation; `declare.rs` generates [`Op`],
+//! [`Command`] and the dispatch from it.
 //!
 //! In a row, `c` is the operation's message:
 //! - `reply`: the typed result for [`Ask`]; absent if no client proposes the operation.
 //! - `validate`: checks that need no state.
-//! - `precheck`: refusals that the leader can find without an entry. `Ok(())` for operations that clients
-//!   repeat until they are done, whose reply depends on the log order, and for small ones that rarely fail.
+//! - `precheck`: refusals that the leader can find without an entry. `Ok(())` for operations that
+//!   clients repeat until they are done, whose reply depends on the log order, and for small ones
+//!   that rarely fail.
 //! - `weight`: rows that it may touch; see [`crate::weight`].
 //! - `audit`: the audit event, its namespace and its subject.
 //!
@@ -325,7 +326,8 @@ operations! {
         audit: acts::on_queue(Act::CreateExchange, &c.namespace, &c.name),
         access: Access::Queue(Manage, &c.name),
     }
-    /// Deletes an exchange. The reply is false if bindings are left, and the command has to be repeated.
+    /// Deletes an exchange. The reply is false if bindings are left, and the command has to be
+    /// repeated.
     31 RemoveExchange {
         reply: bool = Reply::ExchangeRemoved { is_gone } => is_gone,
         validate: validate::queue(&c.namespace, "name", &c.name),

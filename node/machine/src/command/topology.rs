@@ -22,7 +22,8 @@ pub struct QueueOptions {
     /// The queue is deleted when its last consumer leaves.
     #[prost(bool, tag = "2")]
     pub auto_delete: bool,
-    /// The queue is deleted after this long without consumers or renewal, in milliseconds; 0: never.
+    /// The queue is deleted after this long without consumers or renewal, in milliseconds; 0:
+    /// never.
     #[prost(uint64, tag = "3")]
     pub expires_ms: u64,
     /// Exchanges cap priorities at this value; 0: no limit.
@@ -40,8 +41,8 @@ pub struct QueueOptions {
     /// The queue's length limits apply to ready messages only. Since version 6.
     #[prost(message, optional, tag = "8")]
     pub ready_limit: Option<ReadyLimit>,
-    /// Of the `default` subscription's consumers that are not passive, only the oldest gets messages. Fixed
-    /// when the queue is created. Since version 6.
+    /// Of the `default` subscription's consumers that are not passive, only the oldest gets
+    /// messages. Fixed when the queue is created. Since version 6.
     #[prost(bool, tag = "9")]
     pub single_active: bool,
     /// Exchanges reset priorities at or below this value to 0. Since version 6.
@@ -49,7 +50,8 @@ pub struct QueueOptions {
     pub normal_priority: u32,
 }
 
-/// Makes `max_length` and `max_bytes` count only messages that wait for a consumer, and only their bodies.
+/// Makes `max_length` and `max_bytes` count only messages that wait for a consumer, and only their
+/// bodies.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct ReadyLimit {
     /// A `max_length` of 1 stands for 0, which the settings cannot express.
@@ -162,7 +164,8 @@ pub struct DeclareExchange {
     /// Its settings.
     #[prost(message, required, tag = "3")]
     pub exchange: Exchange,
-    /// Replaces the alternate exchange and the labels of an existing one, and creates none. Since version 6.
+    /// Replaces the alternate exchange and the labels of an existing one, and creates none. Since
+    /// version 6.
     #[prost(bool, tag = "4")]
     pub replace: bool,
 }
@@ -252,6 +255,7 @@ pub enum Role {
     Shared = 0,
     /// The subscription's only consumer.
     Exclusive = 1,
-    /// It polls, or finishes its leases: it counts neither for the queue's lifetime nor for exclusivity.
+    /// It polls, or finishes its leases: it counts neither for the queue's lifetime nor for
+    /// exclusivity.
     Passive = 2,
 }

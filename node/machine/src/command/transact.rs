@@ -7,19 +7,22 @@ use super::SettleRange;
 /// Keys that begin with this hold schedules. Only the leader writes them.
 pub const SCHEDULE_PREFIX: &str = "$schedule/";
 
-/// Atomically settles leases, cancels messages, removes parked messages, publishes and writes keys. Nothing happens unless every part succeeds and every requirement holds.
+/// Atomically settles leases, cancels messages, removes parked messages, publishes and writes keys.
+/// Nothing happens unless every part succeeds and every requirement holds.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Transact {
     /// Namespace of everything in it.
     #[prost(string, tag = "1")]
     pub namespace: String,
-    /// The producer session that deduplicates it, as returned in [`crate::reply::ProducerOpened`]; 0: none.
+    /// The producer session that deduplicates it, as returned in [`crate::reply::ProducerOpened`];
+    /// 0: none.
     #[prost(uint64, tag = "2")]
     pub producer: u64,
     /// Refused unless it is the session's epoch.
     #[prost(uint64, tag = "3")]
     pub epoch: u64,
-    /// The transaction's unique number in the session, at least 1. These numbers are independent of those of [`super::Publish`], and may have gaps.
+    /// The transaction's unique number in the session, at least 1. These numbers are independent of
+    /// those of [`super::Publish`], and may have gaps.
     #[prost(uint64, tag = "4")]
     pub seq: u64,
     /// The producer has received the receipts of its transactions up to this number.
@@ -52,7 +55,8 @@ pub struct Transact {
     /// Progress and results for some of `settle`. Since version 6.
     #[prost(message, repeated, tag = "14")]
     pub reports: Vec<Report>,
-    /// The routes of its subjects, for a partition other than 0, which stores no routes. Since version 6.
+    /// The routes of its subjects, for a partition other than 0, which stores no routes. Since
+    /// version 6.
     #[prost(message, repeated, tag = "15")]
     pub routes: Vec<super::SubjectRoute>,
     /// Likewise, the queues that its exchanges route to. Since version 6.
@@ -72,14 +76,15 @@ pub struct Transact {
 pub enum QuotaUse {
     /// The keys must fit within the quotas.
     Normal = 0,
-    /// The keys help to drain the namespace, so its messages are not counted and its KV gets a reserve.
+    /// The keys help to drain the namespace, so its messages are not counted and its KV gets a
+    /// reserve.
     Reserve = 1,
     /// The keys finish work that has begun, and barely grow.
     Exempt = 2,
 }
 
-/// The result of a message that is acknowledged, or the progress of one whose lease is extended. It is
-/// ignored if the message has no id, or its subscription keeps no status.
+/// The result of a message that is acknowledged, or the progress of one whose lease is extended. It
+/// is ignored if the message has no id, or its subscription keeps no status.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Report {
     /// Index in [`Transact::settle`]. That range has one message.
@@ -102,7 +107,8 @@ pub struct Cancel {
     /// Id of the message; empty if it is named by its position.
     #[prost(string, tag = "3")]
     pub id: String,
-    /// Skips the cancel if the message does not exist or is already due. Without this, the transaction is refused.
+    /// Skips the cancel if the message does not exist or is already due. Without this, the
+    /// transaction is refused.
     #[prost(bool, tag = "4")]
     pub if_delayed: bool,
     /// Also cancels a message that is ready, leased, retrying or parked. Since version 6.
@@ -110,7 +116,8 @@ pub struct Cancel {
     pub in_any_state: bool,
 }
 
-/// A parked message that a transaction removes from a subscription. It is done there, and the messages that it blocked continue, including those parked with its key.
+/// A parked message that a transaction removes from a subscription. It is done there, and the
+/// messages that it blocked continue, including those parked with its key.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct TakeParked {
     /// The queue.

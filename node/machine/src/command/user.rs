@@ -90,7 +90,8 @@ pub struct Grant {
     /// The kind of resource that the pattern matches.
     #[prost(enumeration = "Resource", tag = "2")]
     pub resource: i32,
-    /// For queues and keys: a name, or a prefix followed by `*`. For subjects: a pattern as in routes.
+    /// For queues and keys: a name, or a prefix followed by `*`. For subjects: a pattern as in
+    /// routes.
     #[prost(string, tag = "3")]
     pub pattern: String,
     /// The permissions, without duplicates.
@@ -126,7 +127,8 @@ pub enum Permission {
     Redrive = 4,
     /// Create, change, purge and delete queues and subscriptions.
     Manage = 5,
-    /// All of the above on every resource. If granted in all namespaces, it also covers users and members.
+    /// All of the above on every resource. If granted in all namespaces, it also covers users and
+    /// members.
     Admin = 6,
 }
 

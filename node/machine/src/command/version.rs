@@ -11,7 +11,8 @@ use crate::limits::{NAME_BYTES_MAX, REASON_BYTES_MAX};
 use crate::reply::Refusal;
 
 impl Op {
-    /// Refuses what the versions before [`EXCHANGES`](crate::versions::EXCHANGES) refuse, or cannot read.
+    /// Refuses what the versions before [`EXCHANGES`](crate::versions::EXCHANGES) refuse, or cannot
+    /// read.
     ///
     /// # Errors
     /// [`Refusal::Invalid`], which says to finalize the upgrade.

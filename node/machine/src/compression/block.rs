@@ -5,9 +5,10 @@
 //! 24 heads | data
 //! ```
 //!
-//! The data is an LZ4 block or a Zstandard frame of the encoded messages, and the checksum is that of the
-//! result. The heads repeat what the state machine needs of each message, uncompressed: the length of its
-//! body (varint), then the length (varint) and bytes of its fields other than the body and the content type.
+//! The data is an LZ4 block or a Zstandard frame of the encoded messages, and the checksum is that
+//! of the result. The heads repeat what the state machine needs of each message, uncompressed: the
+//! length of its body (varint), then the length (varint) and bytes of its fields other than the
+//! body and the content type.
 
 use bytes::{BufMut, Bytes};
 use prost::encoding::{DecodeContext, decode_key, decode_varint, encode_varint, skip_field};
@@ -126,7 +127,8 @@ impl Writer {
         })
     }
 
-    /// Compresses messages for the next [`Writer::finish`], and returns their size without the heads.
+    /// Compresses messages for the next [`Writer::finish`], and returns their size without the
+    /// heads.
     pub(super) fn compress(&mut self, plain: &[u8]) -> Option<usize> {
         // Enough for either codec.
         let capacity = lz4_flex::block::get_maximum_output_size(plain.len()) + 128;

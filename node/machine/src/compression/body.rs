@@ -52,7 +52,8 @@ impl Body {
         })
     }
 
-    /// Like [`Self::plain`], but through the store's cache, for readers that fetch one message per call.
+    /// Like [`Self::plain`], but through the store's cache, for readers that fetch one message per
+    /// call.
     pub(crate) fn plain_cached(
         &self,
         store: &impl Read,

@@ -1,8 +1,9 @@
 //! Compressed batches (`docs/adr/025-compression.md`).
 //!
-//! The messages of a command, and the body row of a chunk, are either plain or a sequence of [blocks](block).
-//! Their first bytes show which. Lengths and offsets always count plain bytes. Only the leader compresses,
-//! before it proposes an entry, so replicas need not agree on a compressor.
+//! The messages of a command, and the body row of a chunk, are either plain or a sequence of
+//! [blocks](block). Their first bytes show which. Lengths and offsets always count plain bytes.
+//! Only the leader compresses, before it proposes an entry, so replicas need not agree on a
+//! compressor.
 
 mod block;
 mod body;
@@ -26,7 +27,8 @@ pub(crate) use body::Body;
 pub struct Policy {
     /// A smaller batch stays plain.
     pub batch_bytes_min: usize,
-    /// The plain size of a block, unless one message is larger. Reading a message decompresses its block.
+    /// The plain size of a block, unless one message is larger. Reading a message decompresses its
+    /// block.
     pub block_bytes: usize,
     /// Whether a batch stays plain unless it shrinks by an eighth.
     pub must_shrink: bool,

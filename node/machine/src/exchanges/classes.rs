@@ -1,8 +1,10 @@
-//! Sorts waiting dead letters into classes, so that an unroutable one blocks only others of its class.
+//! Sorts waiting dead letters into classes, so that an unroutable one blocks only others of its
+//! class.
 //!
-//! A class is a hash of the routing keys and of the headers that bindings match on. A new binding can name
-//! another header. The source queue then appends that name to its list, and each class splits into finer ones
-//! as its outbox is retried. Until then later dead letters wait in the coarser class, which keeps the order.
+//! A class is a hash of the routing keys and of the headers that bindings match on. A new binding
+//! can name another header. The source queue then appends that name to its list, and each class
+//! splits into finer ones as its outbox is retried. Until then later dead letters wait in the
+//! coarser class, which keeps the order.
 
 use std::collections::BTreeSet;
 
@@ -78,7 +80,8 @@ pub(crate) fn waiting<S: Store>(
     Ok(None)
 }
 
-/// The class for a dead letter that has to wait. `named` lists the headers that the bindings on its path match on.
+/// The class for a dead letter that has to wait. `named` lists the headers that the bindings on its
+/// path match on.
 pub(crate) fn finest<S: Store>(
     tx: &mut Tx<'_, S>,
     of: &Unsent,

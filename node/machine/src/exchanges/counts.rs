@@ -1,4 +1,5 @@
-//! Counts the bindings under a prefix. A prefix with many gets a counter, so that adding one does not read them all.
+//! Counts the bindings under a prefix. A prefix with many gets a counter, so that adding one does
+//! not read them all.
 
 use super::rows_under;
 use crate::limits::BINDINGS_MAX;
@@ -10,7 +11,8 @@ use crate::versions::OUTBOXES;
 /// A prefix gets its counter when it has this many rows, and keeps it until it has none.
 const COUNTED_FROM: u64 = 32;
 
-/// Reads the counter without charging the work budget, because entries of earlier versions did not read it.
+/// Reads the counter without charging the work budget, because entries of earlier versions did not
+/// read it.
 fn counter<S: Store>(tx: &Tx<'_, S>, prefix: &Key) -> Result<Option<u64>, StoreError> {
     row::get_u64(tx.rows.uncounted(), &key::binding_count(prefix))
 }

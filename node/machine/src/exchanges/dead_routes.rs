@@ -1,4 +1,5 @@
-//! Routes a dead letter, including along bindings that are stopped because their owners lack permission.
+//! Routes a dead letter, including along bindings that are stopped because their owners lack
+//! permission.
 
 use std::collections::BTreeSet;
 

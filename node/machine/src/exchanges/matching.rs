@@ -1,5 +1,5 @@
-//! Which bindings a message matches. A binding is stored under a *lookup key*, so that routing reads only
-//! those that may match.
+//! Which bindings a message matches. A binding is stored under a *lookup key*, so that routing
+//! reads only those that may match.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,7 +45,8 @@ fn prefix(key: &str, words: usize) -> &str {
         .map_or(key, |(end, _)| &key[..end])
 }
 
-/// The headers of a message that bindings see, by name. A value that is too long to compare is missing.
+/// The headers of a message that bindings see, by name. A value that is too long to compare is
+/// missing.
 #[derive(Default)]
 pub(super) struct Headers<'m>(BTreeMap<&'m [u8], BTreeSet<&'m [u8]>>);
 

@@ -17,7 +17,8 @@ impl<'m> Missed<'m> {
         applies.then(|| Self(Walk::new(tx, namespace).ignoring_owners()))
     }
 
-    /// The first queue that only stopped bindings lead to. `reached` are the message's other queues.
+    /// The first queue that only stopped bindings lead to. `reached` are the message's other
+    /// queues.
     pub(crate) fn queue<S: Store>(
         &mut self,
         tx: &Tx<'_, S>,

@@ -81,7 +81,8 @@ impl<'m> Walk<'m> {
         self.has_met_stopped
     }
 
-    /// The headers that decide where a dead letter goes, once its [targets](Self::targets) are known.
+    /// The headers that decide where a dead letter goes, once its [targets](Self::targets) are
+    /// known.
     pub(super) fn into_headers(self) -> BTreeSet<String> {
         self.headers
     }

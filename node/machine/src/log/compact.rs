@@ -1,10 +1,11 @@
 //! Compacts a log queue in bounded steps, on a timer.
 //!
-//! One cursor indexes keys, and marks the message that each replaces as removed. A second one follows it and
-//! marks tombstones. A chunk of which half is marked is replaced by the stretches that remain, at their
-//! positions. Compaction waits for open transactions, and for every subscription's cursor. An unfinished
-//! message is only marked: its subscription still delivers it, and keeps its chunk. Retention waits until the
-//! chunks after a kept one are indexed; otherwise a replaced message could outlive its replacement.
+//! One cursor indexes keys, and marks the message that each replaces as removed. A second one
+//! follows it and marks tombstones. A chunk of which half is marked is replaced by the stretches
+//! that remain, at their positions. Compaction waits for open transactions, and for every
+//! subscription's cursor. An unfinished message is only marked: its subscription still delivers it,
+//! and keeps its chunk. Retention waits until the chunks after a kept one are indexed; otherwise a
+//! replaced message could outlive its replacement.
 
 use std::collections::BTreeMap;
 
@@ -122,7 +123,8 @@ fn index<S: Store>(
         .published_at_ms()
         .saturating_add(grace_period_ms(tx, id, &chunk, &info)?);
     if due_ms > tx.now_ms && !is_expired {
-        // The namespace may fill up meanwhile. All logs check at the same time, so they share an entry.
+        // The namespace may fill up meanwhile. All logs check at the same time, so they share an
+        // entry.
         let recheck_ms =
             (tx.now_ms - tx.now_ms % RETAIN_RECHECK_MS).saturating_add(RETAIN_RECHECK_MS);
         return Ok(Progress::WaitsUntil(due_ms.min(recheck_ms)));
@@ -167,7 +169,8 @@ fn is_unread<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, chunk: &Chunk) -> Result
     Ok(false)
 }
 
-/// Whether a chunk may still have to replace messages of an older one, so that it cannot be deleted yet.
+/// Whether a chunk may still have to replace messages of an older one, so that it cannot be deleted
+/// yet.
 pub(crate) fn must_index<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -208,7 +211,8 @@ pub(crate) fn resume<S: Store>(
     Ok(())
 }
 
-/// [`resume`] for a chunk whose last pending copy has left. Reads nothing unless the queue is a log.
+/// [`resume`] for a chunk whose last pending copy has left. Reads nothing unless the queue is a
+/// log.
 pub(crate) fn after_unpin<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,

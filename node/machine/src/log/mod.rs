@@ -1,7 +1,8 @@
 //! Maintains a log queue's metadata for each chunk: event times, transactions, and compacted
 //! messages.
 //!
-//! Readers and subscriptions stop at the first message of an open transaction, and skip what is [`Hidden`].
+//! Readers and subscriptions stop at the first message of an open transaction, and skip what is
+//! [`Hidden`].
 
 pub(crate) mod compact;
 pub(crate) mod size;

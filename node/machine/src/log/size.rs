@@ -75,7 +75,8 @@ pub(crate) fn upgrade<S: Store>(
     Ok(false)
 }
 
-/// Adds a chunk from version 6 to [`LogSize::replaced_bytes`]. Returns whether that has changed `info`.
+/// Adds a chunk from version 6 to [`LogSize::replaced_bytes`]. Returns whether that has changed
+/// `info`.
 pub(super) fn count_replaced(queue: &mut Queue, chunk: &Chunk, info: &mut LogChunk) -> bool {
     let is_measured = queue.log.is_some_and(|log| log.size.is_some());
     if !is_measured || info.byte_weight != 0 || info.counts_replaced || info.removed.is_empty() {
@@ -137,8 +138,8 @@ pub(crate) fn record_if_measured<S: Store>(
         .transpose()
 }
 
-/// The bytes that retention counts after the oldest chunk. What compaction still spares does not count,
-/// because it would displace keys that fit once it is compacted.
+/// The bytes that retention counts after the oldest chunk. What compaction still spares does not
+/// count, because it would displace keys that fit once it is compacted.
 pub(crate) fn retained_after(queue: &Queue, oldest: &Chunk, info: &LogChunk) -> u64 {
     let log = queue.log.unwrap_or_default();
     let size = log.size.unwrap_or_default();

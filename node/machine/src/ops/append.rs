@@ -1,8 +1,8 @@
 //! Appends messages to a queue: deduplicates them, checks capacity and writes the rows.
 //!
-//! Messages sent together form one chunk, whose bytes are a slice of the entry; a duplicate in the middle
-//! therefore splits the chunk. Messages that need their own rows are also split into several chunks, because
-//! those rows are all deleted together with their chunk.
+//! Messages sent together form one chunk, whose bytes are a slice of the entry; a duplicate in the
+//! middle therefore splits the chunk. Messages that need their own rows are also split into several
+//! chunks, because those rows are all deleted together with their chunk.
 
 use quorate_simpoint::{Bug, local_clock_ms, planted};
 
@@ -196,7 +196,8 @@ impl Plan<'_> {
     }
 }
 
-/// Writes the messages that are not duplicates. Returns the positions of all messages, and of the older ones that they supersede.
+/// Writes the messages that are not duplicates. Returns the positions of all messages, and of the
+/// older ones that they supersede.
 fn write_chunks<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -265,7 +266,8 @@ fn write_chunks<S: Store>(
     Ok((positions, superseded))
 }
 
-/// Adds messages to the positions of a batch, which is at most [`crate::limits::PUBLISH_MESSAGES_MAX`] long.
+/// Adds messages to the positions of a batch, which is at most
+/// [`crate::limits::PUBLISH_MESSAGES_MAX`] long.
 pub(super) fn push(
     positions: &mut Vec<PositionRun>,
     first_position: u64,

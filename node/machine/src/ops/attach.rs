@@ -100,7 +100,8 @@ pub(crate) fn attach<S: Store>(tx: &mut Tx<'_, S>, command: Attach) -> Done {
     Ok(Reply::Attached(attached))
 }
 
-/// Ends the credit of the consumers that attached [once](Attach::once) in this entry and got messages.
+/// Ends the credit of the consumers that attached [once](Attach::once) in this entry and got
+/// messages.
 pub(crate) fn end_credit_once<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     let mut attached = std::mem::take(&mut tx.attached_once);
     let served = tx.effects.iter().filter_map(|effect| match effect {

@@ -1,5 +1,6 @@
-//! Starts a new epoch after data loss. Clients may still hold numbers issued in the lost part of the log,
-//! such as a reader's position or a fencing token in a database, so those numbers are never issued again.
+//! Starts a new epoch after data loss. Clients may still hold numbers issued in the lost part of
+//! the log, such as a reader's position or a fencing token in a database, so those numbers are
+//! never issued again.
 
 use crate::catalogue::Progress;
 use crate::command::BeginEpoch;

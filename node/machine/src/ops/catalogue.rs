@@ -1,6 +1,7 @@
 //! Changes the catalogue in shard 0: the layout, and the namespaces that are placed in data shards.
 //!
-//! A placed namespace has no row of its own in shard 0, so no command can store anything for it there.
+//! A placed namespace has no row of its own in shard 0, so no command can store anything for it
+//! there.
 
 use super::put_namespace::{check_limit, store_tombstone, take_tombstone};
 use crate::catalogue::Progress;
@@ -134,7 +135,8 @@ pub(super) fn find<S: Store>(
     row::get(&tx.rows, &key::placement(name))
 }
 
-/// [`PutNamespace`] of a placed namespace. A deletion only begins, since its shard knows whether it is empty.
+/// [`PutNamespace`] of a placed namespace. A deletion only begins, since its shard knows whether it
+/// is empty.
 pub(super) fn put_placed<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &PutNamespace,

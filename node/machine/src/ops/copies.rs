@@ -190,7 +190,8 @@ impl Copies {
         Ok(())
     }
 
-    /// Whether these can be appended in one call. A message with a shared body needs a chunk of its own.
+    /// Whether these can be appended in one call. A message with a shared body needs a chunk of its
+    /// own.
     pub(super) fn can_share_chunk(&self, some: &[u32]) -> bool {
         some.len() == 1
             || some

@@ -128,8 +128,9 @@ pub(super) fn start_scan<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(), 
     Ok(())
 }
 
-/// Where a subscription starts that partition 0 created at `start.at`. After an outage, `latest` would skip
-/// what has been published since. Otherwise it is more exact than a time, because the shards' clocks differ.
+/// Where a subscription starts that partition 0 created at `start.at`. After an outage, `latest`
+/// would skip what has been published since. Otherwise it is more exact than a time, because the
+/// shards' clocks differ.
 pub(super) fn relayed_start<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

@@ -1,5 +1,6 @@
-//! Deletes a subscription. Its name is removed and its sessions become unusable immediately. Sessions are
-//! cleaned up within the entry's work budget; later ticks remove the rest, along with its delivery state.
+//! Deletes a subscription. Its name is removed and its sessions become unusable immediately.
+//! Sessions are cleaned up within the entry's work budget; later ticks remove the rest, along with
+//! its delivery state.
 
 use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};

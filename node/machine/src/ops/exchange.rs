@@ -197,7 +197,8 @@ pub(crate) fn bind<S: Store>(tx: &mut Tx<'_, S>, command: &Bind) -> Done {
             .iter()
             .try_for_each(|(prefix, count)| counts::added(tx, prefix, *count))?;
     }
-    // Binding again adds an owner, so that an application can change its user. Earlier versions replace it.
+    // Binding again adds an owner, so that an application can change its user. Earlier versions
+    // replace it.
     let owner = owner::with_earlier_owners(
         tx,
         &command.namespace,
@@ -234,7 +235,8 @@ fn unlabelled_twin<S: Store>(
         .then_some(place))
 }
 
-/// Counts a new exchange or binding of this encoded size against the byte quota. Returns what it costs.
+/// Counts a new exchange or binding of this encoded size against the byte quota. Returns what it
+/// costs.
 fn charge<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, encoded: usize) -> Result<u64, Stop> {
     if tx.version < OUTBOXES {
         return Ok(0);

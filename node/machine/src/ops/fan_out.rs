@@ -1,8 +1,8 @@
 //! Continues a fan-out in later entries, when its queues exceed one entry's work budget.
 //!
-//! The messages are staged once, and an outbox lists the queues that lack them: that of the source queue for
-//! dead letters, and that of the namespace for publishes. A queue that cannot accept its copies gets an
-//! outbox of its own, so that it does not hold up the others.
+//! The messages are staged once, and an outbox lists the queues that lack them: that of the source
+//! queue for dead letters, and that of the namespace for publishes. A queue that cannot accept its
+//! copies gets an outbox of its own, so that it does not hold up the others.
 
 use quorate_simpoint::{Bug, planted};
 
@@ -59,8 +59,8 @@ pub(super) fn template_for(of: &Unsent, number: usize) -> Unsent {
     }
 }
 
-/// How many copies of a namespace's publishes wait for their first attempt, and the number of the oldest
-/// fan-out among them.
+/// How many copies of a namespace's publishes wait for their first attempt, and the number of the
+/// oldest fan-out among them.
 pub(crate) fn backlog(rows: &impl Read, namespace: u32) -> Result<Option<(u64, u64)>, StoreError> {
     let Some(outbox) = row::get::<Outbox>(rows, &key::outbox(&publish_template(namespace)))? else {
         return Ok(None);

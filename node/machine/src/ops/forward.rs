@@ -1,6 +1,7 @@
-//! Publishes the copies of forward rules and dead-letter exchanges after an entry's commands, in order and
-//! within its work budget. A copy that cannot be stored now moves to an [outbox](crate::outbox). Events
-//! beyond the budget stay in the state, and later entries handle them before anything newer.
+//! Publishes the copies of forward rules and dead-letter exchanges after an entry's commands, in
+//! order and within its work budget. A copy that cannot be stored now moves to an
+//! [outbox](crate::outbox). Events beyond the budget stay in the state, and later entries handle
+//! them before anything newer.
 
 use std::collections::VecDeque;
 
@@ -80,7 +81,8 @@ pub(crate) fn forward<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
         }
         match row {
             _ if sent == count => {}
-            // Outboxes take turns, so that a large backlog of one queue does not hold up the others.
+            // Outboxes take turns, so that a large backlog of one queue does not hold up the
+            // others.
             _ if tx.version >= OUTBOXES => {
                 postponed = (count - sent) as u64;
                 outbox::push(tx, next.behind(sent), Blocked::Unspecified)?;
@@ -213,8 +215,8 @@ impl Copier {
         Ok(sent)
     }
 
-    /// Tries to copy one message. The permissions of `successor` count if the rule's own owner lacks them.
-    /// `has_waited`: it has been pending for lack of a route.
+    /// Tries to copy one message. The permissions of `successor` count if the rule's own owner
+    /// lacks them. `has_waited`: it has been pending for lack of a route.
     pub(super) fn send<S: Store>(
         &mut self,
         tx: &mut Tx<'_, S>,

@@ -1,4 +1,5 @@
-//! Garbage-collects the rows of deleted queues and ended producer sessions, a bounded number per tick.
+//! Garbage-collects the rows of deleted queues and ended producer sessions, a bounded number per
+//! tick.
 
 use bytes::Bytes;
 
@@ -36,7 +37,8 @@ const OPTION_TABLES: [Table; 5] = [
     Table::Status,
 ];
 
-/// The tables in which a deleted queue leaves rows, in the order of their keys. Bodies go with their chunks.
+/// The tables in which a deleted queue leaves rows, in the order of their keys. Bodies go with
+/// their chunks.
 fn queue_tables() -> impl Iterator<Item = Table> {
     [Table::Chunk]
         .into_iter()

@@ -1,5 +1,5 @@
-//! Allocates node ids for new members. Each id belongs to one data directory and is never reused, even if the
-//! join fails.
+//! Allocates node ids for new members. Each id belongs to one data directory and is never reused,
+//! even if the join fails.
 
 use crate::command::GiveNodeIds;
 use crate::error::Done;

@@ -93,8 +93,8 @@ fn redeclare<S: Store>(
     Ok(tx.put_message(&key::options(id), &row)?)
 }
 
-/// Stores a queue's options, and copies into its other rows what they need of them. Returns its `default`
-/// subscription, unless that was deleted.
+/// Stores a queue's options, and copies into its other rows what they need of them. Returns its
+/// `default` subscription, unless that was deleted.
 fn store_options<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -123,8 +123,8 @@ pub(crate) fn renew_queue<S: Store>(tx: &mut Tx<'_, S>, command: &RenewQueue) ->
     Ok(Reply::Done)
 }
 
-/// Call after a queue was renewed or its consumers changed. `had_consumer`: the session that changed was not
-/// passive before.
+/// Call after a queue was renewed or its consumers changed. `had_consumer`: the session that
+/// changed was not passive before.
 pub(super) fn update_lifetime<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,

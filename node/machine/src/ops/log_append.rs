@@ -1,4 +1,5 @@
-//! Appends batches whose producers number them, and begins and resolves their transactions (guarantee P15).
+//! Appends batches whose producers number them, and begins and resolves their transactions
+//! (guarantee P15).
 
 use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};

@@ -1,8 +1,9 @@
 //! Recovers the definitions that partition 0 has lost, from the partitions that still have them.
 //!
-//! After a restore, partition 0 sends outdated definitions. Adopting one could delete a newer subscription
-//! or shorten a retention. So a partition with a lost definition takes only what the change itself did, and
-//! returns the result. Partition 0 adopts the newest one, and sends it to all.
+//! After a restore, partition 0 sends outdated definitions. Adopting one could delete a newer
+//! subscription or shorten a retention. So a partition with a lost definition takes only what the
+//! change itself did, and returns the result. Partition 0 adopts the newest one, and sends it to
+//! all.
 
 use quorate_simpoint::{Bug, planted};
 use quorate_terms::partitions::split;
@@ -75,7 +76,8 @@ pub(super) fn receive<S: Store>(
         }
         _ => {
             if let Some((id, _)) = known.filter(|(_, row)| row.defined == sent.known) {
-                // Partition 0 has this queue's definition, so it is the same queue under another id.
+                // Partition 0 has this queue's definition, so it is the same queue under another
+                // id.
                 tx.queue(id)?
                     .partitioning
                     .iter_mut()
@@ -96,8 +98,8 @@ macro_rules! take_changed {
     )*};
 }
 
-/// A partition's own definition, with only what the user has just changed in partition 0. A change that does
-/// not fit the newer settings is dropped.
+/// A partition's own definition, with only what the user has just changed in partition 0. A change
+/// that does not fit the newer settings is dropped.
 fn apply_change(mut own: Definition, mut sent: Definition) -> Definition {
     let Some(before) = sent.before.take() else {
         return Definition {
@@ -162,7 +164,8 @@ fn changed_sub(
     own
 }
 
-/// The newer definition, with the subscriptions that only the other has: they may hold messages too.
+/// The newer definition, with the subscriptions that only the other has: they may hold messages
+/// too.
 fn union(mut newer: Definition, other: &Definition) -> Definition {
     for sub in &other.subs {
         if newer.subs.len() < SUBSCRIPTIONS_MAX

@@ -1,4 +1,5 @@
-//! Partition 0 decides every change of a partitioned queue, and relays the new definition to the others.
+//! Partition 0 decides every change of a partitioned queue, and relays the new definition to the
+//! others.
 
 use prost::Message as _;
 use quorate_terms::partitions::bind;

@@ -1,15 +1,16 @@
 //! Remembers how many of the other partitions' unplaced messages partition 0 has received. Since
 //! version 7.
 //!
-//! Such an outbox is named after its queue and outlives it, so the marker has to as well. Otherwise a new
-//! queue of that name would get the untrimmed messages again.
+//! Such an outbox is named after its queue and outlives it, so the marker has to as well. Otherwise
+//! a new queue of that name would get the untrimmed messages again.
 
 use crate::command::{Cargo, Relay};
 use crate::store::{Read, Store, StoreError};
 use crate::tables::{Key, QueueId, Table, key, row};
 use crate::tx::Tx;
 
-/// Markers that are examined for removal whenever one is added. More than one keeps their number small.
+/// Markers that are examined for removal whenever one is added. More than one keeps their number
+/// small.
 const EXAMINED: usize = 4;
 
 /// The next number expected from the command's outbox. The partition has everything below it.
@@ -40,7 +41,8 @@ pub(super) fn advance<S: Store>(
     if command.floor > known {
         tx.rows.put(&all, row::of_u64(command.floor))?;
     }
-    // The floor takes over from the markers that it covers: a relay of a deposed leader may still arrive.
+    // The floor takes over from the markers that it covers: a relay of a deposed leader may still
+    // arrive.
     let mut from = place.next();
     for _ in 0..if before == 0 { EXAMINED } else { 0 } {
         let Some((found, value)) = tx.rows.first(&from, &all.end())? else {

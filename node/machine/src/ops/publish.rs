@@ -1,8 +1,9 @@
 //! Idempotent publishing: messages are appended once, however often they are resent (guarantee P5).
 //!
-//! A session's batches have consecutive sequence numbers. A resent batch is answered from stored receipts,
-//! which are kept until the producer acknowledges them. If only the start of a batch is known, the remainder
-//! is appended. A message whose id is already in the queue gets the receipt of the existing message.
+//! A session's batches have consecutive sequence numbers. A resent batch is answered from stored
+//! receipts, which are kept until the producer acknowledges them. If only the start of a batch is
+//! known, the remainder is appended. A message whose id is already in the queue gets the receipt of
+//! the existing message.
 
 use prost::Message as _;
 use quorate_simpoint::{Bug, planted};
@@ -150,8 +151,8 @@ fn check_session<S: Store>(
     Ok(known)
 }
 
-/// The positions of the first `known` messages of the batch, and those that were relayed, from the session's
-/// receipts.
+/// The positions of the first `known` messages of the batch, and those that were relayed, from the
+/// session's receipts.
 fn receipts<S: Store>(
     tx: &Tx<'_, S>,
     id: QueueId,

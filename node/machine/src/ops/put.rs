@@ -1,6 +1,6 @@
-//! Writes to a namespace's key-value store, which holds small values written by transactions. Versions come
-//! from a counter that grows with every write in the namespace. They are never reused, so a key that was
-//! deleted and recreated is distinguishable from an unchanged one.
+//! Writes to a namespace's key-value store, which holds small values written by transactions.
+//! Versions come from a counter that grows with every write in the namespace. They are never
+//! reused, so a key that was deleted and recreated is distinguishable from an unchanged one.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -87,7 +87,8 @@ pub(super) fn write<S: Store>(
             Writer::Node(_) => check_reserve(tx.namespace(namespace)?, &counts)?,
             Writer::Client | Writer::Join { needs_quota: true } => {
                 check_growth(tx.namespace(namespace)?, &counts)?;
-                // An open fan-in may exceed the quota when it ends, so it needs quota like a new key.
+                // An open fan-in may exceed the quota when it ends, so it needs quota like a new
+                // key.
                 let reopens = |old: &&Value| tx.version >= JOINS && joins::reopens(put, &old.value);
                 let before = old
                     .as_ref()

@@ -1,9 +1,9 @@
 //! Creates, updates and deletes namespaces.
 //!
-//! Only an empty namespace can be deleted. It leaves a tombstone, so that a later namespace of the same name
-//! does not reuse its positions, lease tokens or key versions (guarantees P2, P4). Beyond [`NAMESPACES_MAX`]
-//! tombstones, one is merged into a lower bound above which every new namespace starts, as `tombstone.rs`
-//! does for queues.
+//! Only an empty namespace can be deleted. It leaves a tombstone, so that a later namespace of the
+//! same name does not reuse its positions, lease tokens or key versions (guarantees P2, P4). Beyond
+//! [`NAMESPACES_MAX`] tombstones, one is merged into a lower bound above which every new namespace
+//! starts, as `tombstone.rs` does for queues.
 
 use bytes::Bytes;
 

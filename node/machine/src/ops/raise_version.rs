@@ -1,5 +1,5 @@
-//! Raises the cluster's active format version. The leader must verify that every member supports the new
-//! version before proposing this; a build that does not support it stops at the entry.
+//! Raises the cluster's active format version. The leader must verify that every member supports
+//! the new version before proposing this; a build that does not support it stops at the entry.
 
 use crate::command::RaiseVersion;
 use crate::error::Done;

@@ -1,7 +1,7 @@
 //! Receives the parcels that another partition relays: each message once, and in order.
 //!
-//! The partition remembers the next number of each outbox. It stops at the first message that it cannot
-//! store, which stays with its source.
+//! The partition remembers the next number of each outbox. It stops at the first message that it
+//! cannot store, which stays with its source.
 
 use prost::Message as _;
 use quorate_simpoint::{Bug, planted};
@@ -39,7 +39,8 @@ pub(crate) fn relay<S: Store>(tx: &mut Tx<'_, S>, command: &Relay) -> Done {
                     onward: None,
                 });
             }
-            // A missing namespace proves nothing: a node with an old catalogue sends to the wrong shard.
+            // A missing namespace proves nothing: a node with an old catalogue sends to the wrong
+            // shard.
             Err(Stop::Refused(refusal @ Refusal::UnknownQueue(_))) => {
                 let mut taken = 0;
                 if is_by_name {
@@ -98,7 +99,8 @@ pub(crate) fn relay<S: Store>(tx: &mut Tx<'_, S>, command: &Relay) -> Done {
     })
 }
 
-/// Refuses parcels that were placed for another queue of this name, or by a definition that has not arrived yet.
+/// Refuses parcels that were placed for another queue of this name, or by a definition that has not
+/// arrived yet.
 fn check_definition<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &Relay,
@@ -135,7 +137,8 @@ fn check_definition<S: Store>(
     Ok(())
 }
 
-/// Stores the messages from the number `expected` on, until one is refused or the entry is full. Returns the next number, and the refusal.
+/// Stores the messages from the number `expected` on, until one is refused or the entry is full.
+/// Returns the next number, and the refusal.
 fn take_parcels<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &Relay,
@@ -169,8 +172,8 @@ fn take_parcels<S: Store>(
     Ok((next, blocked))
 }
 
-/// Skips the parcels that a deleted queue had taken, and the copies that an exchange routed to it, which its
-/// deletion would have removed as well. The others wait until the queue exists.
+/// Skips the parcels that a deleted queue had taken, and the copies that an exchange routed to it,
+/// which its deletion would have removed as well. The others wait until the queue exists.
 fn without_queue(command: &Relay, taken: u64, refusal: Refusal) -> Done {
     let is_gone = |parcel: &&Parcel| parcel.is_routed || parcel.end() <= taken;
     let Some(last) = command.parcels.iter().take_while(is_gone).last() else {

@@ -1,4 +1,5 @@
-//! Retries the pending copies of the outboxes that a tick found due, in order and within the work budget.
+//! Retries the pending copies of the outboxes that a tick found due, in order and within the work
+//! budget.
 
 use bytes::Bytes;
 
@@ -40,8 +41,8 @@ pub(super) fn retry<S: Store>(tx: &mut Tx<'_, S>, copier: &mut Copier) -> Result
     Ok(())
 }
 
-/// Tries at least one copy, and stops at the first that is blocked. A copy that is blocked because of its own
-/// content is set aside instead.
+/// Tries at least one copy, and stops at the first that is blocked. A copy that is blocked because
+/// of its own content is set aside instead.
 fn drain<S: Store>(
     tx: &mut Tx<'_, S>,
     copier: &mut Copier,
@@ -90,8 +91,8 @@ fn drain<S: Store>(
     Ok(blocked)
 }
 
-/// Whether the source has discarded the copies, by a purge or deletion, and who owns their rule now. A
-/// deleted user never returns, so its copies would wait forever without a successor.
+/// Whether the source has discarded the copies, by a purge or deletion, and who owns their rule
+/// now. A deleted user never returns, so its copies would wait forever without a successor.
 fn source_status<S: Store>(
     tx: &mut Tx<'_, S>,
     of: &Unsent,

@@ -129,8 +129,8 @@ fn message_count<'a>(batches: impl IntoIterator<Item = &'a PublishTo>) -> u32 {
         .sum()
 }
 
-/// In a partition after the first, the command has the routes. Each queue's copies go to partition 0 in an
-/// outbox of their own, so that a full queue delays no other.
+/// In a partition after the first, the command has the routes. Each queue's copies go to partition
+/// 0 in an outbox of their own, so that a full queue delays no other.
 fn relay_copies<S: Store>(
     tx: &mut Tx<'_, S>,
     from: split::Sender<'_>,

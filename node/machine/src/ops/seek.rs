@@ -1,5 +1,6 @@
-//! Seeks a subscription or purges a queue. The subscription restarts under a new internal id, so the cost
-//! does not depend on the size of its old delivery state. Its consumers then migrate: see [`following`].
+//! Seeks a subscription or purges a queue. The subscription restarts under a new internal id, so
+//! the cost does not depend on the size of its old delivery state. Its consumers then migrate: see
+//! [`following`].
 
 use super::create_sub::{add_sub, position_of, start_scan};
 use super::delete_sub::{retire_id, schedule_chunk_sweep};

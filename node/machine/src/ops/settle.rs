@@ -1,8 +1,8 @@
 //! Settles leases: acknowledges, extends, retries, releases or parks messages.
 //!
-//! Acknowledgements and extensions are applied first, then the other outcomes, each in request order.
-//! Adjacent contiguous ranges count as one. Requeuing a message revokes the leases ordered after it, so later
-//! ranges that refer to those leases find them stale.
+//! Acknowledgements and extensions are applied first, then the other outcomes, each in request
+//! order. Adjacent contiguous ranges count as one. Requeuing a message revokes the leases ordered
+//! after it, so later ranges that refer to those leases find them stale.
 
 use quorate_simpoint::{Bug, planted};
 

@@ -1,4 +1,5 @@
-//! Splits a publish among the partitions of its queue. What belongs to others goes [in transit](transit).
+//! Splits a publish among the partitions of its queue. What belongs to others goes [in
+//! transit](transit).
 
 use std::collections::BTreeMap;
 
@@ -299,7 +300,8 @@ pub(super) fn relay_parcel<S: Store>(
     Ok(transit::push(tx, id, to, stored)?)
 }
 
-/// Passes a batch of a transaction to partition 0, if it runs in another that lacks the batch's queue.
+/// Passes a batch of a transaction to partition 0, if it runs in another that lacks the batch's
+/// queue.
 pub(super) fn relay_if_unknown<S: Store>(
     tx: &mut Tx<'_, S>,
     id: u32,

@@ -1,4 +1,5 @@
-//! Applies a step of the catalogue to a copy, and creates or deletes the namespaces of the copy's shard.
+//! Applies a step of the catalogue to a copy, and creates or deletes the namespaces of the copy's
+//! shard.
 
 use quorate_simpoint::{Bug, planted};
 
@@ -70,8 +71,8 @@ pub(crate) fn sync_catalogue<S: Store>(tx: &mut Tx<'_, S>, command: SyncCatalogu
     Ok(Reply::Done)
 }
 
-/// Raises the session ids, and returns the floor for new namespaces. A later recovery of this shard has done
-/// both already.
+/// Raises the session ids, and returns the floor for new namespaces. A later recovery of this shard
+/// has done both already.
 fn skip_lost_numbers<S: Store>(tx: &mut Tx<'_, S>, from: u64) -> Result<Ends, StoreError> {
     if from == 0 || from <= tx.numbers_from()? {
         return Ok(Ends::default());

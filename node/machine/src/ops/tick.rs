@@ -1,10 +1,10 @@
-//! Advances time: expires leases and messages, makes retries and delayed messages ready, enforces retention,
-//! continues background jobs, and removes idle producer sessions and deleted queues.
+//! Advances time: expires leases and messages, makes retries and delayed messages ready, enforces
+//! retention, continues background jobs, and removes idle producer sessions and deleted queues.
 //!
-//! A tick processes due deadlines in key order, within [`TICK_ROWS`]. If a deadline covers many messages, the
-//! tick handles the first ones and leaves the deadline due, and the leader proposes another tick immediately.
-//! Messages of one subscription that are due at the same time are thus processed in position order, and a due
-//! message keeps its state until it is processed.
+//! A tick processes due deadlines in key order, within [`TICK_ROWS`]. If a deadline covers many
+//! messages, the tick handles the first ones and leaves the deadline due, and the leader proposes
+//! another tick immediately. Messages of one subscription that are due at the same time are thus
+//! processed in position order, and a due message keeps its state until it is processed.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_simpoint::{Bug, local_clock_ms, planted};

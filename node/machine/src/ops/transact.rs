@@ -1,9 +1,10 @@
 //! Atomic transactions (guarantee P6).
 //!
-//! The parts are applied in sequence, preconditions first; a rejected part rolls back the earlier ones.
-//! Within a producer session a transaction is applied at most once, and its receipt is kept until the
-//! producer acknowledges it. A session's transactions are independent, so their sequence numbers may have
-//! gaps. Reopening the session fences those in flight: one that has no receipt by then never gets one.
+//! The parts are applied in sequence, preconditions first; a rejected part rolls back the earlier
+//! ones. Within a producer session a transaction is applied at most once, and its receipt is kept
+//! until the producer acknowledges it. A session's transactions are independent, so their sequence
+//! numbers may have gaps. Reopening the session fences those in flight: one that has no receipt by
+//! then never gets one.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +39,8 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
     split::check_keys(tx, namespace, command)?;
     let begun = tx.rows.touched();
     let is_routed = command.publish.iter().any(|one| one.queue == EXCHANGES);
-    // Only the state knows what routing costs, so the leader cannot limit it when it fills the entry.
+    // Only the state knows what routing costs, so the leader cannot limit it when it fills the
+    // entry.
     if is_routed
         && tx.version >= OUTBOXES
         && tx

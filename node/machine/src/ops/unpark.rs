@@ -1,5 +1,5 @@
-//! Redrives or discards parked messages: immediately if there are few, otherwise as a job that ticks
-//! continue.
+//! Redrives or discards parked messages: immediately if there are few, otherwise as a job that
+//! ticks continue.
 //!
 //! A job visits the parked runs in position order and then, if it covers whole keys, the keys.
 

@@ -17,7 +17,9 @@ pub struct Acts {
     pub next: u64,
 }
 
-/// Lists audit records from number `from` (0: the first), skipping those before `since_ms`. Returns at most `limit` (0 or more than 1000 mean 1000). A non-empty `user` filters by name, so a page may be short.
+/// Lists audit records from number `from` (0: the first), skipping those before `since_ms`. Returns
+/// at most `limit` (0 or more than 1000 mean 1000). A non-empty `user` filters by name, so a page
+/// may be short.
 pub fn acts(
     store: &impl Read,
     since_ms: u64,
@@ -51,7 +53,8 @@ pub fn acts(
     Ok(found)
 }
 
-/// The number of the first record at or after `since_ms`. Binary search works because numbers have no gaps and time never decreases.
+/// The number of the first record at or after `since_ms`. Binary search works because numbers have
+/// no gaps and time never decreases.
 fn first_since(store: &impl Read, since_ms: u64) -> Result<u64, StoreError> {
     partition_point(store, &key::all(Table::Act), key::act, |act: &Recorded| {
         act.time_ms < since_ms

@@ -13,8 +13,9 @@ use crate::owner::Owners;
 use crate::routes;
 use crate::store::Read;
 
-/// The setting of the queue that a batch is published to. A routed batch is stored compressed only by queues
-/// that get all of it, so its first and last messages must reach the same queues, with one setting.
+/// The setting of the queue that a batch is published to. A routed batch is stored compressed only
+/// by queues that get all of it, so its first and last messages must reach the same queues, with
+/// one setting.
 pub fn compression(
     store: &impl Read,
     to: (&str, &str),

@@ -39,7 +39,8 @@ pub struct ConsumerInfo {
     pub label: String,
 }
 
-/// All consumer sessions, in order of first attachment. A new leader uses this to set its timers. Fails only if the store does.
+/// All consumer sessions, in order of first attachment. A new leader uses this to set its timers.
+/// Fails only if the store does.
 pub fn consumers(store: &impl Read) -> Result<Vec<ConsumerInfo>, StoreError> {
     let mut from = key::all(Table::Consumer);
     let end = from.end();
@@ -64,8 +65,8 @@ pub fn consumer(store: &impl Read, consumer: u64) -> Result<Option<ConsumerInfo>
     Ok(rows::current_sub(store, &row)?.map(|sub| info(consumer, sub, row)))
 }
 
-/// The consumers of a subscription, in the order in which they were first attached: in order `total` the
-/// first gets all messages. Refused if there is no such subscription.
+/// The consumers of a subscription, in the order in which they were first attached: in order
+/// `total` the first gets all messages. Refused if there is no such subscription.
 pub fn consumers_of(
     store: &impl Read,
     namespace: &str,

@@ -1,4 +1,5 @@
-//! Names the settings in which an existing queue or subscription differs from a request to create it.
+//! Names the settings in which an existing queue or subscription differs from a request to create
+//! it.
 
 use super::error::ReadError;
 use super::rows::find;

@@ -15,7 +15,8 @@ use crate::tables::{QueueId, SubId, Table, chunk, key};
 /// The maximum number of keys and of consumers to examine.
 const EXAMINED_MAX: usize = 100;
 
-/// One reason why messages are not delivered. Times are replicated time in milliseconds, and consumers are identified by their labels.
+/// One reason why messages are not delivered. Times are replicated time in milliseconds, and
+/// consumers are identified by their labels.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Obstacle {
     /// A fan-in for this queue waits for children.
@@ -50,7 +51,8 @@ pub enum Obstacle {
         /// Since when.
         since_ms: u64,
     },
-    /// A consumer is disconnected. It gets no messages, and its leases are released when its session ends.
+    /// A consumer is disconnected. It gets no messages, and its leases are released when its
+    /// session ends.
     Away {
         /// Its name.
         consumer: String,
@@ -103,7 +105,8 @@ pub enum Obstacle {
         /// How many.
         messages: u64,
     },
-    /// Consumers died while holding these messages, so each must go alone to an idle consumer, and none is idle.
+    /// Consumers died while holding these messages, so each must go alone to an idle consumer, and
+    /// none is idle.
     Alone {
         /// The first of them.
         position: u64,
@@ -173,7 +176,9 @@ pub enum Obstacle {
     },
 }
 
-/// A subscription's obstacles, most serious first, and its statistics. Examines at most 100 keys and consumers. The list is empty only while later entries still have deliveries to assign. Refused if there is no such subscription.
+/// A subscription's obstacles, most serious first, and its statistics. Examines at most 100 keys
+/// and consumers. The list is empty only while later entries still have deliveries to assign.
+/// Refused if there is no such subscription.
 pub fn explain(
     store: &impl Read,
     namespace: &str,

@@ -1,4 +1,5 @@
-//! Reads the records of fan-ins and events: where they are, whether a step fits, and which are stalled.
+//! Reads the records of fan-ins and events: where they are, whether a step fits, and which are
+//! stalled.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -68,9 +69,9 @@ pub fn step_outboxes(store: &impl Read, namespace: &str) -> Result<Vec<Outbound>
     Ok(found)
 }
 
-/// Refuses a step that this partition would refuse if the step's transaction ran here. A full queue is no
-/// reason, because a relayed step's message can wait for it. Of that message, only the outline is needed.
-/// With `removes`, the transaction first deletes the name.
+/// Refuses a step that this partition would refuse if the step's transaction ran here. A full queue
+/// is no reason, because a relayed step's message can wait for it. Of that message, only the
+/// outline is needed. With `removes`, the transaction first deletes the name.
 pub fn check_join(store: &impl Read, namespace: &str, join: &Join) -> Result<(), ReadError> {
     crate::validate::join(&Join {
         removes: false,
@@ -95,7 +96,8 @@ pub fn check_join(store: &impl Read, namespace: &str, join: &Join) -> Result<(),
         }
     }
     if record.is_none() || join.kind() == JoinKind::Timeout {
-        // Messages in transit may be waiting for this step's acknowledgement. Their sources limit them.
+        // Messages in transit may be waiting for this step's acknowledgement. Their sources limit
+        // them.
         let holds = Namespace {
             pinned_bytes: 0,
             ..quotas::holds(store, id)?
@@ -124,7 +126,8 @@ pub fn check_join(store: &impl Read, namespace: &str, join: &Join) -> Result<(),
     Ok(())
 }
 
-/// Refuses a step if its queue's backlog exceeds its share. A step's source keeps it until its message has arrived, in one outbox for all queues, which a single full queue must not fill.
+/// Refuses a step if its queue's backlog exceeds its share. A step's source keeps it until its
+/// message has arrived, in one outbox for all queues, which a single full queue must not fill.
 fn check_backlog(store: &impl Read, namespace: &str, queue: &str) -> Result<(), ReadError> {
     for outbox in outboxes(store, Some(namespace))?
         .into_iter()
@@ -160,14 +163,15 @@ fn joins_outbox(store: &impl Read, namespace: &str) -> Result<Key, ReadError> {
     ))
 }
 
-/// Whether a partition is relaying so many steps that it must refuse those for a queue with a backlog.
+/// Whether a partition is relaying so many steps that it must refuse those for a queue with a
+/// backlog.
 pub fn is_crowded_with_joins(store: &impl Read, namespace: &str) -> Result<bool, ReadError> {
     let outbox: Transit = row::get(store, &joins_outbox(store, namespace)?)?.unwrap_or_default();
     Ok(exceeds_share(outbox.messages, outbox.bytes))
 }
 
-/// For each of these queues and keys, the last step with such a message that a partition is relaying.
-/// The iterator is used only if there are any steps.
+/// For each of these queues and keys, the last step with such a message that a partition is
+/// relaying. The iterator is used only if there are any steps.
 pub fn joins_ahead<'a>(
     store: &impl Read,
     namespace: &str,
@@ -206,7 +210,8 @@ pub enum Earlier {
     Steps,
 }
 
-/// The number of the outbox's last parcel in `numbers` that is a step for `key` of the kind `earlier`.
+/// The number of the outbox's last parcel in `numbers` that is a step for `key` of the kind
+/// `earlier`.
 pub fn last_of_name(
     store: &impl Read,
     outbox: &[u8],
@@ -268,13 +273,15 @@ pub fn awaits_step(store: &impl Read, namespace: &str, key: &str) -> Result<bool
     Ok(false)
 }
 
-/// Whether the namespace had partitioned queues before version 7, and so may have records in any partition.
+/// Whether the namespace had partitioned queues before version 7, and so may have records in any
+/// partition.
 pub fn may_have_old_joins(store: &impl Read, namespace: &str) -> Result<bool, ReadError> {
     let row = quotas::holds(store, lookup::namespace(store, namespace)?)?;
     Ok(row.partitioned_queues > 0 && !row.is_partitioned_since_joins)
 }
 
-/// The first incomplete fan-ins that a queue waits for, and the last relayed step for it that was rejected.
+/// The first incomplete fan-ins that a queue waits for, and the last relayed step for it that was
+/// rejected.
 pub(super) fn obstacles(
     store: &impl Read,
     namespace: u32,

@@ -27,7 +27,8 @@ pub struct KvEntry {
     pub expires_ms: u64,
 }
 
-/// Reads the given keys in request order, omitting absent ones. Refused if there are more than [`TRANSACTION_PARTS_MAX`], a key is invalid, or there is no such namespace.
+/// Reads the given keys in request order, omitting absent ones. Refused if there are more than
+/// [`TRANSACTION_PARTS_MAX`], a key is invalid, or there is no such namespace.
 pub fn kv(store: &impl Read, namespace: &str, keys: &[String]) -> Result<Vec<KvEntry>, ReadError> {
     let namespace = lookup::namespace(store, namespace)?;
     Refusal::unless_at_most("keys", keys.len(), TRANSACTION_PARTS_MAX, "keys")?;
@@ -39,7 +40,10 @@ pub fn kv(store: &impl Read, namespace: &str, keys: &[String]) -> Result<Vec<KvE
     Ok(found)
 }
 
-/// Lists the keys that start with `prefix` and sort after `after`, in byte order, and says whether there are more. Returns at most `limit` (0 or more than 1000 mean 1000) and [`PEEK_BYTES_MAX`] bytes. Refused if there is no such namespace, or `prefix` or `after` is longer than a key can be.
+/// Lists the keys that start with `prefix` and sort after `after`, in byte order, and says whether
+/// there are more. Returns at most `limit` (0 or more than 1000 mean 1000) and [`PEEK_BYTES_MAX`]
+/// bytes. Refused if there is no such namespace, or `prefix` or `after` is longer than a key can
+/// be.
 pub fn kv_keys(
     store: &impl Read,
     namespace: &str,
@@ -90,7 +94,8 @@ pub fn kv_keys(
     Ok((found, false))
 }
 
-/// The number of keys that prevent a namespace from being deleted. Refused if there is no such namespace.
+/// The number of keys that prevent a namespace from being deleted. Refused if there is no such
+/// namespace.
 pub fn kept_keys(store: &impl Read, info: &NamespaceInfo) -> Result<u64, ReadError> {
     if info.queues > 0 || info.keys == 0 {
         return Ok(info.keys);

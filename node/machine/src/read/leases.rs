@@ -19,12 +19,15 @@ pub struct Leased {
     pub message: Bytes,
 }
 
-/// The messages of a lease, in order, omitting any that were deleted since. Does not check whether the lease is current. Reads each chunk once. Fails only if the store does.
+/// The messages of a lease, in order, omitting any that were deleted since. Does not check whether
+/// the lease is current. Reads each chunk once. Fails only if the store does.
 pub fn lease_messages(store: &impl Read, lease: &Lease) -> Result<Vec<Leased>, StoreError> {
     Ok(lease_part(store, lease, usize::MAX)?.0)
 }
 
-/// Like [`lease_messages`], but stops once the messages reach `bytes_max` bytes, which the last one may exceed. Also returns how many of the lease's positions it covered: the next part begins after them.
+/// Like [`lease_messages`], but stops once the messages reach `bytes_max` bytes, which the last one
+/// may exceed. Also returns how many of the lease's positions it covered: the next part begins
+/// after them.
 pub fn lease_part(
     store: &impl Read,
     lease: &Lease,

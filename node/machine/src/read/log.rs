@@ -206,7 +206,8 @@ pub fn log_bytes(store: &impl Read, namespace: &str, queue: &str) -> Result<u64,
         + size.map_or(0, |size| size.kept / log::size::BYTE))
 }
 
-/// A subscription's settings, and two numbers that distinguish it from all others that have had its name.
+/// A subscription's settings, and two numbers that distinguish it from all others that have had its
+/// name.
 pub fn sub_identity(
     store: &impl Read,
     namespace: &str,
@@ -287,7 +288,8 @@ struct RecordsBuilder {
 }
 
 impl RecordsBuilder {
-    /// Adds as much of a chunk as fits, starting at position `at`. Returns the next position to read.
+    /// Adds as much of a chunk as fits, starting at position `at`. Returns the next position to
+    /// read.
     fn add(
         &mut self,
         store: &impl Read,
@@ -338,7 +340,8 @@ impl RecordsBuilder {
     }
 }
 
-/// An offset below which all event times are before `time_ms`. Ordinary queues use the publish time.
+/// An offset below which all event times are before `time_ms`. Ordinary queues use the publish
+/// time.
 pub fn offset_at(
     store: &impl Read,
     namespace: &str,

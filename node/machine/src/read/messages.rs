@@ -1,4 +1,5 @@
-//! Reads a queue like a log: all stored messages from a position or a time onward, acknowledged or not.
+//! Reads a queue like a log: all stored messages from a position or a time onward, acknowledged or
+//! not.
 
 use bytes::Bytes;
 
@@ -24,7 +25,8 @@ pub struct Stored {
     pub position: u64,
     /// When it was published, by replicated time.
     pub published_at_ms: u64,
-    /// When it is or was due, after any rescheduling; `None` if no message of its batch was delayed.
+    /// When it is or was due, after any rescheduling; `None` if no message of its batch was
+    /// delayed.
     pub due_ms: Option<u64>,
     /// The encoded [`crate::message::Message`].
     pub message: Bytes,
@@ -37,17 +39,23 @@ pub struct Page {
     pub queue: u64,
     /// In order of position. A queue that retains the latest message of each key shows only those.
     pub messages: Vec<Stored>,
-    /// The ranges of positions between `from` and `next` that are no longer stored, ascending and half-open. Superseded messages are not listed, as far as they can be distinguished from those deleted by a limit on age, size or count.
+    /// The ranges of positions between `from` and `next` that are no longer stored, ascending and
+    /// half-open. Superseded messages are not listed, as far as they can be distinguished from
+    /// those deleted by a limit on age, size or count.
     pub missing: Vec<(u64, u64)>,
     /// Where the page begins: the start that was asked for, as a position.
     pub from: u64,
     /// Where the next page starts. If it equals `end`, there is nothing more yet.
     pub next: u64,
-    /// The position of the next message to be published, or of the first in an open Kafka transaction.
+    /// The position of the next message to be published, or of the first in an open Kafka
+    /// transaction.
     pub end: u64,
 }
 
-/// Reads stored messages from `start`: at most `count`, and at most [`READ_BYTES_MAX`] bytes unless a single message is longer. A call skips at most [`PEEK_ROWS_MAX`] superseded messages, so a page may be short. A position below the first stored one is not an error: the page lists what is missing. Refused if there is no such queue, or the position is past the end.
+/// Reads stored messages from `start`: at most `count`, and at most [`READ_BYTES_MAX`] bytes unless
+/// a single message is longer. A call skips at most [`PEEK_ROWS_MAX`] superseded messages, so a
+/// page may be short. A position below the first stored one is not an error: the page lists what is
+/// missing. Refused if there is no such queue, or the position is past the end.
 pub fn messages(
     store: &impl Read,
     namespace: &str,
@@ -99,7 +107,8 @@ pub fn messages(
         }
         .into());
     }
-    // If only the latest message per key is retained, an absent message was superseded, unless another limit removed it or it belonged to a deleted queue.
+    // If only the latest message per key is retained, an absent message was superseded, unless
+    // another limit removed it or it belonged to a deleted queue.
     let removed_to = row.passed_to.max(row.former_last + 1).max(trimmed_to);
     let is_log = row.log.is_some();
     let end = stable.max(from);

@@ -1,5 +1,6 @@
-//! Read-only queries of the state (guarantee P7). Results are exact and never need a scan of the backlog. A
-//! query sees only what the given store holds, so the caller must choose a store that is recent enough.
+//! Read-only queries of the state (guarantee P7). Results are exact and never need a scan of the
+//! backlog. A query sees only what the given store holds, so the caller must choose a store that is
+//! recent enough.
 
 mod acts;
 mod catalogue;
@@ -79,12 +80,14 @@ use crate::store::{Read, StoreError};
 use crate::tables::row::{self, Ids};
 use crate::tables::{key, time};
 
-/// Replicated time, in milliseconds since 1970; 0 before the first entry. Fails only if the store does.
+/// Replicated time, in milliseconds since 1970; 0 before the first entry. Fails only if the store
+/// does.
 pub fn now_ms(store: &impl Read) -> Result<u64, StoreError> {
     time::now_ms(store)
 }
 
-/// The digest of the state (P10), as maintained by [`crate::apply`]; zeros before the first entry. Fails only if the store does.
+/// The digest of the state (P10), as maintained by [`crate::apply`]; zeros before the first entry.
+/// Fails only if the store does.
 pub fn digest(store: &impl Read) -> Result<[u8; 16], StoreError> {
     Ok(crate::digest::stored(store)?.to_be_bytes())
 }
@@ -94,7 +97,8 @@ pub fn active_version(store: &impl Read) -> Result<u32, StoreError> {
     crate::versions::active(store)
 }
 
-/// How many times the cluster continued after losing its majority, and with it any data that only those members had. Fails only if the store does.
+/// How many times the cluster continued after losing its majority, and with it any data that only
+/// those members had. Fails only if the store does.
 pub fn data_loss_epoch(store: &impl Read) -> Result<u64, StoreError> {
     let ids: Option<Ids> = row::get(store, &key::ids())?;
     Ok(ids.unwrap_or_default().data_loss_epoch)

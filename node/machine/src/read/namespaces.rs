@@ -35,7 +35,8 @@ pub struct NamespaceInfo {
     pub kv_bytes: u64,
     /// Idempotency keys that it remembers.
     pub idempotency_keys: u64,
-    /// Stored bytes: messages, pending copies, exchanges, bindings, and keys and values of the KV. Messages of deleted queues count until they are swept.
+    /// Stored bytes: messages, pending copies, exchanges, bindings, and keys and values of the KV.
+    /// Messages of deleted queues count until they are swept.
     pub bytes: u64,
 }
 
@@ -48,7 +49,8 @@ pub fn namespace(store: &impl Read, name: &str) -> Result<NamespaceInfo, ReadErr
     ))
 }
 
-/// Lists the namespaces whose names sort after `after` (empty: from the first), in byte order, and says whether there are more. Returns at most `limit` (0 or more than 1000 mean 1000).
+/// Lists the namespaces whose names sort after `after` (empty: from the first), in byte order, and
+/// says whether there are more. Returns at most `limit` (0 or more than 1000 mean 1000).
 pub fn namespaces(
     store: &impl Read,
     after: &str,

@@ -4,12 +4,17 @@ use crate::store::{Read, StoreError};
 use crate::tables::row::{self, Ends, Ids, Namespace, Namespaces, Queue, Sub};
 use crate::tables::{Table, key, time};
 
-/// Numbering resumes at the Unix time in microseconds. That is above the numbers of every earlier epoch, even one unknown to this state, unless it issued a million per second throughout. JSON and databases represent such numbers exactly until the year 2255.
+/// Numbering resumes at the Unix time in microseconds. That is above the numbers of every earlier
+/// epoch, even one unknown to this state, unless it issued a million per second throughout. JSON
+/// and databases represent such numbers exactly until the year 2255.
 pub const NUMBERS_PER_MS: u64 = 1000;
-/// How many numbers to skip if the clock cannot be used: eleven days of a queue with 100,000 messages per second.
+/// How many numbers to skip if the clock cannot be used: eleven days of a queue with 100,000
+/// messages per second.
 const LOST_MAX: u64 = 100_000_000_000;
 
-/// The value for [`BeginEpoch`](crate::command::BeginEpoch) if only this state survives: it is above any number that the lost members may have issued. Scans every queue and subscription. `wall_ms` is the time in milliseconds since 1970. Fails only if the store does.
+/// The value for [`BeginEpoch`](crate::command::BeginEpoch) if only this state survives: it is
+/// above any number that the lost members may have issued. Scans every queue and subscription.
+/// `wall_ms` is the time in milliseconds since 1970. Fails only if the store does.
 pub fn numbers_after_loss(store: &impl Read, wall_ms: u64) -> Result<u64, StoreError> {
     let ids: Ids = row::get(store, &key::ids())?.unwrap_or_default();
     let mut highest = ids
@@ -44,7 +49,8 @@ pub fn loss_time_ms(number: u64) -> Option<u64> {
     (number >= LOST_MAX).then_some(number / NUMBERS_PER_MS)
 }
 
-/// The lowest position that may still be issued. Every recovery raises it. Fails only if the store does.
+/// The lowest position that may still be issued. Every recovery raises it. Fails only if the store
+/// does.
 pub fn numbers_from(store: &impl Read) -> Result<u64, StoreError> {
     Ok(row::get::<Ids>(store, &key::ids())?.map_or(0, |ids| ids.numbers_from))
 }

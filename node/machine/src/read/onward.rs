@@ -13,7 +13,8 @@ use crate::store::{Read, StoreError};
 use crate::tables::row::{self, Relayed, StoredParcel, Via};
 use crate::tables::{Key, key};
 
-/// At the source: the first numbers of an outbox's parcels in a range, as many as fit in one [`onward`] query.
+/// At the source: the first numbers of an outbox's parcels in a range, as many as fit in one
+/// [`onward`] query.
 pub fn parcel_numbers(
     store: &impl Read,
     outbox: &[u8],
@@ -108,7 +109,8 @@ fn legacy_marker(
     let Some(span) = marker.and_then(|marker| marker.onward) else {
         return Ok(None);
     };
-    // If the source is in this shard too, the span may include its own parcels, which wait for this answer.
+    // If the source is in this shard too, the span may include its own parcels, which wait for this
+    // answer.
     for placed in outboxes(store, Some(&outbox.namespace))?
         .iter()
         .filter(|it| it.queue == outbox.queue)

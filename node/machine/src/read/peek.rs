@@ -65,7 +65,10 @@ struct Stretch {
     state: State,
 }
 
-/// Reads messages from position `from` (0: the oldest) that are in `state`, or else not done. Returns at most `count` (0 means 20, more than 1000 mean 1000), and the position to continue from, which is 0 at the end of the queue. A call reads at most [`PEEK_ROWS_MAX`] rows and [`PEEK_BYTES_MAX`] bytes, so a page may be short. Refused if there is no such subscription.
+/// Reads messages from position `from` (0: the oldest) that are in `state`, or else not done.
+/// Returns at most `count` (0 means 20, more than 1000 mean 1000), and the position to continue
+/// from, which is 0 at the end of the queue. A call reads at most [`PEEK_ROWS_MAX`] rows and
+/// [`PEEK_BYTES_MAX`] bytes, so a page may be short. Refused if there is no such subscription.
 pub fn peek(
     store: &impl Read,
     namespace: &str,
@@ -213,7 +216,8 @@ impl Page {
         let mut at = stretch.first;
         while at < stretch.end {
             if !self.load(store, at)? {
-                // The chunk was deleted because every subscription is done with it. Skip to the next one.
+                // The chunk was deleted because every subscription is done with it. Skip to the
+                // next one.
                 at =
                     chunk::from(store, self.id.queue, at)?.map_or(stretch.end, |chunk| chunk.first);
                 continue;

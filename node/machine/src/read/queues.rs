@@ -18,7 +18,8 @@ use crate::tables::{Key, QueueId, Table, key};
 pub struct QueueInfo {
     /// Its name.
     pub name: String,
-    /// The settings, filter and forward rules of its `default` subscription, unless that was deleted.
+    /// The settings, filter and forward rules of its `default` subscription, unless that was
+    /// deleted.
     pub settings: Option<(Settings, Option<Filter>, Forward)>,
     /// When it was created, by replicated time.
     pub created_at_ms: u64,
@@ -28,7 +29,8 @@ pub struct QueueInfo {
     pub revision: u64,
     /// Patterns of the subjects that are routed to it.
     pub routes: Vec<String>,
-    /// Statistics of its `default` subscription, unless that was deleted. A log without one reports its own size.
+    /// Statistics of its `default` subscription, unless that was deleted. A log without one reports
+    /// its own size.
     pub stat: Option<Stat>,
     /// The number of its partitions; 0 if it has none. `stat` then needs a request that names one.
     pub partitions: u32,
@@ -57,7 +59,9 @@ pub struct SubInfo {
     pub stat: Stat,
 }
 
-/// Lists a namespace's queues whose names sort after `after` (empty: from the first), in byte order, and says whether there are more. Returns at most `limit` (0 or more than 1000 mean 1000). Refused if there is no such namespace.
+/// Lists a namespace's queues whose names sort after `after` (empty: from the first), in byte
+/// order, and says whether there are more. Returns at most `limit` (0 or more than 1000 mean 1000).
+/// Refused if there is no such namespace.
 pub fn queues(
     store: &impl Read,
     namespace: &str,
@@ -183,7 +187,8 @@ fn info(
     })
 }
 
-/// The subscriptions of a queue, in the order of their names' bytes. Refused if there is no such queue.
+/// The subscriptions of a queue, in the order of their names' bytes. Refused if there is no such
+/// queue.
 pub fn subs(store: &impl Read, namespace: &str, queue: &str) -> Result<Vec<SubInfo>, ReadError> {
     let id = lookup::queue(store, namespace, queue)?;
     let mut found = Vec::new();

@@ -106,7 +106,8 @@ pub fn routing(
     })
 }
 
-/// Discards writes, so that a query can reuse the routing code of apply, whose only write is the time.
+/// Discards writes, so that a query can reuse the routing code of apply, whose only write is the
+/// time.
 struct ReadOnly<'a, R>(&'a R);
 
 impl<R: Read> Read for ReadOnly<'_, R> {

@@ -30,7 +30,8 @@ pub(super) fn sub_row(store: &impl Read, id: SubId) -> Result<Sub, StoreError> {
     row::get(store, &key::sub(id))?.ok_or_else(|| StoreError(format!("{id:?} has no record")))
 }
 
-/// The current id of a consumer's subscription; `None` if it was deleted, so the consumer is about to end.
+/// The current id of a consumer's subscription; `None` if it was deleted, so the consumer is about
+/// to end.
 pub(super) fn current_sub(
     store: &impl Read,
     consumer: &Consumer,
@@ -68,7 +69,8 @@ pub(super) fn key_after(all: &Key, after: &str, bytes_max: usize) -> Result<Key,
     Ok(last.ok_or_else(invalid)?.next())
 }
 
-/// Binary search for the number of the first row under `all` for which `is_true` fails. The numbers must have no gaps, and `is_true` must also fail for every later row.
+/// Binary search for the number of the first row under `all` for which `is_true` fails. The numbers
+/// must have no gaps, and `is_true` must also fail for every later row.
 pub(super) fn partition_point<T: Message + Default>(
     store: &impl Read,
     all: &Key,

@@ -12,7 +12,8 @@ use crate::tables::row::{Queue, Sub};
 use crate::tables::time::now_ms;
 use crate::tables::{SubId, chunk};
 
-/// Exact counts of a subscription. `length` = `ready` + `leased` + `delayed` + `retrying` + `parked`.
+/// Exact counts of a subscription. `length` = `ready` + `leased` + `delayed` + `retrying` +
+/// `parked`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stat {
     /// Messages that are not done.
@@ -43,9 +44,11 @@ pub struct Stat {
     pub consumers: u32,
     /// Totals by outcome.
     pub counts: Counts,
-    /// Positions that a new or moved subscription has not scanned yet. Not included in the counts above.
+    /// Positions that a new or moved subscription has not scanned yet. Not included in the counts
+    /// above.
     pub unseen: u64,
-    /// Copies that wait for their targets, of all subscriptions of the queue: not in the figures above.
+    /// Copies that wait for their targets, of all subscriptions of the queue: not in the figures
+    /// above.
     pub pending_copies: u64,
 }
 
@@ -118,7 +121,9 @@ pub(super) fn count(
     })
 }
 
-/// The bytes that compression saves out of `bytes`, which lie between position `first` in `chunk` and the end of the queue. It uses the average ratio of that range, so it is an estimate if there are gaps.
+/// The bytes that compression saves out of `bytes`, which lie between position `first` in `chunk`
+/// and the end of the queue. It uses the average ratio of that range, so it is an estimate if there
+/// are gaps.
 pub(super) fn saved_bytes(queue: &Queue, chunk: &Chunk, first: u64, bytes: u64) -> u64 {
     let all = queue
         .bytes_published

@@ -1,4 +1,5 @@
-//! Reads the status of a message by its id, in a number of rows that does not depend on the queue's length.
+//! Reads the status of a message by its id, in a number of rows that does not depend on the queue's
+//! length.
 
 use bytes::Bytes;
 
@@ -33,7 +34,8 @@ pub struct Finished {
     pub result: Bytes,
 }
 
-/// The options of a subscription, with the defaults filled in. Refused if there is no such subscription.
+/// The options of a subscription, with the defaults filled in. Refused if there is no such
+/// subscription.
 pub fn sub_options(
     store: &impl Read,
     namespace: &str,
@@ -44,8 +46,8 @@ pub fn sub_options(
     Ok(row::get(store, &key::sub_options(id))?.unwrap_or_default())
 }
 
-/// `None` if no unfinished message has the id, and no status is kept for it. Refused if there is no such
-/// subscription.
+/// `None` if no unfinished message has the id, and no status is kept for it. Refused if there is no
+/// such subscription.
 pub fn status(
     store: &impl Read,
     namespace: &str,
@@ -111,9 +113,9 @@ fn of_row(kept: row::Status) -> Status {
     }
 }
 
-/// [`status`] as a client is to see it. A waiter whose message has left for another partition is not
-/// cancelled: it stays delayed until it arrives, and is then unknown here. One without a timer has
-/// position 0.
+/// [`status`] as a client is to see it. A waiter whose message has left for another partition is
+/// not cancelled: it stays delayed until it arrives, and is then unknown here. One without a timer
+/// has position 0.
 pub fn current_status(
     store: &impl Read,
     namespace: &str,

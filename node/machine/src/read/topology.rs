@@ -80,7 +80,8 @@ pub fn exchanges(
     Ok((found.into_iter().take(PAGE_MAX as usize).collect(), more))
 }
 
-/// A page of bindings in no particular order, and the cursor of the next page; empty: there is none.
+/// A page of bindings in no particular order, and the cursor of the next page; empty: there is
+/// none.
 pub fn bindings(
     store: &impl Read,
     namespace: &str,
@@ -90,7 +91,8 @@ pub fn bindings(
     page(store, namespace, which, cursor, |_| Ok(true))
 }
 
-/// Like [`bindings`], but only those that are stopped because no owner has the permissions for them. A page may be empty.
+/// Like [`bindings`], but only those that are stopped because no owner has the permissions for
+/// them. A page may be empty.
 pub fn stopped_bindings(
     store: &impl Read,
     namespace: &str,
@@ -103,8 +105,9 @@ pub fn stopped_bindings(
     })
 }
 
-/// Whether a queue still lacks its copies of a publish, by [`Transacted::fan_out`](crate::reply::Transacted).
-/// Copies that wait for space in their queue do not count.
+/// Whether a queue still lacks its copies of a publish, by
+/// [`Transacted::fan_out`](crate::reply::Transacted). Copies that wait for space in their queue do
+/// not count.
 pub fn is_fanning_out(store: &impl Read, namespace: &str, fan_out: u64) -> Result<bool, ReadError> {
     let backlog = ops::backlog(store, lookup::namespace(store, namespace)?)?;
     Ok(backlog.is_some_and(|(_, oldest)| oldest <= fan_out))

@@ -28,7 +28,8 @@ pub struct TraceEvent {
     pub time_ms: u64,
     /// What happened.
     pub kind: EventKind,
-    /// The subscription in which it happened. Empty if that was deleted, or for a publish or a purge, which affect all subscriptions.
+    /// The subscription in which it happened. Empty if that was deleted, or for a publish or a
+    /// purge, which affect all subscriptions.
     pub subscription: String,
     /// The consumer that holds or held it; 0 if the event involves no lease.
     pub consumer: u64,
@@ -44,7 +45,8 @@ pub struct TraceEvent {
     pub reason: String,
 }
 
-/// Reads a message's events, starting at trace row `from` (0: the first). Refused if the queue keeps no trace, or never had that position.
+/// Reads a message's events, starting at trace row `from` (0: the first). Refused if the queue
+/// keeps no trace, or never had that position.
 pub fn trace(
     store: &impl Read,
     namespace: &str,
@@ -126,7 +128,8 @@ fn to_trace_event(
     }
 }
 
-/// The number of the first row that can mention a position. Binary search works because numbers have no gaps and the queue's next position never decreases.
+/// The number of the first row that can mention a position. Binary search works because numbers
+/// have no gaps and the queue's next position never decreases.
 fn first_row_for(store: &impl Read, id: QueueId, position: u64) -> Result<u64, StoreError> {
     let all = key::of_queue(Table::Trace, id);
     partition_point(

@@ -150,7 +150,8 @@ fn stored_parcel(store: &impl Read, number: u64) -> Result<StoredParcel, StoreEr
         .ok_or_else(|| StoreError(format!("the parcel {number} is missing")))
 }
 
-/// Builds the command that delivers as many of these parcels as fit to a partition. Trimmed ones are skipped.
+/// Builds the command that delivers as many of these parcels as fit to a partition. Trimmed ones
+/// are skipped.
 pub fn relay(
     store: &impl Read,
     outbox: &Outbound,

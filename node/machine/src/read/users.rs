@@ -33,7 +33,8 @@ pub fn user_by_id(store: &impl Read, id: u64) -> Result<Option<UserInfo>, StoreE
     Ok(crate::owner::user(store, id)?.map(|(name, row)| info(name, row)))
 }
 
-/// Lists the users whose names sort after `after`, and says whether there are more. Returns at most `limit` (0 or more than 1000 mean 1000).
+/// Lists the users whose names sort after `after`, and says whether there are more. Returns at most
+/// `limit` (0 or more than 1000 mean 1000).
 pub fn users(
     store: &impl Read,
     after: &str,
@@ -61,7 +62,8 @@ pub fn users(
     Ok((found, false))
 }
 
-/// A user's revision, or 0 if there is no such user. Id 0 is the anonymous caller, whose revision is 0 while there are no users. Fails only if the store does.
+/// A user's revision, or 0 if there is no such user. Id 0 is the anonymous caller, whose revision
+/// is 0 while there are no users. Fails only if the store does.
 pub fn revision_of(store: &impl Read, user: u64) -> Result<u64, StoreError> {
     Ok(row::get(store, &key::caller(user))?.map_or(0, |row: row::Caller| row.revision))
 }

@@ -1,4 +1,5 @@
-//! Finds a queue's forward rules, routes and topology that do not work as configured, and its blocked copies.
+//! Finds a queue's forward rules, routes and topology that do not work as configured, and its
+//! blocked copies.
 
 use std::collections::{BTreeMap, BTreeSet};
 

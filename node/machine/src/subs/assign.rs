@@ -1,20 +1,22 @@
-//! Assigns ready messages to consumers. Runs once per affected subscription after an entry's commands.
+//! Assigns ready messages to consumers. Runs once per affected subscription after an entry's
+//! commands.
 //!
-//! Order `none`: requeued messages go first, by position, then the tail. Consumers with credit left are
-//! served round-robin by id. Each gets at most its share of the available messages, rounded up, so that a
-//! consumer with a large credit cannot take all of a small backlog. Messages left over because some consumers
-//! had less credit than their share are distributed again in the same way. Only those of the highest
-//! priority among them take part in a round.
+//! Order `none`: requeued messages go first, by position, then the tail. Consumers with credit left
+//! are served round-robin by id. Each gets at most its share of the available messages, rounded up,
+//! so that a consumer with a large credit cannot take all of a small backlog. Messages left over
+//! because some consumers had less credit than their share are distributed again in the same way.
+//! Only those of the highest priority among them take part in a round.
 //!
-//! Order `key`: the same, using each key's next deliverable message. Before each round, a consumer that holds
-//! messages of a key gets more of that key.
+//! Order `key`: the same, using each key's next deliverable message. Before each round, a consumer
+//! that holds messages of a key gets more of that key.
 //!
-//! A suspect message, one that consumers died while holding, is delivered in isolation: to a consumer that
-//! holds nothing, and that gets nothing else until it settles the message. To guarantee such a consumer, the
-//! one that attached first gets only suspect messages while there are any.
+//! A suspect message, one that consumers died while holding, is delivered in isolation: to a
+//! consumer that holds nothing, and that gets nothing else until it settles the message. To
+//! guarantee such a consumer, the one that attached first gets only suspect messages while there
+//! are any.
 //!
-//! Order `total`: only the consumer that attached first is served, with the lowest unleased message in the
-//! order. If that message is waiting for a retry or is blocked, it holds up all later ones.
+//! Order `total`: only the consumer that attached first is served, with the lowest unleased message
+//! in the order. If that message is waiting for a retry or is blocked, it holds up all later ones.
 
 use std::collections::BTreeSet;
 
@@ -200,7 +202,8 @@ fn assign_round_robin<S: Store>(
     }
 }
 
-/// The waiting consumers that have the highest priority among them, in the order of [`next_waiting`].
+/// The waiting consumers that have the highest priority among them, in the order of
+/// [`next_waiting`].
 pub(super) fn of_highest_priority<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,

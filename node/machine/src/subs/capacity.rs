@@ -1,5 +1,5 @@
-//! Enforces the size limits of queues and subscriptions. They are exact because they are checked at apply
-//! time. A queue's length is that of its longest subscription.
+//! Enforces the size limits of queues and subscriptions. They are exact because they are checked at
+//! apply time. A queue's length is that of its longest subscription.
 
 use super::complete::drop_part;
 use super::runs;
@@ -59,8 +59,9 @@ pub(crate) fn check_capacity<S: Store>(
     }
 }
 
-/// New names are checked against the quota of partition 0, so nothing else would limit their messages here.
-/// Only the queue's own size counts, so that other queues cannot keep these messages out.
+/// New names are checked against the quota of partition 0, so nothing else would limit their
+/// messages here. Only the queue's own size counts, so that other queues cannot keep these messages
+/// out.
 fn exceeds_joins_reserve<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<bool, StoreError> {
     let namespace = tx.namespace(queue.namespace)?;
     let quota = namespace.quotas().bytes;
@@ -105,8 +106,8 @@ pub(crate) fn admits_oversized<S: Store>(
             || sizes(tx, queue)?.iter().all(|size| size.messages == 0)))
 }
 
-/// The limit checks of [`check_capacity`], on rows that are already loaded. The refusal names the first
-/// subscription in `names` that lags too far.
+/// The limit checks of [`check_capacity`], on rows that are already loaded. The refusal names the
+/// first subscription in `names` that lags too far.
 pub(crate) fn refusal_of(
     queue: &Queue,
     subs: &[(SubId, Sub)],

@@ -1,5 +1,5 @@
-//! Manages chunks, the stored message batches shared by all subscriptions of a queue: measures ranges, tracks
-//! expiry, and deletes chunks that are no longer needed.
+//! Manages chunks, the stored message batches shared by all subscriptions of a queue: measures
+//! ranges, tracks expiry, and deletes chunks that are no longer needed.
 
 use bytes::Bytes;
 
@@ -162,8 +162,8 @@ pub(crate) fn remove_timers_and_counts<S: Store>(
     ready_limit::remove_sizes(tx, queue, chunk.first)
 }
 
-/// The expiries of a chunk: time, first position and number of messages, for each stretch of messages that
-/// expire together.
+/// The expiries of a chunk: time, first position and number of messages, for each stretch of
+/// messages that expire together.
 pub(crate) fn expiries(chunk: &Chunk) -> Vec<(u64, u64, u32)> {
     let mut found: Vec<(u64, u64, u32)> = Vec::new();
     if !chunk.has(EXPIRES) {

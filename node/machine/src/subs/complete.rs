@@ -1,4 +1,5 @@
-//! Completes messages in a subscription: removes them from its delivery state and updates its counters.
+//! Completes messages in a subscription: removes them from its delivery state and updates its
+//! counters.
 
 use super::chunks::release;
 use super::runs::{self, Run, State};

@@ -1,9 +1,9 @@
 //! Updates a subscription's consumers after a seek, a purge or a deletion, a few per entry.
 //!
-//! A seek or a purge gives the subscription a new internal id at once, which voids its old leases. Its
-//! consumers are listed under a second, permanent id (the "seat"). Each one drops its old leases and then
-//! gets messages again; later ticks do what the entry's work budget leaves. The consumers of a deleted
-//! subscription are ended the same way, and are unusable meanwhile.
+//! A seek or a purge gives the subscription a new internal id at once, which voids its old leases.
+//! Its consumers are listed under a second, permanent id (the "seat"). Each one drops its old
+//! leases and then gets messages again; later ticks do what the entry's work budget leaves. The
+//! consumers of a deleted subscription are ended the same way, and are unusable meanwhile.
 
 use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};
@@ -78,7 +78,8 @@ pub(crate) fn resume<S: Store>(tx: &mut Tx<'_, S>) -> Result<bool, StoreError> {
     Ok(true)
 }
 
-/// Whether a deleted subscription still has consumers. A tick leaves some if a queue expires at its end.
+/// Whether a deleted subscription still has consumers. A tick leaves some if a queue expires at its
+/// end.
 pub(crate) fn is_ending<S: Store>(tx: &Tx<'_, S>) -> Result<bool, StoreError> {
     let all = key::all_ending();
     Ok(tx.rows.uncounted().first(&all, &all.end())?.is_some())

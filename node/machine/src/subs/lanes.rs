@@ -1,14 +1,17 @@
 //! Per-key ordering for order `key`. Each key has a lane, identified by the key's hash.
 //!
-//! Among a key's messages that are not done, delayed or parked out of the lane, at most one is *offered*: it
-//! is in a ready run, like any message of an unordered subscription. Leased messages are listed in the lane.
-//! All others are queued in waiting, retrying or blocked runs. While a key is leased or parked, none of its
-//! messages is offered. Waiting messages therefore cost only their own rows on disk.
+//! Among a key's messages that are not done, delayed or parked out of the lane, at most one is
+//! *offered*: it is in a ready run, like any message of an unordered subscription. Leased messages
+//! are listed in the lane. All others are queued in waiting, retrying or blocked runs. While a key
+//! is leased or parked, none of its messages is offered. Waiting messages therefore cost only their
+//! own rows on disk.
 //!
-//! Since version 3, leasing the offered message leaves its lane unchanged if a key has one lease at a time:
-//! the lane offers nothing else either way. The lane lists the lease only when the difference matters.
+//! Since version 3, leasing the offered message leaves its lane unchanged if a key has one lease at
+//! a time: the lane offers nothing else either way. The lane lists the lease only when the
+//! difference matters.
 //!
-//! Code that changes a lane must finish by calling [`advance`], which offers the next eligible message.
+//! Code that changes a lane must finish by calling [`advance`], which offers the next eligible
+//! message.
 
 use quorate_simpoint::{Bug, planted};
 

@@ -1,5 +1,5 @@
-//! Keeps the counts and token buckets of a subscription's rate and concurrency limits, for each tenant.
-//! [`super::throttle`] leases within them.
+//! Keeps the counts and token buckets of a subscription's rate and concurrency limits, for each
+//! tenant. [`super::throttle`] leases within them.
 
 use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};
@@ -13,7 +13,8 @@ use crate::tx::Tx;
 use crate::work::WHOLE_SUBSCRIPTION;
 
 const NS_PER_MS: u64 = 1_000_000;
-/// An empty bucket waits this long if half of its burst allows it, so that a high rate needs few ticks.
+/// An empty bucket waits this long if half of its burst allows it, so that a high rate needs few
+/// ticks.
 const REFILL_MS: u64 = 10;
 
 /// The limit that a tenant has reached.
@@ -180,7 +181,8 @@ fn store<S: Store>(tx: &mut Tx<'_, S>, place: &Key, tenant: &Tenant) -> Result<(
     }
 }
 
-/// Lists the first throttled run of each changed tenant as unthrottled, if the tenant is within its limits.
+/// Lists the first throttled run of each changed tenant as unthrottled, if the tenant is within its
+/// limits.
 pub(super) fn refresh<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     while let Some((id, number)) = tx.tenants.pop_first() {
         let place = key::tenant(id, number);

@@ -1,9 +1,10 @@
-//! The message lifecycle within a subscription. [`scan`] admits messages, [`assign`] leases them, [`requeue`]
-//! returns them, [`park`] dead-letters them and [`complete`] finishes them. [`runs`] tracks their states and
-//! [`lanes`] the per-key order. [`capacity`] and [`retain`] decide what must be dropped, and [`sweep`]
-//! enforces retention. [`chunks`] are deleted when no subscription needs them. [`skip`] skips positions after
-//! data loss. [`trace`] records message events if the queue enables it, and [`forward`] collects the messages
-//! to forward. With [`limits`], [`throttle`] does the leasing. [`status`] keeps outcomes by id.
+//! The message lifecycle within a subscription. [`scan`] admits messages, [`assign`] leases them,
+//! [`requeue`] returns them, [`park`] dead-letters them and [`complete`] finishes them. [`runs`]
+//! tracks their states and [`lanes`] the per-key order. [`capacity`] and [`retain`] decide what
+//! must be dropped, and [`sweep`] enforces retention. [`chunks`] are deleted when no subscription
+//! needs them. [`skip`] skips positions after data loss. [`trace`] records message events if the
+//! queue enables it, and [`forward`] collects the messages to forward. With [`limits`],
+//! [`throttle`] does the leasing. [`status`] keeps outcomes by id.
 
 pub(crate) mod assign;
 pub(crate) mod capacity;

@@ -1,8 +1,9 @@
 //! Length limits that count only ready messages and their bodies, as in RabbitMQ.
 //!
-//! A message that a consumer can take at once must not count, but messages are assigned only at the end of an
-//! entry. So a subscription with waiting consumers drops nothing when a message arrives. If it is still over
-//! its limit after the assignment, it is marked, and trimmed at the start of the next entry.
+//! A message that a consumer can take at once must not count, but messages are assigned only at the
+//! end of an entry. So a subscription with waiting consumers drops nothing when a message arrives.
+//! If it is still over its limit after the assignment, it is marked, and trimmed at the start of
+//! the next entry.
 
 use bytes::Bytes;
 
@@ -63,7 +64,8 @@ pub(crate) fn record_sizes<S: Store>(
     )
 }
 
-// The next two do not count their reads of other queues, because entries of earlier versions made none.
+// The next two do not count their reads of other queues, because entries of earlier versions made
+// none.
 
 pub(crate) fn remove_sizes<S: Store>(
     tx: &mut Tx<'_, S>,
@@ -212,8 +214,8 @@ pub(crate) fn mark<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Whether a single active consumer has given up its credit while another waits. It is about to detach, and
-/// the standby takes what it has requeued.
+/// Whether a single active consumer has given up its credit while another waits. It is about to
+/// detach, and the standby takes what it has requeued.
 fn is_handing_over<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<bool, StoreError> {
     let sub = *tx.sub(id)?;
     let all = key::of_sub(
@@ -283,7 +285,8 @@ fn trim<S: Store>(
     Ok((dropped, true))
 }
 
-/// If the subscription is over its limit: the messages to drop first, and how many at least have to go.
+/// If the subscription is over its limit: the messages to drop first, and how many at least have to
+/// go.
 fn surplus<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<Option<(Run, u64)>, StoreError> {
     let Some((max_length, max_bytes)) = limits(tx.queue(id.queue)?, OnFull::DropOldest) else {
         return Ok(None);
@@ -305,7 +308,8 @@ fn head<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<Option<Run>, StoreErr
     let is_ready = |run: &Run| matches!(run.state, State::Ready | State::Waiting);
     if sub.returned + sub.queued > 0 {
         let mut from = 0;
-        // Limits take ready runs out of the index, and some may stay out after the limits are removed.
+        // Limits take ready runs out of the index, and some may stay out after the limits are
+        // removed.
         for _ in 0..if sub.is_total() || sub.is_keyed() || sub.limits_revision > 0 {
             RUNS_SEARCHED
         } else {

@@ -1,5 +1,5 @@
-//! Handles leases that end without an acknowledgement: decides the next state of their messages and of the
-//! messages leased after them.
+//! Handles leases that end without an acknowledgement: decides the next state of their messages and
+//! of the messages leased after them.
 
 use quorate_simpoint::{Bug, planted};
 

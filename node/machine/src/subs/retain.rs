@@ -1,11 +1,11 @@
-//! The retention policy. A chunk (a batch of messages) is deleted when it is outside the retention limits and
-//! every subscription has finished with it. Without `until_done` it is deleted as soon as it is outside the
-//! limits, and its unfinished messages are dropped. This module evaluates the limits; `sweep.rs` enforces
-//! them.
+//! The retention policy. A chunk (a batch of messages) is deleted when it is outside the retention
+//! limits and every subscription has finished with it. Without `until_done` it is deleted as soon
+//! as it is outside the limits, and its unfinished messages are dropped. This module evaluates the
+//! limits; `sweep.rs` enforces them.
 //!
-//! Age, size and count limits affect the oldest chunks first, so one position per queue records the progress
-//! ([`Queue::kept_from`]). Two indexes track the latest message of each key. [`keeps`] is the only function
-//! that decides whether a chunk is retained.
+//! Age, size and count limits affect the oldest chunks first, so one position per queue records the
+//! progress ([`Queue::kept_from`]). Two indexes track the latest message of each key. [`keeps`] is
+//! the only function that decides whether a chunk is retained.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,8 @@ use crate::tables::{QueueId, key};
 use crate::tx::Tx;
 use crate::versions::JOINS;
 
-/// Each superseded message may be in a chunk of its own, so a large entry leaves any further ones to ticks.
+/// Each superseded message may be in a chunk of its own, so a large entry leaves any further ones
+/// to ticks.
 const UNCOUNTED_AT_ONCE: usize = 256;
 const LARGE_CHUNK: u64 = 2048;
 

@@ -1,9 +1,9 @@
-//! A subscription's interval map. A run is a range of positions below the cursor that share a state;
-//! positions without a run are done.
+//! A subscription's interval map. A run is a range of positions below the cursor that share a
+//! state; positions without a run are done.
 //!
-//! Each run has index rows (ready, held, deadline, parked) and is counted in its subscription and its
-//! consumer. [`write`] and [`erase`] maintain the index rows, and [`count`] and [`uncount`] the counters:
-//! splitting a run changes rows but no counter.
+//! Each run has index rows (ready, held, deadline, parked) and is counted in its subscription and
+//! its consumer. [`write`] and [`erase`] maintain the index rows, and [`count`] and [`uncount`] the
+//! counters: splitting a run changes rows but no counter.
 
 use bytes::Bytes;
 use prost::Message;
@@ -33,7 +33,8 @@ pub(crate) struct Run {
     pub(crate) deaths: u32,
     /// How often they were leased since version 5, up to 2.
     pub(crate) leases: u32,
-    /// Leased: they count for this tenant. Ready: they are throttled by its limit. Otherwise, or if none: 0.
+    /// Leased: they count for this tenant. Ready: they are throttled by its limit. Otherwise, or if
+    /// none: 0.
     pub(crate) tenant: u64,
 }
 

@@ -1,9 +1,9 @@
-//! Scans new messages. A subscription examines each message once, in position order, and classifies it as
-//! ready, delayed or filtered out.
+//! Scans new messages. A subscription examines each message once, in position order, and classifies
+//! it as ready, delayed or filtered out.
 //!
-//! Usually nothing needs to be written: the messages stay in the subscription's tail, the range from its
-//! cursor to the end of the queue. When a message needs its own row, the part of the tail before it gets one
-//! too.
+//! Usually nothing needs to be written: the messages stay in the subscription's tail, the range
+//! from its cursor to the end of the queue. When a message needs its own row, the part of the tail
+//! before it gets one too.
 
 use bytes::Bytes;
 use prost::Message as _;

@@ -1,9 +1,10 @@
-//! Releases the leases of ended consumer sessions. The messages become ready again at their original
-//! positions, without counting an attempt. If the consumer died, each message counts a death, and is
-//! exhausted after `max_deaths` in a row.
+//! Releases the leases of ended consumer sessions. The messages become ready again at their
+//! original positions, without counting an attempt. If the consumer died, each message counts a
+//! death, and is exhausted after `max_deaths` in a row.
 //!
-//! The session ends immediately. Its leases are released in position order within the entry's work budget,
-//! and later ticks release the rest. Until then those messages can be neither redelivered nor settled.
+//! The session ends immediately. Its leases are released in position order within the entry's work
+//! budget, and later ticks release the rest. Until then those messages can be neither redelivered
+//! nor settled.
 
 use quorate_simpoint::{Bug, planted};
 

@@ -5,8 +5,8 @@ use crate::store::{Read, Store, StoreError};
 use crate::tables::{Key, SubId, Table, key};
 use crate::tx::Tx;
 
-/// Makes the oldest consumer that is not passive the active one. Call when a consumer has left, or attached
-/// on standby.
+/// Makes the oldest consumer that is not passive the active one. Call when a consumer has left, or
+/// attached on standby.
 pub(crate) fn elect<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(), StoreError> {
     let sub = *tx.sub(id)?;
     let all = key::of_sub(

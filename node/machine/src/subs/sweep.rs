@@ -1,5 +1,5 @@
-//! Deletes messages that are no longer retained (see `retain.rs`). The entry that triggers a sweep does as
-//! much as its work budget allows, and later ticks do the rest.
+//! Deletes messages that are no longer retained (see `retain.rs`). The entry that triggers a sweep
+//! does as much as its work budget allows, and later ticks do the rest.
 
 use bytes::Bytes;
 

@@ -1,7 +1,9 @@
-//! Records message traces for queues that enable them: the publisher, each consumer and each outcome.
+//! Records message traces for queues that enable them: the publisher, each consumer and each
+//! outcome.
 //!
-//! Events are collected as ranges of messages while an entry is applied, and written at its end as one row
-//! per queue. A queue keeps its most recent trace rows, up to the configured number of bytes.
+//! Events are collected as ranges of messages while an entry is applied, and written at its end as
+//! one row per queue. A queue keeps its most recent trace rows, up to the configured number of
+//! bytes.
 
 use std::collections::BTreeMap;
 

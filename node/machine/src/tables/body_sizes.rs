@@ -1,4 +1,5 @@
-//! The rows of [`Table::BodySizes`]. They hold running totals, so the size of any range takes two rows.
+//! The rows of [`Table::BodySizes`]. They hold running totals, so the size of any range takes two
+//! rows.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 
@@ -52,7 +53,8 @@ impl Sizes {
     }
 }
 
-/// Size of the bodies of the stored messages `from..to`. Those from before the queue had its limit count 0.
+/// Size of the bodies of the stored messages `from..to`. Those from before the queue had its limit
+/// count 0.
 pub(crate) fn total(
     rows: &impl Read,
     queue: QueueId,

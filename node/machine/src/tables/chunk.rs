@@ -1,15 +1,17 @@
-//! The chunk row: the metadata of one published batch. The message bytes are in a separate body row.
+//! The chunk row: the metadata of one published batch. The message bytes are in a separate body
+//! row.
 //!
-//! Layout: flags (1 byte: the bits of [`crate::message::attributes`], [`SAME_EXPIRY`], [`KEY_HASHES`] and
-//! [`FORWARDED`]), publish time (u64, ms), xxh3-128 of the body row, and encoded bytes published to the queue
-//! before this chunk (u64, with the bits [`SAVED`] and [`COMPRESSED`]). These follow if flagged: the shared
-//! expiry time (u64, ms), the bytes that compression saved before this chunk (u64), and the length of the
-//! compressed body row (u32). Then comes each message's end offset (u32) in the plain body. Storing end
-//! offsets makes the size of any range one subtraction.
+//! Layout: flags (1 byte: the bits of [`crate::message::attributes`], [`SAME_EXPIRY`],
+//! [`KEY_HASHES`] and [`FORWARDED`]), publish time (u64, ms), xxh3-128 of the body row, and encoded
+//! bytes published to the queue before this chunk (u64, with the bits [`SAVED`] and
+//! [`COMPRESSED`]). These follow if flagged: the shared expiry time (u64, ms), the bytes that
+//! compression saved before this chunk (u64), and the length of the compressed body row (u32). Then
+//! comes each message's end offset (u32) in the plain body. Storing end offsets makes the size of
+//! any range one subtraction.
 //!
-//! Last are the per-message arrays, each present only if flagged: key hash (u64, 0: none), due time (u64,
-//! ms), expiry time (u64, ms, 0: never), priority (1 byte), id hash (u128, 0: none), xxh3-128 of the key
-//! (u128).
+//! Last are the per-message arrays, each present only if flagged: key hash (u64, 0: none), due time
+//! (u64, ms), expiry time (u64, ms, 0: never), priority (1 byte), id hash (u128, 0: none), xxh3-128
+//! of the key (u128).
 
 use bytes::{BufMut, Bytes, BytesMut};
 use twox_hash::XxHash3_128;
@@ -24,7 +26,8 @@ const HEAD_BYTES: usize = 1 + 8 + 16 + 8;
 const END_BYTES: usize = 4;
 const TIME_BYTES: usize = 8;
 const HASH_BYTES: usize = 16;
-/// A shorter message is copied for a caller that keeps it, since a slice would pin the whole entry of up to 17 MiB.
+/// A shorter message is copied for a caller that keeps it, since a slice would pin the whole entry
+/// of up to 17 MiB.
 const COPY_BELOW_BYTES: usize = 4 * 1024 * 1024;
 
 /// All messages expire at the same time, which is stored once.
@@ -39,7 +42,8 @@ const COMPRESSED: u64 = 1 << 63;
 const SAVED: u64 = 1 << 62;
 const BYTES_BEFORE_AT: usize = 25;
 
-/// Per-message attributes. Each vector has one value per message, or is empty if no message has that attribute.
+/// Per-message attributes. Each vector has one value per message, or is empty if no message has
+/// that attribute.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Columns {
     pub(crate) lanes: Vec<u64>,
@@ -111,7 +115,8 @@ fn saved_offset(flags: u8) -> usize {
 }
 
 impl Chunk {
-    /// Encodes the row for messages with these lengths, whose sum must be the plain size of `body` and fit in 32 bits. `bytes_before` is the encoded size of all earlier messages of the queue.
+    /// Encodes the row for messages with these lengths, whose sum must be the plain size of `body`
+    /// and fit in 32 bits. `bytes_before` is the encoded size of all earlier messages of the queue.
     pub(crate) fn encode(
         published_at_ms: u64,
         bytes_before: u64,
@@ -231,7 +236,8 @@ impl Chunk {
         self.u64_at(BYTES_BEFORE_AT) & !(SAVED | COMPRESSED)
     }
 
-    /// The bytes that compression saved out of [`Chunk::bytes_up_to`]. A chunk's saving is split among its messages by size.
+    /// The bytes that compression saved out of [`Chunk::bytes_up_to`]. A chunk's saving is split
+    /// among its messages by size.
     pub(crate) fn saved_up_to(&self, position: u64) -> u64 {
         let has_saved = self.u64_at(BYTES_BEFORE_AT) & SAVED != 0;
         let size = self.bytes(self.first, self.end());
@@ -346,7 +352,8 @@ impl Chunk {
         self.row[0] & KEY_HASHES != 0
     }
 
-    /// A copy of the row with new due and expiry times for one message. Only arrays that the row has are changed.
+    /// A copy of the row with new due and expiry times for one message. Only arrays that the row
+    /// has are changed.
     pub(crate) fn with_times(&self, position: u64, due_ms: u64, expires_ms: u64) -> Bytes {
         let mut row = BytesMut::from(&self.row[..]);
         for (flag, time) in [(DELAYED, due_ms), (EXPIRES, expires_ms)] {
@@ -357,7 +364,8 @@ impl Chunk {
         row.freeze()
     }
 
-    /// Where the message at `position` begins in the body row, or where the last one before it ends.
+    /// Where the message at `position` begins in the body row, or where the last one before it
+    /// ends.
     pub(crate) fn offset(&self, position: u64) -> usize {
         let index = position.saturating_sub(self.first).min(self.count()) as usize;
         if index == 0 {
@@ -376,7 +384,8 @@ impl Chunk {
         self.offset(to).saturating_sub(self.offset(from)) as u64
     }
 
-    /// The encoded message at `position`. It lacks its body and content type if the chunk is compressed.
+    /// The encoded message at `position`. It lacks its body and content type if the chunk is
+    /// compressed.
     pub(crate) fn head(&self, body: &Body, position: u64) -> Result<Bytes, StoreError> {
         match body.is_compressed() {
             true => body
@@ -391,7 +400,8 @@ impl Chunk {
         body.plain(self.offset(from)..self.offset(to))
     }
 
-    /// A message that the caller may keep, such as in a client's send queue, without pinning much other memory.
+    /// A message that the caller may keep, such as in a client's send queue, without pinning much
+    /// other memory.
     pub(crate) fn kept_message(&self, body: &Body, position: u64) -> Result<Bytes, StoreError> {
         Ok(copy_if_short(
             body,
@@ -427,7 +437,8 @@ impl Chunk {
     }
 }
 
-/// Copies a short slice of a plain body, so that it does not pin the entry. Decompressed bytes already have their own buffer.
+/// Copies a short slice of a plain body, so that it does not pin the entry. Decompressed bytes
+/// already have their own buffer.
 fn copy_if_short(body: &Body, bytes: Bytes) -> Bytes {
     if bytes.len() < COPY_BELOW_BYTES && !body.is_compressed() {
         Bytes::copy_from_slice(&bytes)
@@ -536,7 +547,8 @@ pub(crate) fn at_or_after(
     }
 }
 
-/// The first position published at or after `time_ms`. Binary search works because publish times never decrease.
+/// The first position published at or after `time_ms`. Binary search works because publish times
+/// never decrease.
 pub(crate) fn at_time(
     rows: &impl Read,
     queue: QueueId,

@@ -15,7 +15,8 @@ pub(crate) struct Consumer {
     pub namespace: u32,
     #[prost(uint64, tag = "2")]
     pub queue: u64,
-    /// The subscription id under which it holds leases. If the subscription has another id by now, the consumer has not moved to it yet.
+    /// The subscription id under which it holds leases. If the subscription has another id by now,
+    /// the consumer has not moved to it yet.
     #[prost(uint32, tag = "3")]
     pub sub: u32,
     #[prost(bytes = "bytes", tag = "4")]

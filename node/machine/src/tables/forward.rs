@@ -18,8 +18,8 @@ pub(crate) struct Forwarding {
     pub owner: Option<Owner>,
 }
 
-/// Copies that are to be published: of messages at consecutive positions of one chunk, or of staged messages.
-/// See [`super::Table::Garbage`] and [`super::Table::Pending`].
+/// Copies that are to be published: of messages at consecutive positions of one chunk, or of staged
+/// messages. See [`super::Table::Garbage`] and [`super::Table::Pending`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Unsent {
     #[prost(uint32, tag = "1")]
@@ -35,7 +35,8 @@ pub(crate) struct Unsent {
     /// The length of each message, in bytes.
     #[prost(uint32, repeated, tag = "6")]
     pub lengths: Vec<u32>,
-    /// Position of the first message of their chunk, by which its body is found. The chunk may be deleted.
+    /// Position of the first message of their chunk, by which its body is found. The chunk may be
+    /// deleted.
     #[prost(uint64, tag = "7")]
     pub chunk: u64,
     /// Where the first of them begins in the body.
@@ -79,12 +80,14 @@ pub(crate) struct Unsent {
     /// They were set aside, in an outbox for this class.
     #[prost(message, optional, tag = "22")]
     pub class: Option<Class>,
-    /// Only stopped bindings led to the targets, so each attempt has to route the dead letter again.
+    /// Only stopped bindings led to the targets, so each attempt has to route the dead letter
+    /// again.
     #[prost(bool, tag = "23")]
     pub stopped: bool,
 }
 
-/// Copies that are blocked because of their own content. Each class has its own outbox, so that it does not hold up the others. The default class is for copies that a queue rejects as unsuitable.
+/// Copies that are blocked because of their own content. Each class has its own outbox, so that it
+/// does not hold up the others. The default class is for copies that a queue rejects as unsuitable.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Class {
     /// The hash of a dead letter's routing keys and of the headers that bindings match on.

@@ -1,8 +1,10 @@
-//! The hashes that represent message keys and ids in rows. They are stored, so they must never change.
+//! The hashes that represent message keys and ids in rows. They are stored, so they must never
+//! change.
 
 use twox_hash::{XxHash3_64, XxHash3_128};
 
-/// The hash of a key; 0 only for an empty one. Colliding keys share their order, which costs parallelism but is still correct.
+/// The hash of a key; 0 only for an empty one. Colliding keys share their order, which costs
+/// parallelism but is still correct.
 pub(crate) fn lane_of(key: &[u8]) -> u64 {
     if key.is_empty() {
         0
@@ -11,7 +13,8 @@ pub(crate) fn lane_of(key: &[u8]) -> u64 {
     }
 }
 
-/// The hash of a message id; 0 only for an empty one. Colliding ids would be treated as one, but among a billion messages the odds are below 2^-68.
+/// The hash of a message id; 0 only for an empty one. Colliding ids would be treated as one, but
+/// among a billion messages the odds are below 2^-68.
 pub(crate) fn id_of(id: &str) -> u128 {
     if id.is_empty() {
         0

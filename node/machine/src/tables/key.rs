@@ -484,7 +484,8 @@ pub(crate) fn all_leaving() -> Key {
     Key::table(Table::Garbage).u8(7)
 }
 
-/// Marks a subscription with deliverable messages and consumers that could take them. With `reached` it has had a turn, and sorts after those that have not.
+/// Marks a subscription with deliverable messages and consumers that could take them. With
+/// `reached` it has had a turn, and sorts after those that have not.
 pub(crate) fn unassigned(reached: bool, id: SubId) -> Key {
     Key::table(Table::Garbage).u8(8).u8(reached.into()).sub(id)
 }

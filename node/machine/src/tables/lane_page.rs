@@ -1,11 +1,12 @@
-//! A page of lanes: records in ascending order of their hashes, back to back. A record is the hash of the key
-//! (u64), a length (u16) and an encoded [`Lane`](super::row::Lane).
+//! A page of lanes: records in ascending order of their hashes, back to back. A record is the hash
+//! of the key (u64), a length (u16) and an encoded [`Lane`](super::row::Lane).
 
 use bytes::BufMut as _;
 
 use crate::store::StoreError;
 
-/// A longer page is split. LMDB stores a value of this size without an overflow page. Part of the format.
+/// A longer page is split. LMDB stores a value of this size without an overflow page. Part of the
+/// format.
 pub(crate) const BYTES_MAX: usize = 1920;
 const HEAD_BYTES: usize = 10;
 
@@ -86,7 +87,8 @@ pub(crate) fn edited(
     Ok(edited)
 }
 
-/// Takes a half-full page off the front of one that is too long. Returns its last hash and its records.
+/// Takes a half-full page off the front of one that is too long. Returns its last hash and its
+/// records.
 pub(crate) fn split_off<'a>(page: &mut &'a [u8]) -> Result<Option<(u64, &'a [u8])>, StoreError> {
     let whole = *page;
     let mut rest = *page;

@@ -31,7 +31,8 @@ pub(crate) struct Tenant {
 pub(crate) struct Bucket {
     #[prost(uint64, tag = "1")]
     pub full_at_ns: u64,
-    /// Only its timer clears this, so that deliveries do not depend on which entry reads the bucket first.
+    /// Only its timer clears this, so that deliveries do not depend on which entry reads the bucket
+    /// first.
     #[prost(bool, tag = "2")]
     pub is_empty: bool,
     /// The time of its row in [`super::Table::Deadline`].

@@ -37,7 +37,8 @@ impl Queue {
     /// Its offsets, if nothing below the position `first` can be read.
     pub(crate) fn log_bounds(&self, first: u64) -> LogBounds {
         let base = self.base();
-        // Offsets jump only with the first record, or Kafka Streams would take an empty log for a backlog.
+        // Offsets jump only with the first record, or Kafka Streams would take an empty log for a
+        // backlog.
         if self.published_from(self.former_last + 1) == 0 {
             return LogBounds {
                 base,

@@ -1,9 +1,9 @@
 //! The schema: every table, with the layout of its keys and values.
 //!
-//! A key is the table's byte followed by its fields: big-endian integers (4 bytes for namespaces and
-//! subscriptions; 8 for queues, positions, times and sessions), and any name as raw bytes at the end. Keys
-//! therefore sort by their fields, and one queue's rows in a table form a single range. Table bytes and value
-//! tags are frozen, because they are stored on disk and in snapshots.
+//! A key is the table's byte followed by its fields: big-endian integers (4 bytes for namespaces
+//! and subscriptions; 8 for queues, positions, times and sessions), and any name as raw bytes at
+//! the end. Keys therefore sort by their fields, and one queue's rows in a table form a single
+//! range. Table bytes and value tags are frozen, because they are stored on disk and in snapshots.
 
 pub(crate) mod body_sizes;
 pub(crate) mod chunk;
@@ -37,16 +37,18 @@ pub use trace::EventKind;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Table {
-    /// Single rows. Key: 1 = replicated time (u64, ms); 2 = counters for ids (`row::Ids`); 3 = the digest
-    /// (u128); 4 = the active version (u32), absent while it is the first; 5 = how many users there are
-    /// (`row::Access`), absent while there are none; 6 = how many namespaces there are besides `default`
-    /// (`row::Namespaces`), absent while there never was one; 7 = the key of the subscription that examines
-    /// messages in the next tick, absent if that is the first one that is behind; 8 = `catalogue::Progress`
-    /// and 9 = `command::Layout`, both absent until the cluster has a catalogue.
+    /// Single rows. Key: 1 = replicated time (u64, ms); 2 = counters for ids (`row::Ids`); 3 = the
+    /// digest (u128); 4 = the active version (u32), absent while it is the first; 5 = how many
+    /// users there are (`row::Access`), absent while there are none; 6 = how many namespaces there
+    /// are besides `default` (`row::Namespaces`), absent while there never was one; 7 = the key of
+    /// the subscription that examines messages in the next tick, absent if that is the first one
+    /// that is behind; 8 = `catalogue::Progress` and 9 = `command::Layout`, both absent until the
+    /// cluster has a catalogue.
     Meta = 1,
     /// Key: namespace. Value: `row::Namespace`, its counters and quotas. Absent while all are zero.
     Namespace = 2,
-    /// Key: namespace, name. Value: queue (u64), and the number of its partitions (u32) if it has some.
+    /// Key: namespace, name. Value: queue (u64), and the number of its partitions (u32) if it has
+    /// some.
     QueueName = 3,
     /// Key: namespace, queue. Value: `row::Queue`.
     Queue = 4,
@@ -54,17 +56,23 @@ pub enum Table {
     SubName = 5,
     /// Key: namespace, queue, subscription. Value: `row::Sub`.
     Sub = 6,
-    /// Key: namespace, queue, first position. Value: `chunk::Chunk`, the metadata of one published batch.
+    /// Key: namespace, queue, first position. Value: `chunk::Chunk`, the metadata of one published
+    /// batch.
     Chunk = 7,
-    /// Key: as in [`Table::Chunk`]. Value: the encoded messages, back to back as in the entry, plain or [compressed](crate::compression). Bodies that several queues share are stored under queue 0 and a number: see `shared.rs`.
+    /// Key: as in [`Table::Chunk`]. Value: the encoded messages, back to back as in the entry,
+    /// plain or [compressed](crate::compression). Bodies that several queues share are stored under
+    /// queue 0 and a number: see `shared.rs`.
     Body = 8,
-    /// Key: namespace, queue, subscription, first position. Value: `row::Run`. The runs of a subscription are
-    /// disjoint and cover exactly the positions below its cursor that are not done.
+    /// Key: namespace, queue, subscription, first position. Value: `row::Run`. The runs of a
+    /// subscription are disjoint and cover exactly the positions below its cursor that are not
+    /// done.
     Run = 9,
-    /// The ready runs. Key: namespace, queue, subscription, 255 minus the priority (1 byte), first position. Suspected poison messages use 127 minus the priority, except in order `total`. No value.
-    ReadyRun = 10,
-    /// The runs that a consumer holds. Key: namespace, queue, subscription, consumer, first position. No
+    /// The ready runs. Key: namespace, queue, subscription, 255 minus the priority (1 byte), first
+    /// position. Suspected poison messages use 127 minus the priority, except in order `total`. No
     /// value.
+    ReadyRun = 10,
+    /// The runs that a consumer holds. Key: namespace, queue, subscription, consumer, first
+    /// position. No value.
     Held = 11,
     /// Timers. Key: time (ms), kind (1 byte), and then by kind:
     ///
@@ -77,21 +85,25 @@ pub enum Table {
     /// - 11 (status), 12 (bucket): its key.
     /// - 14 (idle producer of `Append`): namespace, queue, its id and owner.
     ///
-    /// Only an expiry has a value: the number of messages (u32), then the number already processed (u32), if any were.
+    /// Only an expiry has a value: the number of messages (u32), then the number already processed
+    /// (u32), if any were.
     Deadline = 12,
     /// Key: consumer. Value: `row::Consumer`.
     Consumer = 13,
     /// Key: namespace, session name (16 bytes). Value: consumer (u64).
     ConsumerName = 14,
-    /// The attached consumers. Key: namespace, queue, the subscription's seat (see `row::Sub`), consumer. Ids grow, so they sort in order of attachment. No value.
+    /// The attached consumers. Key: namespace, queue, the subscription's seat (see `row::Sub`),
+    /// consumer. Ids grow, so they sort in order of attachment. No value.
     SubConsumer = 15,
-    /// The attached consumers that have credit left. Key: namespace, queue, subscription, consumer. No value.
+    /// The attached consumers that have credit left. Key: namespace, queue, subscription, consumer.
+    /// No value.
     Waiting = 16,
     /// Key: namespace, name. Value: producer (u64).
     ProducerName = 17,
     /// Key: producer. Value: `row::Producer`.
     Producer = 18,
-    /// Publish receipts that a retry may still need. Key: producer, first sequence number. Value: `row::ProducerRun`.
+    /// Publish receipts that a retry may still need. Key: producer, first sequence number. Value:
+    /// `row::ProducerRun`.
     ProducerRun = 19,
     /// Work that is left for ticks. Key: kind (1 byte), and then by kind:
     ///
@@ -123,12 +135,16 @@ pub enum Table {
     Garbage = 20,
     /// Key: namespace, queue, subscription. Value: `command::Filter`. Absent if it has no filter.
     Filter = 21,
-    /// The state of each message key that has messages in a subscription with order `key`. Key: namespace, queue, subscription, hash of the key (u64). Value: `row::Lane`. Since version 4, lanes are stored in pages. Key: namespace, queue, subscription, 2^64 - 1, the highest hash that the page covers. Value: see `lane_page`.
+    /// The state of each message key that has messages in a subscription with order `key`. Key:
+    /// namespace, queue, subscription, hash of the key (u64). Value: `row::Lane`. Since version 4,
+    /// lanes are stored in pages. Key: namespace, queue, subscription, 2^64 - 1, the highest hash
+    /// that the page covers. Value: see `lane_page`.
     Lane = 22,
-    /// The messages of a key that are neither leased nor on offer. Key: as in [`Table::Lane`], position. No
-    /// value.
+    /// The messages of a key that are neither leased nor on offer. Key: as in [`Table::Lane`],
+    /// position. No value.
     Queued = 23,
-    /// The messages that are deliverable now, but only to the holder of their key. Key: namespace, queue, subscription, consumer, position. Value: hash of the key (u64).
+    /// The messages that are deliverable now, but only to the holder of their key. Key: namespace,
+    /// queue, subscription, consumer, position. Value: hash of the key (u64).
     Next = 24,
     /// The runs that are parked, by the key of [`Table::Run`]. No value.
     ParkedRun = 25,
@@ -138,65 +154,77 @@ pub enum Table {
     Failures = 27,
     /// Redrives and discards under way. Key: id. Value: `row::Job`.
     Job = 28,
-    /// The last message with an id. Key: namespace, queue, xxh3-128 of the id. Value: position (u64).
+    /// The last message with an id. Key: namespace, queue, xxh3-128 of the id. Value: position
+    /// (u64).
     MessageId = 29,
-    /// The latest stored message of each key, in a queue that retains only that. Key: namespace, queue, xxh3-128 of the message's key. Value: its position (u64).
+    /// The latest stored message of each key, in a queue that retains only that. Key: namespace,
+    /// queue, xxh3-128 of the message's key. Value: its position (u64).
     Latest = 30,
-    /// How many messages of a chunk are the latest of their keys, if any. Key: as in [`Table::Chunk`]. Value:
-    /// their number (u32).
+    /// How many messages of a chunk are the latest of their keys, if any. Key: as in
+    /// [`Table::Chunk`]. Value: their number (u32).
     LatestIn = 31,
     /// The KV of namespaces. Key: namespace, key. Value: `row::Value`.
     Kv = 32,
-    /// Transaction receipts that a retry may still need. Key: producer, number. Value: `reply::Transacted`. Since version 3 also pages of short receipts. Key: producer, 2^64 - 1, number of the page (u64). Value: `row::ReceiptPage`.
+    /// Transaction receipts that a retry may still need. Key: producer, number. Value:
+    /// `reply::Transacted`. Since version 3 also pages of short receipts. Key: producer, 2^64 - 1,
+    /// number of the page (u64). Value: `row::ReceiptPage`.
     Receipt = 33,
     /// Key: namespace, queue. Value: `row::Routes`. Absent if the queue has none.
     Routes = 34,
-    /// The routes of a queue that begin with the same token. Key: namespace, hash of the token (u64), queue.
-    /// Value: `row::Routed`.
+    /// The routes of a queue that begin with the same token. Key: namespace, hash of the token
+    /// (u64), queue. Value: `row::Routed`.
     Route = 35,
-    /// The names of deleted queues, with the numbers at which a new queue of that name continues. Key: namespace, name. Value: `row::Tombstone`. Absent if the queue's positions and tokens never passed the floors in `row::Namespace`.
+    /// The names of deleted queues, with the numbers at which a new queue of that name continues.
+    /// Key: namespace, name. Value: `row::Tombstone`. Absent if the queue's positions and tokens
+    /// never passed the floors in `row::Namespace`.
     Tombstone = 36,
     /// The same names in order of deletion. Key: namespace, number (u64). Value: the name.
     TombstoneOrder = 37,
     /// Key: name. Value: `row::User`.
     User = 38,
-    /// The user revisions that commands are checked against. Key: id of a user. Value: `row::Caller`. Id 0 is the anonymous caller, and has a row as soon as there are users.
+    /// The user revisions that commands are checked against. Key: id of a user. Value:
+    /// `row::Caller`. Id 0 is the anonymous caller, and has a row as soon as there are users.
     Caller = 39,
     /// Namespaces other than `default`. Key: name. Value: namespace (u32).
     NamespaceName = 40,
-    /// The names of deleted namespaces, with the numbers at which a new one of that name continues. Key: name. Value: `row::Ends`. Absent if there are no such numbers.
+    /// The names of deleted namespaces, with the numbers at which a new one of that name continues.
+    /// Key: name. Value: `row::Ends`. Absent if there are no such numbers.
     NamespaceTombstone = 41,
     /// The most recent audit records. Key: number (u64). Value: `command::Recorded`.
     Act = 42,
-    /// The most recent events of a queue's messages. Key: namespace, queue, number (u64). Value: `row::Traced`.
+    /// The most recent events of a queue's messages. Key: namespace, queue, number (u64). Value:
+    /// `row::Traced`.
     Trace = 43,
-    /// Key: namespace, queue, subscription. Value: `row::Forwarding`. Absent if it forwards nothing.
+    /// Key: namespace, queue, subscription. Value: `row::Forwarding`. Absent if it forwards
+    /// nothing.
     Forward = 44,
     /// Key: namespace, queue. Value: `row::Options`. Absent if it has none.
     Options = 45,
     /// Key: namespace, name. Value: `row::OwnedExchange`. Built-in exchanges have no row.
     Exchange = 46,
-    /// Key: namespace, hash of the source (u128), hash of the lookup key (u64), hash of the binding (u128).
-    /// Value: `row::OwnedBinding`.
+    /// Key: namespace, hash of the source (u128), hash of the lookup key (u64), hash of the binding
+    /// (u128). Value: `row::OwnedBinding`.
     Binding = 47,
-    /// Bindings by target. Key: namespace, 1 for an exchange or 0 for a queue (1 byte), hash of the target
-    /// (u128), hash of the binding (u128). Value: its key in [`Table::Binding`].
+    /// Bindings by target. Key: namespace, 1 for an exchange or 0 for a queue (1 byte), hash of the
+    /// target (u128), hash of the binding (u128). Value: its key in [`Table::Binding`].
     Bound = 48,
-    /// Key: namespace, source queue, hash of the target (u128). Value: `row::Outbox`. Absent while empty. It
-    /// outlives a deleted queue until each copy was tried once more.
+    /// Key: namespace, source queue, hash of the target (u128). Value: `row::Outbox`. Absent while
+    /// empty. It outlives a deleted queue until each copy was tried once more.
     Outbox = 49,
     /// The copies in an outbox, in order. Key: outbox (u64), number (u64). Value: `row::Unsent`.
     Pending = 50,
-    /// The bodies that pending copies or links refer to. Key: as in [`Table::Body`]. Value: `row::Pin`.
+    /// The bodies that pending copies or links refer to. Key: as in [`Table::Body`]. Value:
+    /// `row::Pin`.
     Pin = 51,
-    /// The chunks whose one message has a shared body. Key: as in [`Table::Body`]. Value: `row::Link`.
+    /// The chunks whose one message has a shared body. Key: as in [`Table::Body`]. Value:
+    /// `row::Link`.
     Link = 52,
     /// Sizes of message bodies, in queues that limit those of their ready messages. Key: as in
-    /// [`Table::Chunk`]. Value: the total of the queue's earlier rows (u64), then for each message the total
-    /// up to its end in this row (u32).
+    /// [`Table::Chunk`]. Value: the total of the queue's earlier rows (u64), then for each message
+    /// the total up to its end in this row (u32).
     BodySizes = 53,
-    /// How many rows of [`Table::Binding`] or [`Table::Bound`] have a prefix, if they are many. Key: the
-    /// prefix. Value: their number (u64).
+    /// How many rows of [`Table::Binding`] or [`Table::Bound`] have a prefix, if they are many.
+    /// Key: the prefix. Value: their number (u64).
     BindingCount = 54,
     /// Who took over the topology of a deleted user. Key: id of that user. Value: `row::Heir`.
     Heir = 55,
@@ -204,35 +232,43 @@ pub enum Table {
     SubOptions = 56,
     /// Key: namespace, queue, subscription, tenant (u64). Value: `row::Tenant`. Absent while empty.
     Tenant = 57,
-    /// The ready runs that were set aside because of their tenant's limit. Key: as in [`Table::Tenant`], then
-    /// as the end of a key of [`Table::ReadyRun`]. No value.
+    /// The ready runs that were set aside because of their tenant's limit. Key: as in
+    /// [`Table::Tenant`], then as the end of a key of [`Table::ReadyRun`]. No value.
     Throttled = 58,
-    /// The first of those, for each tenant that is within its limits again. Key: as in [`Table::ReadyRun`].
-    /// Value: tenant (u64).
+    /// The first of those, for each tenant that is within its limits again. Key: as in
+    /// [`Table::ReadyRun`]. Value: tenant (u64).
     Unthrottled = 59,
-    /// Rate limit buckets that are not full. Key: namespace, queue, seat, tenant (u64). Value: `row::Bucket`.
+    /// Rate limit buckets that are not full. Key: namespace, queue, seat, tenant (u64). Value:
+    /// `row::Bucket`.
     Bucket = 60,
-    /// Finished messages. Key: namespace, queue, status set (see `row::Sub`), xxh3-128 of the id. Value: `row::Status`.
+    /// Finished messages. Key: namespace, queue, status set (see `row::Sub`), xxh3-128 of the id.
+    /// Value: `row::Status`.
     Status = 61,
     /// The namespaces in data shards. Key: name. Value: `command::Placement`.
     Placement = 62,
-    /// Outboxes to other partitions. Key: namespace, queue or 0, cargo (1 byte), hash of the queue's name
-    /// (u128), target (u32). Value: `row::Transit`. Absent while empty.
+    /// Outboxes to other partitions. Key: namespace, queue or 0, cargo (1 byte), hash of the
+    /// queue's name (u128), target (u32). Value: `row::Transit`. Absent while empty.
     Transit = 63,
     /// Their parcels, in order. Key: as in [`Table::Transit`], first number (u64). No value.
     TransitOrder = 64,
     /// Key: first number (u64). Value: `row::StoredParcel`.
     Parcel = 65,
-    /// How far each outbox of another partition has been received. Key: namespace, queue or 0, source partition (u32), cargo (1 byte). Value: `row::Relayed`.
+    /// How far each outbox of another partition has been received. Key: namespace, queue or 0,
+    /// source partition (u32), cargo (1 byte). Value: `row::Relayed`.
     Relayed = 66,
-    /// The extra state of log queues, and the producers of `Append` in any queue. Key: namespace, queue, kind (1 byte), and more as `key::LogRow` describes.
+    /// The extra state of log queues, and the producers of `Append` in any queue. Key: namespace,
+    /// queue, kind (1 byte), and more as `key::LogRow` describes.
     Log = 67,
-    /// How far partition 0 has received another partition's unplaced messages. Key: namespace, source partition (u32), hash of the queue's name (u128). Value: the next number (u64). Without the hash, the value is the source's `Relay::floor`, which replaces all rows at or below it.
+    /// How far partition 0 has received another partition's unplaced messages. Key: namespace,
+    /// source partition (u32), hash of the queue's name (u128). Value: the next number (u64).
+    /// Without the hash, the value is the source's `Relay::floor`, which replaces all rows at or
+    /// below it.
     Passed = 68,
-    /// The parcels that this partition created from relayed ones. Key: namespace, source partition (u32), the source's number (u64), this partition's number (u64). No value.
+    /// The parcels that this partition created from relayed ones. Key: namespace, source partition
+    /// (u32), the source's number (u64), this partition's number (u64). No value.
     Onward = 69,
-    /// Incomplete fan-ins, and the waiters with a timer for another partition. Key: namespace, hash of the
-    /// name of their queue (u64), their KV key. No value.
+    /// Incomplete fan-ins, and the waiters with a timer for another partition. Key: namespace, hash
+    /// of the name of their queue (u64), their KV key. No value.
     OpenJoin = 70,
     /// Key: namespace. Value: `command::AvoidPartitions`. Absent while it lists none.
     Avoided = 71,

@@ -37,10 +37,12 @@ pub(crate) struct Namespace {
     pub subscriptions: u64,
     #[prost(uint64, tag = "11")]
     pub consumers: u64,
-    /// Encoded size of the messages that are stored, those of deleted queues included until they are swept.
+    /// Encoded size of the messages that are stored, those of deleted queues included until they
+    /// are swept.
     #[prost(uint64, tag = "12")]
     pub bytes: u64,
-    /// The revision of the quotas. 0 means 1, for `default` before its first change. A deleted namespace has none.
+    /// The revision of the quotas. 0 means 1, for `default` before its first change. A deleted
+    /// namespace has none.
     #[prost(uint64, tag = "13")]
     pub revision: u64,
     #[prost(message, optional, tag = "14")]
@@ -84,7 +86,8 @@ pub(crate) struct Namespace {
     /// None of its partitioned queues is older than version 7.
     #[prost(bool, tag = "27")]
     pub is_partitioned_since_joins: bool,
-    /// Only topics without workers have `key_partitions`, so another queue may take over. Since version 7.
+    /// Only topics without workers have `key_partitions`, so another queue may take over. Since
+    /// version 7.
     #[prost(bool, tag = "28")]
     pub has_unclaimed_keys: bool,
     /// The sum of `counted_bytes` over the producers of `Append`. Since version 7.
@@ -149,7 +152,8 @@ pub(crate) struct Namespaces {
     pub placed: u64,
 }
 
-/// See [`super::Table::NamespaceTombstone`]: where numbering continues, so that no position, token or KV version is reused.
+/// See [`super::Table::NamespaceTombstone`]: where numbering continues, so that no position, token
+/// or KV version is reused.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct Ends {
     /// Queues begin at this position or above; 0 means 1.

@@ -24,7 +24,8 @@ pub(crate) struct Outbox {
     /// The time of its row in [`super::Table::Deadline`].
     #[prost(uint64, tag = "7")]
     pub due_ms: u64,
-    /// Its rows below this number have waited for an exchange, and so are never dropped as unroutable.
+    /// Its rows below this number have waited for an exchange, and so are never dropped as
+    /// unroutable.
     #[prost(uint64, tag = "8")]
     pub waited_below: u64,
 }

@@ -1,5 +1,5 @@
-//! Row values, encoded as protobuf by prost. Fields are written in tag order and defaults are omitted, so
-//! each value has exactly one encoding. Tags are frozen.
+//! Row values, encoded as protobuf by prost. Fields are written in tag order and defaults are
+//! omitted, so each value has exactly one encoding. Tags are frozen.
 
 use bytes::Bytes;
 use prost::Message;
@@ -85,7 +85,8 @@ pub(crate) struct Value {
     /// It records an idempotency key, and counts against their quota instead of that of the KV.
     #[prost(bool, tag = "4")]
     pub is_record: bool,
-    /// The state machine wrote it for a join. Only such a record has index rows, and can publish by itself.
+    /// The state machine wrote it for a join. Only such a record has index rows, and can publish by
+    /// itself.
     #[prost(bool, tag = "5")]
     pub is_join: bool,
 }
@@ -112,16 +113,20 @@ pub(crate) struct Queue {
     /// The revision of the settings; starts at 1.
     #[prost(uint64, tag = "7")]
     pub revision: u64,
-    /// The first position that may be within the retention limits on age, size and count. Earlier chunks are stored only while they are still needed. It only grows while the limits are unchanged.
+    /// The first position that may be within the retention limits on age, size and count. Earlier
+    /// chunks are stored only while they are still needed. It only grows while the limits are
+    /// unchanged.
     #[prost(uint64, tag = "8")]
     pub kept_from: u64,
-    /// The time of its row in [`super::Table::Deadline`], no later than when the oldest retained batch expires; 0: it has none.
+    /// The time of its row in [`super::Table::Deadline`], no later than when the oldest retained
+    /// batch expires; 0: it has none.
     #[prost(uint64, tag = "9")]
     pub retain_due_ms: u64,
     /// The highest that `kept_from` ever was.
     #[prost(uint64, tag = "10")]
     pub passed_to: u64,
-    /// The first token of a new subscription. It is above all that deleted subscriptions issued, in this queue or an earlier one of the same name.
+    /// The first token of a new subscription. It is above all that deleted subscriptions issued, in
+    /// this queue or an earlier one of the same name.
     #[prost(uint64, tag = "11")]
     pub first_token: u64,
     /// The seats of the subscriptions, in the order of `subs`.
@@ -166,7 +171,8 @@ pub(crate) struct Queue {
     /// Size of its rows in [`super::Table::Status`].
     #[prost(uint64, tag = "25")]
     pub status_bytes: u64,
-    /// The headers that classify its waiting dead letters. The list only grows while it has outboxes.
+    /// The headers that classify its waiting dead letters. The list only grows while it has
+    /// outboxes.
     #[prost(string, repeated, tag = "26")]
     pub class_headers: Vec<String>,
     /// The [`Sub::status_set`] of each subscription that keeps statuses.
@@ -186,8 +192,8 @@ pub(crate) struct Queue {
     /// Counts every purge since version 7, for the waiters without a timer.
     #[prost(uint64, tag = "32")]
     pub waiter_purges: u64,
-    /// It may replace a lost queue whose consumers are still running. Its offsets count from position 1, so
-    /// they start above theirs.
+    /// It may replace a lost queue whose consumers are still running. Its offsets count from
+    /// position 1, so they start above theirs.
     #[prost(bool, tag = "33")]
     pub may_replace_lost: bool,
 }
@@ -280,12 +286,14 @@ pub(crate) struct Run {
     /// Leased: token of the first message.
     #[prost(uint64, tag = "5")]
     pub first_token: u64,
-    /// Leased: when the lease ends. Retrying: when the messages are ready again. Delayed: when they are due.
+    /// Leased: when the lease ends. Retrying: when the messages are ready again. Delayed: when they
+    /// are due.
     #[prost(uint64, tag = "6")]
     pub time_ms: u64,
     #[prost(uint32, tag = "7")]
     pub priority: u32,
-    /// They no longer expire, because they were parked, directly or with their key when they were due to expire.
+    /// They no longer expire, because they were parked, directly or with their key when they were
+    /// due to expire.
     #[prost(bool, tag = "8")]
     pub kept: bool,
     /// Some of them may have a row in [`super::Table::Failures`].
@@ -385,7 +393,8 @@ pub(crate) struct Producer {
     pub ttl_ms: u64,
     #[prost(uint64, tag = "7")]
     pub used_at_ms: u64,
-    /// The time of its row in [`super::Table::Deadline`]. It may be before `used_at_ms + ttl_ms`, since a publish does not move it.
+    /// The time of its row in [`super::Table::Deadline`]. It may be before `used_at_ms + ttl_ms`,
+    /// since a publish does not move it.
     #[prost(uint64, tag = "8")]
     pub idle_check_ms: u64,
     /// The client that opened it last, which is the only one that may resume it.

@@ -26,7 +26,8 @@ pub(crate) struct Status {
     pub progress: Bytes,
     #[prost(bytes = "bytes", tag = "9")]
     pub result: Bytes,
-    /// For a waiter's timer: the number under which the message that replaced it is relayed. Since version 7.
+    /// For a waiter's timer: the number under which the message that replaced it is relayed. Since
+    /// version 7.
     #[prost(uint64, tag = "10")]
     pub relayed_as: u64,
 }

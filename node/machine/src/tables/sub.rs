@@ -63,10 +63,12 @@ pub(crate) struct Sub {
     pub queued_parked: u64,
     #[prost(message, required, tag = "19")]
     pub counts: Counts,
-    /// The subscription's first id. Its consumers are listed under the seat, so that those rows stay in place when it gets a new id.
+    /// The subscription's first id. Its consumers are listed under the seat, so that those rows
+    /// stay in place when it gets a new id.
     #[prost(uint32, tag = "20")]
     pub seat: u32,
-    /// Suspected poison messages in ready runs, which are delivered alone. Not counted in order `total`.
+    /// Suspected poison messages in ready runs, which are delivered alone. Not counted in order
+    /// `total`.
     #[prost(uint64, tag = "21")]
     pub suspects: u64,
     /// When it was paused, if it is.
@@ -108,10 +110,13 @@ pub(crate) struct Sub {
     /// Messages in ready runs that are throttled. They are not among the `suspects`.
     #[prost(uint64, tag = "34")]
     pub throttled: u64,
-    /// Its limits have changed, so the throttled runs return to the others before anything is delivered.
+    /// Its limits have changed, so the throttled runs return to the others before anything is
+    /// delivered.
     #[prost(bool, tag = "35")]
     pub is_rethrottling: bool,
-    /// Replaces the subscription id in the keys of its statuses; 0 if it keeps none. These count down from the largest id, so that a set is swept like a subscription but never collides with one.
+    /// Replaces the subscription id in the keys of its statuses; 0 if it keeps none. These count
+    /// down from the largest id, so that a set is swept like a subscription but never collides with
+    /// one.
     #[prost(uint32, tag = "36")]
     pub status_set: u32,
 }
@@ -148,7 +153,8 @@ impl Sub {
         self.consumers.saturating_sub(self.passive)
     }
 
-    /// Updates the counters for a consumer's change of role. Use `Shared` as the other role for one that attaches or detaches.
+    /// Updates the counters for a consumer's change of role. Use `Shared` as the other role for one
+    /// that attaches or detaches.
     pub(crate) fn change_role(&mut self, from: Role, to: Role) {
         self.passive = (self.passive + u32::from(to == Role::Passive))
             .saturating_sub((from == Role::Passive).into());

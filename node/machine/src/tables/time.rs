@@ -8,7 +8,8 @@ pub(crate) fn now_ms(rows: &impl Read) -> Result<u64, StoreError> {
     Ok(row::get_u64(rows, &key::now())?.unwrap_or(0))
 }
 
-/// When the next tick has something to do, by replicated time in milliseconds. Fails only if the store does.
+/// When the next tick has something to do, by replicated time in milliseconds. Fails only if the
+/// store does.
 pub(crate) fn next_deadline_ms(store: &impl Read) -> Result<Option<u64>, StoreError> {
     let deadlines = key::all(Table::Deadline);
     let due = match store.first(&deadlines, &deadlines.end())? {

@@ -47,7 +47,8 @@ pub(crate) struct Transit {
     pub cargo: i32,
     #[prost(string, tag = "5")]
     pub queue: String,
-    /// The id of that queue in the source, for placed messages. They are discarded once it is deleted.
+    /// The id of that queue in the source, for placed messages. They are discarded once it is
+    /// deleted.
     #[prost(uint64, tag = "6")]
     pub queue_id: u64,
     #[prost(uint64, tag = "7")]
@@ -71,7 +72,8 @@ pub(crate) struct StoredParcel {
     /// Its key in [`super::Table::Transit`].
     #[prost(bytes = "bytes", tag = "3")]
     pub outbox: Bytes,
-    /// For a definition: it goes to the partitions `1..targets_end`. One that is returned goes to partition 0.
+    /// For a definition: it goes to the partitions `1..targets_end`. One that is returned goes to
+    /// partition 0.
     #[prost(uint32, tag = "4")]
     pub targets_end: u32,
     /// For a definition: its queue.

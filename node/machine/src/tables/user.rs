@@ -36,7 +36,8 @@ pub(crate) struct Access {
     pub admins: u64,
 }
 
-/// The user who set a forward rule or a route, which works only while that user has the permissions for it.
+/// The user who set a forward rule or a route, which works only while that user has the permissions
+/// for it.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Owner {
     #[prost(uint64, tag = "1")]
@@ -44,8 +45,8 @@ pub(crate) struct Owner {
     /// The namespace's name, as used in grants.
     #[prost(string, tag = "2")]
     pub namespace: String,
-    /// Users who declared the same binding or dead-letter exchange before, the latest first. The permissions
-    /// of any one owner are enough.
+    /// Users who declared the same binding or dead-letter exchange before, the latest first. The
+    /// permissions of any one owner are enough.
     #[prost(uint64, repeated, tag = "3")]
     pub others: Vec<u64>,
 }
@@ -56,7 +57,8 @@ pub(crate) struct Heir {
     /// The user who deleted it; 0: it deleted itself.
     #[prost(uint64, tag = "1")]
     pub user: u64,
-    /// The deleted user's last grants, so that its deletion does not revive what a revocation had stopped.
+    /// The deleted user's last grants, so that its deletion does not revive what a revocation had
+    /// stopped.
     #[prost(message, repeated, tag = "2")]
     pub grants: Vec<command::Grant>,
 }

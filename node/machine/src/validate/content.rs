@@ -15,13 +15,16 @@ use crate::limits::{
 use crate::message::{Header, Message, attributes};
 use crate::reply::Refusal;
 
-/// A message up to this size has too few fields to be costly to decode, so they are not counted first.
+/// A message up to this size has too few fields to be costly to decode, so they are not counted
+/// first.
 const UNCOUNTED_BYTES_MAX: usize = 4096;
 /// The maximum number of fields in a message, besides the headers that count against `HEADERS_MAX`.
 const FIELDS_MAX: usize =
     16 + FORWARD_HEADERS.len() + SCHEDULE_HEADERS.len() + PACKED_HEADERS.len() + ROUTING_KEYS_MAX;
 
-/// Checks that a producer's encoded message can be decoded and is within the limits, and returns its attributes. Called once, when a publish is admitted: the state machine trusts encoded messages. `now_ms` returns replicated time, and is called only if needed.
+/// Checks that a producer's encoded message can be decoded and is within the limits, and returns
+/// its attributes. Called once, when a publish is admitted: the state machine trusts encoded
+/// messages. `now_ms` returns replicated time, and is called only if needed.
 ///
 /// # Errors
 /// A refusal that names the field and its limit.
@@ -57,7 +60,8 @@ pub(crate) fn deliver_at(deliver_at_ms: u64, now_ms: u64) -> Result<(), Refusal>
     )
 }
 
-/// Counts the fields of an encoded message without decoding it. An empty header takes two bytes, but thirty times as much once decoded.
+/// Counts the fields of an encoded message without decoding it. An empty header takes two bytes,
+/// but thirty times as much once decoded.
 fn count_fields(mut encoded: &[u8]) -> Result<usize, prost::DecodeError> {
     let mut fields = 0;
     while !encoded.is_empty() {

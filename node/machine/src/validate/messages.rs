@@ -53,7 +53,8 @@ pub(super) fn plain_size(lengths: &[u32], messages: &Bytes) -> Result<u64, Refus
     Ok(bytes)
 }
 
-/// Checks only the counts and the reasons. Each range is checked when it is applied, since it can be refused individually.
+/// Checks only the counts and the reasons. Each range is checked when it is applied, since it can
+/// be refused individually.
 pub(crate) fn settle(command: &Settle) -> Result<(), Refusal> {
     ranges("ranges", command.ranges.iter())?;
     reasons(&command.reasons)

@@ -1,8 +1,8 @@
 //! Validates operations without the state: names, counts, lengths and ranges.
 //!
-//! The leader validates before it proposes, so an invalid request costs no entry. [`crate::apply`] validates
-//! again, and `ops/` relies on that. Message contents are checked on admission by [`admit`], and each range
-//! of a settle is checked when it is applied.
+//! The leader validates before it proposes, so an invalid request costs no entry. [`crate::apply`]
+//! validates again, and `ops/` relies on that. Message contents are checked on admission by
+//! [`admit`], and each range of a settle is checked when it is applied.
 
 mod catalogue;
 mod content;

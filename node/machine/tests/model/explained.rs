@@ -1,5 +1,5 @@
-//! Tests that `explain` reports exactly the obstacles to delivery: each remedy removes its obstacle, and the
-//! queue is fully consumed once none is left.
+//! Tests that `explain` reports exactly the obstacles to delivery: each remedy removes its
+//! obstacle, and the queue is fully consumed once none is left.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +31,8 @@ pub struct Drainer {
     pub met: BTreeMap<String, u64>,
 }
 
-/// The obstacles that the search must reach. The others are rare, and `tests/suite/explain.rs` covers them.
+/// The obstacles that the search must reach. The others are rare, and `tests/suite/explain.rs`
+/// covers them.
 pub const OBSTACLES: [&str; 12] = [
     "Paused",
     "NoConsumer",

@@ -1,6 +1,6 @@
-//! Compares the state machine with a reference model on random log entries. Replies, effects, reads and
-//! invariants are checked after each entry. A second replica, which is serialized and rebuilt during the run,
-//! must stay byte-identical (guarantee P10).
+//! Compares the state machine with a reference model on random log entries. Replies, effects, reads
+//! and invariants are checked after each entry. A second replica, which is serialized and rebuilt
+//! during the run, must stay byte-identical (guarantee P10).
 //!
 //! `QUORATE_CASES=5000 cargo test -p quorate-machine --test model` searches longer.
 
@@ -105,7 +105,8 @@ fn entry() -> impl Strategy<Value = Entry> {
         })
 }
 
-/// Mostly independent random entries, with occasional runs in which a consumer repeatedly fails all its leases.
+/// Mostly independent random entries, with occasional runs in which a consumer repeatedly fails all
+/// its leases.
 fn entries() -> impl Strategy<Value = Vec<Entry>> {
     let setup = prop::array::uniform3(retain::created()).prop_map(|retain| Entry {
         advance_ms: 0,
@@ -184,7 +185,8 @@ fn upgrade() -> impl Strategy<Value = Upgrade> {
     })
 }
 
-/// Two thirds of the valid commands have their batches compressed. The model always gets them plain.
+/// Two thirds of the valid commands have their batches compressed. The model always gets them
+/// plain.
 fn encoded(version: u32, clock_ms: u64, ops: &[Op]) -> Bytes {
     let commands = (clock_ms..).zip(ops).map(|(nth, op)| {
         let mut command = Measured::of(op.clone()).expect("it is short");
@@ -225,7 +227,8 @@ struct Machine {
 }
 
 impl Machine {
-    /// Checks an entry's first command before it is applied: `validate` must fail exactly as the model does, and `precheck` may reject only a command that the model rejects too.
+    /// Checks an entry's first command before it is applied: `validate` must fail exactly as the
+    /// model does, and `precheck` may reject only a command that the model rejects too.
     fn check_precheck(&self, op: &Op, expected: &Outcome, tally: &mut Tally) -> Result<(), String> {
         let foreseen = op
             .precheck(&self.store)
@@ -268,13 +271,14 @@ impl Machine {
         }
     }
 
-    /// Whether the model needs the machine's steps for this command. With a full budget the machine finishes all work, so only ticks and publishes, which may share a chunk, need them.
+    /// Whether the model needs the machine's steps for this command. With a full budget the machine
+    /// finishes all work, so only ticks and publishes, which may share a chunk, need them.
     fn needs_steps(&self, op: &Op) -> bool {
         matches!(op, Op::Tick(_) | Op::Publish(_) | Op::Transact(_)) || self.defers_work
     }
 
-    /// Applies an entry to a copy. Returns the steps of its last command, those that the command rolled back,
-    /// and the state after it.
+    /// Applies an entry to a copy. Returns the steps of its last command, those that the command
+    /// rolled back, and the state after it.
     fn steps(
         &self,
         clock_ms: u64,
@@ -323,7 +327,8 @@ impl Machine {
             .collect())
     }
 
-    /// The steps that follow an entry's commands, such as forwarding and assigning leases. `None` if the budget covers everything, so that the model needs no hint.
+    /// The steps that follow an entry's commands, such as forwarding and assigning leases. `None`
+    /// if the budget covers everything, so that the model needs no hint.
     fn steps_after_commands(&self, clock_ms: u64, ops: &[Op]) -> Result<Option<Vec<Step>>, String> {
         let mut store = self.store.clone();
         let applied = apply_within(
@@ -353,8 +358,8 @@ impl Machine {
     ) -> Result<(), String> {
         let applied = apply_within(&mut self.store, bytes, self.rows_max)
             .map_err(|error| format!("the machine failed: {error}"))?;
-        // The model applies new retention bounds at once. `suite/retain.rs` tests a sweep that takes several
-        // entries.
+        // The model applies new retention bounds at once. `suite/retain.rs` tests a sweep that
+        // takes several entries.
         self.is_beyond_model = self
             .store
             .rows()
@@ -413,7 +418,8 @@ fn run(
 ) -> Result<(), TestCaseError> {
     let mut naive = Naive::default();
     let mut names = rules::HighWaterMarks::default();
-    // Without a machine, give some histories a small budget, so that fan-outs still span several entries.
+    // Without a machine, give some histories a small budget, so that fan-outs still span several
+    // entries.
     naive.entry_rows = entries.len().is_multiple_of(4).then_some(ROWS_PER_COPY);
     let mut clock_ms = 1_000_000u64;
     for entry in entries {
@@ -430,7 +436,8 @@ fn run(
         naive.begin(version, clock_ms);
         naive.told = None;
         if let Some(machine) = &mut machine {
-            // Trimming has a smaller budget than its entry, so queues can remain marked as over their limit.
+            // Trimming has a smaller budget than its entry, so queues can remain marked as over
+            // their limit.
             machine.defers_work |= !naive.over_limit().is_empty();
         }
         let mut ops: Vec<Op> = Vec::new();
@@ -522,7 +529,8 @@ proptest! {
         run(entries, Some(Machine::with(rows_max.unwrap_or(ENTRY_ROWS), Upgrade::NONE)), &mut Tally::new())?;
     }
 
-    /// With a tiny budget, entries defer most of their work. Ordering, statistics and replies must match a model that does the same amount.
+    /// With a tiny budget, entries defer most of their work. Ordering, statistics and replies must
+    /// match a model that does the same amount.
     #[test]
     fn state_machine_with_a_small_work_budget_matches_the_model(entries in entries(), rows_max in 1u64..400, upgrade in upgrade()) {
         run(entries, Some(Machine::with(rows_max, upgrade)), &mut Tally::new())?;
@@ -563,7 +571,8 @@ fn generated_cases_exercise_the_explain_commands_advice_for_every_cause_of_a_sta
     assert!(met.values().all(|times| *times >= 5), "{met:?}");
 }
 
-/// A search proves nothing about a case that it never reaches, so each listed case must occur with a fixed seed. The other tests check that the machine matches the model.
+/// A search proves nothing about a case that it never reaches, so each listed case must occur with
+/// a fixed seed. The other tests check that the machine matches the model.
 #[test]
 #[ignore = "full tier: slow"]
 fn generated_command_sequences_cover_every_listed_edge_case() {

@@ -1,5 +1,5 @@
-//! Generates abstract operations and resolves them against the model's state, so that most commands are
-//! valid. For example, an acknowledgement refers to a lease that is actually held.
+//! Generates abstract operations and resolves them against the model's state, so that most commands
+//! are valid. For example, an acknowledgement refers to a lease that is actually held.
 
 use bytes::Bytes;
 use proptest::prelude::*;

@@ -9,7 +9,8 @@ use quorate_model::naive::{At, Naive, Queue, Sub, Together};
 use crate::Tally;
 use crate::tally::add;
 
-/// Generated retention settings. `None` keeps those of an existing queue, and gives a new one the defaults.
+/// Generated retention settings. `None` keeps those of an existing queue, and gives a new one the
+/// defaults.
 pub type RetainChoice = Option<Retain>;
 
 /// Limits that are low enough to evict messages.

@@ -13,7 +13,8 @@ pub struct HighWaterMarks {
 }
 
 impl HighWaterMarks {
-    /// Checks that a name's positions and tokens never decrease, even if it is deleted and recreated.
+    /// Checks that a name's positions and tokens never decrease, even if it is deleted and
+    /// recreated.
     pub fn check(&mut self, naive: &Naive) -> Result<(), String> {
         for (name, queue) in &naive.queues {
             let last = queue.next_position() - 1;

@@ -65,7 +65,8 @@ fn build(
     }
 }
 
-/// The subscription settings to draw from. The first four have order `none`, the next four `total`, and the next eight `key`. The last four limit the lag.
+/// The subscription settings to draw from. The first four have order `none`, the next four `total`,
+/// and the next eight `key`. The last four limit the lag.
 fn shapes() -> Vec<Settings> {
     use OnExhausted::{Block, Discard, Park, ParkKey, Unspecified};
     vec![

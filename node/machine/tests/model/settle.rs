@@ -6,7 +6,8 @@ use quorate_model::naive::{At, Naive, Row, Sub};
 
 use crate::ops::pick_by_share;
 
-/// The failure reasons sent with every settle. One is empty, and the last is sometimes made too long.
+/// The failure reasons sent with every settle. One is empty, and the last is sometimes made too
+/// long.
 const REASONS: [&str; 4] = ["no luck", "out of order", "", "x"];
 
 /// Selects the messages that are settled along with the first.

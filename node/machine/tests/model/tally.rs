@@ -77,7 +77,8 @@ fn reply_case(reply: &Reply) -> &'static str {
             match (is_duplicate.contains(&true), is_duplicate.contains(&false)) {
                 (false, _) => "new messages",
                 (true, false) => "known messages",
-                // Duplicates by sequence number form a prefix, so a later duplicate was detected by its id.
+                // Duplicates by sequence number form a prefix, so a later duplicate was detected by
+                // its id.
                 _ if is_duplicate.windows(2).any(|pair| !pair[0] && pair[1]) => "known by an id",
                 _ => "messages known in part",
             }

@@ -60,9 +60,11 @@ pub const CASES: [&str; 9] = [
 /// Changes the command of another input.
 #[derive(Clone, Debug)]
 pub enum Twist {
-    /// Queue options, with a message limit, a byte limit, and whether a full queue rejects publishes.
+    /// Queue options, with a message limit, a byte limit, and whether a full queue rejects
+    /// publishes.
     Options(QueueOptions, (u64, u64, bool)),
-    /// A role, a priority, whether the consumer discards what it parks, and whether it attaches once.
+    /// A role, a priority, whether the consumer discards what it parks, and whether it attaches
+    /// once.
     Role(i32, i32, bool, bool),
     /// Replaces the options of an existing queue.
     Replace(Box<Twist>),
@@ -115,7 +117,8 @@ pub fn options() -> impl Strategy<Value = Twist> {
         .prop_map(
             |(auto_delete, expires_ms, max_priority, key_header, id_header, dead_letter, newer)| {
                 let (ready_limit, limits, single_active, normal_priority) = newer;
-                // Queues with priorities drop unroutable dead letters, as AMQP queues do by default.
+                // Queues with priorities drop unroutable dead letters, as AMQP queues do by
+                // default.
                 let amqp = Label {
                     name: "amqp.durable".into(),
                     value: "true".into(),

@@ -162,7 +162,8 @@ fn pick_lease(naive: &Naive, share: u8) -> Option<(String, String, u64, u64)> {
     pick_by_share(&held, share.into()).cloned()
 }
 
-/// Cancels a delayed message, by its id if it has one. A nonzero `off` targets a later position instead.
+/// Cancels a delayed message, by its id if it has one. A nonzero `off` targets a later position
+/// instead.
 fn pick_delayed(naive: &Naive, share: u8, off: u64, if_delayed: bool) -> Cancel {
     let mut found = Vec::new();
     for (name, queue) in &naive.queues {

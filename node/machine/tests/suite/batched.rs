@@ -1,4 +1,5 @@
-//! Tests that commands batched in one entry share rows and return the same results as unbatched ones.
+//! Tests that commands batched in one entry share rows and return the same results as unbatched
+//! ones.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -149,7 +150,8 @@ struct Both {
 }
 
 impl Both {
-    /// Positions 1 to 12 of `jobs` are leased under the same tokens, 8 more wait, and there is no credit.
+    /// Positions 1 to 12 of `jobs` are leased under the same tokens, 8 more wait, and there is no
+    /// credit.
     fn new(order: Order) -> Self {
         let mut both = Self {
             store: MemoryStore::new(),

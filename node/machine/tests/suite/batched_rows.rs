@@ -72,7 +72,8 @@ struct Load {
 }
 
 impl Load {
-    /// Consumers have no credit to spare, so a message is published, leased and settled in three entries.
+    /// Consumers have no credit to spare, so a message is published, leased and settled in three
+    /// entries.
     fn new(version: u32, order: Order, key: fn(u64) -> String) -> Self {
         let mut load = Self {
             world: World::new(),

@@ -1,4 +1,5 @@
-//! Tests that each entry touches a bounded number of rows and defers the remaining work (guarantee P12).
+//! Tests that each entry touches a bounded number of rows and defers the remaining work (guarantee
+//! P12).
 
 use crate::common::{World, attach};
 use bytes::Bytes;
@@ -79,7 +80,8 @@ fn subscribe(world: &mut World, name: &str, settings: Settings) {
     world.run(Op::CreateSub(command)).expect("the name is free");
 }
 
-/// Ticks until nothing is due, and checks that each entry stays within the row limit. Returns the number of entries.
+/// Ticks until nothing is due, and checks that each entry stays within the row limit. Returns the
+/// number of entries.
 fn catch_up(world: &mut World) -> u64 {
     for entries in 1.. {
         world.run(Op::Tick(Tick {})).expect("a tick is carried out");
@@ -319,7 +321,8 @@ fn timers_fire_in_deadline_order_across_log_entries() {
     assert_ne!(world.store, MemoryStore::new());
 }
 
-/// A detached consumer's leases may be released over several entries. Until then, no consumer gets more messages of those keys, least of all the detached one.
+/// A detached consumer's leases may be released over several entries. Until then, no consumer gets
+/// more messages of those keys, least of all the detached one.
 #[test]
 fn detached_consumer_gets_no_more_messages_for_its_keys() {
     let mut world = World {
@@ -368,7 +371,8 @@ fn detached_consumer_gets_no_more_messages_for_its_keys() {
     assert_eq!((world.stat().leased, world.stat().ready), (3, 0));
 }
 
-/// A transaction may publish to one queue several times, and each publish may drop messages. The steps must identify their publish, or the model confuses them.
+/// A transaction may publish to one queue several times, and each publish may drop messages. The
+/// steps must identify their publish, or the model confuses them.
 #[test]
 fn each_publish_in_a_transaction_reports_dropped_messages() {
     let mut world = World::new();

@@ -18,7 +18,8 @@ use quorate_machine::limits::{
 };
 use quorate_machine::message::{Message, attributes};
 
-/// The most rows that an entry may touch: its budget, plus the longest batch that it has begun to delete.
+/// The most rows that an entry may touch: its budget, plus the longest batch that it has begun to
+/// delete.
 pub const ROWS_MAX: u64 = 30_000;
 /// The most rows that a command other than a tick may touch.
 const COMMAND_ROWS: u64 = 17_000;
@@ -79,7 +80,8 @@ fn catch_up(world: &mut World) {
     }
 }
 
-/// A queue with long and short batches and key-ordered subscriptions. One consumer has a credit of `leased`.
+/// A queue with long and short batches and key-ordered subscriptions. One consumer has a credit of
+/// `leased`.
 fn world(leased: u32, trace_bytes: u64) -> World {
     let mut world = World {
         unchecked: true,
@@ -315,7 +317,8 @@ fn cases(world: &World) -> Vec<(&'static str, Op)> {
     ]
 }
 
-/// Applies each case to a copy of the state, followed by the ticks that it causes. Calls `each` with the name, row count and duration of every entry.
+/// Applies each case to a copy of the state, followed by the ticks that it causes. Calls `each`
+/// with the name, row count and duration of every entry.
 fn apply_all(trace_bytes: u64, clock: Clock, mut each: impl FnMut(&str, u64, Option<Duration>)) {
     let held = world(4096, trace_bytes);
     let mut parked = world(4096, trace_bytes);
@@ -344,7 +347,8 @@ fn apply_all(trace_bytes: u64, clock: Clock, mut each: impl FnMut(&str, u64, Opt
             if !world.is_due() {
                 break;
             }
-            // Most ticks are alike, so time only every eighth, and any that touches unusually many rows.
+            // Most ticks are alike, so time only every eighth, and any that touches unusually many
+            // rows.
             let rows_min = if tick % 8 == 0 { 0 } else { 10_500 };
             let (_, time) = world.run_timed(Op::Tick(Tick {}), clock, rows_min);
             each("a tick after it", world.rows(), time);

@@ -1,5 +1,5 @@
-//! Tests the work limit per entry at maximum fan-out of subscriptions, consumers, queues per transaction and
-//! superseded messages (guarantee P12). Later ticks must finish the deferred work.
+//! Tests the work limit per entry at maximum fan-out of subscriptions, consumers, queues per
+//! transaction and superseded messages (guarantee P12). Later ticks must finish the deferred work.
 //!
 //! For timings, run
 //! `cargo test --release -p quorate-machine --test machine bounded_wide -- --ignored --nocapture`.
@@ -19,14 +19,17 @@ use quorate_machine::reply::{Refusal, Reply};
 
 /// The number of ticks to check after each case.
 const TICKS: usize = 30;
-/// The number of those ticks that are always timed. Later ones are timed only from `MANY_ROWS` rows.
+/// The number of those ticks that are always timed. Later ones are timed only from `MANY_ROWS`
+/// rows.
 const TICKS_TIMED: usize = 4;
 const MANY_ROWS: u64 = 10_500;
 
 /// The most rows that message tracing adds to an entry.
 const TRACE_ROWS: u64 = 500;
 
-/// Applies each case to a copy of its state, followed by the ticks that it causes. For every entry, calls `each` with the case's name, whether it is a tick, its row count, its row limit and its duration.
+/// Applies each case to a copy of its state, followed by the ticks that it causes. For every entry,
+/// calls `each` with the case's name, whether it is a tick, its row count, its row limit and its
+/// duration.
 fn apply_all(
     worlds: &Worlds,
     clock: Clock,
@@ -179,7 +182,8 @@ fn with_unscanned_backlog(names: [&str; 3]) -> World {
     world
 }
 
-/// Otherwise their rows would accumulate over many deleted queues, and one tick would have to visit them all.
+/// Otherwise their rows would accumulate over many deleted queues, and one tick would have to visit
+/// them all.
 #[test]
 fn deleting_a_queue_removes_subscriptions_that_are_still_scanning_its_backlog() {
     let mut world = with_unscanned_backlog(["first", "second", "third"]);

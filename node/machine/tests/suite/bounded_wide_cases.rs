@@ -15,7 +15,8 @@ use quorate_machine::limits::{
 use quorate_machine::message::{Message, attributes};
 use quorate_machine::read;
 
-/// A case's name, its initial state, its command, and the row limit for that command and each later tick.
+/// A case's name, its initial state, its command, and the row limit for that command and each later
+/// tick.
 pub type Case<'a> = (&'static str, &'a World, Op, u64);
 
 pub fn queue() -> String {
@@ -132,7 +133,8 @@ fn add_subs(world: &mut World, settings: Settings) {
     }
 }
 
-/// A key-ordered subscription with the maximum number of consumers. Each holds a few messages, except the first, which holds 20,000.
+/// A key-ordered subscription with the maximum number of consumers. Each holds a few messages,
+/// except the first, which holds 20,000.
 fn with_consumers(traced: Traced) -> World {
     let mut world = new_world(keyed(1), traced.queue());
     for number in 0..10 {
@@ -150,7 +152,8 @@ fn with_consumers(traced: Traced) -> World {
     world
 }
 
-/// A queue with the maximum number of subscriptions, each with consumers. All but the last have acknowledged their messages.
+/// A queue with the maximum number of subscriptions, each with consumers. All but the last have
+/// acknowledged their messages.
 fn with_subs(traced: Traced) -> World {
     let settings = keyed(1);
     let mut world = new_world(
@@ -233,7 +236,8 @@ fn settle_all(world: &mut World, consumer: u64) {
     catch_up(world);
 }
 
-/// One consumer that holds the maximum number of leases for each of several keys. Releasing a key's first message revokes the rest.
+/// One consumer that holds the maximum number of leases for each of several keys. Releasing a key's
+/// first message revokes the rest.
 fn with_many_of_a_key(traced: Traced) -> World {
     let mut world = new_world(keyed(PER_KEY_INFLIGHT_MAX), traced.queue());
     for number in 0..2 {
@@ -247,7 +251,8 @@ fn with_many_of_a_key(traced: Traced) -> World {
     world
 }
 
-/// A latest-per-key queue that does not wait for acknowledgements, with the maximum number of subscriptions.
+/// A latest-per-key queue that does not wait for acknowledgements, with the maximum number of
+/// subscriptions.
 fn with_latest(traced: Traced) -> World {
     let retain = Retain {
         latest_per_key: true,
@@ -269,7 +274,8 @@ fn with_latest(traced: Traced) -> World {
     world
 }
 
-/// More queues than a transaction may reach, with routes for the same subjects. Each has a waiting consumer.
+/// More queues than a transaction may reach, with routes for the same subjects. Each has a waiting
+/// consumer.
 fn with_routes(traced: Traced) -> World {
     let mut world = new_world(keyed(1), traced.queue());
     for number in 0..=TRANSACTION_REACH_MAX {
@@ -328,7 +334,8 @@ fn routed_publish(subject: &str, messages: u64) -> Op {
     })
 }
 
-/// Like [`routed_publish`], plus the maximum number of KV writes of the maximum size. They overwrite each other, because reading the old values counts too.
+/// Like [`routed_publish`], plus the maximum number of KV writes of the maximum size. They
+/// overwrite each other, because reading the old values counts too.
 fn routed_and_put(subject: &str, messages: u64) -> Op {
     let Op::Transact(transact) = routed_publish(subject, messages) else {
         unreachable!()

@@ -1,11 +1,13 @@
-//! Tests the reads behind a consumer's stream: its current leases, and their messages in bounded parts.
+//! Tests the reads behind a consumer's stream: its current leases, and their messages in bounded
+//! parts.
 
 use crate::common::World;
 use quorate_machine::command::{Order, Outcome};
 use quorate_machine::effect::Lease;
 use quorate_machine::read::{held, lease_messages, lease_part};
 
-/// A stream that registers and then reads the state must learn of every lease exactly once: from that read, or from the effects of a later entry.
+/// A stream that registers and then reads the state must learn of every lease exactly once: from
+/// that read, or from the effects of a later entry.
 #[test]
 fn lease_tokens_distinguish_a_consumers_existing_leases_from_those_granted_later() {
     let mut world = World::with_queue(Order::None);

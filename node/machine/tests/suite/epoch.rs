@@ -1,4 +1,5 @@
-//! Tests that positions, tokens and versions are never reused after data loss (guarantees P2 and P4).
+//! Tests that positions, tokens and versions are never reused after data loss (guarantees P2 and
+//! P4).
 
 use crate::common::{World, positions};
 use quorate_machine::command::{
@@ -58,7 +59,8 @@ fn positions_tokens_and_versions_are_not_reused_after_data_loss() {
     }
 }
 
-/// A reader beyond the surviving messages waits at its position, and is later told which range is missing.
+/// A reader beyond the surviving messages waits at its position, and is later told which range is
+/// missing.
 #[test]
 fn reader_positioned_in_lost_data_resumes_at_the_next_message() {
     let mut world = World::with_queue(Order::None);

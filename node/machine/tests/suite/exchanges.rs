@@ -1,4 +1,5 @@
-//! Tests the limits of exchanges, and that they require format version 5. The model tests cover routing.
+//! Tests the limits of exchanges, and that they require format version 5. The model tests cover
+//! routing.
 
 use prost::Message as _;
 use quorate_machine::command::{

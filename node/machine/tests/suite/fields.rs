@@ -1,5 +1,5 @@
-//! Pins the fields, operations and enum values of each format version. An older release would silently drop
-//! any that were added.
+//! Pins the fields, operations and enum values of each format version. An older release would
+//! silently drop any that were added.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,8 @@ fn crate_path(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
 }
 
-/// Extracts a line for every prost field in `source`, with its type and attribute, and for every enum value.
+/// Extracts a line for every prost field in `source`, with its type and attribute, and for every
+/// enum value.
 fn fields(source: &str) -> BTreeSet<String> {
     let mut of = String::new();
     let mut attribute = None::<String>;
@@ -59,7 +60,8 @@ fn operations() -> Vec<String> {
     each.chain([list]).collect()
 }
 
-/// Rust names are not stored, so a type may be renamed. The golden file keeps the name it was released with.
+/// Rust names are not stored, so a type may be renamed. The golden file keeps the name it was
+/// released with.
 fn with_released_names(field: &str) -> String {
     const RELEASED: [(&str, &str); 6] = [
         ("tombstones", "formers"),

@@ -1,5 +1,6 @@
-//! Tests forwarding rules, which republish a message to another queue once a subscription gives up on it. The
-//! copy records its origin, failures are counted, and excess work is deferred to later entries.
+//! Tests forwarding rules, which republish a message to another queue once a subscription gives up
+//! on it. The copy records its origin, failures are counted, and excess work is deferred to later
+//! entries.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -347,7 +348,8 @@ fn a_refused_transaction_forwards_nothing() {
     );
 }
 
-/// When large messages expire together, no entry copies more than its budget allows. The bodies are kept until they are copied, although no subscription needs them, and are deleted afterwards.
+/// When large messages expire together, no entry copies more than its budget allows. The bodies are
+/// kept until they are copied, although no subscription needs them, and are deleted afterwards.
 #[test]
 fn forwarding_many_large_messages_is_spread_over_several_log_entries_in_order() {
     let mut world = world(
@@ -410,7 +412,8 @@ fn format_5_drops_and_counts_forwarded_messages_beyond_the_backlog_limit() {
         ..Default::default()
     };
     let mut world = world(queue, QueueSettings::default());
-    // With this budget an entry forwards few copies, but still drops as many messages as it publishes.
+    // With this budget an entry forwards few copies, but still drops as many messages as it
+    // publishes.
     world.unchecked = true;
     world.rows_max = Some(300);
     world.version = Some(5);

@@ -184,7 +184,8 @@ fn state_written_by_the_legacy_lmdb_release_is_valid_after_upgrade() {
     }
 }
 
-/// The commands about statuses each get an entry, because a lease is granted only at the end of one.
+/// The commands about statuses each get an entry, because a lease is granted only at the end of
+/// one.
 fn entries_of_version_6() -> impl Iterator<Item = Vec<Op>> {
     [crate::outbox::sample_ops()]
         .into_iter()

@@ -345,7 +345,8 @@ pub fn publish_varied_messages() -> Vec<Op> {
     ]
 }
 
-/// Leaves a parked key, a key whose consumer may get more of it, and an individually parked message.
+/// Leaves a parked key, a key whose consumer may get more of it, and an individually parked
+/// message.
 pub fn park_messages() -> Vec<Op> {
     let at = |position, token| Delivery {
         consumer: 4,

@@ -1,5 +1,5 @@
-//! Tests that arbitrary entries never cause a panic or break invariants, and that rejected commands change
-//! nothing (guarantee P11).
+//! Tests that arbitrary entries never cause a panic or break invariants, and that rejected commands
+//! change nothing (guarantee P11).
 
 use crate::common::{Delivery, World, attach, holder, publish, range};
 use crate::hostile_refused::refused;
@@ -417,7 +417,8 @@ fn a_refused_command_changes_no_row() {
     }
 }
 
-/// A precheck returns the same refusal as applying the command. It never rejects a command that would succeed or is a duplicate.
+/// A precheck returns the same refusal as applying the command. It never rejects a command that
+/// would succeed or is a duplicate.
 #[test]
 fn precheck_rejects_a_command_with_the_same_error_as_applying_it() {
     let mut foreseen = 0;
@@ -495,7 +496,8 @@ proptest! {
         check_entry(&Bytes::from(bytes))?;
     }
 
-    /// Valid entries with a few bytes changed, inserted or cut off: near misses reach deeper than noise.
+    /// Valid entries with a few bytes changed, inserted or cut off: near misses reach deeper than
+    /// noise.
     #[test]
     fn mutated_entries_do_not_panic(
         ops in prop::sample::subsequence(valid(), 1..6),

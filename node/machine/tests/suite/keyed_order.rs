@@ -1,4 +1,5 @@
-//! Stress-tests per-key ordering with 10,000 keys and 32 consumers that fail, release, stall and crash.
+//! Stress-tests per-key ordering with 10,000 keys and 32 consumers that fail, release, stall and
+//! crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! Tests that dead letters and forwarded copies wait at their source until their target accepts them. The
-//! reference model follows every entry.
+//! Tests that dead letters and forwarded copies wait at their source until their target accepts
+//! them. The reference model follows every entry.
 
 use prost::Message as _;
 use quorate_machine::command::{

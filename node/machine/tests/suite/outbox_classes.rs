@@ -1,4 +1,5 @@
-//! Tests that a copy which is blocked by its own route or content waits without holding up the others.
+//! Tests that a copy which is blocked by its own route or content waits without holding up the
+//! others.
 
 use prost::Message as _;
 use quorate_machine::command::{
@@ -132,7 +133,8 @@ fn unroutable_dead_letters_keep_their_order_and_do_not_delay_routable_ones() {
             [Warning::CopiesBlocked(to, 2, Blocked::Unroutable)]
         );
         route(name, "upper").into_iter().for_each(|op| both.run(op));
-        publish_letters(&mut both, header, "cd"); // C is routable at once, but must wait for A and B
+        // C is routable at once, but must wait for A and B.
+        publish_letters(&mut both, header, "cd");
         both.wait();
         assert_eq!(
             [both.bodies("upper"), both.bodies("lower")],

@@ -1,5 +1,5 @@
-//! Tests the changes in format version 2, such as permission checks on the owners of rules and routes,
-//! against the reference model. Version 1 entries keep their meaning.
+//! Tests the changes in format version 2, such as permission checks on the owners of rules and
+//! routes, against the reference model. Version 1 entries keep their meaning.
 
 use bytes::Bytes;
 use prost::Message as _;

@@ -1,4 +1,5 @@
-//! Tests queue deletion: the name is freed and sessions end at once, and ticks remove the data incrementally.
+//! Tests queue deletion: the name is freed and sessions end at once, and ticks remove the data
+//! incrementally.
 
 use crate::common::{LEASE_MS, World, attach, positions, range};
 use bytes::Bytes;
@@ -116,7 +117,8 @@ fn rows_of_a_deleted_queue_are_removed_in_bounded_steps() {
         }
     }
     assert!(ticks > 2, "{ticks}");
-    // The last consumer id is in a row that already existed. The only extra rows are for the name's tombstone and the count of tombstones.
+    // The last consumer id is in a row that already existed. The only extra rows are for the name's
+    // tombstone and the count of tombstones.
     assert_eq!(world.store.len(), clean + 3);
 }
 

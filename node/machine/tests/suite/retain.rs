@@ -119,7 +119,8 @@ fn rows_of(world: &World, table: Table) -> usize {
         .count()
 }
 
-/// Ticks until nothing is due, and checks that each tick evicts something within its budget. Returns the number of ticks.
+/// Ticks until nothing is due, and checks that each tick evicts something within its budget.
+/// Returns the number of ticks.
 fn evict_until_idle(world: &mut World) -> u64 {
     let mut ticks = 0;
     let mut last = first_stored(world);
@@ -457,7 +458,8 @@ fn age_limit_can_evict_all_messages_while_a_new_subscription_is_catching_up() {
         world.publish(&vec!["m"; 500]);
     }
     add_scanning_sub(&mut world, 1);
-    // The retention deadline fires before the subscription resumes its scan, and one tick evicts everything.
+    // The retention deadline fires before the subscription resumes its scan, and one tick evicts
+    // everything.
     world.advance(1_000).tick();
     let stat = late_stat(&world);
     assert_eq!((stat.length, stat.unseen, first_stored(&world)), (0, 0, 0));
@@ -519,7 +521,8 @@ fn retention_change_does_not_restore_purged_messages() {
     assert_eq!(page(&world, 1).missing, [(1, 3)]);
 }
 
-/// A client that caches the latest value of each key must learn that its cache belongs to a deleted queue.
+/// A client that caches the latest value of each key must learn that its cache belongs to a deleted
+/// queue.
 #[test]
 fn recreated_compacted_queue_reports_the_old_queues_positions_as_missing() {
     let retain = Retain {

@@ -1,4 +1,5 @@
-//! Tests leases, fencing tokens, acknowledgements and retries in unordered queues (guarantees P4 and P9).
+//! Tests leases, fencing tokens, acknowledgements and retries in unordered queues (guarantees P4
+//! and P9).
 
 use crate::common::{
     BACKOFF_MS, Delivery, LEASE_MS, World, attach, positions, publish, range, reasons,
@@ -56,7 +57,8 @@ fn acking_a_range_validates_the_lease_of_each_message_separately() {
     let got = world.deliveries();
     world.settle_one(got[1], Outcome::Ack);
     let refused = world.settle(session.consumer, vec![range(got[0], 6, Outcome::Ack)]);
-    // Position 5 has since been leased with token 5, so it is acknowledged too. Position 6 does not exist.
+    // Position 5 has since been leased with token 5, so it is acknowledged too. Position 6 does not
+    // exist.
     assert_eq!(
         reasons(&refused),
         [(2, Refusal::StaleLease), (6, Refusal::NeverLeased)]

@@ -73,8 +73,8 @@ fn cancel(queue: &str, id: &str) -> Op {
     })
 }
 
-/// For the golden files: leaves a row in each table of limits and statuses. Positions and tokens start at
-/// `first`.
+/// For the golden files: leaves a row in each table of limits and statuses. Positions and tokens
+/// start at `first`.
 pub fn sample_ops(first: u64) -> Vec<Op> {
     let options = SubOptions {
         keep_status_ms: KEEP_MS,

@@ -1,5 +1,5 @@
-//! Tests that recreated queues and subscriptions never reuse positions or lease tokens, so that late requests
-//! cannot affect them (guarantees P2, P4 and P9).
+//! Tests that recreated queues and subscriptions never reuse positions or lease tokens, so that
+//! late requests cannot affect them (guarantees P2, P4 and P9).
 
 use crate::common::{Delivery, World, publish, range};
 use bytes::Bytes;
@@ -12,7 +12,8 @@ use quorate_machine::limits::TOMBSTONES_MAX;
 use quorate_machine::read;
 use quorate_machine::reply::{Found, Outcome, Part, Refusal, Reply};
 
-/// Leases three messages, then deletes and recreates their queue and leases one new message. Returns the old leases and the new one.
+/// Leases three messages, then deletes and recreates their queue and leases one new message.
+/// Returns the old leases and the new one.
 fn recreated_queue() -> (World, Vec<Delivery>, Delivery) {
     let mut world = World::with_queue(Order::None);
     world.publish(&["a", "b", "c"]);

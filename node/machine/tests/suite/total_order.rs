@@ -1,4 +1,5 @@
-//! Tests totally ordered queues: one active consumer, and no reordering on failure (guarantees P2 and P3).
+//! Tests totally ordered queues: one active consumer, and no reordering on failure (guarantees P2
+//! and P3).
 
 use crate::common::{BACKOFF_MS, LEASE_MS, World, positions, range};
 use quorate_machine::command::{Order, Outcome, SettleRange};

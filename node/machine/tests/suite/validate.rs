@@ -1,4 +1,5 @@
-//! Tests that commands that are invalid in any state are rejected without effect (guarantees P11 and P12).
+//! Tests that commands that are invalid in any state are rejected without effect (guarantees P11
+//! and P12).
 
 use crate::common::{World, holder, publish};
 use bytes::Bytes;

@@ -102,7 +102,8 @@ fn entry_with_an_unsupported_version_is_unreadable() {
 
 #[test]
 fn unknown_operation_or_field_makes_an_entry_unreadable() {
-    // Field 3 of a batch is a command. These add a command with operation 99, and a tick with a field 15.
+    // Field 3 of a batch is a command. These add a command with operation 99, and a tick with a
+    // field 15.
     assert_eq!(
         unreadable(OLD, &batch_with_suffix(b"\x1a\x03\x9a\x06\x00")),
         Unreadable::UnknownOp { nth: 1 }

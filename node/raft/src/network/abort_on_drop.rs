@@ -1,10 +1,10 @@
 //! Aborts a request stream when its response stream is dropped.
 //!
-//! openraft generates the requests of all streams to a follower from one locked state, and a stream that
-//! waits for new entries holds the lock. tonic keeps a request stream alive as long as the follower accepts
-//! it, even if nothing reads the responses. Without the abort, such a stream could hold the lock until the
-//! next entry and block its successor from resending lost entries. With the in-flight limit reached, that
-//! next entry would never come.
+//! openraft generates the requests of all streams to a follower from one locked state, and a stream
+//! that waits for new entries holds the lock. tonic keeps a request stream alive as long as the
+//! follower accepts it, even if nothing reads the responses. Without the abort, such a stream could
+//! hold the lock until the next entry and block its successor from resending lost entries. With the
+//! in-flight limit reached, that next entry would never come.
 
 use std::pin::Pin;
 use std::sync::Arc;

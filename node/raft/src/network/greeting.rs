@@ -1,8 +1,8 @@
 //! Caches the leader's last hello handshake with a follower.
 //!
-//! A new leader probes for the end of each follower's log with consecutive single-request streams, a dozen if
-//! the logs differ. One handshake covers them all while they use the same connection, since that implies the
-//! same process.
+//! A new leader probes for the end of each follower's log with consecutive single-request streams,
+//! a dozen if the logs differ. One handshake covers them all while they use the same connection,
+//! since that implies the same process.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How long one handshake covers further streams. It expires because it also carries the follower's versions and addresses.
+/// How long one handshake covers further streams. It expires because it also carries the follower's
+/// versions and addresses.
 const FRESH_FOR: Duration = Duration::from_millis(200);
 
 /// The last handshake with one follower.
@@ -42,7 +43,9 @@ impl Greeting {
                 .is_some_and(|(_, at)| at.elapsed() < FRESH_FOR)
     }
 
-    /// Whether the channel has not reconnected since the handshake. It reconnects transparently, even while opening a stream; the responses may then come from another process and must be ignored.
+    /// Whether the channel has not reconnected since the handshake. It reconnects transparently,
+    /// even while opening a stream; the responses may then come from another process and must be
+    /// ignored.
     pub fn is_of_this_connection(&self) -> bool {
         self.answered
             .is_some_and(|(on, _)| on == self.connects.load(Ordering::SeqCst))

@@ -1,8 +1,9 @@
 //! Delays commit notifications so that they can piggyback on the next entries.
 //!
-//! openraft notifies each follower of a commit immediately, in a request without entries. Under steady
-//! traffic the next entries follow within a millisecond and carry the commit index anyway. A separate
-//! notification would cost each follower an extra round trip per entry, before the client gets its receipt.
+//! openraft notifies each follower of a commit immediately, in a request without entries. Under
+//! steady traffic the next entries follow within a millisecond and carry the commit index anyway. A
+//! separate notification would cost each follower an extra round trip per entry, before the client
+//! gets its receipt.
 
 use std::pin::Pin;
 use std::task::Poll;
@@ -17,7 +18,8 @@ use crate::types::Types;
 /// The longest that a commit notification waits for an entry to follow.
 pub(super) const NOTICE_WAIT_MAX: Duration = Duration::from_millis(2);
 
-/// Drops commit notifications that a later request supersedes. The first request is never held back, because it probes for the end of the follower's log.
+/// Drops commit notifications that a later request supersedes. The first request is never held
+/// back, because it probes for the end of the follower's log.
 ///
 /// openraft treats a response as covering all requests up to its entry, so dropped ones need none.
 pub(super) fn coalesce_commit_notices<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin>(

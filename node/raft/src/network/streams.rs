@@ -44,7 +44,9 @@ pub(super) fn until_reset<S: Stream<Item = StreamItem> + Send + Unpin>(
     })
 }
 
-/// Ends once this node has voted in a term later than `term`. openraft stops its replication task slightly later. Meanwhile the task could continue from an entry that the new leader has replaced, which trips openraft's debug assertions.
+/// Ends once this node has voted in a term later than `term`. openraft stops its replication task
+/// slightly later. Meanwhile the task could continue from an entry that the new leader has
+/// replaced, which trips openraft's debug assertions.
 pub(super) fn until_deposed<S: Stream + Unpin>(
     mut input: S,
     term: u64,
@@ -56,7 +58,9 @@ pub(super) fn until_deposed<S: Stream + Unpin>(
     })
 }
 
-/// Whether the request's entries were purged before they could be read (see `log_store.rs`). openraft sends such a follower a snapshot, but its replication task may still be working on an older command. Ending the stream makes the task pick up the newer one.
+/// Whether the request's entries were purged before they could be read (see `log_store.rs`).
+/// openraft sends such a follower a snapshot, but its replication task may still be working on an
+/// older command. Ending the stream makes the task pick up the newer one.
 pub(super) fn needs_purged_entries(request: &AppendEntriesRequest<Types>, log: &ShardLog) -> bool {
     let next = request.prev_log_id.map_or(0, |prev| prev.index + 1);
     request.entries.is_empty() && log.purged().is_some_and(|purged| next <= purged.index)

@@ -10,9 +10,11 @@ use super::{HAND_OVER_TIMEOUT, Replica};
 use crate::throttle::Throttle;
 use crate::upkeep::{Last, SoFar, Upkeep, Work};
 
-/// How long a poll waits for completion. Shorter than the time after which a client also tries another node.
+/// How long a poll waits for completion. Shorter than the time after which a client also tries
+/// another node.
 const WAIT_TIMEOUT: Duration = Duration::from_millis(200);
-/// A scrub that has not been polled for this long yields to other work, since at a low rate it takes days.
+/// A scrub that has not been polled for this long yields to other work, since at a low rate it
+/// takes days.
 const ABANDONED_AFTER: Duration = Duration::from_secs(3);
 
 fn running(last: &Last) -> Option<Upkeep> {
@@ -23,7 +25,8 @@ fn running(last: &Last) -> Option<Upkeep> {
 }
 
 impl Replica {
-    /// Starts the work unless it is the most recently requested one. Waits briefly, then returns its progress.
+    /// Starts the work unless it is the most recently requested one. Waits briefly, then returns
+    /// its progress.
     ///
     /// # Errors
     /// The reason for the failure, phrased to follow this node's name.
@@ -86,7 +89,8 @@ impl Replica {
         });
     }
 
-    /// Hands over leadership first, because compaction may block applying. The log keeps accepting entries and still counts towards the quorum.
+    /// Hands over leadership first, because compaction may block applying. The log keeps accepting
+    /// entries and still counts towards the quorum.
     async fn compact(&self) -> Result<u64, Error> {
         self.0.health.set_compacting(true);
         self.hand_over(HAND_OVER_TIMEOUT).await;

@@ -103,7 +103,8 @@ impl Replica {
             heard,
             resets,
             refusal: watch::Sender::new(None),
-            tasks: Mutex::new(vec![quorate_chain::spawn(watcher)]), // every append wakes it on a follower
+            // Every append wakes it on a follower.
+            tasks: Mutex::new(vec![quorate_chain::spawn(watcher)]),
             is_shut_down: watch::Sender::new(false),
             under_way,
             arriving: Default::default(),
@@ -139,7 +140,8 @@ fn check_version(state: &State, gate: &Gate) -> Result<(), Error> {
     Ok(())
 }
 
-/// The startup error. Prefers corruption or unreadable data recorded in the gate to openraft's vaguer error.
+/// The startup error. Prefers corruption or unreadable data recorded in the gate to openraft's
+/// vaguer error.
 fn startup_error(gate: &Gate, e: &impl ToString) -> Error {
     match gate.end().why() {
         Some(Fatal::Damaged(e)) => Error::Damaged(e),

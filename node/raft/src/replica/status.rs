@@ -104,7 +104,8 @@ impl Replica {
         (self.0.wall_ms)()
     }
 
-    /// The time according to the voters' clocks, as far as this node has learned them as a candidate or a leader.
+    /// The time according to the voters' clocks, as far as this node has learned them as a
+    /// candidate or a leader.
     pub fn agreed_time(&self) -> AgreedTime {
         let voters = self
             .0
@@ -159,7 +160,8 @@ impl Replica {
         others.map(follower).collect()
     }
 
-    /// Whether this replica heard from a leader within the last two election timeouts, or leads a responsive majority.
+    /// Whether this replica heard from a leader within the last two election timeouts, or leads a
+    /// responsive majority.
     pub fn is_in_touch(&self) -> bool {
         let lately = self.0.settings.silent_after();
         if self.0.heard.within(lately) {
@@ -172,7 +174,8 @@ impl Replica {
         self.0.leadership.borrow().mine && self.membership().voters.iter().all(is_majority)
     }
 
-    /// Sends heartbeats at once if this node leads, because a restarted member is not ready until it receives one.
+    /// Sends heartbeats at once if this node leads, because a restarted member is not ready until
+    /// it receives one.
     pub(crate) fn send_heartbeat_now(&self) {
         if self.0.leadership.borrow().mine {
             // If Raft's queue is full, the member waits for the interval.
@@ -180,7 +183,8 @@ impl Replica {
         }
     }
 
-    /// Subscribes to the reason why this leader rejects new data; `None` while it accepts data or does not lead.
+    /// Subscribes to the reason why this leader rejects new data; `None` while it accepts data or
+    /// does not lead.
     pub fn refusal(&self) -> watch::Receiver<Option<Shortage>> {
         self.0.refusal.subscribe()
     }

@@ -1,8 +1,8 @@
 //! Makes a follower apply small entries in batches.
 //!
-//! No client waits for a follower to apply. Applying entries one by one would wake the apply task each time
-//! with cold CPU caches, so the commit index is passed to Raft only every few entries. When traffic pauses,
-//! the leader's commit notification (`network/notices.rs`) ends the batch.
+//! No client waits for a follower to apply. Applying entries one by one would wake the apply task
+//! each time with cold CPU caches, so the commit index is passed to Raft only every few entries.
+//! When traffic pauses, the leader's commit notification (`network/notices.rs`) ends the batch.
 
 use openraft::EntryPayload;
 use openraft::raft::AppendEntriesRequest;
@@ -11,7 +11,8 @@ use crate::types::Types;
 
 /// The commit index is passed to Raft after this many entries.
 const ENTRIES_MAX: usize = 16;
-/// It is also passed after this many bytes. A follower that becomes the leader must first apply up to this much.
+/// It is also passed after this many bytes. A follower that becomes the leader must first apply up
+/// to this much.
 const BYTES_MAX: usize = 32 << 10;
 
 /// What has arrived on one stream since the commit index was last passed to Raft.

@@ -1,9 +1,9 @@
 //! Pauses replication on a nearly full follower until its leader can learn of the shortage.
 //!
-//! The leader stops sending when the disk report arrives with the next heartbeat. Until then a fast stream
-//! could use up the remaining space, and a new leader has no report at all. A completely full follower cannot
-//! receive the snapshot that it needs to catch up, so it pauses. If the stream is still open after the
-//! leader has had the report, the leader needs this follower.
+//! The leader stops sending when the disk report arrives with the next heartbeat. Until then a fast
+//! stream could use up the remaining space, and a new leader has no report at all. A completely
+//! full follower cannot receive the snapshot that it needs to catch up, so it pauses. If the stream
+//! is still open after the leader has had the report, the leader needs this follower.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,7 +19,8 @@ use crate::replica::Replica;
 
 /// Requests up to this size never wait, because settles free space.
 const SHORT_BYTES: usize = 64 << 10;
-/// The length of a pause, in heartbeats. One heartbeat carries the report; the others allow for delays.
+/// The length of a pause, in heartbeats. One heartbeat carries the report; the others allow for
+/// delays.
 const HEARTBEATS: u64 = 3;
 
 /// The pause state of one replication stream.
@@ -48,7 +49,8 @@ impl LowDiskPause {
         }
         let unappended = self.add(request, bytes as u64);
         let mut then = self.replica.health().report();
-        // A pause before the report shows the shortage tells the leader nothing, so another one follows.
+        // A pause before the report shows the shortage tells the leader nothing, so another one
+        // follows.
         let is_reported = then.is_nearly_full(false);
         then.free_bytes = then.free_bytes.saturating_sub(unappended);
         let is_nearly_full = then.is_nearly_full(false);
@@ -58,7 +60,8 @@ impl LowDiskPause {
         }
     }
 
-    /// Notes a request. Returns the bytes of those that the log does not have yet, including this one.
+    /// Notes a request. Returns the bytes of those that the log does not have yet, including this
+    /// one.
     fn add(&self, request: &wire::AppendRequest, bytes: u64) -> u64 {
         let appended = self.replica.log().last().map(|id| id.index);
         let last = request

@@ -1,5 +1,5 @@
-//! The HTTP/2 server of the peer port. Unlike tonic's, it runs connections and replication streams as
-//! [chained tasks](quorate_chain), and gives those streams their frames uncopied.
+//! The HTTP/2 server of the peer port. Unlike tonic's, it runs connections and replication streams
+//! as [chained tasks](quorate_chain), and gives those streams their frames uncopied.
 
 use std::convert::Infallible;
 use std::pin::pin;

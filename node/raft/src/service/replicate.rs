@@ -36,7 +36,10 @@ impl PeerApi {
         taken.take(first.encoded_len()).await;
         let first = append_request(first, &gate)?;
         replica.heard().note(&first.vote);
-        // An unreadable request ends the stream, and the leader reopens it from the last acknowledged entry. If this build is too old for the request, the gate has stopped the replica. While the disk is stalled, backpressure keeps further requests on the leader or in the network.
+        // An unreadable request ends the stream, and the leader reopens it from the last
+        // acknowledged entry. If this build is too old for the request, the gate has stopped the
+        // replica. While the disk is stalled, backpressure keeps further requests on the leader or
+        // in the network.
         let rest = requests
             .then(move |request| {
                 let log = log.clone();

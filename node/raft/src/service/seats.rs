@@ -33,7 +33,9 @@ pub(super) struct Seat {
 }
 
 impl PeerApi {
-    /// Creates the API. `me` must be `None` only if the data directory is new, because other nodes rely on that to form a cluster. Identity assignments from the founder are sent to `adoptions`, and join requests to `joins`.
+    /// Creates the API. `me` must be `None` only if the data directory is new, because other nodes
+    /// rely on that to form a cluster. Identity assignments from the founder are sent to
+    /// `adoptions`, and join requests to `joins`.
     pub fn new(
         node: LocalNode,
         me: Option<Me>,
@@ -77,7 +79,8 @@ impl PeerApi {
     pub fn close_shard(&self, shard: u32) {
         let mut seats = self.0.seats.write();
         match seats.get_mut(&shard) {
-            // Keep the identity: without it, the node would look new to nodes that are forming a cluster.
+            // Keep the identity: without it, the node would look new to nodes that are forming a
+            // cluster.
             Some(seat) if shard == 0 => seat.replica = None,
             _ => drop(seats.remove(&shard)),
         }
@@ -159,7 +162,8 @@ impl PeerApi {
         }
     }
 
-    /// Like [`replica`](Self::replica), for Raft messages. Also rejects senders excluded by a recovery, whose messages would mix two histories.
+    /// Like [`replica`](Self::replica), for Raft messages. Also rejects senders excluded by a
+    /// recovery, whose messages would mix two histories.
     pub(super) fn replica_for_raft_message(
         &self,
         route: Option<wire::Route>,
@@ -175,7 +179,8 @@ impl PeerApi {
     }
 }
 
-/// Whether a recovery may have excluded this sender, which is not a known member. A newer member would have a higher id than the known ones, and could not lead without a sole voter knowing.
+/// Whether a recovery may have excluded this sender, which is not a known member. A newer member
+/// would have a higher id than the known ones, and could not lead without a sole voter knowing.
 fn is_excluded_by_recovery(replica: &Replica, sender: u64) -> bool {
     let membership = replica.membership();
     let is_sole_voter =

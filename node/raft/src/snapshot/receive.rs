@@ -18,7 +18,8 @@ use crate::types::{
     vote_to_store, vote_to_wire,
 };
 
-/// Receives what [`super::send`] sends, and installs it once all of it has arrived and been checked.
+/// Receives what [`super::send`] sends, and installs it once all of it has arrived and been
+/// checked.
 pub async fn receive(
     replica: &Replica,
     head: wire::SnapshotHead,
@@ -147,7 +148,12 @@ fn to_status(e: ReceiveError) -> Status {
     }
 }
 
-/// Whether the durable log already covers `last`. It must contain that exact entry, not merely reach its index: a later leader that never had `last` may have written another entry there (Raft paper, figure 8). Purged entries are committed, as is everything in a snapshot. A leader that has purged its log and does not know a follower's progress may send a needless snapshot. openraft would then move back to the snapshot's end, which trips its debug assertions. If the vote differs, openraft decides.
+/// Whether the durable log already covers `last`. It must contain that exact entry, not merely
+/// reach its index: a later leader that never had `last` may have written another entry there (Raft
+/// paper, figure 8). Purged entries are committed, as is everything in a snapshot. A leader that
+/// has purged its log and does not know a follower's progress may send a needless snapshot.
+/// openraft would then move back to the snapshot's end, which trips its debug assertions. If the
+/// vote differs, openraft decides.
 fn log_covers(log: &ShardLog, vote: &Vote, last: &LogId) -> Result<bool, Error> {
     let last = log_id_to_store(last);
     if log.vote() != Some(vote_to_store(vote))
@@ -263,9 +269,10 @@ mod tests {
         assert!(held(&log, &vote(4, 1), id(2, 3)));
     }
 
-    /// Raft, figure 8: S1 wrote X in term 2, to a minority. S5 led term 3 with other votes and wrote Y there.
-    /// S1 leads again, in term 4, commits X by an entry of its own behind it, and sends S5 a snapshot that
-    /// ends at X. S5 has Y, whose term is higher and whose index is the same, and must not say that it has X.
+    /// Raft, figure 8: S1 wrote X in term 2, to a minority. S5 led term 3 with other votes and
+    /// wrote Y there. S1 leads again, in term 4, commits X by an entry of its own behind it, and
+    /// sends S5 a snapshot that ends at X. S5 has Y, whose term is higher and whose index is the
+    /// same, and must not say that it has X.
     #[tokio::test]
     async fn snapshot_is_still_needed_if_the_log_has_a_later_term_at_the_snapshot_index() {
         let x = id(2, 7);

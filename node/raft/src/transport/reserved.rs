@@ -10,7 +10,9 @@ use parking_lot::Mutex;
 
 use super::{BoxedIo, Listener, Transport};
 
-/// A transport that binds free ports in advance, because a cluster's nodes must know all addresses before the first one listens. Each port stays bound until its node listens on it, so no other process can take it. Other addresses go to the underlying transport.
+/// A transport that binds free ports in advance, because a cluster's nodes must know all addresses
+/// before the first one listens. Each port stays bound until its node listens on it, so no other
+/// process can take it. Other addresses go to the underlying transport.
 pub struct Reserved {
     transport: Arc<dyn Transport>,
     listeners: Mutex<BTreeMap<String, Box<dyn Listener>>>,

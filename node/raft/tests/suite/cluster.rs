@@ -52,7 +52,8 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Waits until the actor is idle first; otherwise it would continue with the writes after the current one.
+    /// Waits until the actor is idle first; otherwise it would continue with the writes after the
+    /// current one.
     pub fn hang(&self, hangs: bool) {
         let mut waiting = self.waiting.lock();
         self.hangs.store(hangs, Ordering::SeqCst);
@@ -99,7 +100,8 @@ impl DiskRunner for Runner {
     }
 }
 
-/// Like the production handler, but ignores a missing directory, because an actor may outlive its test.
+/// Like the production handler, but ignores a missing directory, because an actor may outlive its
+/// test.
 fn on_fatal() -> OnFatal {
     let abort = abort_process();
     Arc::new(move |error| {
@@ -269,7 +271,8 @@ impl Node {
             .unwrap_or(Err(NotDone::Unknown))
     }
 
-    /// Retries a small commit until it succeeds, since a new leader must first hear from a majority.
+    /// Retries a small commit until it succeeds, since a new leader must first hear from a
+    /// majority.
     pub async fn serves(&self) {
         for _ in 0..500 {
             match self.commit(100).await {

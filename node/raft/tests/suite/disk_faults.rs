@@ -146,12 +146,14 @@ async fn follower_with_a_hung_disk_does_not_block_log_purging() {
             began.elapsed() < Duration::from_secs(60),
             "too slow to tell: {written}"
         );
-        // The other two are a majority, but a commit may fail if a heartbeat is late on a busy machine.
+        // The other two are a majority, but a commit may fail if a heartbeat is late on a busy
+        // machine.
         written += nodes[lead].commit(ENTRY).await.map_or(0, |()| ENTRY as u64);
         most = most.max(nodes[lead].replica.log().bytes());
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
-    // Allows four times the limit during a snapshot transfer, once more while waiting for the follower, and the writes between two retention checks.
+    // Allows four times the limit during a snapshot transfer, once more while waiting for the
+    // follower, and the writes between two retention checks.
     assert!(most < 7 * BOUND, "{most} of {written}");
     nodes[slow].disk.hang(false);
     until("it has caught up", || {
@@ -276,7 +278,8 @@ async fn nearly_full_follower_also_gets_a_snapshot_from_a_new_leader() {
         );
         old.serves().await;
     }
-    // Keeps it from answering any probe that the new leader sends before it has the follower's report.
+    // Keeps it from answering any probe that the new leader sends before it has the follower's
+    // report.
     full.disk.hang(true);
     old.replica
         .hand_over_to(new.id, Duration::from_secs(5))
@@ -343,7 +346,8 @@ async fn requests_wait_while_a_majority_of_disks_hangs_and_then_complete() {
     until_some_leader_commits(&nodes).await;
 }
 
-/// A leader that lost its quorum falls silent, so the followers may replace it once their disks work.
+/// A leader that lost its quorum falls silent, so the followers may replace it once their disks
+/// work.
 async fn until_some_leader_commits(nodes: &[Node]) {
     for _ in 0..500 {
         if nodes[leader(nodes).await].commit(100).await.is_ok() {

@@ -27,7 +27,9 @@ struct Guard {
     _dir: TempDir,
 }
 
-/// The suite applies entries that it never appended, but a state flush waits for its entries to be durable in the log. So the state gets a separate shard's log, to which this wrapper appends each applied entry.
+/// The suite applies entries that it never appended, but a state flush waits for its entries to be
+/// durable in the log. So the state gets a separate shard's log, to which this wrapper appends each
+/// applied entry.
 struct LoggedStateMachine {
     machine: StateMachine,
     log: ShardLog,
@@ -193,7 +195,8 @@ async fn probing_a_followers_log_end_reads_little_data() {
     }
 }
 
-/// A replication task may still be working on a request that predates the last purge. openraft handles an empty result, but an error would stop the leader.
+/// A replication task may still be working on a request that predates the last purge. openraft
+/// handles an empty result, but an error would stop the leader.
 #[tokio::test]
 async fn reading_purged_entries_for_replication_returns_none() {
     let (_guard, mut store) = with_ten_entries(1).await;

@@ -11,11 +11,13 @@ use crate::cluster::planner::{Blocked, View, replace};
 use crate::config::REPLICAS_PER_NODE_MAX;
 use crate::shards::ShardId;
 
-/// How long to wait for a recovered replica to lead, since the recovery call returns before it does.
+/// How long to wait for a recovered replica to lead, since the recovery call returns before it
+/// does.
 const RECOVERY_WAIT: Duration = Duration::from_secs(3);
 
 impl Directory {
-    /// Starts moving a replica. If `from` is the target of a move under way, that move is redirected.
+    /// Starts moving a replica. If `from` is the target of a move under way, that move is
+    /// redirected.
     pub async fn move_shard(
         &self,
         id: ShardId,
@@ -93,7 +95,8 @@ impl Directory {
                     "cannot leave: it is the last voting member",
                 ));
             }
-            // The layout names one source of a move, but a repair during it can replace more voters.
+            // The layout names one source of a move, but a repair during it can replace more
+            // voters.
             let view = View::reported(self, layout, None);
             let may_need = |entry: &&ShardEntry| {
                 entry.uses(name)
@@ -184,7 +187,8 @@ impl Directory {
         self.edit(change).await
     }
 
-    /// Whether a node has a replica of the lost group that does not lead, and so would wait for that group.
+    /// Whether a node has a replica of the lost group that does not lead, and so would wait for
+    /// that group.
     async fn has_unrecovered_replica(&self, name: &str, id: ShardId) -> bool {
         let group = self
             .catalogue()

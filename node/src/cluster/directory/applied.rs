@@ -12,7 +12,8 @@ use crate::shards::{Shard, ShardId};
 
 /// How long to wait for the nodes that are up. Clients retry a call after a second.
 const SPREAD_TIMEOUT: Duration = Duration::from_millis(700);
-/// How long to wait for all shards. It counts from the first revocation that waited, so that a retried call gets a result.
+/// How long to wait for all shards. It counts from the first revocation that waited, so that a
+/// retried call gets a result.
 const REVOKE_TIMEOUT: Duration = Duration::from_secs(5);
 const VERSION_TIMEOUT: Duration = Duration::from_millis(1500);
 
@@ -28,7 +29,8 @@ impl Directory {
         drop(timeout(SPREAD_TIMEOUT, reports.wait_for(has_spread)).await);
     }
 
-    /// Records the active version in the layout, and waits briefly for the data shards to raise theirs. A shard that is down follows later.
+    /// Records the active version in the layout, and waits briefly for the data shards to raise
+    /// theirs. A shard that is down follows later.
     pub async fn spread_version(&self, first: &Shard) {
         let mut reports = self.reports();
         if self.edit(|_| Ok(())).await.is_ok() {
@@ -75,7 +77,8 @@ impl Directory {
         Ok(())
     }
 
-    /// Whether an earlier revocation may still be waiting for a shard. A new leader cannot rule that out.
+    /// Whether an earlier revocation may still be waiting for a shard. A new leader cannot rule
+    /// that out.
     pub fn is_revoking(&self) -> bool {
         !self.lagging_shards().is_empty()
     }
@@ -91,7 +94,8 @@ impl Directory {
     }
 }
 
-/// The active shards in which no replica has applied the current catalogue. One replica is enough: what it has applied is committed, so every later command of its shard sees it.
+/// The active shards in which no replica has applied the current catalogue. One replica is enough:
+/// what it has applied is committed, so every later command of its shard sees it.
 fn lagging(catalogue: &Catalogue, reports: &BTreeMap<String, LastReport>) -> Vec<ShardId> {
     let current = reports
         .values()

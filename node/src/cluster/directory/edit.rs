@@ -48,7 +48,8 @@ impl Directory {
         Ok(result)
     }
 
-    /// Fetches the catalogue from every known node and keeps the newest. Reports are not enough: members that a recovery left out send none until they have rejoined.
+    /// Fetches the catalogue from every known node and keeps the newest. Reports are not enough:
+    /// members that a recovery left out send none until they have rejoined.
     pub(in crate::cluster) async fn collect_catalogues(&self) {
         let catalogue = self.catalogue();
         let ask = |node: &NodeEntry| {
@@ -60,7 +61,8 @@ impl Directory {
         join_all(catalogue.layout.nodes.iter().map(ask)).await;
     }
 
-    /// Ends the recovery of shard 0, after taking over the newest catalogue that a node has reported.
+    /// Ends the recovery of shard 0, after taking over the newest catalogue that a node has
+    /// reported.
     pub(in crate::cluster) async fn finish_recovery(
         &self,
         first: &Shard,

@@ -1,4 +1,5 @@
-//! Finds a shard's leader. A node with a replica knows it from Raft; any other node asks the nodes that have one.
+//! Finds a shard's leader. A node with a replica knows it from Raft; any other node asks the nodes
+//! that have one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +16,8 @@ use super::Directory;
 use crate::shards::error::Unavailable;
 use crate::shards::{FIRST, Shard, ShardId};
 
-/// How long a leader lookup is cached. A lookup that found no leader is cached for a quarter of this.
+/// How long a leader lookup is cached. A lookup that found no leader is cached for a quarter of
+/// this.
 const CACHE_TTL: Duration = Duration::from_millis(400);
 
 /// The last lookup of each shard. Concurrent callers share one lookup through the inner lock.
@@ -40,7 +42,8 @@ pub struct Host {
 }
 
 impl Directory {
-    /// The shard's leader if it is another node. A node without a replica falls back to one that has one.
+    /// The shard's leader if it is another node. A node without a replica falls back to one that
+    /// has one.
     pub async fn find_host(&self, id: ShardId) -> Option<Host> {
         let Some(shard) = self.replica(id) else {
             return self.ask_hosts(id).await;
@@ -90,7 +93,8 @@ impl Directory {
         }
     }
 
-    /// [`Shard::await_leader`], but a replica that is still catching up asks the others for the leader.
+    /// [`Shard::await_leader`], but a replica that is still catching up asks the others for the
+    /// leader.
     pub(crate) async fn await_leader(&self, shard: &Shard) -> Result<(), Unavailable> {
         match shard.await_leader().await {
             Err(Unavailable::NoQuorum) if is_joining(shard) => {

@@ -1,9 +1,11 @@
-//! What a node knows of the whole cluster: the newest catalogue that it has seen, and its own replicas.
+//! What a node knows of the whole cluster: the newest catalogue that it has seen, and its own
+//! replicas.
 //!
-//! The catalogue comes from the state of a local replica, or from the leader of shard 0, to which every node
-//! reports (`report`). That leader changes the layout (`edit`, `admin`) and waits for changes to spread
-//! (`applied`). A data shard's leader copies the catalogue into its shard (`sync`). `leaders` finds shards of
-//! which the node has no replica, and `placements` reaches the namespaces in them.
+//! The catalogue comes from the state of a local replica, or from the leader of shard 0, to which
+//! every node reports (`report`). That leader changes the layout (`edit`, `admin`) and waits for
+//! changes to spread (`applied`). A data shard's leader copies the catalogue into its shard
+//! (`sync`). `leaders` finds shards of which the node has no replica, and `placements` reaches the
+//! namespaces in them.
 //!
 //! A cluster that has never had a data shard or a data node is at revision 0, and nothing is sent.
 
@@ -272,7 +274,8 @@ impl Directory {
             .map_or(0, |entry| entry.numbers_from)
     }
 
-    /// Whether a replica's state lacks its shard's last recorded recovery. Writes confirmed by its group would be lost when the recovered replica returns.
+    /// Whether a replica's state lacks its shard's last recorded recovery. Writes confirmed by its
+    /// group would be lost when the recovered replica returns.
     pub fn lacks_recovery(&self, replica: &quorate_raft::Replica) -> bool {
         let recorded = self.last_recovery(replica.me().shard);
         recorded > 0 && read::numbers_from(&replica.state().read()).is_ok_and(|own| own < recorded)
@@ -305,7 +308,8 @@ impl Directory {
         self.catalogue()
     }
 
-    /// Adopts a replica's catalogue if it is newer. Read errors are ignored here, because they stop the replica anyway.
+    /// Adopts a replica's catalogue if it is newer. Read errors are ignored here, because they stop
+    /// the replica anyway.
     fn adopt_from(&self, shard: &Shard) {
         let revision = self.catalogue().revision;
         let state = shard.state().read();

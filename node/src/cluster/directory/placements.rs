@@ -1,4 +1,5 @@
-//! Namespaces in data shards: choosing a shard, querying their usage, and completing their deletion.
+//! Namespaces in data shards: choosing a shard, querying their usage, and completing their
+//! deletion.
 
 use std::time::Duration;
 
@@ -22,7 +23,8 @@ const FORM_TIMEOUT: Duration = Duration::from_secs(7);
 const REPORTS_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Directory {
-    /// Chooses an active data shard for a new namespace. Other placements wait until the guard is dropped.
+    /// Chooses an active data shard for a new namespace. Other placements wait until the guard is
+    /// dropped.
     pub async fn choose_shard(
         &self,
     ) -> Result<(ShardId, tokio::sync::MutexGuard<'_, ()>), CatalogueError> {
@@ -95,7 +97,8 @@ impl Directory {
         }
     }
 
-    /// Fetches the usage of these namespaces from a data shard's leader. `None` if it does not respond.
+    /// Fetches the usage of these namespaces from a data shard's leader. `None` if it does not
+    /// respond.
     pub async fn usage(&self, id: ShardId, names: Vec<String>) -> Option<Vec<NamespaceUsage>> {
         if self.replica(id).is_some_and(|shard| shard.leads()) {
             return self.local_usage(id, &names).await;
@@ -122,7 +125,8 @@ impl Directory {
         found.ok()?.0
     }
 
-    /// Records whether its shard has deleted a closing namespace. Does nothing before the shard has tried.
+    /// Records whether its shard has deleted a closing namespace. Does nothing before the shard has
+    /// tried.
     pub async fn close_placement(&self, first: &Shard, placement: &Placement) -> Option<()> {
         let Placement {
             name,
@@ -150,7 +154,8 @@ impl Directory {
         Some(())
     }
 
-    /// Streams a shard's part of a backup from its leader on another node. A step of `false` is a keepalive.
+    /// Streams a shard's part of a backup from its leader on another node. A step of `false` is a
+    /// keepalive.
     pub async fn backup_of(
         &self,
         id: ShardId,

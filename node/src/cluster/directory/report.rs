@@ -1,4 +1,5 @@
-//! Every node reports its replicas to the leader of shard 0, and learns in return whether its catalogue is current. Reports are long polls, so a change arrives immediately.
+//! Every node reports its replicas to the leader of shard 0, and learns in return whether its
+//! catalogue is current. Reports are long polls, so a change arrives immediately.
 
 use std::path::Path;
 use std::time::Duration;
@@ -25,7 +26,8 @@ use crate::shards::{FIRST, Shard};
 const PAUSE: Duration = Duration::from_millis(200);
 /// A node counts as up for this long after a report.
 const UP_TIMEOUT: Duration = Duration::from_secs(3);
-/// A revision jump at least this large indicates a recovery: an ordinary change adds one, while a recovery sets the revision to the time in microseconds.
+/// A revision jump at least this large indicates a recovery: an ordinary change adds one, while a
+/// recovery sets the revision to the time in microseconds.
 const RECOVERY_JUMP_MIN: u64 = 1_000_000;
 
 /// A node's last report.
@@ -42,8 +44,8 @@ impl LastReport {
 }
 
 impl Directory {
-    /// Reports until this data node learns that it was removed. Members of shard 0 learn that from its
-    /// membership. `root` is the node's data directory.
+    /// Reports until this data node learns that it was removed. Members of shard 0 learn that from
+    /// its membership. `root` is the node's data directory.
     pub async fn keep_reporting(&self, me: &Me, root: &Path) -> Fatal {
         let mut report_changed = self.0.report_changed.subscribe();
         let mut hint = None;
@@ -113,7 +115,8 @@ impl Directory {
         }
     }
 
-    /// Marks a data node to rejoin with its replicas, after shard 0 was recovered from a member that did not know the node.
+    /// Marks a data node to rejoin with its replicas, after shard 0 was recovered from a member
+    /// that did not know the node.
     fn mark_left_out(&self, root: &Path, leader_addr: String) {
         let seeds = [vec![leader_addr], self.seeds(FIRST)].concat();
         let mark = |ids: Vec<u32>| {
@@ -136,7 +139,8 @@ impl Directory {
         }
     }
 
-    /// Records another node's report. Responds when the catalogue changes, or after [`REPORT_INTERVAL`].
+    /// Records another node's report. Responds when the catalogue changes, or after
+    /// [`REPORT_INTERVAL`].
     pub async fn hear(&self, report: NodeReport) -> ReportResponse {
         let redirect = || ReportResponse {
             leader_addr: self.local_leader_addr().unwrap_or_default(),
@@ -227,7 +231,8 @@ impl Directory {
         self.0.reports.subscribe()
     }
 
-    /// Fetches the catalogue from `addr`, unless this node already has `revision`. Returns whether it has that revision now.
+    /// Fetches the catalogue from `addr`, unless this node already has `revision`. Returns whether
+    /// it has that revision now.
     pub(in crate::cluster) async fn catch_up(&self, addr: &str, revision: u64) -> bool {
         if self.refresh().revision >= revision {
             return true;

@@ -1,5 +1,5 @@
-//! A data shard's leader copies its node's catalogue into the shard's log, and serves nothing newer than that
-//! copy. Applying a command reads users, so they have to be in the shard's own state.
+//! A data shard's leader copies its node's catalogue into the shard's log, and serves nothing newer
+//! than that copy. Applying a command reads users, so they have to be in the shard's own state.
 
 use std::time::Duration;
 
@@ -24,7 +24,8 @@ const COPY_TIMEOUT: Duration = Duration::from_secs(2);
 const COPY_POLL: Duration = Duration::from_millis(2);
 
 impl Directory {
-    /// Keeps a data shard's copy current while this node leads it, and signals changes to the replica's report.
+    /// Keeps a data shard's copy current while this node leads it, and signals changes to the
+    /// replica's report.
     pub async fn keep_copy(self, shard: Shard) {
         let mut known = self.subscribe();
         let mut leadership = shard.leadership.clone();
@@ -43,7 +44,8 @@ impl Directory {
             let leads = shard.leads();
             let mut is_busy = false;
             if leads && self.lacks_recovery(&shard.replica) {
-                // The replica serves nothing without the current catalogue. Check again, since it may still be applying its log.
+                // The replica serves nothing without the current catalogue. Check again, since it
+                // may still be applying its log.
                 is_busy = true;
                 if !std::mem::replace(&mut has_warned, true) {
                     tracing::warn!(
@@ -74,8 +76,8 @@ impl Directory {
         }
     }
 
-    /// Returns when this node leads the data shard, its copy has reached `revision`, and the catalogue has
-    /// its last recovery.
+    /// Returns when this node leads the data shard, its copy has reached `revision`, and the
+    /// catalogue has its last recovery.
     pub async fn await_copy(&self, shard: &Shard, revision: u64) -> Result<(), Unavailable> {
         let deadline = Instant::now() + COPY_TIMEOUT;
         loop {
@@ -102,7 +104,8 @@ impl Directory {
         }
     }
 
-    /// Whether the catalogue has yet to record this replica's recovery. Until it does, the former majority could serve again if this node crashed.
+    /// Whether the catalogue has yet to record this replica's recovery. Until it does, the former
+    /// majority could serve again if this node crashed.
     pub fn has_unrecorded_recovery(&self, shard: &Shard) -> bool {
         let own = read::numbers_from(&shard.state().read()).unwrap_or(0);
         own > 0 && self.is_unrecorded(shard.id(), own)
@@ -117,7 +120,8 @@ impl Directory {
                 .is_some_and(|entry| numbers_from > entry.numbers_from)
     }
 
-    /// Whether a replica's history differs from the one in the catalogue, so that it must not act for its shard.
+    /// Whether a replica's history differs from the one in the catalogue, so that it must not act
+    /// for its shard.
     pub fn is_fenced(&self, shard: &Shard) -> bool {
         self.lacks_recovery(&shard.replica) || self.has_unrecorded_recovery(shard)
     }

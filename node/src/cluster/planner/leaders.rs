@@ -1,5 +1,5 @@
-//! Evens out leader counts. A leadership can only go to a node with a replica, so a busy node may have to
-//! pass one to a neighbour, which passes another one on.
+//! Evens out leader counts. A leadership can only go to a node with a replica, so a busy node may
+//! have to pass one to a neighbour, which passes another one on.
 
 use std::collections::{BTreeMap, VecDeque};
 

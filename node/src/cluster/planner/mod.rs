@@ -1,9 +1,10 @@
-//! Decides where the replicas and leaders of data shards are. It runs on the leader of shard 0 (`task`).
+//! Decides where the replicas and leaders of data shards are. It runs on the leader of shard 0
+//! (`task`).
 //!
-//! The decisions are pure functions of the layout and a [`View`] of the nodes. By priority, the planner
-//! replaces replicas of lost and leaving nodes, adds missing ones, keeps any zone from holding a majority,
-//! evens out replica counts (`replicas`), and then leader counts (`leaders`). It never moves shard 0.
-//! `blocked` explains the moves that it cannot make.
+//! The decisions are pure functions of the layout and a [`View`] of the nodes. By priority, the
+//! planner replaces replicas of lost and leaving nodes, adds missing ones, keeps any zone from
+//! holding a majority, evens out replica counts (`replicas`), and then leader counts (`leaders`).
+//! It never moves shard 0. `blocked` explains the moves that it cannot make.
 
 mod blocked;
 mod leaders;
@@ -21,8 +22,8 @@ use crate::shards::ShardId;
 pub use blocked::{Blocked, Cause};
 pub use task::keep_planning;
 
-/// A replica or leadership of a data shard weighs this much, and one of shard 0 weighs 1. Counts then differ
-/// by at most one, with or without shard 0.
+/// A replica or leadership of a data shard weighs this much, and one of shard 0 weighs 1. Counts
+/// then differ by at most one, with or without shard 0.
 const WEIGHT: usize = 2;
 
 /// A plan is cut off after about this many moves, which bounds the work for one request.
@@ -70,7 +71,8 @@ pub struct Sizes {
     pub shard_bytes: BTreeMap<ShardId, u64>,
 }
 
-/// The move of a replica or a leadership between nodes. `from` is empty if the shard grows, and `to` if it shrinks.
+/// The move of a replica or a leadership between nodes. `from` is empty if the shard grows, and
+/// `to` if it shrinks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {
     /// The shard.

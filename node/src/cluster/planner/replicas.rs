@@ -17,7 +17,8 @@ struct Round<'a> {
     view: &'a View,
     /// The nodes that are neither lost nor leaving.
     staying: BTreeMap<String, NodeEntry>,
-    /// The zone of each node that is not lost. Empty unless the staying nodes span at least [`ZONES_MIN`] zones.
+    /// The zone of each node that is not lost. Empty unless the staying nodes span at least
+    /// [`ZONES_MIN`] zones.
     zones: BTreeMap<String, String>,
     loads: BTreeMap<String, usize>,
     /// The nodes that send or receive a replica.
@@ -26,7 +27,8 @@ struct Round<'a> {
 }
 
 impl View {
-    /// The nodes of a new shard, its founder first. `None` if less than a majority of them could be found.
+    /// The nodes of a new shard, its founder first. `None` if less than a majority of them could be
+    /// found.
     pub fn place(&self, layout: &Layout) -> Option<Vec<String>> {
         let mut round = Round::new(self, layout);
         round.busy.clear();
@@ -130,7 +132,8 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Stops shrinking a shard once the removal of its node is cancelled. If the remaining voters have no quorum, that move would never finish.
+    /// Stops shrinking a shard once the removal of its node is cancelled. If the remaining voters
+    /// have no quorum, that move would never finish.
     fn cancel_shrink(&mut self, entry: &mut ShardEntry) {
         let is_back = self.staying.contains_key(&entry.from) && self.view.node(&entry.from).is_up;
         if is_back
@@ -143,8 +146,8 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Replaces a node that is lost or leaving. One that is down is replaced even during another move, which
-    /// might wait for it.
+    /// Replaces a node that is lost or leaving. One that is down is replaced even during another
+    /// move, which might wait for it.
     fn repair(&mut self, entry: &mut ShardEntry, nodes: &[NodeEntry]) {
         let going = entry
             .nodes
@@ -198,7 +201,8 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Starts the move that narrows the widest gap between two nodes. Returns whether there was one.
+    /// Starts the move that narrows the widest gap between two nodes. Returns whether there was
+    /// one.
     fn balance_replicas(&mut self, shards: &mut [&mut ShardEntry]) -> bool {
         let loads = || {
             self.staying
@@ -311,7 +315,8 @@ impl<'a> Round<'a> {
             .sum()
     }
 
-    /// Whether a shard may be moved for balance: it must be complete, healthy and not moving. So a node restart moves nothing, and a shard gets its missing replicas first.
+    /// Whether a shard may be moved for balance: it must be complete, healthy and not moving. So a
+    /// node restart moves nothing, and a shard gets its missing replicas first.
     fn can_rebalance(&self, entry: &ShardEntry) -> bool {
         let is_healthy =
             |name: &String| self.view.node(name).is_up && self.staying.contains_key(name);

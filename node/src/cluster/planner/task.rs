@@ -1,5 +1,6 @@
-//! Runs the planner on the leader of shard 0, and records in the layout what the nodes report: founded and
-//! formed shards, and finished moves. All progress is in the layout, so a new leader simply goes on.
+//! Runs the planner on the leader of shard 0, and records in the layout what the nodes report:
+//! founded and formed shards, and finished moves. All progress is in the layout, so a new leader
+//! simply goes on.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,7 +22,8 @@ const PAUSE: Duration = Duration::from_millis(25);
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 /// A new leader collects reports for this long before it moves anything.
 const WARM_UP: Duration = Duration::from_secs(3);
-/// A shard is abandoned if it has not formed within this time, or if one of its nodes is down first.
+/// A shard is abandoned if it has not formed within this time, or if one of its nodes is down
+/// first.
 const FORM_TIMEOUT: Duration = Duration::from_secs(30);
 /// Leaders are balanced this long after the last change, when the reports show its result.
 const SETTLE_DELAY: Duration = Duration::from_secs(2);
@@ -186,7 +188,8 @@ impl View {
             .map(|_| Self::reported(directory, layout, None))
     }
 
-    /// Builds a view from the nodes' reports. A node's silence is measured from `since` at the earliest; without `since`, no node counts as lost.
+    /// Builds a view from the nodes' reports. A node's silence is measured from `since` at the
+    /// earliest; without `since`, no node counts as lost.
     pub(in crate::cluster) fn reported(
         directory: &Directory,
         layout: &Layout,
@@ -242,8 +245,8 @@ impl View {
     }
 }
 
-/// The node that leads a shard in the highest term since its last recovery, and its report. A newer recovery
-/// has not served yet, so it counts only while the former majority has no leader.
+/// The node that leads a shard in the highest term since its last recovery, and its report. A newer
+/// recovery has not served yet, so it counts only while the former majority has no leader.
 fn leader_of<'a>(
     entry: &ShardEntry,
     reports: &'a BTreeMap<String, LastReport>,

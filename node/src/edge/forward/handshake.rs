@@ -1,7 +1,7 @@
 //! Turns a connection to the leader's peer port into a client connection.
 //!
-//! The follower sends the following, big-endian, and the leader confirms with the byte 1. HTTP/2 follows. A
-//! node that does not forward, or is another member, closes the connection.
+//! The follower sends the following, big-endian, and the leader confirms with the byte 1. HTTP/2
+//! follows. A node that does not forward, or is another member, closes the connection.
 //!
 //! ```text
 //! 0 "FWD1" | 4 cluster id | 20 the leader's node id, u64 | 28 length, u16 | 30 the certificate's user
@@ -25,7 +25,8 @@ use crate::edge::listen::{Guarded, HTTP2_PREFACE_BYTES};
 use crate::service::Service;
 use crate::service::leader::MemberId;
 
-/// One per [`Protocol`]. The first byte differs from that of the HTTP/2 preface, which begins Raft's connections.
+/// One per [`Protocol`]. The first byte differs from that of the HTTP/2 preface, which begins
+/// Raft's connections.
 const MAGIC: [[u8; 4]; 2] = [*b"FWD1", *b"FWH1"];
 const CONFIRMED: u8 = 1;
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -56,8 +57,9 @@ pub(super) async fn request(
     }
 }
 
-/// Splits the peer port's connections into Raft's and forwarded ones, which take one of the `clients`' slots.
-/// There is a stream of them for each [`Protocol`]; these advance only while Raft's is polled.
+/// Splits the peer port's connections into Raft's and forwarded ones, which take one of the
+/// `clients`' slots. There is a stream of them for each [`Protocol`]; these advance only while
+/// Raft's is polled.
 pub fn split(
     incoming: impl Stream<Item = Guarded>,
     service: Service,
@@ -84,7 +86,8 @@ pub fn split(
             None
         }
     };
-    // The slots already limit concurrent handshakes. A lower limit here could keep a new connection from evicting a silent one.
+    // The slots already limit concurrent handshakes. A lower limit here could keep a new connection
+    // from evicting a silent one.
     let raft_connections = incoming
         .map(classify)
         .buffer_unordered(usize::MAX)

@@ -27,10 +27,12 @@ use crate::service::describe::{Describe, Description};
 use crate::service::leader::MemberId;
 use crate::service::reason::Reason;
 
-/// The most response bytes buffered here while the client does not read: per call, and per connection.
+/// The most response bytes buffered here while the client does not read: per call, and per
+/// connection.
 const STREAM_WINDOW_BYTES: u32 = 256 * 1024;
 const CONNECTION_WINDOW_BYTES: u32 = 2 * 1024 * 1024;
-/// The interval and timeout together bound the wait for a silent leader. An idle link sends no pings.
+/// The interval and timeout together bound the wait for a silent leader. An idle link sends no
+/// pings.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a stopping node still relays the answers to requests in flight.
@@ -105,7 +107,8 @@ impl Link {
         })
     }
 
-    /// Sends a request. Once `stopping` is cancelled, the rest of the request body is withheld, and the response ends shortly after.
+    /// Sends a request. Once `stopping` is cancelled, the rest of the request body is withheld, and
+    /// the response ends shortly after.
     pub(super) async fn send(
         mut self,
         mut request: Request<Body>,
@@ -144,7 +147,8 @@ impl Link {
     }
 }
 
-/// A request body that stalls when the node stops. Ending it would pass a truncated body off as complete.
+/// A request body that stalls when the node stops. Ending it would pass a truncated body off as
+/// complete.
 struct UntilStopping(Body, CancellationToken);
 
 impl http_body::Body for UntilStopping {

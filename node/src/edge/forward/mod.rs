@@ -1,8 +1,8 @@
 //! Forwards requests to their shard's leader, so that clients can use any node.
 //!
-//! The node opens one connection to the leader's peer port per client connection and shard, on demand.
-//! After a [`handshake`], the leader serves it like a client's own connection, so its limits and quotas apply
-//! unchanged. See `docs/adr/015-forwarding.md`.
+//! The node opens one connection to the leader's peer port per client connection and shard, on
+//! demand. After a [`handshake`], the leader serves it like a client's own connection, so its
+//! limits and quotas apply unchanged. See `docs/adr/015-forwarding.md`.
 
 pub mod handshake;
 mod link;
@@ -28,7 +28,8 @@ pub use link::{Lost, Relayed, Upstream};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A leader that cannot be reached has probably failed, so its successor is awaited for this long.
 const SUCCESSOR_WAIT: Duration = Duration::from_millis(250);
-/// Each handshake takes a slot on the leader's peer port. A burst must not evict Raft's connections there.
+/// Each handshake takes a slot on the leader's peer port. A burst must not evict Raft's connections
+/// there.
 const HANDSHAKES_MAX: usize = 16;
 /// Marks a request that a node without a replica has forwarded.
 const GUESSED_HEADER: &str = "x-quorate-leader-guessed";
@@ -64,7 +65,8 @@ pub enum Forwarded {
 }
 
 impl Forwarder {
-    /// `peers` reaches other members. Each connection to the leader takes one of the clients' `slots`.
+    /// `peers` reaches other members. Each connection to the leader takes one of the clients'
+    /// `slots`.
     pub fn new(service: Service, peers: Arc<dyn Transport>, slots: Slots) -> Self {
         let handshakes = Semaphore::new(HANDSHAKES_MAX);
         Self(
@@ -98,14 +100,16 @@ impl Forwarder {
         self.0.service.has_replica(shard)
     }
 
-    /// Sends a request to a shard's leader; with `only_to`, only if that is the leader's client address.
+    /// Sends a request to a shard's leader; with `only_to`, only if that is the leader's client
+    /// address.
     pub async fn forward(
         &self,
         mut request: Request<Body>,
         shard: u32,
         only_to: Option<String>,
     ) -> Forwarded {
-        // Two nodes that each believe the other leads must not loop. So a request takes one hop, and a second only if a node without a replica guessed the first.
+        // Two nodes that each believe the other leads must not loop. So a request takes one hop,
+        // and a second only if a node without a replica guessed the first.
         let was_guessed = request.headers_mut().remove(GUESSED_HEADER).is_some();
         let connection = request
             .extensions()

@@ -401,7 +401,8 @@ impl Cluster for Api {
     }
 }
 
-/// Converts the replicas that a node reports. Those that it should have but does not report are listed as unreachable.
+/// Converts the replicas that a node reports. Those that it should have but does not report are
+/// listed as unreachable.
 fn replicas_out(node: &NodeStatus, all: &[NodeStatus], layout: &Layout) -> Vec<v1::ReplicaStatus> {
     let name = &node.name;
     let is_down = node.replicas.is_none();
@@ -436,7 +437,8 @@ fn replicas_out(node: &NodeStatus, all: &[NodeStatus], layout: &Layout) -> Vec<v
         .collect()
 }
 
-/// Whether every voter of a recovered shard has responded. The catalogue still lists the nodes lost in the recovery, but they do not vote.
+/// Whether every voter of a recovered shard has responded. The catalogue still lists the nodes lost
+/// in the recovery, but they do not vote.
 fn has_all_recovered_voters(all: &[NodeStatus], shard: u32) -> bool {
     let replicas = || {
         all.iter()

@@ -96,7 +96,8 @@ impl Api {
         })
     }
 
-    /// The request was admitted for its first transaction. The others count against the rate limit too.
+    /// The request was admitted for its first transaction. The others count against the rate limit
+    /// too.
     async fn commit_one(
         &self,
         admitted: &Result<Context, Failure>,

@@ -146,7 +146,8 @@ pub fn positions_out(runs: Vec<PositionRun>) -> Vec<v1::PositionRun> {
         }
     };
     if runs.iter().any(|run| run.first_position == 0) {
-        // Clients count up from a run's first position, so each relayed message (position 0) needs its own run.
+        // Clients count up from a run's first position, so each relayed message (position 0) needs
+        // its own run.
         let relayed = |run: &PositionRun| run.first_position == 0;
         let mut all = Vec::new();
         for run in runs {

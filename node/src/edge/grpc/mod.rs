@@ -1,4 +1,5 @@
-//! The public gRPC API. Decodes requests, calls the [service layer](crate::service) and encodes responses.
+//! The public gRPC API. Decodes requests, calls the [service layer](crate::service) and encodes
+//! responses.
 
 mod cluster;
 mod commit;
@@ -61,7 +62,8 @@ use status::Failure;
 const SETTINGS_BYTES_MAX: usize = 1024 * 1024;
 /// Largest reflection request, in bytes. Its stream keeps a buffer of that size.
 const REFLECTION_BYTES_MAX: usize = 8 * 1024;
-/// HTTP/2 flow-control windows per call and per connection. They bound the unread bytes buffered here.
+/// HTTP/2 flow-control windows per call and per connection. They bound the unread bytes buffered
+/// here.
 const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
 const CONNECTION_WINDOW_BYTES: u32 = 2 * 1024 * 1024;
 /// The limit on a request's headers, in bytes.
@@ -72,7 +74,8 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 type Call = http::Request<Body>;
 type Answer = http::Response<Body>;
-/// The middleware around every service, outermost first: limits for incomplete requests, forwarding to the leader, reason codes for undecodable requests, and the decoding of request streams.
+/// The middleware around every service, outermost first: limits for incomplete requests, forwarding
+/// to the leader, reason codes for undecodable requests, and the decoding of request streams.
 type Layers = Stack<
     MapRequestLayer<fn(Call) -> Call>,
     Stack<MapResponseLayer<fn(Answer) -> Answer>, Stack<Forwarder, Stack<HalfRead, Identity>>>,
@@ -86,7 +89,8 @@ fn finish_response(answer: Answer) -> Answer {
     status::with_reason(large_stream::replace_body(answer))
 }
 
-/// Converts a request stream for the service layer. Decoding errors are passed on, and a client disconnect ends the stream.
+/// Converts a request stream for the service layer. Decoding errors are passed on, and a client
+/// disconnect ends the stream.
 fn requests<R, T>(
     stream: Requests<R>,
     read: impl Fn(R) -> Result<T, Failure>,
@@ -129,7 +133,8 @@ impl Api {
         Ok(self.0.admit_for(&caller.credentials, Target::Node).await?)
     }
 
-    /// Builds a potentially large response, which counts against the send budget until the client has read it.
+    /// Builds a potentially large response, which counts against the send budget until the client
+    /// has read it.
     fn budgeted_response<T: prost::Message>(
         &self,
         context: &Context,

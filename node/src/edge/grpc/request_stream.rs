@@ -1,6 +1,6 @@
-//! Decodes request streams, each message from a buffer of its own. tonic's decoder keeps one buffer for the
-//! life of a stream, so every idle producer would hold as much memory as its largest request, outside the
-//! budgets.
+//! Decodes request streams, each message from a buffer of its own. tonic's decoder keeps one buffer
+//! for the life of a stream, so every idle producer would hold as much memory as its largest
+//! request, outside the budgets.
 
 use std::future::poll_fn;
 use std::pin::Pin;

@@ -55,7 +55,8 @@ impl Failure {
         Self::new(Description::new(Reason::Invalid, message).with([("field", &field)]))
     }
 
-    /// The budget for partially received requests stayed exhausted for as long as a request may wait.
+    /// The budget for partially received requests stayed exhausted for as long as a request may
+    /// wait.
     pub fn too_much_half_sent() -> Self {
         let message = "this node's memory limit for partially received requests is reached";
         Self::new(Description::new(Reason::Overloaded, message))
@@ -150,7 +151,8 @@ impl From<Failure> for Status {
     }
 }
 
-/// Adds a reason code to an error that was raised before the handler ran, because the request was too large or could not be decoded.
+/// Adds a reason code to an error that was raised before the handler ran, because the request was
+/// too large or could not be decoded.
 pub fn with_reason(answer: http::Response<Body>) -> http::Response<Body> {
     let refused = Status::from_header_map(answer.headers())
         .filter(|status| status.details().is_empty() && status.code() != Code::Unimplemented);
@@ -443,7 +445,8 @@ mod tests {
             .collect()
     }
 
-    /// The cells after the first, in the table rows for a reason: `| reason | status | details | …`.
+    /// The cells after the first, in the table rows for a reason:
+    /// `| reason | status | details | …`.
     fn row<'a>(page: &'a str, reason: &str) -> Vec<&'a str> {
         let begin = format!("| `{reason}` | ");
         let rows = page.lines().filter(|line| line.starts_with(&begin));

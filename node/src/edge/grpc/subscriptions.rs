@@ -1,4 +1,5 @@
-//! gRPC handlers for the `Subscriptions` service: subscriptions, their consumers and parked messages.
+//! gRPC handlers for the `Subscriptions` service: subscriptions, their consumers and parked
+//! messages.
 
 use quorate_machine::command::{
     Action, CreateSub, Pause, Seek, Selector, SetSubOptions, SubOptions, Unpark, UpdateSub,

@@ -1,10 +1,10 @@
 //! Guards the end of a request body.
 //!
-//! An HTTP/2 body that ends without END_STREAM fails. hyper 1.12 takes a reset with the code NO_ERROR for a
-//! normal end, so half of a cancelled upload would be stored.
+//! An HTTP/2 body that ends without END_STREAM fails. hyper 1.12 takes a reset with the code
+//! NO_ERROR for a normal end, so half of a cancelled upload would be stored.
 //!
-//! The rest of a refused HTTP/1 body is read and discarded. Clients that send everything before they read
-//! would otherwise see a broken connection instead of the refusal.
+//! The rest of a refused HTTP/1 body is read and discarded. Clients that send everything before
+//! they read would otherwise see a broken connection instead of the refusal.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};

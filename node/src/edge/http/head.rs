@@ -1,6 +1,7 @@
 //! Closes a connection whose request head arrives too slowly.
 //!
-//! hyper's own timeout also runs while a keep-alive connection is idle. This one starts with the first byte.
+//! hyper's own timeout also runs while a keep-alive connection is idle. This one starts with the
+//! first byte.
 
 use std::io;
 use std::pin::Pin;
@@ -32,7 +33,8 @@ impl HeadTracker {
         Some(RequestGuard(self.clone()))
     }
 
-    /// Disables the timeout permanently. HTTP/2 sends frames between requests, and has its own keep-alive.
+    /// Disables the timeout permanently. HTTP/2 sends frames between requests, and has its own
+    /// keep-alive.
     pub(super) fn stop(&self) {
         self.0.store(1, Ordering::Relaxed);
     }

@@ -1,11 +1,11 @@
 //! HTTP endpoints for health probes and metrics.
 //!
-//! * `/livez`: the process responds. It never depends on other nodes or the disk, which would put a slow
-//!   cluster into a restart loop.
+//! * `/livez`: the process responds. It never depends on other nodes or the disk, which would put a
+//!   slow cluster into a restart loop.
 //! * `/startupz`: the node is a cluster member and has recovered its state.
-//! * `/readyz`: the node can serve requests, and it is safe to stop another node. It has started and caught
-//!   up, is in contact with the leader (or, as leader, with a majority), and is neither drained nor shutting
-//!   down.
+//! * `/readyz`: the node can serve requests, and it is safe to stop another node. It has started
+//!   and caught up, is in contact with the leader (or, as leader, with a majority), and is neither
+//!   drained nor shutting down.
 //! * `/metrics`: Prometheus metrics.
 //!
 //! The body of a failed probe lists the checks that failed.
@@ -36,7 +36,8 @@ struct HealthState {
     service: Service,
     /// The connection slots of all ports.
     connections: Vec<Slots>,
-    /// Whether queue metrics require a token. Set if clients need a certificate, which a scraper does not.
+    /// Whether queue metrics require a token. Set if clients need a certificate, which a scraper
+    /// does not.
     only_by_token: bool,
     acceptors: Vec<Arc<Acceptor>>,
 }
@@ -49,7 +50,8 @@ pub struct Secured {
     pub only_by_token: bool,
 }
 
-/// Builds the routes. `connections` are the slots of all ports. If clients need a certificate, a caller without a token sees no queue metrics, even while there are no users.
+/// Builds the routes. `connections` are the slots of all ports. If clients need a certificate, a
+/// caller without a token sees no queue metrics, even while there are no users.
 pub fn routes(service: Service, connections: Vec<Slots>, secured: Option<Secured>) -> Router {
     let only_by_token = secured
         .as_ref()

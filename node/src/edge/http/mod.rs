@@ -1,4 +1,5 @@
-//! The HTTP port: accepts connections, and serves [`health`] and the routes that [`port::Routes`] adds.
+//! The HTTP port: accepts connections, and serves [`health`] and the routes that [`port::Routes`]
+//! adds.
 
 mod complete;
 mod head;
@@ -36,8 +37,8 @@ const WINDOW_BYTES: u32 = 1024 * 1024;
 const STREAMS_MAX: u32 = 16;
 const KEEP_ALIVE_INTERVAL: std::time::Duration = std::time::Duration::from_secs(5);
 
-/// The connections of the HTTP port. While its own slots are full, up to half of the `clients`' are used too:
-/// a burst of new clients must not evict each other before their first requests are read.
+/// The connections of the HTTP port. While its own slots are full, up to half of the `clients`' are
+/// used too: a burst of new clients must not evict each other before their first requests are read.
 pub fn incoming(
     listener: Box<dyn Listener>,
     own: Slots,
@@ -63,7 +64,8 @@ pub fn incoming(
     )
 }
 
-/// Serves until `stop` is cancelled and the open requests have ended, or their grace period has expired.
+/// Serves until `stop` is cancelled and the open requests have ended, or their grace period has
+/// expired.
 pub fn serve(
     router: Router,
     incoming: impl Stream<Item = Guarded> + Send + 'static,
@@ -82,7 +84,8 @@ pub fn serve(
     })
 }
 
-/// Serves HTTP/1.1 and HTTP/2; followers forward over the latter. Connection errors are ignored, since they concern only the client.
+/// Serves HTTP/1.1 and HTTP/2; followers forward over the latter. Connection errors are ignored,
+/// since they concern only the client.
 async fn serve_connection(
     io: Guarded,
     router: Router,

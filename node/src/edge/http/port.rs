@@ -1,5 +1,5 @@
-//! What the node gives to the HTTP API. That is a crate of its own (`node/http`), so that the simulator and
-//! test clusters do not build it.
+//! What the node gives to the HTTP API. That is a crate of its own (`node/http`), so that the
+//! simulator and test clusters do not build it.
 
 use std::time::Duration;
 
@@ -63,13 +63,15 @@ pub struct Port {
 }
 
 impl Port {
-    /// Counts the connection as a client's, and as busy while the result is held. `None` at the limit.
+    /// Counts the connection as a client's, and as busy while the result is held. `None` at the
+    /// limit.
     pub fn begin_call(&self, connection: &mut Connection) -> Option<Call> {
         connection.slot = self.clients.adopt(&connection.slot)?;
         Some(connection.slot.call())
     }
 
-    /// Keeps the call open until the response is sent. A client that stops reading may be disconnected.
+    /// Keeps the call open until the response is sent. A client that stops reading may be
+    /// disconnected.
     pub fn end_call(&self, response: Response<Body>, call: Call) -> Response<Body> {
         let response = response.map(tonic::body::Body::new);
         TrackedBody::wrap(response, Some(call), self.service.send_budget()).map(Body::new)

@@ -1,5 +1,5 @@
-//! Wraps a response body to track delivery. The connection counts as active until the body ends, and a client
-//! that stops reading may be disconnected (see [`SendBudget`]).
+//! Wraps a response body to track delivery. The connection counts as active until the body ends,
+//! and a client that stops reading may be disconnected (see [`SendBudget`]).
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -85,7 +85,9 @@ impl TrackedBody {
         })
     }
 
-    /// hyper asks for the next frame as soon as it has queued one, however large. Polling the body releases the previous frame's budget, so this waits until a large frame is written. Such a frame is sent in pieces, which shows the client's progress.
+    /// hyper asks for the next frame as soon as it has queued one, however large. Polling the body
+    /// releases the previous frame's budget, so this waits until a large frame is written. Such a
+    /// frame is sent in pieces, which shows the client's progress.
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         if self.rest.is_empty() {
             if let Some(written) = &mut self.written {

@@ -8,7 +8,8 @@ use super::slots::Slots;
 pub const RESERVED: u64 = (PEER_CONNECTIONS_MAX + HTTP_CONNECTIONS_MAX) as u64 + 128;
 /// The limit on peer connections without data shards. Each member opens up to six.
 pub const PEER_CONNECTIONS_MAX: usize = 192;
-/// The limit on HTTP connections for health checks. One that uses the HTTP API counts as a client connection instead.
+/// The limit on HTTP connections for health checks. One that uses the HTTP API counts as a client
+/// connection instead.
 pub const HTTP_CONNECTIONS_MAX: usize = 64;
 /// Below this open file limit, the node logs a warning.
 const LOW_OPEN_FILES: u64 = 4096;
@@ -67,7 +68,8 @@ pub fn raise() -> u64 {
     now
 }
 
-/// The client connection limit for each of the `nodes` in this process: `wanted`, capped by the available descriptors.
+/// The client connection limit for each of the `nodes` in this process: `wanted`, capped by the
+/// available descriptors.
 pub fn for_clients(wanted: usize, descriptors: u64, nodes: u64) -> usize {
     let each = (descriptors / nodes.max(1)).saturating_sub(RESERVED);
     wanted

@@ -145,7 +145,8 @@ impl AsyncRead for Guarded {
 }
 
 impl AsyncWrite for Guarded {
-    /// Writes check for eviction too, so that a connection that is no longer read still closes. An earlier read has registered the waker.
+    /// Writes check for eviction too, so that a connection that is no longer read still closes. An
+    /// earlier read has registered the waker.
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

@@ -1,5 +1,5 @@
-//! The accept loop and graceful shutdown. [`slots`] limits connections, and [`request`] limits the memory
-//! held by partially received requests.
+//! The accept loop and graceful shutdown. [`slots`] limits connections, and [`request`] limits the
+//! memory held by partially received requests.
 
 pub mod answer;
 pub mod descriptors;
@@ -28,7 +28,8 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// The length of the HTTP/2 connection preface.
 pub(super) const HTTP2_PREFACE_BYTES: usize = 24;
 
-/// Serves gRPC until `stop` is cancelled and the open calls have ended, or their grace period has expired.
+/// Serves gRPC until `stop` is cancelled and the open calls have ended, or their grace period has
+/// expired.
 pub fn serve<L>(
     router: Router<L>,
     incoming: impl Stream<Item = Guarded> + Send + 'static,
@@ -61,7 +62,8 @@ pub fn incoming(listener: Box<dyn Listener>, slots: Slots) -> impl Stream<Item =
     })
 }
 
-/// Accepts connections until one gets a slot. That connection must send `greeting_bytes` promptly, or it is closed.
+/// Accepts connections until one gets a slot. That connection must send `greeting_bytes` promptly,
+/// or it is closed.
 pub(super) async fn accept(
     listener: &mut Box<dyn Listener>,
     slots: &Slots,
@@ -76,7 +78,8 @@ pub(super) async fn accept(
     }
 }
 
-/// Accepts one connection. After a timeout or an error, closes expired idle connections and returns `None`.
+/// Accepts one connection. After a timeout or an error, closes expired idle connections and returns
+/// `None`.
 pub(super) async fn next(listener: &mut Box<dyn Listener>, slots: &Slots) -> Option<BoxedIo> {
     // `accept` is cancel-safe, so the timeout loses no connection.
     match tokio::time::timeout(SWEEP_INTERVAL, listener.accept()).await {

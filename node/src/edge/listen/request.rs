@@ -1,14 +1,15 @@
 //! Memory limits and timeouts for partially received requests.
 //!
-//! The server buffers each gRPC message until it is complete. An incomplete message reserves its full length,
-//! taken from its header, from a node-wide budget. When the budget is exhausted, reading pauses and the
-//! message is rejected after a timeout, or immediately if another message on the same connection is already
-//! waiting. A started message must complete by a deadline, and a call's first message must start by one. This
-//! bounds memory use and prevents a stalled sender from blocking others indefinitely. Small messages have a
-//! separate budget, so large publishes do not block acks and reads.
+//! The server buffers each gRPC message until it is complete. An incomplete message reserves its
+//! full length, taken from its header, from a node-wide budget. When the budget is exhausted,
+//! reading pauses and the message is rejected after a timeout, or immediately if another message on
+//! the same connection is already waiting. A started message must complete by a deadline, and a
+//! call's first message must start by one. This bounds memory use and prevents a stalled sender
+//! from blocking others indefinitely. Small messages have a separate budget, so large publishes do
+//! not block acks and reads.
 //!
-//! An HTTP request uses its namespace's share of the budget. The namespace of an incomplete gRPC message is
-//! unknown, so those share by credentials and order of magnitude.
+//! An HTTP request uses its namespace's share of the budget. The namespace of an incomplete gRPC
+//! message is unknown, so those share by credentials and order of magnitude.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::pin::Pin;
@@ -34,7 +35,8 @@ use crate::service::send_budget::SendBudget;
 
 /// A call's first message must begin within this time.
 const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
-/// A started message must complete within this time, plus one second for every [`BYTES_PER_SECOND_MIN`] bytes.
+/// A started message must complete within this time, plus one second for every
+/// [`BYTES_PER_SECOND_MIN`] bytes.
 pub const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// See [`MESSAGE_TIMEOUT`].
 pub const BYTES_PER_SECOND_MIN: usize = 256 * 1024;
@@ -65,7 +67,9 @@ struct Budgets {
 }
 
 impl HalfRead {
-    /// Partially received messages hold at most `bytes_max`. A message larger than `message_bytes_max` reserves nothing, since its service rejects it. `send_budget` tracks how clients read responses, and `on_response` observes each response's headers.
+    /// Partially received messages hold at most `bytes_max`. A message larger than
+    /// `message_bytes_max` reserves nothing, since its service rejects it. `send_budget` tracks how
+    /// clients read responses, and `on_response` observes each response's headers.
     pub fn new(
         bytes_max: usize,
         message_bytes_max: usize,
@@ -115,7 +119,8 @@ impl<S> tower::Layer<S> for HalfRead {
     }
 }
 
-/// A service that applies the request limits, and marks a connection as busy until its response ends.
+/// A service that applies the request limits, and marks a connection as busy until its response
+/// ends.
 #[derive(Clone)]
 pub struct Bounded<S> {
     inner: S,
@@ -195,7 +200,8 @@ struct MessageCursor {
 }
 
 impl MessageCursor {
-    /// Advances over `data`. If `data` ends inside a message whose header it completed, returns the offset at which that message begins, or 0 if it began earlier.
+    /// Advances over `data`. If `data` ends inside a message whose header it completed, returns the
+    /// offset at which that message begins, or 0 if it began earlier.
     fn scan(&mut self, data: &[u8]) -> Option<usize> {
         let whole = data.len();
         let mut data = data;

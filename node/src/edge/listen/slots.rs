@@ -1,9 +1,9 @@
 //! Limits the number of connections on one port.
 //!
-//! Each connection holds a slot. When all slots are taken, a new connection evicts the longest-idle one,
-//! which has no open call, so its client only has to reconnect. If no connection is idle, the new one is
-//! closed. Idle connections therefore cannot lock out other clients, and one port cannot use up another's
-//! file descriptors.
+//! Each connection holds a slot. When all slots are taken, a new connection evicts the longest-idle
+//! one, which has no open call, so its client only has to reconnect. If no connection is idle, the
+//! new one is closed. Idle connections therefore cannot lock out other clients, and one port cannot
+//! use up another's file descriptors.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -104,7 +104,8 @@ impl Slots {
         self.take_for(Arc::default())
     }
 
-    /// Moves a connection here from another port's slots, and returns its new slot. Fails like [`Self::take`].
+    /// Moves a connection here from another port's slots, and returns its new slot. Fails like
+    /// [`Self::take`].
     pub fn adopt(&self, slot: &Arc<Slot>) -> Option<Arc<Slot>> {
         if Arc::ptr_eq(&slot.pool, &self.0) {
             return Some(Arc::clone(slot));
@@ -230,7 +231,9 @@ impl Slot {
         self.is_closing()
     }
 
-    /// Grants one message per connection permission to wait for the budget. A waiting message's unread data fills half of the connection's flow-control window, so two would starve its other calls.
+    /// Grants one message per connection permission to wait for the budget. A waiting message's
+    /// unread data fills half of the connection's flow-control window, so two would starve its
+    /// other calls.
     pub(super) fn wait(self: &Arc<Self>) -> Option<WaitGuard> {
         (!self.waits.swap(true, Ordering::AcqRel)).then(|| WaitGuard(Arc::clone(self)))
     }

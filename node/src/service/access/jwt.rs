@@ -212,7 +212,8 @@ impl Jwt {
         })
     }
 
-    /// The URL from which the caller must fetch the keys, and where to store them; `None` if the keys are in a file.
+    /// The URL from which the caller must fetch the keys, and where to store them; `None` if the
+    /// keys are in a file.
     pub fn to_fetch(&self) -> Option<(String, Arc<Fetched>)> {
         match (&self.issuer.keys, &self.keys) {
             (Keys::Url(url), Source::Url(fetched)) => Some((url.clone(), Arc::clone(fetched))),

@@ -14,7 +14,8 @@ fn base64(bytes: &[u8]) -> String {
 /// A signing key and its public JWK.
 fn key(id: &str) -> (EncodingKey, Value) {
     let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).expect("a key");
-    let point = pair.der_bytes()[1..].to_vec(); // skip the byte that marks the point as uncompressed
+    // Skip the byte that marks the point as uncompressed.
+    let point = pair.der_bytes()[1..].to_vec();
     let (x, y) = point.split_at(32);
     let jwk = json!({ "kty": "EC", "crv": "P-256", "alg": "ES256", "kid": id, "x": base64(x), "y": base64(y) });
     (EncodingKey::from_ec_der(&pair.serialize_der()), jwk)

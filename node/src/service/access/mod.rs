@@ -1,10 +1,10 @@
 //! Authentication and authorization.
 //!
-//! Until the first user is created, every authenticated request is allowed, and authentication is required
-//! only if a bootstrap token is set. After that, each request must carry [`credentials`]. The node verifies
-//! them against the replicated state (`authenticate.rs`) and checks the operation against the user's grants
-//! ([`Principal::permit`]). A command carries the revision of the user record that authorized it, and is
-//! rejected if the user has changed by the time it is applied.
+//! Until the first user is created, every authenticated request is allowed, and authentication is
+//! required only if a bootstrap token is set. After that, each request must carry [`credentials`].
+//! The node verifies them against the replicated state (`authenticate.rs`) and checks the operation
+//! against the user's grants ([`Principal::permit`]). A command carries the revision of the user
+//! record that authorized it, and is rejected if the user has changed by the time it is applied.
 
 pub mod credentials;
 pub mod jwt;
@@ -67,7 +67,8 @@ pub enum Proof {
 pub struct Proofs {
     /// Hashes and verifies passwords.
     pub passwords: Passwords,
-    /// The hash of the bootstrap token. While there are no users, this token grants full access and all other requests are rejected. With `None`, everyone has full access until then.
+    /// The hash of the bootstrap token. While there are no users, this token grants full access and
+    /// all other requests are rejected. With `None`, everyone has full access until then.
     pub first_token: Option<[u8; 32]>,
     /// Verifies JWTs from an external issuer.
     pub jwt: Option<Jwt>,
@@ -80,7 +81,8 @@ pub struct Proofs {
 pub enum Unauthenticated {
     /// There are users, and no credentials came with the request.
     Missing,
-    /// The user does not exist, or the password or token is wrong, revoked or expired. The cause is deliberately not revealed.
+    /// The user does not exist, or the password or token is wrong, revoked or expired. The cause is
+    /// deliberately not revealed.
     Wrong,
 }
 

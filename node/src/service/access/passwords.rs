@@ -1,5 +1,6 @@
-//! Password hashing with argon2id (19 MiB, two passes), as OWASP's Password Storage Cheat Sheet recommends. A
-//! hash takes about 20 ms of CPU, so hashes run one at a time and successful verifications are cached.
+//! Password hashing with argon2id (19 MiB, two passes), as OWASP's Password Storage Cheat Sheet
+//! recommends. A hash takes about 20 ms of CPU, so hashes run one at a time and successful
+//! verifications are cached.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,7 +35,8 @@ pub struct Passwords {
     random_bytes: Box<dyn Fn() -> [u8; 16] + Send + Sync>,
     running: Semaphore,
     waiting: Semaphore,
-    /// For each password that was once correct: its last result, and the hash that it was verified against.
+    /// For each password that was once correct: its last result, and the hash that it was verified
+    /// against.
     cache: Mutex<BTreeMap<CacheKey, (Option<String>, bool)>>,
     key: [u8; 16],
 }
@@ -63,7 +65,8 @@ impl Passwords {
         }
     }
 
-    /// Whether `password` matches `hash`. `None` means that the user does not exist, which takes just as long to report.
+    /// Whether `password` matches `hash`. `None` means that the user does not exist, which takes
+    /// just as long to report.
     ///
     /// # Errors
     /// Too many password operations are pending.

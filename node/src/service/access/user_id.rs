@@ -27,8 +27,8 @@ struct Header {
 }
 
 impl Principal {
-    /// Removes each `user-id` that names somebody else, unless an administrator publishes. A refusal would
-    /// break workers that pass on the headers of what they received.
+    /// Removes each `user-id` that names somebody else, unless an administrator publishes. A
+    /// refusal would break workers that pass on the headers of what they received.
     pub(in crate::service) fn remove_false_user_ids(
         &self,
         namespace: &str,
@@ -96,7 +96,8 @@ mod tests {
 
     #[test]
     fn amqp_user_id_property_is_stripped_only_if_it_names_another_user() {
-        // A content type, an empty table, a delivery mode, a timestamp, a user id and an application id.
+        // A content type, an empty table, a delivery mode, a timestamp, a user id and an
+        // application id.
         let given = b"\xb0\x58\x01t\0\0\0\0\x0212345678\x04root\x01a";
         let cleaned = b"\xb0\x48\x01t\0\0\0\0\x0212345678\x01a";
         assert_eq!(

@@ -1,10 +1,13 @@
-//! Tracks leases that a settle response reported as revoked, so that a late notification cannot deliver them.
+//! Tracks leases that a settle response reported as revoked, so that a late notification cannot
+//! deliver them.
 
 use std::collections::BTreeMap;
 
 use quorate_machine::effect::Lease;
 
-/// Leases that a settle response reported as revoked, kept until the revocation notification arrives. Their assignment notification may still be in flight, and must not cause a delivery after that response.
+/// Leases that a settle response reported as revoked, kept until the revocation notification
+/// arrives. Their assignment notification may still be in flight, and must not cause a delivery
+/// after that response.
 #[derive(Default)]
 pub(super) struct RevokedLeases {
     /// Each lease's message count, keyed by its first token, which is unique.

@@ -17,7 +17,8 @@ pub enum Request {
         id: u64,
         /// The leases to settle; if empty, the request only asks for the time.
         ranges: Vec<Range>,
-        /// [`Urgency::AtOnce`] if the client waits for the response. An ordered subscription always uses that, because other messages may be waiting for these.
+        /// [`Urgency::AtOnce`] if the client waits for the response. An ordered subscription always
+        /// uses that, because other messages may be waiting for these.
         urgency: Urgency,
     },
     /// Replaces the credit.

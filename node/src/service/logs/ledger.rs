@@ -1,7 +1,8 @@
 //! Stores the state of Kafka's coordinators under reserved keys of a namespace's KV.
 //!
-//! The gateway checks the grants for groups and transactional ids itself. A write names the versions that it
-//! depends on, so the state machine refuses that of a replaced coordinator or an earlier generation.
+//! The gateway checks the grants for groups and transactional ids itself. A write names the
+//! versions that it depends on, so the state machine refuses that of a replaced coordinator or an
+//! earlier generation.
 
 use quorate_machine::command::{Condition, Put, QuotaUse, Require, RequireVersion, Transact};
 use quorate_machine::limits::PAGE_MAX;
@@ -169,8 +170,8 @@ impl Service {
         }
     }
 
-    /// The Raft term in which this node leads the context's shard. What a coordinator keeps in memory holds
-    /// for one term.
+    /// The Raft term in which this node leads the context's shard. What a coordinator keeps in
+    /// memory holds for one term.
     ///
     /// # Errors
     /// This node is not the leader.

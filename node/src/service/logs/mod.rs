@@ -1,6 +1,7 @@
 //! Serves queues as logs of records with offsets, for the Kafka gateway.
 //!
-//! `ledger` stores what the gateway's coordinators know, and `peers` connects the gateways of all nodes.
+//! `ledger` stores what the gateway's coordinators know, and `peers` connects the gateways of all
+//! nodes.
 
 mod ledger;
 mod peers;
@@ -29,7 +30,8 @@ pub use ledger::{LedgerPage, LedgerWrite};
 pub use peers::{Gateway, GatewayNode, GroupOffset, OpenTransaction};
 
 impl Service {
-    /// Admits a namespace request that any node can serve, even one without a replica of the namespace's shard.
+    /// Admits a namespace request that any node can serve, even one without a replica of the
+    /// namespace's shard.
     ///
     /// # Errors
     /// See [`AdmitError`].
@@ -44,7 +46,8 @@ impl Service {
             .in_namespace(namespace))
     }
 
-    /// An admitted request's context for a partition of its namespace, if that is in the same shard.
+    /// An admitted request's context for a partition of its namespace, if that is in the same
+    /// shard.
     pub fn in_partition(&self, context: &Context, partition: u32) -> Option<Context> {
         let namespace = bind(context.namespace(), partition);
         (self.0.directory.catalogue().shard_of(&namespace) == context.shard())
@@ -89,7 +92,8 @@ impl Service {
         })
     }
 
-    /// The approximate time of the last data loss in shard 0, the context's shard or the partition's shard.
+    /// The approximate time of the last data loss in shard 0, the context's shard or the
+    /// partition's shard.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -255,7 +259,8 @@ impl Service {
         }
     }
 
-    /// Builds a response with `make`, which also returns its size. If the namespace's share of the send budget is exhausted, waits for capacity and builds it again.
+    /// Builds a response with `make`, which also returns its size. If the namespace's share of the
+    /// send budget is exhausted, waits for capacity and builds it again.
     pub async fn within_send_budget<T>(
         &self,
         owner: &str,
@@ -268,7 +273,8 @@ impl Service {
         made
     }
 
-    /// Submits a batch, and returns a future for its result. The caller has to [charge](Self::charge_publish) the rate limit.
+    /// Submits a batch, and returns a future for its result. The caller has to
+    /// [charge](Self::charge_publish) the rate limit.
     ///
     /// # Errors
     /// Nothing was stored, unless the future's error is [`CommandError::Unknown`].
@@ -374,7 +380,8 @@ impl Service {
         .await
     }
 
-    /// Keeps waiting for a change of a queue that has not reached all its partitions, until a deadline.
+    /// Keeps waiting for a change of a queue that has not reached all its partitions, until a
+    /// deadline.
     ///
     /// # Errors
     /// The change's own error, or [`CommandError::InTransit`] after the deadline.
@@ -450,7 +457,8 @@ impl Service {
         .await
     }
 
-    /// Creates the subscription of a share group, for which `consume` is enough. Returns whether it is new.
+    /// Creates the subscription of a share group, for which `consume` is enough. Returns whether it
+    /// is new.
     ///
     /// # Errors
     /// See [`CommandError`].

@@ -90,7 +90,8 @@ impl Service {
         *self.0.gateway.write() = Some(gateway);
     }
 
-    /// Runs a task that ends once the node is stopping. The node waits for it before it closes its files.
+    /// Runs a task that ends once the node is stopping. The node waits for it before it closes its
+    /// files.
     pub fn spawn_for_gateway(&self, task: impl Future<Output: Send + 'static> + Send + 'static) {
         self.0.streams.spawn(task);
     }
@@ -147,7 +148,8 @@ impl Service {
         }
     }
 
-    /// Aborts the transaction of a transactional id as its timeout would. Returns whether one was open.
+    /// Aborts the transaction of a transactional id as its timeout would. Returns whether one was
+    /// open.
     ///
     /// # Errors
     /// See [`CommandError`].

@@ -153,7 +153,8 @@ impl Meters {
         self.refused_calls.lock().clone()
     }
 
-    /// The publish latency (arrival to receipt) and the delivery latency (publish to first delivery).
+    /// The publish latency (arrival to receipt) and the delivery latency (publish to first
+    /// delivery).
     pub(super) fn latency_histograms(&self) -> (Histogram, Histogram) {
         (
             self.took.spread(MICROS_PER_SECOND),

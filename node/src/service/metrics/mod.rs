@@ -1,8 +1,8 @@
-//! Node metrics. Most are computed at scrape time; only values that cannot be derived later are recorded on
-//! the request path.
+//! Node metrics. Most are computed at scrape time; only values that cannot be derived later are
+//! recorded on the request path.
 //!
-//! Every node reports its own state. Only the leader reports member and queue metrics, so sums across nodes
-//! count nothing twice.
+//! Every node reports its own state. Only the leader reports member and queue metrics, so sums
+//! across nodes count nothing twice.
 
 mod meters;
 mod of_node;
@@ -18,7 +18,8 @@ pub use meters::Meters;
 pub use samples::{Gathered, Sample, Samples, Value};
 
 impl Service {
-    /// The node's metrics and, on the leader, those of the queues that the caller may see. With `None`, queue metrics are omitted.
+    /// The node's metrics and, on the leader, those of the queues that the caller may see. With
+    /// `None`, queue metrics are omitted.
     ///
     /// # Errors
     /// The credentials are invalid.

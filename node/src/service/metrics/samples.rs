@@ -65,7 +65,8 @@ impl Samples {
 
 /// The cache of queue metrics, and the settings for collecting metrics.
 pub struct Gathered {
-    /// The last result, with its time and caller. Concurrent scrapes wait on the lock during collection.
+    /// The last result, with its time and caller. Concurrent scrapes wait on the lock during
+    /// collection.
     pub(super) last: Mutex<Option<(Instant, Principal, Samples)>>,
     pub(super) subscriptions_max: usize,
     /// The labels of the version metric.
@@ -73,7 +74,8 @@ pub struct Gathered {
 }
 
 impl Gathered {
-    /// Only the `subscriptions_max` longest subscriptions get their own series. Without that limit, monitoring many clusters would cost series for every queue of each.
+    /// Only the `subscriptions_max` longest subscriptions get their own series. Without that limit,
+    /// monitoring many clusters would cost series for every queue of each.
     pub fn new(subscriptions_max: usize) -> Self {
         Self {
             last: Mutex::default(),

@@ -1,11 +1,13 @@
-//! Defines every metric. Both `/metrics` and the table in docs/metrics.md are generated from this list.
+//! Defines every metric. Both `/metrics` and the table in docs/metrics.md are generated from this
+//! list.
 
 /// The Prometheus metric type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// A value that can go up and down.
     Gauge,
-    /// A value that only increases until the process or subscription restarts. Its name ends in `_total`.
+    /// A value that only increases until the process or subscription restarts. Its name ends in
+    /// `_total`.
     Counter,
     /// A distribution of observed values.
     Histogram,

@@ -1,5 +1,5 @@
-//! Message rates and their recent history. The leader samples the replicated counters into its memory, so the
-//! history starts again when the leader changes.
+//! Message rates and their recent history. The leader samples the replicated counters into its
+//! memory, so the history starts again when the leader changes.
 
 mod history;
 
@@ -19,7 +19,8 @@ use history::{Counters, History, Name, Sample};
 pub use history::{Point, Rates, Span};
 
 const INTERVAL: Duration = Duration::from_secs(2);
-/// With more subscriptions the interval grows, so that sampling takes about the same share of a core.
+/// With more subscriptions the interval grows, so that sampling takes about the same share of a
+/// core.
 const SUBSCRIPTIONS_PER_INTERVAL: usize = 2000;
 /// Subscriptions beyond this many have no rates.
 const SUBSCRIPTIONS_MAX: usize = 100_000;

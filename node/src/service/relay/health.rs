@@ -1,6 +1,7 @@
 //! Records which partitions are down, so that messages without a key go to the others.
 //!
-//! Only partition 0 rotates such messages, so the leader of its shard watches the namespace's other shards.
+//! Only partition 0 rotates such messages, so the leader of its shard watches the namespace's other
+//! shards.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -72,7 +73,8 @@ impl Service {
         }
     }
 
-    /// A leader that has lost its majority still calls itself leader, so this needs a linearizable read.
+    /// A leader that has lost its majority still calls itself leader, so this needs a linearizable
+    /// read.
     async fn is_up(&self, partition: &str) -> bool {
         let question = Relay {
             namespace: partition.into(),

@@ -1,6 +1,9 @@
-//! Holds the message of a relayed step in partition 0 until its source has relayed earlier messages.
+//! Holds the message of a relayed step in partition 0 until its source has relayed earlier
+//! messages.
 //!
-//! A held message also delays the rest of its outbox. It therefore waits only for messages whose obstacle would block that outbox too. It does not wait for a source that is down, nor for messages at the byte quota, from which it is exempt.
+//! A held message also delays the rest of its outbox. It therefore waits only for messages whose
+//! obstacle would block that outbox too. It does not wait for a source that is down, nor for
+//! messages at the byte quota, from which it is exempt.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -20,7 +23,8 @@ use crate::service::served::Served;
 const UNPLACED: u32 = u32::MAX;
 
 impl Served {
-    /// The outboxes of a partition's messages, each with the first parcel that its target has not taken.
+    /// The outboxes of a partition's messages, each with the first parcel that its target has not
+    /// taken.
     fn oldest_unsent(&self, namespace: &str) -> Vec<(Outbound, u64)> {
         let state = self.shard.state().read();
         let mut outboxes = read::outboxes(&state, Some(namespace)).unwrap_or_default();
@@ -52,7 +56,8 @@ impl Served {
         }
     }
 
-    /// Returns in `next` the oldest parcel that this partition still has for a queue. The question's `source` is the held message's target.
+    /// Returns in `next` the oldest parcel that this partition still has for a queue. The
+    /// question's `source` is the held message's target.
     pub(super) async fn answer_oldest(
         &self,
         question: &Relay,

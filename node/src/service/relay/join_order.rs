@@ -1,6 +1,8 @@
 //! Keeps a relayed step of a fan-in or an event in order with the other messages of its partition.
 //!
-//! Its message takes a detour through partition 0. So the step waits for earlier messages, and later steps with its queue and key wait for it. If earlier messages are stuck, the step goes ahead, because other names would stall behind it; see [`super::hold`].
+//! Its message takes a detour through partition 0. So the step waits for earlier messages, and
+//! later steps with its queue and key wait for it. If earlier messages are stuck, the step goes
+//! ahead, because other names would stall behind it; see [`super::hold`].
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -41,7 +43,8 @@ impl Awaited {
 }
 
 impl Served {
-    /// Waits for the messages with these numbers that the partition of `joins` sends to working targets.
+    /// Waits for the messages with these numbers that the partition of `joins` sends to working
+    /// targets.
     pub(super) async fn await_earlier(&self, joins: &Outbound, numbers: Range<u64>) {
         let namespace = bind(&joins.namespace, joins.source);
         let mut changes = self.shard.hub.transit_changes();
@@ -75,8 +78,9 @@ impl Served {
         outboxes.iter().flat_map(each).flatten().collect()
     }
 
-    /// Waits for the relayed steps that a transaction's messages would overtake. If they take long, the
-    /// client has to send it again. Once they are stuck, a worker sets it aside and goes on with other keys.
+    /// Waits for the relayed steps that a transaction's messages would overtake. If they take long,
+    /// the client has to send it again. Once they are stuck, a worker sets it aside and goes on
+    /// with other keys.
     pub(super) async fn await_joins(
         &self,
         namespace: &str,

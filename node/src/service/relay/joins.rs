@@ -1,8 +1,9 @@
-//! Finds the partition that has the record of a fan-in or an event, and asks it whether a step fits.
+//! Finds the partition that has the record of a fan-in or an event, and asks it whether a step
+//! fits.
 //!
-//! That is partition 0, unless a client from before version 7 left the record in another. A shard that does
-//! not answer is skipped: the step then commits, and waits for partition 0. A signal fails instead if its
-//! waiter may be in that shard, because it would never reach it.
+//! That is partition 0, unless a client from before version 7 left the record in another. A shard
+//! that does not answer is skipped: the step then commits, and waits for partition 0. A signal
+//! fails instead if its waiter may be in that shard, because it would never reach it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -51,7 +52,8 @@ impl Service {
             unassign_waiter(shard, context.namespace(), join);
         }
         if shard.replica.written_version() < JOINS {
-            // A data shard is about to raise its version to that of shard 0. Otherwise the proposal rejects the joins.
+            // A data shard is about to raise its version to that of shard 0. Otherwise the proposal
+            // rejects the joins.
             let is_raising =
                 shard.id() != FIRST && self.0.directory.catalogue().layout.version >= JOINS;
             return if is_raising {
@@ -139,7 +141,8 @@ impl Service {
                 return Err(Unavailable::ShardDown(shard).into());
             }
         }
-        // A new name also takes a key in this partition. Its bytes may be freed by the step's own ack.
+        // A new name also takes a key in this partition. Its bytes may be freed by the step's own
+        // ack.
         if has_first_answered
             && answer.home.is_none()
             && let Err(ReadError::Refused(refusal @ Refusal::QuotaReached { what: "keys", .. })) =
@@ -236,7 +239,8 @@ impl Service {
     }
 }
 
-/// Clients assign a waiter without a key to its step's partition. If its queue lacks that partition, clears the assignment so that the waiter's id decides.
+/// Clients assign a waiter without a key to its step's partition. If its queue lacks that
+/// partition, clears the assignment so that the waiter's id decides.
 fn unassign_waiter(shard: &Shard, namespace: &str, join: &mut Join) {
     let (JoinKind::Wait, own @ Some(1..)) = (join.kind(), split(namespace).1) else {
         return;

@@ -1,9 +1,10 @@
-//! Relays messages and definitions between partitions, and holds responses back until they have arrived.
+//! Relays messages and definitions between partitions, and holds responses back until they have
+//! arrived.
 //!
-//! A shard's leader empties the outboxes of its partitions (`send`), and proposes what others send to them
-//! (`take`). All progress is in the state, so a new leader simply sends again. `probe` refuses a publish that
-//! partition 0 could not pass on. If it passes messages on, their source keeps them until they have arrived
-//! (`onward`).
+//! A shard's leader empties the outboxes of its partitions (`send`), and proposes what others send
+//! to them (`take`). All progress is in the state, so a new leader simply sends again. `probe`
+//! refuses a publish that partition 0 could not pass on. If it passes messages on, their source
+//! keeps them until they have arrived (`onward`).
 
 mod health;
 mod hold;
@@ -38,7 +39,8 @@ pub use take::Purpose;
 
 /// How long a call waits for its messages to reach other partitions.
 pub(super) const CALL_WAIT: Duration = Duration::from_secs(2);
-/// The same wait for a batch in a producer stream. It is longer because ending the stream costs more.
+/// The same wait for a batch in a producer stream. It is longer because ending the stream costs
+/// more.
 pub(super) const STREAM_WAIT: Duration = Duration::from_secs(5);
 /// An outbox that has been blocked for this long gets a warning.
 const WARN_AFTER: Duration = Duration::from_secs(1);
@@ -59,7 +61,8 @@ pub(super) struct Relays {
     awaited: join_order::Awaited,
     /// The shards that failed to answer a question about a join.
     silent: silence::SilentShards,
-    /// Incoming relays hold a read lock while they are proposed. A backup takes the write lock to pause them.
+    /// Incoming relays hold a read lock while they are proposed. A backup takes the write lock to
+    /// pause them.
     pub(super) gate: RwLock<()>,
 }
 
@@ -105,7 +108,8 @@ impl Served {
             .is_some())
     }
 
-    /// The number of messages in all outboxes, and how long the oldest blocked outbox has made no progress.
+    /// The number of messages in all outboxes, and how long the oldest blocked outbox has made no
+    /// progress.
     pub(super) fn transit_totals(&self) -> Result<(u64, Duration), ReadError> {
         let all = read::outboxes(&self.shard.state().read(), None)?;
         let blocked = self
@@ -123,8 +127,8 @@ impl Served {
 }
 
 impl Service {
-    /// Waits until a request's messages have arrived, so that nothing published after its response overtakes
-    /// them.
+    /// Waits until a request's messages have arrived, so that nothing published after its response
+    /// overtakes them.
     pub(super) async fn await_transit(
         &self,
         context: &Context,
@@ -155,8 +159,8 @@ impl Service {
             .await
     }
 
-    /// Refuses to create a queue while a partition still has a deleted one of that name. What was published
-    /// there would be deleted with it.
+    /// Refuses to create a queue while a partition still has a deleted one of that name. What was
+    /// published there would be deleted with it.
     pub(super) async fn await_deletion(
         &self,
         context: &Context,
@@ -196,7 +200,9 @@ impl Service {
             .sum())
     }
 
-    /// Warnings about blocked outboxes of the context's partition that affect a queue. Messages that its steps and rules publish to other queues cannot be attributed to it, so a partitioned queue shows all outboxes.
+    /// Warnings about blocked outboxes of the context's partition that affect a queue. Messages
+    /// that its steps and rules publish to other queues cannot be attributed to it, so a
+    /// partitioned queue shows all outboxes.
     pub(super) fn transit_warnings(
         &self,
         context: &Context,

@@ -1,7 +1,7 @@
 //! Relays parcels that the target may forward to further partitions.
 //!
-//! A publish is confirmed when its parcel is trimmed, so the source keeps a taken parcel until all its
-//! messages have arrived. It meanwhile sends later parcels, which may be for other partitions.
+//! A publish is confirmed when its parcel is trimmed, so the source keeps a taken parcel until all
+//! its messages have arrived. It meanwhile sends later parcels, which may be for other partitions.
 
 use std::time::Duration;
 
@@ -32,7 +32,8 @@ impl Served {
             .unwrap_or(0)
     }
 
-    /// Returns those of these parcels that are still on their way, once the unblocked ones have arrived.
+    /// Returns those of these parcels that are still on their way, once the unblocked ones have
+    /// arrived.
     pub(super) async fn await_onward(
         &self,
         outbox: &Relay,

@@ -1,8 +1,9 @@
-//! Only partition 0 has all queues, routes and exchanges, so transactions in other partitions ask it.
+//! Only partition 0 has all queues, routes and exchanges, so transactions in other partitions ask
+//! it.
 //!
-//! Subjects and exchanges are resolved each time, and their messages then travel by queue: a full one delays
-//! no other. The question about a queue's name only catches misspellings. Without an answer to that, the
-//! transaction commits and its messages wait.
+//! Subjects and exchanges are resolved each time, and their messages then travel by queue: a full
+//! one delays no other. The question about a queue's name only catches misspellings. Without an
+//! answer to that, the transaction commits and its messages wait.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -33,7 +34,8 @@ const CACHE_TTL: Duration = Duration::from_secs(10);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 const CONCURRENCY_MAX: usize = 16;
 const REMEMBERED_MAX: usize = 1024;
-// Refusal codes in a response's `next`. With any other value, `blocked` says why the message is invalid.
+// Refusal codes in a response's `next`. With any other value, `blocked` says why the message is
+// invalid.
 /// The queue does not exist.
 const NO_QUEUE: u64 = 1;
 /// The exchange in `blocked` does not exist.
@@ -44,7 +46,8 @@ const STOPPED: u64 = 3;
 const UNFIT_STEP: u64 = 4;
 const KEY_QUOTA: u64 = 5;
 const BYTE_QUOTA: u64 = 6;
-/// The queue's relay backlog is full. `pending` holds the target partition, message count and byte count.
+/// The queue's relay backlog is full. `pending` holds the target partition, message count and byte
+/// count.
 const BACKLOG: u64 = 7;
 /// Not a refusal: the shard is relaying a step or the removal of the name.
 pub(super) const IN_TRANSIT: u64 = 8;
@@ -72,7 +75,8 @@ impl Service {
         let (_, Some(1..)) = split(context.namespace()) else {
             return Ok(Routes::default());
         };
-        // Other transactions are already in order: they follow a response that waited for the arrival.
+        // Other transactions are already in order: they follow a response that waited for the
+        // arrival.
         if !all.settle.is_empty() && !all.publish.is_empty() {
             served.await_joins(context.namespace(), all).await?;
         }
@@ -281,7 +285,8 @@ pub(super) async fn check_all(
         .await
 }
 
-/// Fails with the error, unless an earlier attempt has committed the transaction while it was still valid.
+/// Fails with the error, unless an earlier attempt has committed the transaction while it was still
+/// valid.
 pub(super) async fn unless_committed(
     shard: &Shard,
     all: &Transaction,

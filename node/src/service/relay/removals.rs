@@ -1,7 +1,9 @@
-//! Keeps the steps of a fan-in or an event in order with the removals of its name: deletions and cancels.
+//! Keeps the steps of a fan-in or an event in order with the removals of its name: deletions and
+//! cancels.
 //!
-//! A request waits while another partition relays something of its name that it must not overtake. A shard
-//! that is down is skipped, except by the deletion of a name that one of its steps could complete.
+//! A request waits while another partition relays something of its name that it must not overtake.
+//! A shard that is down is skipped, except by the deletion of a name that one of its steps could
+//! complete.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,7 +26,8 @@ use crate::service::transactions::Transaction;
 use crate::service::{Context, Service};
 use crate::shards::ShardId;
 
-/// The `kind` of a probe that asks about both steps and removals. The default kind asks only about removals.
+/// The `kind` of a probe that asks about both steps and removals. The default kind asks only about
+/// removals.
 const WITH_STEPS: JoinKind = JoinKind::Wait;
 /// The `kind` of a probe that asks about signals and removals.
 const WITH_SIGNALS: JoinKind = JoinKind::Timeout;
@@ -64,7 +67,8 @@ impl Service {
         probe::unless_committed(&context.served()?.shard, all, error).await
     }
 
-    /// Checks that no step of a name is in transit, before the name is removed or its waiter is rescheduled.
+    /// Checks that no step of a name is in transit, before the name is removed or its waiter is
+    /// rescheduled.
     pub(in crate::service) async fn check_no_step(
         &self,
         context: &Context,
@@ -82,7 +86,8 @@ impl Service {
             .await
     }
 
-    /// Checks that a step would not overtake a removal. While partition 0 is down, the step waits only for other partitions' removals and signals.
+    /// Checks that a step would not overtake a removal. While partition 0 is down, the step waits
+    /// only for other partitions' removals and signals.
     pub(super) async fn check_no_removal(
         &self,
         served: &Served,
@@ -137,7 +142,8 @@ impl Service {
     }
 }
 
-/// Decides from the shards' responses whether a request may proceed. An outage is reported as backpressure, so it does not use up a message's attempts.
+/// Decides from the shards' responses whether a request may proceed. An outage is reported as
+/// backpressure, so it does not use up a message's attempts.
 fn check_answers(
     question: &Join,
     first: ShardId,
@@ -170,7 +176,8 @@ fn check_answers(
     }
 }
 
-/// Builds a probe about a name. The outbox of its `home` partition is ignored, because that keeps the order itself.
+/// Builds a probe about a name. The outbox of its `home` partition is ignored, because that keeps
+/// the order itself.
 fn question(key: &str) -> Join {
     Join {
         key: key.into(),
@@ -185,7 +192,8 @@ pub(super) fn is_question(join: &Join) -> bool {
     join.removes && join.queue.is_empty() && join.kind() != JoinKind::Signal
 }
 
-/// Answers another shard's probe. It waits only for the steps that are already in the outboxes, since a busy name always has newer ones.
+/// Answers another shard's probe. It waits only for the steps that are already in the outboxes,
+/// since a busy name always has newer ones.
 pub(super) async fn answer(
     served: &Served,
     namespace: &str,

@@ -1,4 +1,5 @@
-//! Empties a shard's outboxes. Each target of an outbox has one relay in flight, which keeps their order.
+//! Empties a shard's outboxes. Each target of an outbox has one relay in flight, which keeps their
+//! order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

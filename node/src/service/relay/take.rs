@@ -119,7 +119,9 @@ impl Service {
                 "unexpected reply type from the state machine".into(),
             ));
         };
-        // Before version 7, a source trims and confirms everything that is accepted, so it must have arrived first. For a named queue, `pending` shows that instead, because the span may include the source's own parcels.
+        // Before version 7, a source trims and confirms everything that is accepted, so it must
+        // have arrived first. For a named queue, `pending` shows that instead, because the span may
+        // include the source's own parcels.
         if let Some(span) = onward.filter(|_| outbox.queue.is_empty()) {
             // Waiting for a blocked outbox would hold up the source's other relays.
             served

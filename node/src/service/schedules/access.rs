@@ -38,7 +38,8 @@ pub(in crate::service) fn permit_key(context: &Context, entry: &KvEntry) -> Resu
     }
 }
 
-/// Checks a permission on a schedule's queue. The denial names only the schedule: the queue may be hidden.
+/// Checks a permission on a schedule's queue. The denial names only the schedule: the queue may be
+/// hidden.
 pub(super) fn permit(
     context: &Context,
     permission: Permission,

@@ -1,9 +1,9 @@
 //! Schedules: publish a message on a cron expression, once per occurrence.
 //!
-//! A schedule is stored under a reserved key in the key-value store. The leader publishes a due message and
-//! writes the next due time in one transaction, conditional on the key's version ([`publish`]). Each
-//! occurrence therefore produces one message even across leader changes, and the state machine needs no
-//! schedule-specific command. See `docs/adr/012-schedules.md`.
+//! A schedule is stored under a reserved key in the key-value store. The leader publishes a due
+//! message and writes the next due time in one transaction, conditional on the key's version
+//! ([`publish`]). Each occurrence therefore produces one message even across leader changes, and
+//! the state machine needs no schedule-specific command. See `docs/adr/012-schedules.md`.
 
 mod access;
 mod publish;
@@ -170,7 +170,8 @@ impl Service {
         }
     }
 
-    /// Pauses a schedule, or resumes it from its next occurrence. Returns false if it does not exist.
+    /// Pauses a schedule, or resumes it from its next occurrence. Returns false if it does not
+    /// exist.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -234,7 +235,8 @@ impl Service {
         }
     }
 
-    /// The schedules on whose queues the caller has a permission, sorted by name, and whether there are more.
+    /// The schedules on whose queues the caller has a permission, sorted by name, and whether there
+    /// are more.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -324,7 +326,8 @@ impl Service {
         })
     }
 
-    /// Reads a schedule and its version. The caller must be allowed to publish to its current queue, and to `queue` if given.
+    /// Reads a schedule and its version. The caller must be allowed to publish to its current
+    /// queue, and to `queue` if given.
     async fn schedule(
         &self,
         context: &Context,

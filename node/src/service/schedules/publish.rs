@@ -25,7 +25,8 @@ use crate::shards::{Shard, ShardId};
 
 /// An occurrence older than this counts as missed.
 const MISSED_AFTER_MS: u64 = 60_000;
-/// The delay before a failed publish is retried. It also caps every sleep, because replicated time may advance faster than the local timer.
+/// The delay before a failed publish is retried. It also caps every sleep, because replicated time
+/// may advance faster than the local timer.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The causes of at most this many failures are kept for listings, and logged.
@@ -75,8 +76,9 @@ pub(in crate::service) async fn publish_while_leader(service: Service, served: A
 }
 
 impl Service {
-    /// Publishes what is due in a shard that this node leads, and returns when the next schedule is due. It
-    /// lets a test cluster stop at each occurrence while it skips time. Failing ones are ignored.
+    /// Publishes what is due in a shard that this node leads, and returns when the next schedule is
+    /// due. It lets a test cluster stop at each occurrence while it skips time. Failing ones are
+    /// ignored.
     ///
     /// # Errors
     /// The state cannot be read.
@@ -278,7 +280,8 @@ async fn publish(
     false
 }
 
-/// The time to publish for. A schedule that skips missed times takes the latest one, if that is recent.
+/// The time to publish for. A schedule that skips missed times takes the latest one, if that is
+/// recent.
 fn occurrence(timetable: Option<&Timetable>, row: &Row, now_ms: u64) -> Option<u64> {
     if !row.skip_missed || now_ms - row.next_ms <= MISSED_AFTER_MS {
         return Some(row.next_ms);
@@ -291,7 +294,8 @@ fn occurrence(timetable: Option<&Timetable>, row: &Row, now_ms: u64) -> Option<u
 
 /// Adds headers with the schedule's name and due time.
 fn with_headers(message: &Bytes, name: &str, due_ms: u64) -> Bytes {
-    let mut message = Message::decode(message.clone()).unwrap_or_default(); // validated when the schedule was stored
+    // Validated when the schedule was stored.
+    let mut message = Message::decode(message.clone()).unwrap_or_default();
     let header = |name: &str, value: String| Header {
         name: name.into(),
         value: value.into(),

@@ -8,7 +8,8 @@ use quorate_machine::reply::Refusal;
 
 use crate::service::transactions::Transaction;
 
-/// The maximum size of a schedule's message. It has to fit in a KV value together with the other fields.
+/// The maximum size of a schedule's message. It has to fit in a KV value together with the other
+/// fields.
 const MESSAGE_BYTES_MAX: usize = 60 * 1024;
 
 /// The KV value that stores a schedule. The tags are frozen.

@@ -1,8 +1,9 @@
 //! Computes a schedule's next due time from its cron expression and time zone.
 //!
-//! When daylight saving time skips a local time, the schedule fires at the first moment after the gap. When a
-//! local time occurs twice, it fires once, but schedules with `*` or a step in the time keep firing through
-//! both. The time zone database is compiled in, so all nodes of one release agree.
+//! When daylight saving time skips a local time, the schedule fires at the first moment after the
+//! gap. When a local time occurs twice, it fires once, but schedules with `*` or a step in the time
+//! keep firing through both. The time zone database is compiled in, so all nodes of one release
+//! agree.
 
 use croner::Cron;
 use croner::parser::{CronParser, FixedTimeRule, Seconds};

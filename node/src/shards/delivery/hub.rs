@@ -12,7 +12,8 @@ use tokio::time::Instant;
 
 use super::watches::{Watch, Watches};
 
-/// The most notifications queued for one consumer's stream. Credit limits assignments, so a consumer that exceeds this has stopped reading, and loses its stream.
+/// The most notifications queued for one consumer's stream. Credit limits assignments, so a
+/// consumer that exceeds this has stopped reading, and loses its stream.
 const NOTIFICATIONS_MAX: usize = 16 * 1024;
 
 /// A notification for one consumer.
@@ -44,7 +45,8 @@ struct Session {
     lost_at: Option<Instant>,
     /// Whether deliveries are paused until the session is attached again.
     is_muted: bool,
-    /// Whether the session had a stream to this leader. If so, a missing stream means that the consumer disconnected.
+    /// Whether the session had a stream to this leader. If so, a missing stream means that the
+    /// consumer disconnected.
     was_here: bool,
 }
 
@@ -103,7 +105,9 @@ impl Hub {
         self.queue_watches.add(owner, queue)
     }
 
-    /// Registers a consumer's stream, which receives all later notifications, and ends the stream of an earlier generation. The new stream ends immediately if a later generation exists, or if its session was already [muted](Self::mute).
+    /// Registers a consumer's stream, which receives all later notifications, and ends the stream
+    /// of an earlier generation. The new stream ends immediately if a later generation exists, or
+    /// if its session was already [muted](Self::mute).
     pub fn open(
         &self,
         consumer: u64,
@@ -123,7 +127,8 @@ impl Hub {
         receiver
     }
 
-    /// Registers a session without a stream; it expires unless one opens in time. Does nothing if this or a later generation is already known.
+    /// Registers a session without a stream; it expires unless one opens in time. Does nothing if
+    /// this or a later generation is already known.
     pub(super) fn register_absent(&self, consumer: u64, generation: u64, session_timeout_ms: u64) {
         let mut consumers = self.consumers.lock();
         if consumers
@@ -169,7 +174,8 @@ impl Hub {
         self.transit.subscribe()
     }
 
-    /// Routes an effect to its stream or watches. Only a leader tracks sessions that have no stream yet; another node loads them from the state when it becomes leader.
+    /// Routes an effect to its stream or watches. Only a leader tracks sessions that have no stream
+    /// yet; another node loads them from the state when it becomes leader.
     pub(super) fn route_effect(&self, effect: Effect, leading: bool) {
         let (consumer, notification) = match effect {
             Effect::Attached {
@@ -221,7 +227,8 @@ impl Hub {
             .collect()
     }
 
-    /// Mutes and returns the sessions that have been without a stream for `after`, so that their deliveries can be paused. Each is returned only once.
+    /// Mutes and returns the sessions that have been without a stream for `after`, so that their
+    /// deliveries can be paused. Each is returned only once.
     pub(super) fn mute(&self, now: Instant, after: Duration) -> Vec<Absent> {
         let mut muted = Vec::new();
         for (consumer, session) in self.consumers.lock().iter_mut() {

@@ -1,8 +1,9 @@
 //! Leader-side tasks that act on the effects of applied log entries.
 //!
-//! The state machine assigns messages to consumers. This module notifies the consumers' streams, advances
-//! replicated time (`ticker`) and expires disconnected sessions (`sessions`). None of its state needs to be
-//! durable: a consumer that resumes its session gets its leases back from the replicated state.
+//! The state machine assigns messages to consumers. This module notifies the consumers' streams,
+//! advances replicated time (`ticker`) and expires disconnected sessions (`sessions`). None of its
+//! state needs to be durable: a consumer that resumes its session gets its leases back from the
+//! replicated state.
 
 mod hub;
 pub mod one_shot;
@@ -98,7 +99,8 @@ async fn dispatch(
     due.send_replace(stored.unwrap_or_default());
     let leadership = replica.leadership();
     while let Some(entry) = applied.recv().await {
-        // Wake the ticker only for an earlier deadline. Nearly every settle postpones it, which the ticker sees when it wakes for the old one.
+        // Wake the ticker only for an earlier deadline. Nearly every settle postpones it, which the
+        // ticker sees when it wakes for the old one.
         due.send_if_modified(|due| {
             let former = std::mem::replace(due, entry.next_deadline_ms);
             due.unwrap_or(u64::MAX) < former.unwrap_or(u64::MAX)

@@ -1,7 +1,8 @@
 //! One-shot consumer sessions, whose leases outlive the request that received them.
 //!
-//! To the state machine such a session is an ordinary consumer. The leader recognizes it by its name, and
-//! keeps it without a stream for as long as it holds leases. See `docs/adr/016-http-api.md`.
+//! To the state machine such a session is an ordinary consumer. The leader recognizes it by its
+//! name, and keeps it without a stream for as long as it holds leases. See
+//! `docs/adr/016-http-api.md`.
 
 use bytes::Bytes;
 use quorate_machine::read::ConsumerInfo;

@@ -1,8 +1,8 @@
-//! Handles disconnected consumers: stops assigning messages to them after a short delay, and ends their
-//! sessions when the session timeout expires.
+//! Handles disconnected consumers: stops assigning messages to them after a short delay, and ends
+//! their sessions when the session timeout expires.
 //!
-//! The timers are local to the leader; only the resulting commands are replicated. They name the disconnected
-//! session generation, so they do not affect a session that has since been resumed.
+//! The timers are local to the leader; only the resulting commands are replicated. They name the
+//! disconnected session generation, so they do not affect a session that has since been resumed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,9 +41,11 @@ pub async fn run(replica: Replica, proposer: Proposer, hub: Arc<Hub>) {
         if !planted(Bug::SessionsNotAdopted) {
             adopt_sessions(&hub, &replica);
         }
-        // Compare terms: if leadership was lost and regained between two checks, sessions may have attached elsewhere.
+        // Compare terms: if leadership was lost and regained between two checks, sessions may have
+        // attached elsewhere.
         while leads_in(&leadership, term) {
-            // Pause deliveries with a credit of 0; the next attach sets a new credit. If the proposal fails, the session still expires later.
+            // Pause deliveries with a credit of 0; the next attach sets a new credit. If the
+            // proposal fails, the session still expires later.
             let absent = hub.mute(Instant::now(), MUTE_AFTER).into_iter();
             let muted = absent
                 .filter(|one| one_shot(&replica, one.consumer).is_none())
@@ -88,9 +90,11 @@ pub async fn run(replica: Replica, proposer: Proposer, hub: Arc<Hub>) {
                 if buggify("node/sessions/end_twice") {
                     let _ = proposer.propose(end()).await;
                 }
-                // On success, the entry's effect removes the session from the hub. An unknown outcome is retried in the next round.
+                // On success, the entry's effect removes the session from the hub. An unknown
+                // outcome is retried in the next round.
                 if let Ok(Err(_)) = proposer.propose(end()).await {
-                    // The session has ended, or was resumed under another generation, whose timer must then start.
+                    // The session has ended, or was resumed under another generation, whose timer
+                    // must then start.
                     hub.forget(consumer, generation);
                     adopt_sessions(&hub, &replica);
                 }

@@ -1,5 +1,5 @@
-//! Advances replicated time. The leader proposes a tick when the earliest deadline is due, or when the log
-//! has had no new timestamp for a while.
+//! Advances replicated time. The leader proposes a tick when the earliest deadline is due, or when
+//! the log has had no new timestamp for a while.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,8 @@ use crate::shards::proposal::{LeaderTime, Proposer, STAMP_AGE_MS_MAX};
 
 /// The minimum pause between ticks, so that due work that cannot complete causes no busy loop.
 const TICK_INTERVAL_MIN: Duration = Duration::from_millis(5);
-/// The maximum pause between ticks. A pause lasts as long as the preceding tick took, so other commands get half of the time even if a million messages are due.
+/// The maximum pause between ticks. A pause lasts as long as the preceding tick took, so other
+/// commands get half of the time even if a million messages are due.
 const TICK_PAUSE_MAX: Duration = Duration::from_millis(50);
 /// The maximum sleep, because replicated time may run slightly faster than the timer.
 const TICK_INTERVAL_MAX: Duration = Duration::from_secs(1);

@@ -136,7 +136,8 @@ impl Batcher {
         Some((commands, callers))
     }
 
-    /// The next queued command. While the batch has only deferrable commands, waits for one until `linger_until`.
+    /// The next queued command. While the batch has only deferrable commands, waits for one until
+    /// `linger_until`.
     async fn next_command(
         &mut self,
         linger_until: &mut Option<tokio::time::Instant>,
@@ -169,7 +170,8 @@ fn command_bytes(command: &Measured) -> usize {
 }
 
 impl QueuedCommand {
-    /// Whether the caller is still waiting. A caller that gave up got an unknown outcome and may have moved on, so its command is better dropped than proposed late.
+    /// Whether the caller is still waiting. A caller that gave up got an unknown outcome and may
+    /// have moved on, so its command is better dropped than proposed late.
     fn is_awaited(&self) -> bool {
         !self.caller.answer.is_closed()
     }

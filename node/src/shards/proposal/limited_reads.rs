@@ -1,4 +1,5 @@
-//! Bounds the rows that the proposer reads for one entry, because every client of the shard waits for it.
+//! Bounds the rows that the proposer reads for one entry, because every client of the shard waits
+//! for it.
 
 use std::cell::Cell;
 

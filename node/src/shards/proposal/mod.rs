@@ -1,9 +1,9 @@
 //! The proposer batches commands into Raft log entries.
 //!
-//! An idle proposer sends a command immediately; commands that arrive while earlier entries are in flight
-//! share the next entry. This gives low latency when idle and larger batches under load. Only commands that
-//! no caller is waiting for are delayed briefly ([`Urgency`]), because an entry with one command costs about
-//! as much as an entry with a thousand.
+//! An idle proposer sends a command immediately; commands that arrive while earlier entries are in
+//! flight share the next entry. This gives low latency when idle and larger batches under load.
+//! Only commands that no caller is waiting for are delayed briefly ([`Urgency`]), because an entry
+//! with one command costs about as much as an entry with a thousand.
 
 mod gather;
 mod limited_reads;
@@ -51,7 +51,8 @@ pub struct Proposer {
 }
 
 impl Proposer {
-    /// Starts a shard's proposer, which runs until `stop` is cancelled. Commands that are still queued then fail with [`NotDone::NotLeader`], since they were never proposed.
+    /// Starts a shard's proposer, which runs until `stop` is cancelled. Commands that are still
+    /// queued then fail with [`NotDone::NotLeader`], since they were never proposed.
     pub fn start(
         replica: Replica,
         time: Arc<LeaderTime>,
@@ -82,10 +83,12 @@ impl Proposer {
         )
     }
 
-    /// Queues a command, waiting for capacity if necessary. On return, its order among the commands is fixed. The result comes later, through the returned [`Pending`].
+    /// Queues a command, waiting for capacity if necessary. On return, its order among the commands
+    /// is fixed. The result comes later, through the returned [`Pending`].
     pub async fn submit(&self, command: Measured, urgency: Urgency, permit: Permit) -> Pending {
         let (answer, receiver) = oneshot::channel();
-        // If the proposer has stopped, the send below drops the reply channel, which `Pending` reports.
+        // If the proposer has stopped, the send below drops the reply channel, which `Pending`
+        // reports.
         let held = Holding::new(Component::Waiting, command.bytes());
         let caller = Caller {
             answer,
@@ -143,7 +146,8 @@ impl Pending {
         Self { rewrite, ..self }
     }
 
-    /// Waits for the result. A timeout gives [`NotDone::Unknown`], since the entry may still be committed.
+    /// Waits for the result. A timeout gives [`NotDone::Unknown`], since the entry may still be
+    /// committed.
     pub async fn answer(self) -> Answer {
         match tokio::time::timeout_at(self.deadline, self.receiver).await {
             Ok(Ok(_)) if buggify("node/proposal/lose_answer") => Err(NotDone::Unknown),
@@ -151,7 +155,8 @@ impl Pending {
                 Some(rewrite) => rewrite(answer),
                 None => answer,
             },
-            Ok(Err(_)) => Err(NotDone::NotLeader { leader: None }), // dropped before it was proposed
+            // Dropped before it was proposed.
+            Ok(Err(_)) => Err(NotDone::NotLeader { leader: None }),
             Err(_) => Err(NotDone::Unknown),
         }
     }
@@ -223,7 +228,8 @@ impl Packer {
                 None
             };
             is_new = first.is_some();
-            // The raise goes last, since no caller waits for its reply. It fits in the space reserved for the entry's header.
+            // The raise goes last, since no caller waits for its reply. It fits in the space
+            // reserved for the entry's header.
             commands.extend(
                 first.and_then(|to| Measured::of(Op::RaiseVersion(RaiseVersion { to })).ok()),
             );

@@ -1,32 +1,37 @@
 //! Replicated time: the timestamps that the leader writes into log entries.
 //!
-//! Leases, retries and expiry use replicated time, so one node's wrong clock must not shift it. The rules:
+//! Leases, retries and expiry use replicated time, so one node's wrong clock must not shift it. The
+//! rules:
 //!
-//! * **Under a stable leader**, time follows the leader's monotonic clock and slews towards its wall clock by
-//!   at most 10% of elapsed time. A wall clock jump has no immediate effect, and time never stops.
-//! * **A new leader continues** from the last timestamp it applied, plus the monotonic time elapsed since.
-//!   Its wall clock is ignored at that point. A timestamp that arrives late counts as at least the previous
-//!   one plus 90% of the time elapsed since, which is the slowest that replicated time can run.
-//! * **A leader with no recent timestamp** consults the voters. If it has not yet applied a timestamp from a
-//!   then-current term, time steps forward to the value that a majority of their clocks have reached. This
-//!   gives a new cluster, or one that was down for days, the correct time. A voter that elected it may be far
-//!   behind, so it checks again when it first hears from each other voter.
-//! * **The leader writes a timestamp** at least every [`STAMP_AGE_MS_MAX`], so that its successor has a
-//!   recent one even if the cluster is idle.
-//! * **A read uses a time at most [`UNSTAMPED_MS_MAX`] past the last timestamp**, because the next leader may
-//!   not take the same step. After a larger step, the read waits for a new timestamp.
+//! * **Under a stable leader**, time follows the leader's monotonic clock and slews towards its
+//!   wall clock by at most 10% of elapsed time. A wall clock jump has no immediate effect, and time
+//!   never stops.
+//! * **A new leader continues** from the last timestamp it applied, plus the monotonic time elapsed
+//!   since. Its wall clock is ignored at that point. A timestamp that arrives late counts as at
+//!   least the previous one plus 90% of the time elapsed since, which is the slowest that
+//!   replicated time can run.
+//! * **A leader with no recent timestamp** consults the voters. If it has not yet applied a
+//!   timestamp from a then-current term, time steps forward to the value that a majority of their
+//!   clocks have reached. This gives a new cluster, or one that was down for days, the correct
+//!   time. A voter that elected it may be far behind, so it checks again when it first hears from
+//!   each other voter.
+//! * **The leader writes a timestamp** at least every [`STAMP_AGE_MS_MAX`], so that its successor
+//!   has a recent one even if the cluster is idle.
+//! * **A read uses a time at most [`UNSTAMPED_MS_MAX`] past the last timestamp**, because the next
+//!   leader may not take the same step. After a larger step, the read waits for a new timestamp.
 //!
 //! Consequences:
 //!
 //! * Nothing expires because the current or the next leader's clock is wrong.
-//! * On a leader change, time falls behind by the delay in applying and observing the last timestamp:
-//!   [`POLL_INTERVAL`] plus replication latency, or up to 250 ms in a healthy cluster. A later step to a
-//!   correct clock is no larger, so no deadline fires more than that early.
-//! * If replicated time is wrong because a majority had wrong clocks after a full outage, correcting it takes
-//!   ten times the error. Meanwhile it runs at 90% to 110% speed, and deadlines still follow it. Fixing the
-//!   clocks and restarting all nodes steps it forward immediately; it never steps back.
-//! * A single slow clock has the same effect if the first leader needs that node's vote and never hears from
-//!   enough other voters: when two clocks differ, the earlier one is the safer choice.
+//! * On a leader change, time falls behind by the delay in applying and observing the last
+//!   timestamp: [`POLL_INTERVAL`] plus replication latency, or up to 250 ms in a healthy cluster. A
+//!   later step to a correct clock is no larger, so no deadline fires more than that early.
+//! * If replicated time is wrong because a majority had wrong clocks after a full outage,
+//!   correcting it takes ten times the error. Meanwhile it runs at 90% to 110% speed, and deadlines
+//!   still follow it. Fixing the clocks and restarting all nodes steps it forward immediately; it
+//!   never steps back.
+//! * A single slow clock has the same effect if the first leader needs that node's vote and never
+//!   hears from enough other voters: when two clocks differ, the earlier one is the safer choice.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,7 +47,8 @@ use crate::clock::Clock;
 
 /// A leader writes a timestamp at least this often.
 pub const STAMP_AGE_MS_MAX: u64 = 10_000;
-/// If a leader's time is further than this past the last timestamp, it has stepped or its entries are not committing.
+/// If a leader's time is further than this past the last timestamp, it has stepped or its entries
+/// are not committing.
 pub const UNSTAMPED_MS_MAX: u64 = 2 * STAMP_AGE_MS_MAX;
 /// How long a read waits for the timestamp after a step. The ticker notices a step within a second.
 const STAMP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -50,10 +56,12 @@ const STAMP_TIMEOUT: Duration = Duration::from_secs(2);
 const SLEW: u64 = 10;
 /// How often a replica checks the latest applied timestamp.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The maximum lag at a leader change that `docs/semantics.md` promises, provided that replication takes no longer than this minus [`POLL_INTERVAL`].
+/// The maximum lag at a leader change that `docs/semantics.md` promises, provided that replication
+/// takes no longer than this minus [`POLL_INTERVAL`].
 #[cfg(test)]
 const LAG_MS_MAX: u64 = 250;
-/// A new leader warns if its clock differs from replicated time by more than this. It is also the threshold for a corrective step.
+/// A new leader warns if its clock differs from replicated time by more than this. It is also the
+/// threshold for a corrective step.
 const CLOCK_DIFFERENCE_MS_MAX: u64 = 5_000;
 
 /// A shard's replicated time, as this node would write it into an entry.
@@ -118,14 +126,16 @@ impl LeaderTime {
         now_ms
     }
 
-    /// Like [`Self::now_ms`], but `None` unless this process leads or has applied a timestamp from a then-current term.
+    /// Like [`Self::now_ms`], but `None` unless this process leads or has applied a timestamp from
+    /// a then-current term.
     pub fn known_ms(&self) -> Option<u64> {
         let now_ms = self.now_ms();
         let leader_clock = self.leader_clock.lock();
         (leader_clock.knows_time || leader_clock.leading.is_some()).then_some(now_ms)
     }
 
-    /// The time for a request that may have arrived before this node became leader. A process that does not know the time yet uses its wall clock, because its last timestamp may be days old.
+    /// The time for a request that may have arrived before this node became leader. A process that
+    /// does not know the time yet uses its wall clock, because its last timestamp may be days old.
     pub fn likely_ms(&self) -> u64 {
         self.known_ms()
             .unwrap_or_else(|| self.now_ms().max(self.clock.now_ms()))
@@ -169,7 +179,8 @@ impl LeaderTime {
 
     fn applied_stamp(&self) -> AppliedStamp {
         let state = self.replica.state().read();
-        // An unreadable state is about to stop the node. Until then, 0 is safe, since it is older than any timestamp.
+        // An unreadable state is about to stop the node. Until then, 0 is safe, since it is older
+        // than any timestamp.
         let stamp_ms = read::now_ms(&state).unwrap_or_default();
         AppliedStamp {
             stamp_ms,
@@ -196,10 +207,12 @@ struct LeaderClock {
     /// A lower bound on replicated time, and when it was computed.
     floor_us: u64,
     floor_at: Duration,
-    /// The term of the last applied entry, and the latest timestamp when that term was first seen. Any later timestamp belongs to that term.
+    /// The term of the last applied entry, and the latest timestamp when that term was first seen.
+    /// Any later timestamp belongs to that term.
     term: u64,
     stamp_before_ms: u64,
-    /// Whether a timestamp from a then-current term was applied, so that this process knows the time.
+    /// Whether a timestamp from a then-current term was applied, so that this process knows the
+    /// time.
     knows_time: bool,
     leading: Option<Leading>,
     /// When reads began to wait for the next timestamp.
@@ -212,7 +225,8 @@ struct Leading {
     term: u64,
     now_us: u64,
     at: Duration,
-    /// The number of voters that have not reported their clocks, which may yet show a much later time.
+    /// The number of voters that have not reported their clocks, which may yet show a much later
+    /// time.
     unheard: usize,
 }
 
@@ -271,7 +285,8 @@ impl LeaderClock {
                 }
             }
         };
-        // A former leader's timestamp still counts if it was applied here only after this leadership began.
+        // A former leader's timestamp still counts if it was applied here only after this
+        // leadership began.
         let now_us = leading.now_us.max(self.stamp_ms.saturating_mul(1000));
         self.leading = Some(Leading { now_us, ..leading });
         now_us / 1000
@@ -286,13 +301,15 @@ impl LeaderClock {
             .max(self.lower_bound_us(at))
     }
 
-    /// A lower bound on the time: extrapolated from the timestamp that arrived fastest, assuming that the leader always slews backwards.
+    /// A lower bound on the time: extrapolated from the timestamp that arrived fastest, assuming
+    /// that the leader always slews backwards.
     fn lower_bound_us(&self, at: Duration) -> u64 {
         let passed = micros(at.saturating_sub(self.floor_at));
         self.floor_us.saturating_add(passed - passed / SLEW)
     }
 
-    /// All reads share one [`STAMP_TIMEOUT`]: after it, a cluster that cannot write is read without delay.
+    /// All reads share one [`STAMP_TIMEOUT`]: after it, a cluster that cannot write is read without
+    /// delay.
     fn awaits_stamp(&mut self, at: Duration) -> bool {
         at.saturating_sub(*self.awaited_at.get_or_insert(at)) < STAMP_TIMEOUT
     }
@@ -466,7 +483,8 @@ mod tests {
     fn first_leader_after_an_outage_or_bootstrap_adopts_its_wall_clock() {
         let mut leader_clock = LeaderClock::default();
         assert_eq!(leader_clock.now_ms(Some(1), THEN, s(1)), THEN);
-        // Entries from before the outage are applied along with the new leader's first entry, and say nothing about the current time.
+        // Entries from before the outage are applied along with the new leader's first entry, and
+        // say nothing about the current time.
         let mut leader_clock = LeaderClock::default();
         leader_clock.observe(
             AppliedStamp {
@@ -549,7 +567,10 @@ mod tests {
         assert_eq!(leader_clock.now_ms(Some(2), THEN, s(12)), THEN + 5900);
     }
 
-    /// Simulates a leader whose time runs at `percent`, which writes occasional timestamps and then fails. A follower receives them late, checks them every [`POLL_INTERVAL`], and takes over. Returns how far its time is ahead of the former leader's, and the time since the last timestamp, in milliseconds.
+    /// Simulates a leader whose time runs at `percent`, which writes occasional timestamps and then
+    /// fails. A follower receives them late, checks them every [`POLL_INTERVAL`], and takes over.
+    /// Returns how far its time is ahead of the former leader's, and the time since the last
+    /// timestamp, in milliseconds.
     fn change_of_leaders(percent: u64, draw: &mut impl FnMut(u64) -> u64) -> (i64, u64) {
         let by_leader = |at_ms: u64| THEN + at_ms * percent / 100;
         let late_ms = 200;
@@ -611,7 +632,8 @@ mod tests {
     #[test]
     fn entry_applied_late_does_not_set_cluster_time_back_to_its_timestamp() {
         let mut leader_clock = follower();
-        // Written after one second but applied after five: its leader was cut off, and another node led in between.
+        // Written after one second but applied after five: its leader was cut off, and another node
+        // led in between.
         leader_clock.observe(
             AppliedStamp {
                 stamp_ms: THEN + 1000,

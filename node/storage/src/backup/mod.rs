@@ -1,4 +1,5 @@
-//! The backup format: a shard's rows as of one log entry, as a byte stream. Numbers are little-endian.
+//! The backup format: a shard's rows as of one log entry, as a byte stream. Numbers are
+//! little-endian.
 //!
 //! ```text
 //! "quorate backup\n" | head | chunk … | end
@@ -8,12 +9,12 @@
 //! end (3)        xxh3-128 of all bytes before this frame
 //! ```
 //!
-//! A cluster with data shards writes one such section for each. That of shard 0 comes last, and ends the
-//! backup.
+//! A cluster with data shards writes one such section for each. That of shard 0 comes last, and
+//! ends the backup.
 //!
-//! Two checksums protect a backup. The final one covers the bytes. The digest in the header covers the rows;
-//! the state machine maintains it entry by entry, so it also detects rows that the disk lost before the
-//! backup.
+//! Two checksums protect a backup. The final one covers the bytes. The digest in the header covers
+//! the rows; the state machine maintains it entry by entry, so it also detects rows that the disk
+//! lost before the backup.
 
 pub(crate) mod frame;
 mod head;

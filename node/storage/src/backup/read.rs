@@ -41,7 +41,8 @@ pub enum Piece {
     End(Summary),
 }
 
-/// An incremental backup parser that buffers at most one frame. Its output must not be trusted until [`Reader::finish`] succeeds.
+/// An incremental backup parser that buffers at most one frame. Its output must not be trusted
+/// until [`Reader::finish`] succeeds.
 #[derive(Default)]
 pub struct Reader {
     pending: BytesMut,

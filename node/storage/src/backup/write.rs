@@ -11,7 +11,8 @@ use super::head::Head;
 use crate::error::Error;
 use crate::state::{Chunks, State};
 
-/// A backup being read from the state. Like a snapshot, it pins LMDB pages and log records while it exists.
+/// A backup being read from the state. Like a snapshot, it pins LMDB pages and log records while it
+/// exists.
 pub struct Backup {
     /// `None` once the head frame has been returned.
     head: Option<Head>,

@@ -1,5 +1,5 @@
-//! A batch, the unit of atomic writes to the log: the pending records of all shards and the heads that they
-//! change. All numbers are little-endian:
+//! A batch, the unit of atomic writes to the log: the pending records of all shards and the heads
+//! that they change. All numbers are little-endian:
 //!
 //! ```text
 //!  0 magic "QBAT" | 4 version u16 | 6 zero u16
@@ -10,9 +10,9 @@
 //! 48 heads | records | zeros up to the next block
 //! ```
 //!
-//! A reused segment still contains old batches. Their segment and batch numbers are lower, so they cannot be
-//! mistaken for new ones. A payload cannot be mistaken for a batch either, because the checksum seed is
-//! unique to the directory.
+//! A reused segment still contains old batches. Their segment and batch numbers are lower, so they
+//! cannot be mistaken for new ones. A payload cannot be mistaken for a batch either, because the
+//! checksum seed is unique to the directory.
 
 use std::ops::Range;
 
@@ -36,7 +36,8 @@ const MAGIC: &[u8; 4] = b"QBAT";
 const BUFFER_BYTES_KEPT: usize = 4 << 20;
 /// The most that is read ahead at once when records are small or every block is scanned.
 const WINDOW_BYTES: u64 = 2 << 20;
-/// After skipping a payload this large, only two blocks are read, since the next payload is probably large too.
+/// After skipping a payload this large, only two blocks are read, since the next payload is
+/// probably large too.
 const SKIP_BYTES: u64 = 32 << 10;
 
 /// A position in the chain of batches: the values that the next batch must carry.
@@ -73,7 +74,8 @@ pub(crate) struct Buffer {
 }
 
 impl Buffer {
-    /// Encodes a batch for this segment and chain position. Returns each record's offset in it, and its checksum.
+    /// Encodes a batch for this segment and chain position. Returns each record's offset in it, and
+    /// its checksum.
     pub fn fill(
         &mut self,
         segment: u32,
@@ -174,7 +176,8 @@ impl Header {
     }
 }
 
-/// Reads a segment front to back through a sliding window. It bypasses the page cache, which would read ahead into the payloads.
+/// Reads a segment front to back through a sliding window. It bypasses the page cache, which would
+/// read ahead into the payloads.
 pub(crate) struct Window<'a> {
     pub segment: &'a Segment,
     bytes: Pages,
@@ -319,7 +322,8 @@ impl<'a> Window<'a> {
         }))
     }
 
-    /// The offset of the first valid batch at or after block `from` that has a higher number than `chain`.
+    /// The offset of the first valid batch at or after block `from` that has a higher number than
+    /// `chain`.
     ///
     /// # Errors
     /// [`Error::NewerFormat`], [`Error::Disk`].

@@ -9,10 +9,12 @@ use crate::identity::Identity;
 use crate::map::rename_durably;
 use crate::owner::{self, OWNER_FILE};
 
-/// Creates the log directory if necessary and locks it. The lock is held until the returned file is dropped.
+/// Creates the log directory if necessary and locks it. The lock is held until the returned file is
+/// dropped.
 ///
 /// # Errors
-/// [`Error::InUse`], [`Error::Foreign`], [`Error::Corrupt`], [`Error::NewerFormat`], [`Error::Disk`].
+/// [`Error::InUse`], [`Error::Foreign`], [`Error::Corrupt`], [`Error::NewerFormat`],
+/// [`Error::Disk`].
 pub(crate) fn claim(path: &Path, identity: &Identity) -> Result<File, Error> {
     let failed = |e: std::io::Error| Error::io("opening", path, &e);
     if !path.exists() {

@@ -25,7 +25,8 @@ fn options() -> LogOptions {
     }
 }
 
-/// A log with one batch per append, starting in block 1; block 0 holds the log's initial batch. Closing the log adds one more batch.
+/// A log with one batch per append, starting in block 1; block 0 holds the log's initial batch.
+/// Closing the log adds one more batch.
 struct Written {
     tmp: tempfile::TempDir,
     file: PathBuf,
@@ -264,7 +265,8 @@ fn corrupt_vote_is_not_mistaken_for_a_torn_write() {
 }
 
 proptest! {
-    /// Each sector of the last write either reached the disk or still has the reused segment's old contents.
+    /// Each sector of the last write either reached the disk or still has the reused segment's old
+    /// contents.
     #[test]
     fn torn_write_is_recovered_fully_or_not_at_all(
         sizes in prop::collection::vec(0..6000usize, 1..5), kept in prop::collection::vec(any::<bool>(), 64), old: u8,

@@ -1,7 +1,8 @@
 //! Segment management for the writer: the next write position, preallocation and segment reuse.
 //!
-//! A larger log uses larger segments. One spare segment is kept ready, so that a full volume is detected
-//! while creating a segment, where failure is harmless. Operations that free space may use that spare.
+//! A larger log uses larger segments. One spare segment is kept ready, so that a full volume is
+//! detected while creating a segment, where failure is harmless. Operations that free space may use
+//! that spare.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -21,15 +22,18 @@ use crate::preallocate::is_full;
 
 /// A new segment's size is the log's size divided by this.
 const SEGMENT_SIZE_DIVISOR: u64 = 8;
-/// How many segments a log's files exceed its size limit by: the purged part of the first segment, the unused part of the last, the spare, and what is appended before the next purge.
+/// How many segments a log's files exceed its size limit by: the purged part of the first segment,
+/// the unused part of the last, the spare, and what is appended before the next purge.
 const OVERSHOOT_SEGMENTS: u64 = 4;
 /// Segments that are not needed yet may use at most the volume's free space divided by this.
 const VOLUME_SHARE_DIVISOR: u64 = 16;
 /// Without a spare segment, this much of the last one is reserved for operations that free space.
 const RESERVED_TAIL_BYTES: u64 = 256 << 10;
-/// Zero-filling ahead pays off only for batches up to this size. For larger ones, the file system's metadata writes are negligible.
+/// Zero-filling ahead pays off only for batches up to this size. For larger ones, the file system's
+/// metadata writes are negligible.
 const SHORT_BYTES: u64 = 16 << 10;
-/// A segment created for a batch of at least `LONG_BYTES` has space for `LONG_BATCHES` such batches.
+/// A segment created for a batch of at least `LONG_BYTES` has space for `LONG_BATCHES` such
+/// batches.
 const LONG_BYTES: u64 = 8 << 20;
 const LONG_BATCHES: u64 = 4;
 
@@ -100,13 +104,15 @@ impl Files {
         }
     }
 
-    /// Ensures that the last segment has space for a batch of `bytes` followed by its `summary`, moving to another segment if necessary. A batch that `frees` space may use the reserve.
+    /// Ensures that the last segment has space for a batch of `bytes` followed by its `summary`,
+    /// moving to another segment if necessary. A batch that `frees` space may use the reserve.
     pub fn place(&mut self, bytes: u64, summary: u64, frees: bool) -> Result<(), Failure> {
         self.erase_torn()?;
         {
             let live = self.live.read();
             let len = live.last().map_or(0, |last| last.len);
-            // Without a spare segment, the end of this one is reserved for operations that free space.
+            // Without a spare segment, the end of this one is reserved for operations that free
+            // space.
             let kept = if self.free.is_empty() {
                 RESERVED_TAIL_BYTES.min(len / 4)
             } else {
@@ -139,7 +145,8 @@ impl Files {
         Ok(())
     }
 
-    /// Deletes a free segment that is too small for a batch, to make space for a larger one. Returns false if there is none besides the reserved spare.
+    /// Deletes a free segment that is too small for a batch, to make space for a larger one.
+    /// Returns false if there is none besides the reserved spare.
     fn remove_shorter(&mut self, bytes: u64) -> Result<bool, Failure> {
         let shorter = self
             .usable_free_segments(0)
@@ -152,7 +159,8 @@ impl Files {
         Ok(true)
     }
 
-    /// The next batch reuses the torn batch's number but may go to another segment. Unless the torn one is erased, recovery would find two batches with that number.
+    /// The next batch reuses the torn batch's number but may go to another segment. Unless the torn
+    /// one is erased, recovery would find two batches with that number.
     fn erase_torn(&mut self) -> Result<(), Failure> {
         if let Some((segment, at)) = self.torn.as_ref().filter(|_| !planted(Bug::TornBatchStays)) {
             segment.erase(*at).map_err(|e| failure(segment, &e))?;
@@ -161,7 +169,8 @@ impl Files {
         Ok(())
     }
 
-    /// The indexes of the free segments that hold at least `bytes`. Skips just-released ones that a reader still uses.
+    /// The indexes of the free segments that hold at least `bytes`. Skips just-released ones that a
+    /// reader still uses.
     fn usable_free_segments(&self, bytes: u64) -> impl Iterator<Item = usize> {
         let fits = move |(_, segment): &(usize, &Arc<Segment>)| {
             segment.len >= bytes && Arc::strong_count(segment) == 1
@@ -199,7 +208,8 @@ impl Files {
         while self.free.len() > 2 && self.free_bytes() > most {
             self.free.remove(0).remove()?;
         }
-        // How far the log overshoots its limit varies between purges. Allocate that space now, so that the files do not grow unexpectedly later.
+        // How far the log overshoots its limit varies between purges. Allocate that space now, so
+        // that the files do not grow unexpectedly later.
         let wanted = self
             .steady_bytes
             .saturating_sub(self.live.read().bytes())
@@ -219,7 +229,9 @@ impl Files {
         self.free.iter().map(|free| free.len).sum()
     }
 
-    /// How much free segment space to keep: what the log will need before the next purge. A purge leaves half of the log, which then overshoots its limit by a few segments. Those are kept too, unless the volume is low on space.
+    /// How much free segment space to keep: what the log will need before the next purge. A purge
+    /// leaves half of the log, which then overshoots its limit by a few segments. Those are kept
+    /// too, unless the volume is low on space.
     fn free_bytes_max(&self) -> u64 {
         let held = self.live.read().bytes();
         let spare = self.room.disk_free_bytes() / VOLUME_SHARE_DIVISOR;
@@ -268,7 +280,9 @@ impl Files {
         Ok(())
     }
 
-    /// The size of a segment that holds several batches of `bytes`; 0 unless they are large and disk space is ample. Sharing pays off because creating a segment and writing its summary take three syncs.
+    /// The size of a segment that holds several batches of `bytes`; 0 unless they are large and
+    /// disk space is ample. Sharing pays off because creating a segment and writing its summary
+    /// take three syncs.
     fn shared_len(&self, bytes: u64) -> u64 {
         let taken = self.live.read().bytes() + self.free_bytes();
         let room = self
@@ -309,7 +323,8 @@ impl Files {
     }
 }
 
-/// Erases the first batch of a segment before reuse. Otherwise, if the next write were torn or lost, recovery would mistake the segment for its earlier use.
+/// Erases the first batch of a segment before reuse. Otherwise, if the next write were torn or
+/// lost, recovery would mistake the segment for its earlier use.
 fn erase_first_batch(segment: &Segment) -> Result<(), Failure> {
     if segment.read(0, 4).map_err(Failure::Fatal)? == [0; 4] || planted(Bug::FormerUseStays) {
         return Ok(());

@@ -54,7 +54,8 @@ fn open(dir: &DataDir, volume: &Small) -> (Log, Arc<AtomicUsize>) {
     (Log::open(dir, options, &runner).unwrap(), failures)
 }
 
-/// Appends 100 KB records until one does not become durable in time. Returns the last durable index.
+/// Appends 100 KB records until one does not become durable in time. Returns the last durable
+/// index.
 async fn fill(log: &ShardLog, mut next: u64) -> u64 {
     loop {
         log.append(vec![record(1, next, 100_000)], Box::new(drop))
@@ -109,7 +110,8 @@ fn append_on_a_full_disk_waits_until_space_is_freed_or_the_log_is_purged() {
         volume.0.store(0, Ordering::Relaxed);
         let last = fill(&shard, last + 2).await;
         assert!(shard.room().waiting);
-        // The purge overtakes the blocked append and frees segments for it, although the volume is full.
+        // The purge overtakes the blocked append and frees segments for it, although the volume is
+        // full.
         shard.purge(id(1, last - 5)).unwrap();
         tokio::time::timeout(Duration::from_secs(20), shard.wait_durable(last + 1))
             .await
@@ -127,7 +129,8 @@ fn append_on_a_full_disk_waits_until_space_is_freed_or_the_log_is_purged() {
     });
 }
 
-/// The total segment size in MiB after each purge of a log that overshoots its 16 MiB limit further each time.
+/// The total segment size in MiB after each purge of a log that overshoots its 16 MiB limit further
+/// each time.
 async fn sizes_after_purges(volume_bytes: u64) -> Vec<u64> {
     let tmp = tempfile::tempdir().unwrap();
     let volume = Small(Arc::new(volume_bytes.into()));

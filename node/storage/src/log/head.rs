@@ -1,5 +1,6 @@
-//! The head of a shard's log: its metadata, such as the vote and the last, purged and committed ids. It is
-//! written with each batch that changes it and at the start of each segment. Little-endian:
+//! The head of a shard's log: its metadata, such as the vote and the last, purged and committed
+//! ids. It is written with each batch that changes it and at the start of each segment.
+//! Little-endian:
 //!
 //! ```text
 //!   0 magic "QHED" | 4 version u16 | 6 flags u16 (last, purged, committed, vote, vote committed)

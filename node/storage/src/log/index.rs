@@ -88,7 +88,8 @@ impl Index {
         self.places.partition_point(predicate) as u64
     }
 
-    /// Adds a written record, replacing any with the same or a later index, which were truncated. If it does not follow the last record, all earlier ones were purged.
+    /// Adds a written record, replacing any with the same or a later index, which were truncated.
+    /// If it does not follow the last record, all earlier ones were purged.
     pub fn push(&mut self, id: LogId, place: Place) {
         if id.index > self.end() || id.index < self.start {
             self.clear();

@@ -1,5 +1,5 @@
-//! The in-memory view of a shard's log that readers see. It is ahead of the disk and holds the recent
-//! records.
+//! The in-memory view of a shard's log that readers see. It is ahead of the disk and holds the
+//! recent records.
 
 use std::collections::VecDeque;
 
@@ -19,7 +19,8 @@ pub(crate) struct Memory {
     pub vote: Option<Vote>,
     /// The last record on disk.
     pub flushed: Option<LogId>,
-    /// The records on disk. Only the writer updates it, so it may briefly include truncated or purged records.
+    /// The records on disk. Only the writer updates it, so it may briefly include truncated or
+    /// purged records.
     pub index: Index,
     /// Recent records without a gap, up to `last`.
     pub tail: VecDeque<Record>,
@@ -104,7 +105,8 @@ impl Memory {
         }
     }
 
-    /// Records a completed write and its `new` records, and evicts durable records from the tail if it is too large.
+    /// Records a completed write and its `new` records, and evicts durable records from the tail if
+    /// it is too large.
     pub fn flushed(&mut self, head: &Head, new: Vec<(LogId, Place)>, tail_bytes_max: u64) {
         new.into_iter()
             .for_each(|(id, place)| self.index.push(id, place));

@@ -5,10 +5,10 @@
 //! log/segment-<n>  batches of records: see batch, segment
 //! ```
 //!
-//! Appends from all shards that arrive while a batch is being written share the next batch (group commit),
-//! which costs one synchronous write. A record is readable when [`ShardLog::append`] returns, and durable
-//! when its `done` callback is called. Only [`ShardLog::save_vote`] and [`ShardLog::truncate_after`] wait for
-//! the disk. Purging frees whole segments, which are reused.
+//! Appends from all shards that arrive while a batch is being written share the next batch (group
+//! commit), which costs one synchronous write. A record is readable when [`ShardLog::append`]
+//! returns, and durable when its `done` callback is called. Only [`ShardLog::save_vote`] and
+//! [`ShardLog::truncate_after`] wait for the disk. Purging frees whole segments, which are reused.
 
 mod batch;
 mod claim;
@@ -77,10 +77,12 @@ pub struct Log {
 }
 
 impl Log {
-    /// Opens the log of `dir`, creating it for a new node, and starts its writer. From then on the directory counts as used, and a missing log is reported as [`Error::Amnesia`].
+    /// Opens the log of `dir`, creating it for a new node, and starts its writer. From then on the
+    /// directory counts as used, and a missing log is reported as [`Error::Amnesia`].
     ///
     /// # Errors
-    /// [`Error::Identity`] if the directory has no owner, [`Error::Amnesia`], [`Error::Foreign`], [`Error::Corrupt`], [`Error::NewerFormat`], [`Error::Disk`].
+    /// [`Error::Identity`] if the directory has no owner, [`Error::Amnesia`], [`Error::Foreign`],
+    /// [`Error::Corrupt`], [`Error::NewerFormat`], [`Error::Disk`].
     pub fn open(
         dir: &DataDir,
         options: LogOptions,
@@ -180,12 +182,14 @@ impl Log {
         ))
     }
 
-    /// Makes writes that lack disk space fail with [`Error::Closed`] instead of waiting. Call it when the node is about to stop.
+    /// Makes writes that lack disk space fail with [`Error::Closed`] instead of waiting. Call it
+    /// when the node is about to stop.
     pub fn stop_waiting_for_space(&self) {
         self.core.room.retry.lose();
     }
 
-    /// Completes the pending writes, then stops. Later calls fail with [`Error::Closed`]. The files can be reopened once all clones and every [`ShardLog`] are dropped.
+    /// Completes the pending writes, then stops. Later calls fail with [`Error::Closed`]. The files
+    /// can be reopened once all clones and every [`ShardLog`] are dropped.
     pub async fn close(self) {
         // Fails only if the writer has already stopped.
         let _ = self.jobs.send(Job::Close);
@@ -196,7 +200,8 @@ impl Log {
     }
 }
 
-/// The seed of the batch checksums. It is unique to the directory, so that no payload can pass for a batch.
+/// The seed of the batch checksums. It is unique to the directory, so that no payload can pass for
+/// a batch.
 fn seed(identity: &Identity) -> u64 {
     XxHash3_64::oneshot_with_seed(
         identity.node_id,

@@ -1,4 +1,5 @@
-//! Keeps only the most recently used segment files open, so that descriptors do not grow with the backlog.
+//! Keeps only the most recently used segment files open, so that descriptors do not grow with the
+//! backlog.
 
 use std::fs::File;
 use std::io;
@@ -14,7 +15,8 @@ pub(super) const OPEN_SEGMENTS_MAX: usize = 16;
 /// Device and inode.
 pub(super) type FileId = (u64, u64);
 
-/// The descriptors of a segment. Writes are synchronous, so closing them loses neither data nor an error.
+/// The descriptors of a segment. Writes are synchronous, so closing them loses neither data nor an
+/// error.
 #[derive(Debug)]
 pub(super) struct Handles {
     pub id: FileId,

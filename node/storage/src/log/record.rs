@@ -9,8 +9,8 @@
 //! 56 payload
 //! ```
 //!
-//! Disks do not report flipped bits or misdirected writes, so each record carries its own identity and
-//! checksum.
+//! Disks do not report flipped bits or misdirected writes, so each record carries its own identity
+//! and checksum.
 
 use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};
@@ -93,7 +93,8 @@ pub(crate) fn damaged(shard: ShardId, index: u64, what: impl Into<String>) -> Er
     Error::corrupt(format!("the log of shard {shard} at index {index}"), what)
 }
 
-/// Decodes `value` as the record at `(shard, index)`, verifying its checksum, version, position, length and kind.
+/// Decodes `value` as the record at `(shard, index)`, verifying its checksum, version, position,
+/// length and kind.
 pub(crate) fn decode(shard: ShardId, index: u64, value: &Bytes) -> Result<(Record, Header), Error> {
     let bad = |what: &str| damaged(shard, index, what);
     let (Some(header), Some((h, payload))) =
@@ -101,7 +102,8 @@ pub(crate) fn decode(shard: ShardId, index: u64, value: &Bytes) -> Result<(Recor
     else {
         return Err(bad("invalid record header"));
     };
-    // Every version checksums the version field in the same way, so corruption is not mistaken for a newer format.
+    // Every version checksums the version field in the same way, so corruption is not mistaken for
+    // a newer format.
     if sum(h, payload) != header.checksum && !planted(Bug::ChecksumIgnored) {
         return Err(bad("checksum mismatch"));
     }

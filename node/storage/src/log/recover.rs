@@ -1,8 +1,8 @@
 //! Recovers the log from its segments at startup.
 //!
-//! A batch is written only after the previous one is durable, so a crash can tear only the last batch. That
-//! batch was never acknowledged and is discarded. Any other invalid data is corruption, and the log is never
-//! truncated to hide it.
+//! A batch is written only after the previous one is durable, so a crash can tear only the last
+//! batch. That batch was never acknowledged and is discarded. Any other invalid data is corruption,
+//! and the log is never truncated to hide it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
@@ -129,7 +129,8 @@ struct Scan {
     /// The offset at which each segment's batches end.
     ends: Vec<u64>,
     shards: BTreeMap<ShardId, RecoveredShard>,
-    /// The last batch read and its offset. It is accepted only once another batch follows or its payloads are verified.
+    /// The last batch read and its offset. It is accepted only once another batch follows or its
+    /// payloads are verified.
     last: Option<(Found, u64)>,
     /// A segment dropped because its only batch was torn.
     dropped: Option<Arc<Segment>>,
@@ -264,7 +265,8 @@ impl Scan {
         Ok(Some(torn))
     }
 
-    /// Whether the last segment has its final summary, which is written when the log moves to another segment.
+    /// Whether the last segment has its final summary, which is written when the log moves to
+    /// another segment.
     fn was_continued(&self) -> Result<bool, Error> {
         let Some(last) = self.segments.back() else {
             return Ok(false);
@@ -285,7 +287,8 @@ impl Scan {
             .map(|(segment, end)| (segment, *end));
         let mut others: Vec<_> = self.dropped.iter().chain(free).collect();
         if self.dropped.is_none() && self.was_continued()? && !planted(Bug::ContinuationIgnored) {
-            // If the disk lost the next segment's first writes, that segment looks like an older one.
+            // If the disk lost the next segment's first writes, that segment looks like an older
+            // one.
             others.extend(released.iter().chain(self.segments.iter().rev().skip(1)));
         }
         for (segment, end) in last

@@ -187,7 +187,8 @@ fn tear(dir: &Path, of: u8) {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
-    /// Each run appends records as leader or follower. It may also purge, and may tear its last record.
+    /// Each run appends records as leader or follower. It may also purge, and may tear its last
+    /// record.
     #[test]
     fn repeated_crashes_lose_only_torn_batches(
         lives in prop::collection::vec((prop::collection::vec(200..150_000usize, 1..4), 1..3u64, any::<(bool, bool)>()), 2..12),

@@ -1,6 +1,6 @@
-//! A segment file of the log. It is fully allocated before it gets its final name and never grows, so writing
-//! a batch cannot hit a full volume. Overwriting a previously written block changes no file metadata, and so
-//! costs a single disk write.
+//! A segment file of the log. It is fully allocated before it gets its final name and never grows,
+//! so writing a batch cannot hit a full volume. Overwriting a previously written block changes no
+//! file metadata, and so costs a single disk write.
 //!
 //! ```text
 //! <data directory>/log/segment-<n>   batches, each from the beginning of a block | the last block:
@@ -22,7 +22,8 @@ use super::open_files::{FileId, Handles, OpenFiles, synced};
 use crate::error::Error;
 use crate::preallocate::reserve;
 
-/// Batches are aligned to this size and never share a block, so a torn write cannot damage another batch.
+/// Batches are aligned to this size and never share a block, so a torn write cannot damage another
+/// batch.
 pub(crate) const BLOCK: u64 = 4096;
 const VERSION: u16 = 1;
 const MAGIC: &[u8; 4] = b"QSEG";
@@ -59,7 +60,8 @@ impl Segment {
     /// Opens an existing segment.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] if its length differs from the recorded one, [`Error::NewerFormat`], [`Error::Disk`].
+    /// [`Error::Corrupt`] if its length differs from the recorded one, [`Error::NewerFormat`],
+    /// [`Error::Disk`].
     pub fn open(path: &Path, open: &OpenFiles) -> Result<Segment, Error> {
         let failed = |e: io::Error| Error::io("opening", path, &e);
         let handles = open.open(path).map_err(failed)?;
@@ -125,7 +127,8 @@ impl Segment {
         }
     }
 
-    /// Creates segment file `number` in `dir`, with `len` bytes for batches. Either all its blocks are allocated, or the file is removed.
+    /// Creates segment file `number` in `dir`, with `len` bytes for batches. Either all its blocks
+    /// are allocated, or the file is removed.
     pub fn create(dir: &Path, number: u64, len: u64, open: &OpenFiles) -> io::Result<Segment> {
         let path = dir.join(format!("{PREFIX}{number}"));
         let new = dir.join(format!("{PREFIX}{number}{NEW}"));
@@ -163,7 +166,9 @@ impl Segment {
         file.write_all_at(&end, len)
     }
 
-    /// The never-written range ahead of the next batch to zero-fill now, as offset and length. A block's first write also updates file metadata, which takes longer than writing a small batch.
+    /// The never-written range ahead of the next batch to zero-fill now, as offset and length. A
+    /// block's first write also updates file metadata, which takes longer than writing a small
+    /// batch.
     pub fn unwritten_ahead(&self, at: u64) -> Option<(u64, usize)> {
         let written = self.written.load(Ordering::Relaxed).max(at);
         if written >= self.len || written > at + AHEAD_BYTES / 4 {
@@ -236,7 +241,8 @@ impl Segment {
             .map_err(|e| Error::io("reading", &self.path, &e))
     }
 
-    /// The offset of the first block at or after `from` that may hold data. Skipped blocks read as zeros.
+    /// The offset of the first block at or after `from` that may hold data. Skipped blocks read as
+    /// zeros.
     pub fn next_written(&self, from: u64) -> Option<u64> {
         let seek = |open: Arc<Handles>| {
             Ok(rustix::fs::seek(

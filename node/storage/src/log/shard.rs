@@ -18,7 +18,8 @@ use crate::space::{FreeSpace, Quota};
 /// The maximum record size, including the header.
 const RECORD_BYTES_MAX: u64 = 1 << 30;
 
-/// The log of one shard. Cheap to clone. Calls that change it come from one place at a time (Raft's task).
+/// The log of one shard. Cheap to clone. Calls that change it come from one place at a time (Raft's
+/// task).
 #[derive(Clone)]
 pub struct ShardLog {
     core: Arc<Core>,
@@ -40,7 +41,8 @@ impl ShardLog {
         self.shard.id
     }
 
-    /// The index of the first record that can be read, or where the next record goes if there is none.
+    /// The index of the first record that can be read, or where the next record goes if there is
+    /// none.
     pub fn first(&self) -> u64 {
         let memory = self.shard.memory.read();
         if memory.has_records() {
@@ -60,7 +62,8 @@ impl ShardLog {
         self.shard.memory.read().last
     }
 
-    /// The last durable record, which may be the last purged one. Never above [`last`](ShardLog::last).
+    /// The last durable record, which may be the last purged one. Never above
+    /// [`last`](ShardLog::last).
     pub fn durable(&self) -> Option<LogId> {
         let memory = self.shard.memory.read();
         // While a truncation waits for the disk, the disk still holds what is being cut off.
@@ -71,7 +74,8 @@ impl ShardLog {
         }
     }
 
-    /// The last id passed to [`save_committed`](ShardLog::save_committed), or the persisted one after a restart.
+    /// The last id passed to [`save_committed`](ShardLog::save_committed), or the persisted one
+    /// after a restart.
     pub fn committed(&self) -> Option<LogId> {
         self.shard.memory.read().committed
     }
@@ -98,7 +102,8 @@ impl ShardLog {
         self.core.room.look()
     }
 
-    /// Encoded bytes that were appended and are not on disk yet, for all shards of the node together.
+    /// Encoded bytes that were appended and are not on disk yet, for all shards of the node
+    /// together.
     pub fn queued_bytes(&self) -> u64 {
         *self.core.queued.borrow()
     }
@@ -108,7 +113,8 @@ impl ShardLog {
         self.core.writing.load(Ordering::Relaxed)
     }
 
-    /// The number of segments created and summaries written. While it grows, the disk is making progress even if [`durable`](ShardLog::durable) does not advance.
+    /// The number of segments created and summaries written. While it grows, the disk is making
+    /// progress even if [`durable`](ShardLog::durable) does not advance.
     pub fn chores(&self) -> u64 {
         self.core.room.chores.load(Ordering::Relaxed)
     }
@@ -128,7 +134,8 @@ impl ShardLog {
         &self.core.meters
     }
 
-    /// The size of this shard's log on disk plus the queued bytes. Interleaved records of other shards count too.
+    /// The size of this shard's log on disk plus the queued bytes. Interleaved records of other
+    /// shards count too.
     pub fn bytes(&self) -> u64 {
         let memory = self.shard.memory.read();
         if !memory.has_records() {
@@ -141,7 +148,9 @@ impl ShardLog {
         stored + self.queued_bytes()
     }
 
-    /// Waits until at most [`LogOptions::queue_bytes`](super::LogOptions::queue_bytes) are queued for the disk. `append` never waits, so call this first for backpressure. Returns at once if the log has stopped.
+    /// Waits until at most [`LogOptions::queue_bytes`](super::LogOptions::queue_bytes) are queued
+    /// for the disk. `append` never waits, so call this first for backpressure. Returns at once if
+    /// the log has stopped.
     pub async fn ready(&self) {
         if planted(Bug::ReadyIgnored) {
             return;
@@ -154,10 +163,10 @@ impl ShardLog {
             .await;
     }
 
-    /// Appends `records`, which follow the last one without a gap (the first of an empty log may have any
-    /// index). They can be read when this returns. `done` is called from the writer, in the order of the
-    /// calls, with `Ok` after they are synced. It must be quick. If this returns an error, nothing was
-    /// appended and `done` is not called.
+    /// Appends `records`, which follow the last one without a gap (the first of an empty log may
+    /// have any index). They can be read when this returns. `done` is called from the writer, in
+    /// the order of the calls, with `Ok` after they are synced. It must be quick. If this returns
+    /// an error, nothing was appended and `done` is not called.
     ///
     /// # Errors
     /// [`Error::Misuse`] for a gap or a record of more than 1 GiB, or why the log stopped.
@@ -188,7 +197,8 @@ impl ShardLog {
             bytes,
             done,
         };
-        // Sent under the lock, so that the writer sees the appends in the order in which readers do.
+        // Sent under the lock, so that the writer sees the appends in the order in which readers
+        // do.
         self.jobs.send(job).map_err(|_| self.closed())?;
         records.into_iter().for_each(|record| memory.push(record));
         self.core.queued.send_modify(|queued| *queued += bytes);
@@ -212,13 +222,14 @@ impl ShardLog {
         wait.await.unwrap_or_else(|_| Err(self.closed()))
     }
 
-    /// Records the commit index. It is persisted with this shard's next batch, so after a crash it may be stale, but is never ahead of the log.
+    /// Records the commit index. It is persisted with this shard's next batch, so after a crash it
+    /// may be stale, but is never ahead of the log.
     pub fn save_committed(&self, id: LogId) {
         self.shard.memory.write().committed = Some(id);
     }
 
-    /// Removes every record after `last` (`None`: all of them). They cannot be read from the moment of the
-    /// call, and are gone from the disk when it returns. Appends wait until then.
+    /// Removes every record after `last` (`None`: all of them). They cannot be read from the moment
+    /// of the call, and are gone from the disk when it returns. Appends wait until then.
     ///
     /// # Errors
     /// [`Error::Misuse`] if `last` is not in the log, [`Error::Corrupt`], or why the log stopped.
@@ -249,11 +260,12 @@ impl ShardLog {
         wait.await.unwrap_or_else(|_| Err(self.closed()))
     }
 
-    /// Removes every record up to `upto`. After a snapshot install, `upto` may be beyond the last record; the log is then empty and continues after it. Returns before the change is on disk.
+    /// Removes every record up to `upto`. After a snapshot install, `upto` may be beyond the last
+    /// record; the log is then empty and continues after it. Returns before the change is on disk.
     ///
     /// # Errors
-    /// [`Error::Misuse`] if the log has another record at that index, [`Error::Corrupt`], or why the log
-    /// stopped.
+    /// [`Error::Misuse`] if the log has another record at that index, [`Error::Corrupt`], or why
+    /// the log stopped.
     pub fn purge(&self, upto: LogId) -> Result<(), Error> {
         self.core.check()?;
         let mut memory = self.shard.memory.write();
@@ -276,7 +288,8 @@ impl ShardLog {
         Ok(())
     }
 
-    /// The records with `from <= index < to`, limited to `max_bytes` of payload but at least one if any exists. Every record read from disk is verified.
+    /// The records with `from <= index < to`, limited to `max_bytes` of payload but at least one if
+    /// any exists. Every record read from disk is verified.
     ///
     /// # Errors
     /// [`Error::Purged`], [`Error::Corrupt`], [`Error::NewerFormat`], [`Error::Disk`].
@@ -284,7 +297,8 @@ impl ShardLog {
         read::records(&self.core, &self.shard, from, to_exclusive, max_bytes)
     }
 
-    /// Verifies about `max_bytes` of the records in `[from, to)` on the disk itself, bypassing all caches. Returns the next index to check and the bytes checked.
+    /// Verifies about `max_bytes` of the records in `[from, to)` on the disk itself, bypassing all
+    /// caches. Returns the next index to check and the bytes checked.
     pub(crate) fn check(&self, from: u64, to: u64, max_bytes: u64) -> Result<(u64, u64), Error> {
         read::check(&self.core, &self.shard, from, to, max_bytes)
     }
@@ -294,7 +308,8 @@ impl ShardLog {
         self.core.options.reserve_bytes
     }
 
-    /// The log id at `index`, which may be the last purged one; `None` if the log has no such record.
+    /// The log id at `index`, which may be the last purged one; `None` if the log has no such
+    /// record.
     pub fn id_at(&self, index: u64) -> Option<LogId> {
         self.shard.memory.read().id(index)
     }
@@ -325,7 +340,8 @@ impl ShardLog {
         }
     }
 
-    /// The purge point that leaves about `keep_bytes` on disk, and no less if the log has that much. `None` if nothing can be purged. Only durable records are candidates.
+    /// The purge point that leaves about `keep_bytes` on disk, and no less if the log has that
+    /// much. `None` if nothing can be purged. Only durable records are candidates.
     pub fn index_leaving(&self, keep_bytes: u64) -> Option<LogId> {
         let memory = self.shard.memory.read();
         let queued = self.queued_bytes();
@@ -334,7 +350,8 @@ impl ShardLog {
             .flushed
             .map(|id| id.index)
             .min(memory.last.map(|id| id.index))?;
-        // Everything before a record can be purged if at least `keep_bytes` remain from that record on.
+        // Everything before a record can be purged if at least `keep_bytes` remain from that record
+        // on.
         let live = self.core.live.read();
         let enough = memory
             .index
@@ -350,7 +367,8 @@ impl ShardLog {
         }
     }
 
-    /// Writes an extra batch after the last one unless it is already sealed, so that its corruption cannot be mistaken for a torn write. Does not wait for the disk.
+    /// Writes an extra batch after the last one unless it is already sealed, so that its corruption
+    /// cannot be mistaken for a torn write. Does not wait for the disk.
     pub fn seal(&self) {
         // A closed log needs no seal.
         let _ = self.send(Job::Seal);

@@ -1,10 +1,10 @@
-//! The segment summary: an index at the end of a segment, which lets the log open without reading every
-//! batch. The final summary is written when the log moves to the next segment. Before that, interim summaries
-//! are written to the same place.
+//! The segment summary: an index at the end of a segment, which lets the log open without reading
+//! every batch. The final summary is written when the log moves to the next segment. Before that,
+//! interim summaries are written to the same place.
 //!
-//! A summary is only an optimization. It is used only if the batch that it names as the next one exists;
-//! otherwise the segment's batches are read. It occupies whole blocks and ends at the end of the segment. All
-//! numbers are little-endian:
+//! A summary is only an optimization. It is used only if the batch that it names as the next one
+//! exists; otherwise the segment's batches are read. It occupies whole blocks and ends at the end
+//! of the segment. All numbers are little-endian:
 //!
 //! ```text
 //! zeros | for each shard: its head | first index u64 | count u64 | count records
@@ -41,7 +41,8 @@ pub(crate) struct Summary {
     pub is_final: bool,
     /// Where the last batch ends.
     pub end: u64,
-    /// The chain position of the next batch. Only that batch proves that the summary is not left over from an earlier use of the segment.
+    /// The chain position of the next batch. Only that batch proves that the summary is not left
+    /// over from an earlier use of the segment.
     pub next: Chain,
     pub shards: Vec<Part>,
 }
@@ -110,7 +111,8 @@ fn sum(seed: u64, body: &[u8], footer: &[u8; FOOTER_BYTES]) -> u64 {
     )
 }
 
-/// Reads the summary of segment `number`; `None` if it has no valid one. It may be left over from an earlier use of the segment; see [`Summary::next`].
+/// Reads the summary of segment `number`; `None` if it has no valid one. It may be left over from
+/// an earlier use of the segment; see [`Summary::next`].
 ///
 /// # Errors
 /// [`Error::Disk`].

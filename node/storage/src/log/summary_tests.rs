@@ -94,7 +94,8 @@ fn full_segment_is_scanned_only_if_it_has_no_summary() {
     assert_eq!(read(tmp.path()).unwrap(), all);
 }
 
-/// Three segments and a part of the fourth. Only the second and the third have summaries on both sides.
+/// Three segments and a part of the fourth. Only the second and the third have summaries on both
+/// sides.
 #[test]
 fn startup_skips_batch_checksums_in_segments_with_consistent_summaries() {
     let tmp = tempfile::tempdir().unwrap();
@@ -136,7 +137,8 @@ fn startup_skips_batch_checksums_in_segments_with_consistent_summaries() {
     assert_eq!(read(tmp.path()).unwrap(), all);
 }
 
-/// Simulates a crash before the summary was written, which leaves the one from the file's earlier use.
+/// Simulates a crash before the summary was written, which leaves the one from the file's earlier
+/// use.
 #[test]
 fn stale_segment_summary_is_ignored() {
     let tmp = tempfile::tempdir().unwrap();

@@ -1,9 +1,9 @@
 //! Determines the order of the segments from their first batches.
 //!
-//! Verifying a batch costs one read per large record. The header of a first batch is therefore trusted
-//! without that check when checksummed summaries confirm it: the previous segment's summary points to it, and
-//! its own points to the next segment. Such a batch was once written completely. Later corruption is detected
-//! when a record is read, as in any other batch.
+//! Verifying a batch costs one read per large record. The header of a first batch is therefore
+//! trusted without that check when checksummed summaries confirm it: the previous segment's summary
+//! points to it, and its own points to the next segment. Such a batch was once written completely.
+//! Later corruption is detected when a record is read, as in any other batch.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -31,7 +31,8 @@ pub(crate) struct Work<'a> {
 
 impl<'a> Work<'a> {
     /// # Errors
-    /// [`Error::Corrupt`] if a job is inconsistent with the log on disk, which the API's checks should prevent.
+    /// [`Error::Corrupt`] if a job is inconsistent with the log on disk, which the API's checks
+    /// should prevent.
     pub fn of(jobs: &'a [Job]) -> Result<Work<'a>, Error> {
         let mut work = Work::default();
         for job in jobs {
@@ -159,7 +160,8 @@ impl Touched {
         Ok(())
     }
 
-    /// Updates the persisted commit index, but never beyond the log's end: after a crash, every committed entry must be available to apply.
+    /// Updates the persisted commit index, but never beyond the log's end: after a crash, every
+    /// committed entry must be available to apply.
     fn note_committed(&mut self) {
         let committed = self.shard.memory.read().committed;
         let head = &mut self.head;

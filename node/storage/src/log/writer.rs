@@ -1,8 +1,9 @@
-//! The single log writer: collects pending jobs, writes them as one batch, then completes them in order.
+//! The single log writer: collects pending jobs, writes them as one batch, then completes them in
+//! order.
 //!
-//! A corrupt final batch is indistinguishable from a torn write. An extra batch is therefore written after a
-//! vote, after a state flush and when the log is closed, so that later corruption of the preceding batch is
-//! detected.
+//! A corrupt final batch is indistinguishable from a torn write. An extra batch is therefore
+//! written after a vote, after a state flush and when the log is closed, so that later corruption
+//! of the preceding batch is detected.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -30,7 +31,8 @@ use crate::map::Failure;
 
 /// The delay that a simulation injects before writes and callbacks.
 const LATE: Duration = Duration::from_millis(30);
-/// Batches up to this size bypass the page cache even on the leader, because the copy would delay the receipt.
+/// Batches up to this size bypass the page cache even on the leader, because the copy would delay
+/// the receipt.
 const UNCACHED_BYTES_MAX: u64 = 64 << 10;
 
 pub(crate) struct Writer {
@@ -197,7 +199,8 @@ impl Writer {
         if buggify("storage/writer/late_callbacks") {
             self.runner.pause(LATE).await;
         }
-        // In one tight loop: a completion that trails the one before wakes Raft's task a second time.
+        // In one tight loop: a completion that trails the one before wakes Raft's task a second
+        // time.
         let votes = batch.iter().any(|job| matches!(job, Job::Vote { .. }));
         let finish = || batch.into_iter().for_each(|job| job.finish(Ok(())));
         quorate_chain::lend_thread(finish, || self.waiting.is_empty() && self.queue.is_empty());
@@ -310,7 +313,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Consumers read a backlog from the leader, so only its own records are worth a copy in the page cache.
+    /// Consumers read a backlog from the leader, so only its own records are worth a copy in the
+    /// page cache.
     fn cache_policy(&self, work: &Work) -> Cache {
         let leads = work
             .records
@@ -387,7 +391,9 @@ impl Writer {
         self.files.release(needed).map_err(Failure::Fatal)
     }
 
-    /// Runs the purges queued behind a batch that is blocked on a full log; otherwise nothing would ever free space. Reordering is safe, because purging durable records is independent of pending appends.
+    /// Runs the purges queued behind a batch that is blocked on a full log; otherwise nothing would
+    /// ever free space. Reordering is safe, because purging durable records is independent of
+    /// pending appends.
     fn run_queued_purges(&mut self) -> Result<(), Error> {
         self.drain_queue();
         let (purges, rest): (Vec<Job>, Vec<Job>) =
@@ -416,7 +422,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Stops the log and returns the error for pending jobs. Being closed while waiting for space is not a failure.
+    /// Stops the log and returns the error for pending jobs. Being closed while waiting for space
+    /// is not a failure.
     fn stop(&self, error: Error) -> Error {
         let end = match error {
             Error::Closed => Error::Closed,

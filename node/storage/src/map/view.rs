@@ -13,7 +13,8 @@ use crate::error::Error;
 impl Map {
     /// A consistent view; held briefly, never across an await.
     pub fn view(&self) -> Result<View<'_>, Error> {
-        // Recursive, so that a thread that already has a view does not deadlock behind a waiting writer.
+        // Recursive, so that a thread that already has a view does not deadlock behind a waiting
+        // writer.
         let gate = self.gate.read_recursive();
         let txn = self
             .env
@@ -22,7 +23,8 @@ impl Map {
         Ok(View { txn, _gate: gate })
     }
 
-    /// A consistent view that skips the gate. The caller must instead hold the lock that [`recover`](Map::recover) acquires before growing the map.
+    /// A consistent view that skips the gate. The caller must instead hold the lock that
+    /// [`recover`](Map::recover) acquires before growing the map.
     pub fn held_view(&self) -> Result<HeldView, Error> {
         let txn = self.env.clone().static_read_txn();
         Ok(HeldView(
@@ -30,7 +32,9 @@ impl Map {
         ))
     }
 
-    /// Calls `each` for about `bytes_max` of a table's rows after the key `after`, and advances `after`. An empty key starts at the first row. Returns the bytes visited, which is 0 at the end of the table.
+    /// Calls `each` for about `bytes_max` of a table's rows after the key `after`, and advances
+    /// `after`. An empty key starts at the first row. Returns the bytes visited, which is 0 at the
+    /// end of the table.
     pub fn walk(
         &self,
         table: Table,

@@ -18,7 +18,8 @@ use crate::map::{Failure, Map};
 const LATER: Duration = Duration::from_secs(2);
 
 impl Flusher {
-    /// Creates the environment for an incoming snapshot. A new snapshot replaces a partial one, whose sender has given up, but not a complete one.
+    /// Creates the environment for an incoming snapshot. A new snapshot replaces a partial one,
+    /// whose sender has given up, but not a complete one.
     pub(super) fn begin(&mut self, number: u64, bytes: u64) -> Result<(), Error> {
         if self.is_complete {
             return Err(Error::SnapshotWaits {
@@ -107,7 +108,8 @@ impl Flusher {
         }
     }
 
-    /// Switches to the new environment in memory, after current readers finish. An outgoing snapshot keeps the environment that it reads.
+    /// Switches to the new environment in memory, after current readers finish. An outgoing
+    /// snapshot keeps the environment that it reads.
     fn switch(&self, map: Map, disk_rows: u64, applied: Applied) {
         let flushed = applied.last;
         let mut levels = self.core.levels.write();
@@ -133,7 +135,8 @@ impl Flusher {
         Ok(fresh)
     }
 
-    /// Retries `write` until it succeeds, growing the map as needed. If space runs out, waits when `at_the_end` of the snapshot, and fails otherwise.
+    /// Retries `write` until it succeeds, growing the map as needed. If space runs out, waits when
+    /// `at_the_end` of the snapshot, and fails otherwise.
     pub(super) async fn write(
         &self,
         fresh: &mut Fresh,
@@ -146,7 +149,8 @@ impl Flusher {
                     let grown = fresh.map().recover(failure, &*self.runner, || ()).await;
                     grown.map_err(|error| self.fail(error))?;
                 }
-                // Wait through the live map, which reports the wait and cancels it when the node stops.
+                // Wait through the live map, which reports the wait and cancels it when the node
+                // stops.
                 Failure::Full | Failure::DiskFull if at_the_end => {
                     self.core
                         .map()
@@ -159,7 +163,8 @@ impl Flusher {
         Ok(())
     }
 
-    /// Converts a write failure. A lack of space only aborts the snapshot, which can be resent, but a disk failure stops the state.
+    /// Converts a write failure. A lack of space only aborts the snapshot, which can be resent, but
+    /// a disk failure stops the state.
     fn handle_failure(&self, fresh: &Fresh, failure: Failure) -> Error {
         match failure {
             Failure::Fatal(error @ Error::BadChunk { .. }) => error,

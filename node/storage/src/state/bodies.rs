@@ -1,5 +1,6 @@
-//! Reads message bodies from the log: from recent records in memory, or from disk through a small cache. The
-//! cache helps because a consumer draining a backlog reads the messages of one record in sequence.
+//! Reads message bodies from the log: from recent records in memory, or from disk through a small
+//! cache. The cache helps because a consumer draining a backlog reads the messages of one record in
+//! sequence.
 
 use std::collections::VecDeque;
 
@@ -19,7 +20,8 @@ pub(crate) struct Bodies {
     cache: Mutex<Cache>,
 }
 
-/// Records read from disk, the most recently used last. They were applied, so their indexes are never overwritten.
+/// Records read from disk, the most recently used last. They were applied, so their indexes are
+/// never overwritten.
 #[derive(Default)]
 struct Cache {
     records: VecDeque<(u64, Bytes)>,
@@ -37,7 +39,8 @@ impl Bodies {
     /// The body at `place`.
     ///
     /// # Errors
-    /// [`Error::Corrupt`], [`Error::Disk`]; [`Error::Purged`] if the log does not have the record any more.
+    /// [`Error::Corrupt`], [`Error::Disk`]; [`Error::Purged`] if the log does not have the record
+    /// any more.
     pub fn get(&self, place: Place) -> Result<Bytes, Error> {
         let payload = match self.log.recent(place.index) {
             Some(payload) => payload,

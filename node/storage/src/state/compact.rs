@@ -1,8 +1,9 @@
-//! Compacts the state. LMDB reuses free pages but never returns them to the file system, so the tables are
-//! copied to a new environment, which replaces the old one in the same way as a snapshot ([`super::fresh`]).
+//! Compacts the state. LMDB reuses free pages but never returns them to the file system, so the
+//! tables are copied to a new environment, which replaces the old one in the same way as a snapshot
+//! ([`super::fresh`]).
 //!
-//! Compaction runs in the flush actor, so the disk does not change meanwhile and the overlays are valid for
-//! both environments.
+//! Compaction runs in the flush actor, so the disk does not change meanwhile and the overlays are
+//! valid for both environments.
 
 use std::sync::Arc;
 

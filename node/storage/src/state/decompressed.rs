@@ -1,5 +1,5 @@
-//! A small cache of decompressed blocks. Consumers that lease single messages, as with order by key, would
-//! otherwise decompress a block once for each of its messages.
+//! A small cache of decompressed blocks. Consumers that lease single messages, as with order by
+//! key, would otherwise decompress a block once for each of its messages.
 
 use std::collections::VecDeque;
 
@@ -11,8 +11,8 @@ const BYTES_MAX: usize = 4 << 20;
 /// Bounds the linear search.
 const BLOCKS_MAX: usize = 64;
 
-/// Compressed blocks with their contents, the last used at the end. A block is compared as a whole, because
-/// a user could make the checksums of two collide.
+/// Compressed blocks with their contents, the last used at the end. A block is compared as a whole,
+/// because a user could make the checksums of two collide.
 #[derive(Default)]
 pub(crate) struct Decompressed(Mutex<VecDeque<(Box<[u8]>, Bytes)>>);
 

@@ -1,5 +1,5 @@
-//! The flush actor: the only writer of a shard's LMDB environments, both the live one and that of an incoming
-//! snapshot (`arrive.rs`).
+//! The flush actor: the only writer of a shard's LMDB environments, both the live one and that of
+//! an incoming snapshot (`arrive.rs`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -83,7 +83,8 @@ pub(crate) async fn run(
         fresh.discard();
     }
     flusher.core.stop(Error::Closed);
-    // Drain the queue: just dropping it could miss a job that another thread is sending, whose caller would then wait forever.
+    // Drain the queue: just dropping it could miss a job that another thread is sending, whose
+    // caller would then wait forever.
     queue.close();
     while queue.recv().await.is_some() {}
 }
@@ -131,7 +132,8 @@ impl Flusher {
             needed.from = in_log::first(map, txn)?;
             Ok(())
         };
-        // Exempt from the quota: the server stopped accepting data long before, and a flush also carries the deletes that free pages.
+        // Exempt from the quota: the server stopped accepting data long before, and a flush also
+        // carries the deletes that free pages.
         self.core.map().write(None, &mut fill, || ())?;
         let mut levels = self.core.levels.write();
         levels.frozen = None;
@@ -142,7 +144,8 @@ impl Flusher {
         Ok(())
     }
 
-    /// Copies some bodies from the log into their rows, and returns whether more remain. Gives up if space runs out, because the flush queued behind it may free some.
+    /// Copies some bodies from the log into their rows, and returns whether more remain. Gives up
+    /// if space runs out, because the flush queued behind it may free some.
     async fn bring_in(&self, upto: u64) -> Result<bool, Error> {
         match self.move_bodies_from_log(upto) {
             Ok(more) => Ok(more),
@@ -161,7 +164,8 @@ impl Flusher {
         let core = &*self.core;
         let mut needed = Needed::default();
         let before = core.levels.read_recursive().needed.bytes;
-        // A transaction needs its new pages before it frees the old ones, so use small ones in a small map.
+        // A transaction needs its new pages before it frees the old ones, so use small ones in a
+        // small map.
         let bytes_max = BRING_IN_BYTES.min(core.map().quota(0).limit_bytes / 32);
         let mut fill = |map: &Map, txn: &mut heed::RwTxn| {
             needed.bytes = before;
@@ -189,7 +193,8 @@ impl Flusher {
             Ok(())
         };
         core.map().write(None, &mut fill, || ())?;
-        // Taking the lock waits for readers that still see the old locations. Only then may the log purge the bodies.
+        // Taking the lock waits for readers that still see the old locations. Only then may the log
+        // purge the bodies.
         let mut levels = core.levels.write();
         levels.needed = needed;
         core.note_owed(&levels);
@@ -229,7 +234,8 @@ impl Flusher {
     }
 }
 
-/// Writes rows. `in_log` is the total size of the bodies referenced in the log; returns its updated value.
+/// Writes rows. `in_log` is the total size of the bodies referenced in the log; returns its updated
+/// value.
 fn put_rows<'a>(
     shard: ShardId,
     map: &Map,
@@ -281,7 +287,8 @@ fn put_row(map: &Map, txn: &mut heed::RwTxn, key: &[u8], value: &Value) -> Resul
 }
 
 impl Levels {
-    /// Freezes the active overlay for flushing and starts a new one. `None` if everything is already on disk.
+    /// Freezes the active overlay for flushing and starts a new one. `None` if everything is
+    /// already on disk.
     fn freeze(&mut self) -> Option<(Arc<Overlay>, Applied)> {
         self.flush_asked = false;
         self.active_entries = 0;

@@ -1,13 +1,13 @@
 //! Builds a new LMDB environment from a snapshot, next to the live one, and then swaps it in.
 //!
-//! Rows are written as they arrive, in transactions of a few MiB and mostly without syncing; after a crash
-//! the partial environment is discarded. At the end it is synced and renamed to the next generation, for
-//! example `state-0.1` after `state-0`. The rename is the atomic switch: startup opens the highest generation
-//! and removes everything else. A crash therefore leaves either the old state or the new one, never a
-//! mixture.
+//! Rows are written as they arrive, in transactions of a few MiB and mostly without syncing; after
+//! a crash the partial environment is discarded. At the end it is synced and renamed to the next
+//! generation, for example `state-0.1` after `state-0`. The rename is the atomic switch: startup
+//! opens the highest generation and removes everything else. A crash therefore leaves either the
+//! old state or the new one, never a mixture.
 //!
-//! Memory use is that of one transaction. LMDB keeps the pages of its largest transaction for reuse, so the
-//! environment is closed and reopened before it goes live.
+//! Memory use is that of one transaction. LMDB keeps the pages of its largest transaction for
+//! reuse, so the environment is closed and reopened before it goes live.
 
 use std::path::PathBuf;
 
@@ -114,7 +114,8 @@ impl Fresh {
         Ok(())
     }
 
-    /// Checks the row count, writes the last applied entry and syncs. `early` skips the check for [`Bug::SwitchBeforeRows`].
+    /// Checks the row count, writes the last applied entry and syncs. `early` skips the check for
+    /// [`Bug::SwitchBeforeRows`].
     pub fn complete(&self, shard: ShardId, last: &FinalGroup, early: bool) -> Result<(), Failure> {
         if self.rows != last.rows && !early {
             let what = format!("wrote {} records, expected {}", self.rows, last.rows);
@@ -132,7 +133,8 @@ impl Fresh {
         }
     }
 
-    /// Switches to this environment on disk by renaming it. Returns it reopened, with its row count.
+    /// Switches to this environment on disk by renaming it. Returns it reopened, with its row
+    /// count.
     pub fn settle(self, core: &Core) -> Result<(Map, u64), Error> {
         let from = self.map.path().to_owned();
         let to = core.dir.state_path(core.shard, self.generation);

@@ -1,9 +1,9 @@
 //! Caches the key ranges that the current entry found empty, so that it does not scan them again.
 //!
-//! A queue's rows are added at one end and removed at the other, and a removed row remains as a tombstone
-//! until the next flush. Each search for the first row would skip all of them, at quadratic total cost. A
-//! read therefore records the range that it skipped, and the next read starts after it. Inserting a row into
-//! the range shortens it. The cache affects only performance.
+//! A queue's rows are added at one end and removed at the other, and a removed row remains as a
+//! tombstone until the next flush. Each search for the first row would skip all of them, at
+//! quadratic total cost. A read therefore records the range that it skipped, and the next read
+//! starts after it. Inserting a row into the range shortens it. The cache affects only performance.
 
 use std::collections::BTreeMap;
 

@@ -1,9 +1,11 @@
-//! Keeps message bodies in the Raft log instead of copying them into the state. A row points to the body, so
-//! it is written once, and never again if the message is acknowledged before that part of the log is purged.
+//! Keeps message bodies in the Raft log instead of copying them into the state. A row points to the
+//! body, so it is written once, and never again if the message is acknowledged before that part of
+//! the log is purged.
 //!
-//! The LMDB table `in_log` tracks the records that are still referenced. Its keys are `index u64 BE | key of
-//! the row`, and its values `length u32 LE | xxh3-64 of key and length`. It is updated in the same
-//! transactions as the rows. If a referenced record must be purged, the body is first copied into its row.
+//! The LMDB table `in_log` tracks the records that are still referenced. Its keys are
+//! `index u64 BE | key of the row`, and its values `length u32 LE | xxh3-64 of key and length`. It
+//! is updated in the same transactions as the rows. If a referenced record must be purged, the body
+//! is first copied into its row.
 
 use bytes::Bytes;
 use heed::{RoTxn, RwTxn};
@@ -66,7 +68,8 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
-    /// The location of `value` in this entry, if it is a slice of the entry and a message body. Only body rows are written just once.
+    /// The location of `value` in this entry, if it is a slice of the entry and a message body.
+    /// Only body rows are written just once.
     pub fn place(&self, key: &[u8], value: &Bytes) -> Option<Place> {
         let offset = (value.as_ptr() as usize).checked_sub(self.payload.as_ptr() as usize)?;
         let inside = offset + value.len() <= self.payload.len();

@@ -1,5 +1,5 @@
-//! Receives a snapshot: verifies chunks as they arrive and passes them in groups to the flush actor, which
-//! builds a new environment ([`super::fresh`]).
+//! Receives a snapshot: verifies chunks as they arrive and passes them in groups to the flush
+//! actor, which builds a new environment ([`super::fresh`]).
 
 use std::sync::atomic::Ordering;
 
@@ -13,14 +13,17 @@ use super::{State, chunk};
 use crate::error::Error;
 use crate::log::LogId;
 
-/// Chunks are written in groups of about this size, or singly if larger. This bounds a transaction's memory use.
+/// Chunks are written in groups of about this size, or singly if larger. This bounds a
+/// transaction's memory use.
 const GROUP_BYTES: usize = 4 << 20;
 
 impl State {
-    /// Starts receiving a snapshot of about `bytes`, replacing any partial one. The state is unchanged until [`Arrived::install`].
+    /// Starts receiving a snapshot of about `bytes`, replacing any partial one. The state is
+    /// unchanged until [`Arrived::install`].
     ///
     /// # Errors
-    /// [`Error::NoSpaceForSnapshot`], [`Error::SnapshotWaits`], [`Error::Disk`], or why the state stopped.
+    /// [`Error::NoSpaceForSnapshot`], [`Error::SnapshotWaits`], [`Error::Disk`], or why the state
+    /// stopped.
     pub async fn install(&self, bytes: u64) -> Result<Installer, Error> {
         let number = self.core.arrivals.fetch_add(1, Ordering::Relaxed);
         Installer::new(self.clone(), number, bytes).await
@@ -71,10 +74,15 @@ impl Installer {
         Ok(installer)
     }
 
-    /// Accepts the next chunk, and returns once it is buffered or written, but not yet synced. At most one group of chunks is buffered and one is being written. A future dropped after its first poll has still accepted the chunk, and [`end`](Installer::end) then reports the result.
+    /// Accepts the next chunk, and returns once it is buffered or written, but not yet synced. At
+    /// most one group of chunks is buffered and one is being written. A future dropped after its
+    /// first poll has still accepted the chunk, and [`end`](Installer::end) then reports the
+    /// result.
     ///
     /// # Errors
-    /// [`Error::BadChunk`] if it is corrupt or its keys are out of order, [`Error::NoSpaceForSnapshot`], [`Error::SnapshotReplaced`], or why the state stopped. The installer is unusable afterwards.
+    /// [`Error::BadChunk`] if it is corrupt or its keys are out of order,
+    /// [`Error::NoSpaceForSnapshot`], [`Error::SnapshotReplaced`], or why the state stopped. The
+    /// installer is unusable afterwards.
     pub async fn chunk(&mut self, bytes: Bytes) -> Result<(), Error> {
         let shard = self.state.core.shard;
         let last_key = &mut self.last_key;
@@ -105,7 +113,8 @@ impl Installer {
         .await
     }
 
-    /// Waits for the write that a dropped [`chunk`](Installer::chunk) has begun, if any. Cancel safe.
+    /// Waits for the write that a dropped [`chunk`](Installer::chunk) has begun, if any. Cancel
+    /// safe.
     async fn wait_for_write(&mut self) -> Result<(), Error> {
         let Some(pending) = &mut self.pending else {
             return Ok(());
@@ -118,7 +127,8 @@ impl Installer {
     /// Finishes receiving. `rows` is the sender's row count.
     ///
     /// # Errors
-    /// [`Error::BadChunk`] if rows are missing, or as [`chunk`](Installer::chunk). The state is unchanged.
+    /// [`Error::BadChunk`] if rows are missing, or as [`chunk`](Installer::chunk). The state is
+    /// unchanged.
     pub async fn end(mut self, rows: u64) -> Result<Arrived, Error> {
         // The future of a chunk may have been dropped before it saw its error.
         self.wait_for_write().await?;
@@ -150,11 +160,13 @@ impl Installer {
     }
 }
 
-/// A completely received snapshot. No other can start until it is installed or dropped, because Raft changes its log before the installation and stops if that fails.
+/// A completely received snapshot. No other can start until it is installed or dropped, because
+/// Raft changes its log before the installation and stops if that fails.
 pub struct Arrived(Installer);
 
 impl Arrived {
-    /// Durably replaces the whole state with the snapshot. Nothing may be applied meanwhile. Once started, it continues even if the future is dropped.
+    /// Durably replaces the whole state with the snapshot. Nothing may be applied meanwhile. Once
+    /// started, it continues even if the future is dropped.
     ///
     /// # Errors
     /// Why the state stopped.

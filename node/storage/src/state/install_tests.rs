@@ -81,7 +81,8 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Opens a copied directory as a restarted node would. Returns its rows, last applied id and state directories.
+/// Opens a copied directory as a restarted node would. Returns its rows, last applied id and state
+/// directories.
 async fn reopen_copy(dir: &Path) -> (Rows, Option<LogId>, Vec<String>) {
     let dir = DataDir::open(dir).unwrap();
     let log = open_log(&dir, true);

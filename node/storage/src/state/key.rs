@@ -1,5 +1,5 @@
-//! The in-memory row key. Applying an entry mostly searches trees of keys, so the leading bytes are stored
-//! inline to avoid allocations and pointer chasing.
+//! The in-memory row key. Applying an entry mostly searches trees of keys, so the leading bytes are
+//! stored inline to avoid allocations and pointer chasing.
 
 use std::cmp::Ordering;
 use std::ops::Deref;
@@ -80,7 +80,8 @@ mod tests {
     use super::*;
 
     proptest! {
-        /// The keys differ late, around the end of the inline head, and often only by trailing zeros.
+        /// The keys differ late, around the end of the inline head, and often only by trailing
+        /// zeros.
         #[test]
         fn keys_sort_bytewise(
             both in vec(0..2_u8, 0..48),

@@ -1,5 +1,5 @@
-//! Merges several levels into one ordered view. The newest level that has a key wins, and a tombstone hides
-//! older values.
+//! Merges several levels into one ordered view. The newest level that has a key wins, and a
+//! tombstone hides older values.
 
 use std::cell::OnceCell;
 use std::iter::Peekable;
@@ -45,7 +45,8 @@ pub(crate) struct Disk<'a> {
 }
 
 impl<'a> Disk<'a> {
-    /// The caller must hold `levels` as long as this value, so that the merged view stays consistent although the transaction opens later.
+    /// The caller must hold `levels` as long as this value, so that the merged view stays
+    /// consistent although the transaction opens later.
     pub fn new(core: &'a Core, levels: &Levels) -> Disk<'a> {
         Disk {
             core,

@@ -1,12 +1,13 @@
-//! The state machine's rows for one shard: an ordered in-memory overlay on top of an LMDB environment.
+//! The state machine's rows for one shard: an ordered in-memory overlay on top of an LMDB
+//! environment.
 //!
-//! Reads check the levels from newest to oldest: the current entry's writes, the active overlay, the frozen
-//! overlay being flushed, and the disk. A flush freezes the active overlay, waits until all its entries are
-//! durable in the log, and writes it with the applied id in one synced transaction. The on-disk state
-//! therefore always corresponds to an entry in the log.
+//! Reads check the levels from newest to oldest: the current entry's writes, the active overlay,
+//! the frozen overlay being flushed, and the disk. A flush freezes the active overlay, waits until
+//! all its entries are durable in the log, and writes it with the applied id in one synced
+//! transaction. The on-disk state therefore always corresponds to an entry in the log.
 //!
-//! A flush starts when the active overlay exceeds its size limit, or on a call to [`State::flush`]. This
-//! module has no timer: the node makes that call about once a second.
+//! A flush starts when the active overlay exceeds its size limit, or on a call to [`State::flush`].
+//! This module has no timer: the node makes that call about once a second.
 
 pub(crate) mod applied;
 mod arrive;
@@ -75,10 +76,13 @@ pub struct State {
 }
 
 impl State {
-    /// Opens the state of `log`'s shard as of its last flush, or an empty one, and starts its flush actor.
+    /// Opens the state of `log`'s shard as of its last flush, or an empty one, and starts its flush
+    /// actor.
     ///
     /// # Errors
-    /// [`Error::Corrupt`], including when the log was purged beyond the state or lacks records that the state references; [`Error::Foreign`], [`Error::NewerFormat`], [`Error::Identity`], [`Error::Disk`].
+    /// [`Error::Corrupt`], including when the log was purged beyond the state or lacks records that
+    /// the state references; [`Error::Foreign`], [`Error::NewerFormat`], [`Error::Identity`],
+    /// [`Error::Disk`].
     pub fn open(
         dir: &DataDir,
         log: &ShardLog,
@@ -157,7 +161,8 @@ impl State {
         self.core.levels.read_recursive().flushed
     }
 
-    /// The first log index that is still needed: by rows on disk, by an outgoing snapshot, or to replay the entries after [`State::flushed`] on restart.
+    /// The first log index that is still needed: by rows on disk, by an outgoing snapshot, or to
+    /// replay the entries after [`State::flushed`] on restart.
     pub fn needed_from(&self) -> u64 {
         let held = self.core.held.lock();
         let levels = self.core.levels.read_recursive();
@@ -185,7 +190,9 @@ impl State {
         self.core.levels.read_recursive().needed.bytes
     }
 
-    /// Copies bodies from the records up to `upto` into their rows, as far as space allows, so that those records can be purged. Records that a snapshot references stay needed until it is sent.
+    /// Copies bodies from the records up to `upto` into their rows, as far as space allows, so that
+    /// those records can be purged. Records that a snapshot references stay needed until it is
+    /// sent.
     ///
     /// # Errors
     /// As [`flush`](State::flush), and [`Error::Corrupt`].
@@ -199,7 +206,8 @@ impl State {
         Ok(())
     }
 
-    /// Waits while the overlays exceed their size limit; call it before each entry. Returns at once if the state has stopped.
+    /// Waits while the overlays exceed their size limit; call it before each entry. Returns at once
+    /// if the state has stopped.
     pub async fn ready(&self) {
         loop {
             let mut flushes = self.core.flushes.subscribe();
@@ -222,8 +230,9 @@ impl State {
         wait.await.unwrap_or_else(|_| Err(self.closed()))
     }
 
-    /// Copies the rows into a new file and removes the old one, whose free pages go back to the file system.
-    /// Reading goes on meanwhile, and applying until the overlays are full. A crash leaves either file.
+    /// Copies the rows into a new file and removes the old one, whose free pages go back to the
+    /// file system. Reading goes on meanwhile, and applying until the overlays are full. A crash
+    /// leaves either file.
     ///
     /// # Errors
     /// [`Error::NotCompacted`], [`Error::Corrupt`], or why the state stopped.
@@ -234,7 +243,8 @@ impl State {
         wait.await.unwrap_or_else(|_| Err(self.closed()))
     }
 
-    /// Verifies about one more MiB of the log and the state. Corruption stops the state, as with any other read.
+    /// Verifies about one more MiB of the log and the state. Corruption stops the state, as with
+    /// any other read.
     ///
     /// # Errors
     /// [`Error::Corrupt`], [`Error::Disk`], or why the state stopped.
@@ -244,13 +254,14 @@ impl State {
         wait.await.unwrap_or_else(|_| Err(self.closed()))
     }
 
-    /// Bytes of its file up to the last page that was ever used; what [`quota`](State::quota) does not count
-    /// as used is free.
+    /// Bytes of its file up to the last page that was ever used; what [`quota`](State::quota) does
+    /// not count as used is free.
     pub fn file_bytes(&self) -> u64 {
         self.core.map().file_bytes()
     }
 
-    /// Whether a flush is waiting for space or for the map to grow. Either may require all snapshots to end.
+    /// Whether a flush is waiting for space or for the map to grow. Either may require all
+    /// snapshots to end.
     pub fn is_held_up(&self) -> bool {
         self.core.map().is_held_up()
     }
@@ -265,7 +276,8 @@ impl State {
         self.core.shard
     }
 
-    /// The quota usage of the shard's environment. The owed bytes include unflushed rows and all bodies in the log, which may have to be copied out of it.
+    /// The quota usage of the shard's environment. The owed bytes include unflushed rows and all
+    /// bodies in the log, which may have to be copied out of it.
     pub fn quota(&self) -> Quota {
         self.core
             .map()
@@ -287,7 +299,8 @@ impl State {
         self.core.map().look()
     }
 
-    /// Makes writes that lack disk space fail with [`Error::Closed`] instead of waiting. Call it when the node is about to stop.
+    /// Makes writes that lack disk space fail with [`Error::Closed`] instead of waiting. Call it
+    /// when the node is about to stop.
     pub fn stop_waiting_for_space(&self) {
         self.core.map().stop_waiting_for_space();
     }

@@ -1,5 +1,5 @@
-//! Model tests: the state behaves like an ordered map across flushes, body copies, purges, snapshots and
-//! restarts.
+//! Model tests: the state behaves like an ordered map across flushes, body copies, purges,
+//! snapshots and restarts.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -43,7 +43,8 @@ fn ops() -> impl Strategy<Value = Vec<Op>> {
     prop::collection::vec(op, 1..40)
 }
 
-/// Appends and applies an entry. Returns the resulting rows, or `None` if it is not committed and is truncated again.
+/// Appends and applies an entry. Returns the resulting rows, or `None` if it is not committed and
+/// is truncated again.
 async fn apply(
     state: &State,
     shard: &ShardLog,

@@ -8,11 +8,15 @@ use crate::map::MapSize;
 pub struct StateOptions {
     /// The environment's size limits.
     pub map: MapSize,
-    /// The size of unflushed rows that triggers a flush. [`State::ready`](super::State::ready) blocks at twice that, so memory use stays within about three times as much, including the overlay being flushed.
+    /// The size of unflushed rows that triggers a flush. [`State::ready`](super::State::ready)
+    /// blocks at twice that, so memory use stays within about three times as much, including the
+    /// overlay being flushed.
     pub flush_bytes: u64,
-    /// The number of entries that triggers a flush, however few rows they changed, since startup replays them.
+    /// The number of entries that triggers a flush, however few rows they changed, since startup
+    /// replays them.
     pub flush_entries: u64,
-    /// The bytes of the volume that [`State::room`](super::State::room) reserves for operations that free space.
+    /// The bytes of the volume that [`State::room`](super::State::room) reserves for operations
+    /// that free space.
     pub reserve_bytes: u64,
     /// Called once when the state must stop.
     pub on_fatal: OnFatal,

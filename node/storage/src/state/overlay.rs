@@ -7,7 +7,8 @@ use bytes::Bytes;
 use super::key::Key;
 use super::row::Value;
 
-/// Smaller values are copied out of their entry. A long-lived row would otherwise keep the whole entry in memory, which can be hundreds of times larger.
+/// Smaller values are copied out of their entry. A long-lived row would otherwise keep the whole
+/// entry in memory, which can be hundreds of times larger.
 const COPY_BELOW: usize = 16 << 10;
 /// The approximate memory overhead of one row, for the tree and the value's buffer.
 const ROW_COST: u64 = 128;
@@ -45,7 +46,8 @@ impl Overlay {
         }
     }
 
-    /// Applies the changes of `newer`. Keys flagged as `needless` are removed without leaving a tombstone.
+    /// Applies the changes of `newer`. Keys flagged as `needless` are removed without leaving a
+    /// tombstone.
     pub fn absorb(&mut self, newer: Overlay, needless: &[bool]) {
         for ((key, value), needless) in newer.rows.into_iter().zip(needless) {
             let key_bytes = key.len();
@@ -61,8 +63,8 @@ impl Overlay {
         }
     }
 
-    /// The changes from `key` on, ascending. The tree is searched once: a second bound would cost as much
-    /// again.
+    /// The changes from `key` on, ascending. The tree is searched once: a second bound would cost
+    /// as much again.
     pub fn from(&self, key: &Key) -> impl Iterator<Item = (&Key, &Option<Value>)> {
         self.rows.range(key..)
     }

@@ -12,7 +12,8 @@ use super::overlay::Overlay;
 use super::shared::{Core, Levels};
 
 impl State {
-    /// A consistent view of the committed state. It blocks flushes, so hold it briefly and never across an await.
+    /// A consistent view of the committed state. It blocks flushes, so hold it briefly and never
+    /// across an await.
     pub fn read(&self) -> StateReader<'_> {
         StateReader::new(&self.core)
     }
@@ -30,7 +31,8 @@ pub struct StateReader<'a> {
 impl<'a> StateReader<'a> {
     pub(crate) fn new(core: &'a Core) -> StateReader<'a> {
         let _blocking = blocking();
-        // Recursive, so that a thread that also has a writer does not deadlock behind a waiting flush.
+        // Recursive, so that a thread that also has a writer does not deadlock behind a waiting
+        // flush.
         let levels = core.levels.read_recursive();
         StateReader {
             disk: Disk::new(core, &levels),

@@ -1,7 +1,7 @@
-//! The on-disk format of a row's value: `0 checksum u64 LE | 8 kind | 9 value`. Kind 0 is an inline value.
-//! Kind 1 is a location in the log: `index u64 LE, offset u32 LE, length u32 LE`. The checksum is the xxh3-64
-//! of the bytes after the kind, seeded with the kind and the xxh3-64 of the key, so a value stored under the
-//! wrong key is also detected.
+//! The on-disk format of a row's value: `0 checksum u64 LE | 8 kind | 9 value`. Kind 0 is an inline
+//! value. Kind 1 is a location in the log: `index u64 LE, offset u32 LE, length u32 LE`. The
+//! checksum is the xxh3-64 of the bytes after the kind, seeded with the kind and the xxh3-64 of the
+//! key, so a value stored under the wrong key is also detected.
 
 use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};

@@ -1,5 +1,5 @@
-//! Scrubbing: reads and verifies all of a node's data, so that corruption is found while other nodes still
-//! have a good copy. It runs in short steps and holds no resources between them.
+//! Scrubbing: reads and verifies all of a node's data, so that corruption is found while other
+//! nodes still have a good copy. It runs in short steps and holds no resources between them.
 
 use super::row;
 use super::shared::Core;

@@ -35,9 +35,11 @@ pub(crate) struct Core {
     pub decompressed: super::decompressed::Decompressed,
     /// The first log index that each snapshot needs, with a reference count.
     pub held: Mutex<BTreeMap<u64, usize>>,
-    /// The extra bytes that the environment would need if everything were flushed and all bodies copied in.
+    /// The extra bytes that the environment would need if everything were flushed and all bodies
+    /// copied in.
     pub owed: AtomicU64,
-    /// Like `owed`, but without the bodies in the log. They already occupy the volume, and are copied only if there is space.
+    /// Like `owed`, but without the bodies in the log. They already occupy the volume, and are
+    /// copied only if there is space.
     pub unflushed: AtomicU64,
     /// Counts events that may end a wait for overlay capacity.
     pub flushes: watch::Sender<u64>,
@@ -57,7 +59,9 @@ impl Core {
             .map_or(Ok(()), |error| Err(error.clone()))
     }
 
-    /// Handles a read error. Corruption stops the store permanently, whichever caller finds it. A leader that continued would reject requests because of its own disk, and after a restart it would lead again with the same data.
+    /// Handles a read error. Corruption stops the store permanently, whichever caller finds it. A
+    /// leader that continued would reject requests because of its own disk, and after a restart it
+    /// would lead again with the same data.
     pub fn met(&self, error: Error) -> Error {
         if matches!(error, Error::Corrupt { .. }) && self.stopped.get().is_none() {
             self.dir.mark_damaged(&error);
@@ -102,7 +106,8 @@ impl Core {
 
 /// The overlays, the environment below them, and the entries that they reflect.
 pub(crate) struct Levels {
-    /// Replaced when a snapshot is installed. A short read transaction on it requires the lock on the levels.
+    /// Replaced when a snapshot is installed. A short read transaction on it requires the lock on
+    /// the levels.
     pub map: Arc<Map>,
     pub active: Overlay,
     /// Being flushed, with what was applied when it was frozen.

@@ -45,7 +45,8 @@ impl State {
 /// A part of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Chunk {
-    /// The input for [`Installer::chunk`](super::Installer::chunk): about 256 KiB, or more with a large row.
+    /// The input for [`Installer::chunk`](super::Installer::chunk): about 256 KiB, or more with a
+    /// large row.
     pub bytes: Bytes,
     /// The number of rows in it.
     pub rows: u64,
@@ -61,7 +62,8 @@ pub struct Cursor {
     ended: bool,
 }
 
-/// The rows on disk at one moment. While it lives LMDB cannot reuse pages, so it must not be kept for long.
+/// The rows on disk at one moment. While it lives LMDB cannot reuse pages, so it must not be kept
+/// for long.
 pub struct Snapshot {
     core: Arc<Core>,
     view: LongView,
@@ -156,7 +158,8 @@ impl Snapshot {
         }))
     }
 
-    /// Reads the chunks in a disk actor, one ahead of the consumer, so that cold pages block no other task.
+    /// Reads the chunks in a disk actor, one ahead of the consumer, so that cold pages block no
+    /// other task.
     pub fn read_ahead(mut self) -> Chunks {
         let runner = Arc::clone(&self.core.runner);
         let (sender, read) = mpsc::channel(1);

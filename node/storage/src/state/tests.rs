@@ -185,7 +185,8 @@ fn the_state_on_disk_is_never_ahead_of_the_log_on_disk() {
     });
 }
 
-/// A row inserted and deleted between two flushes leaves no tombstone for scans to skip. A row that is on disk, or being flushed, leaves one until the next flush.
+/// A row inserted and deleted between two flushes leaves no tombstone for scans to skip. A row that
+/// is on disk, or being flushed, leaves one until the next flush.
 #[test]
 fn delete_writes_a_tombstone_only_if_it_shadows_a_row() {
     runtime().block_on(async {

@@ -23,12 +23,14 @@ use crate::error::Error;
 use crate::log::LogId;
 
 impl State {
-    /// Starts applying an entry. A second writer waits until the first is committed or dropped. Readers on the same thread must be dropped before the commit.
+    /// Starts applying an entry. A second writer waits until the first is committed or dropped.
+    /// Readers on the same thread must be dropped before the commit.
     pub fn write(&self) -> StateWriter<'_> {
         StateWriter::new(self, None)
     }
 
-    /// Starts applying the log entry at `index`. Bodies that are slices of its payload stay in the log.
+    /// Starts applying the log entry at `index`. Bodies that are slices of its payload stay in the
+    /// log.
     pub fn write_entry(&self, index: u64, payload: &Bytes) -> StateWriter<'_> {
         StateWriter::new(
             self,
@@ -40,14 +42,16 @@ impl State {
     }
 }
 
-/// The changes of the entry being applied. Dropping it without [`commit`](StateWriter::commit) discards them.
+/// The changes of the entry being applied. Dropping it without [`commit`](StateWriter::commit)
+/// discards them.
 pub struct StateWriter<'a> {
     state: &'a State,
     entry: Option<Entry>,
     mine: Overlay,
     /// Known empty ranges, including this entry's changes. Discarded if the entry is not committed.
     gaps: RefCell<Gaps>,
-    /// The last row that was read, until the next write. A transaction reads a key to check it, then again.
+    /// The last row that was read, until the next write. A transaction reads a key to check it,
+    /// then again.
     last_read: RefCell<Option<(Key, Option<Bytes>)>>,
     // Drop order matters: the read transaction must not outlive the lock on the levels.
     disk: Disk<'a>,
@@ -73,8 +77,8 @@ impl<'a> StateWriter<'a> {
         }
     }
 
-    /// Applies the commands of an entry. The machine is generic, and this is the one place where it is
-    /// compiled for a node's state.
+    /// Applies the commands of an entry. The machine is generic, and this is the one place where it
+    /// is compiled for a node's state.
     ///
     /// # Errors
     /// Those of [`quorate_machine::apply_as`].
@@ -83,11 +87,12 @@ impl<'a> StateWriter<'a> {
         quorate_machine::apply_as(versions, self, entry)
     }
 
-    /// Publishes the changes together with the entry's id, and with the membership if the entry set one.
+    /// Publishes the changes together with the entry's id, and with the membership if the entry set
+    /// one.
     ///
     /// # Errors
-    /// Why the state stopped, or [`Error::Misuse`] for an entry that is not newer than the last; nothing was
-    /// published.
+    /// Why the state stopped, or [`Error::Misuse`] for an entry that is not newer than the last;
+    /// nothing was published.
     pub fn commit(self, applied: LogId, membership: Option<Bytes>) -> Result<(), Error> {
         let StateWriter {
             state,
@@ -114,7 +119,8 @@ impl<'a> StateWriter<'a> {
             levels.frozen.as_ref().map(|(frozen, _)| frozen.as_ref()),
             &disk,
         )?;
-        // End the read transaction first: a thread waiting for it may hold a lock that the upgrade needs.
+        // End the read transaction first: a thread waiting for it may hold a lock that the upgrade
+        // needs.
         drop(disk);
         let mut levels = RwLockUpgradableReadGuard::upgrade(levels);
         let now: &mut Levels = &mut levels;
@@ -148,13 +154,16 @@ impl<'a> StateWriter<'a> {
     }
 }
 
-/// For each change, whether it deletes a key that no level below the active one has. Such a tombstone would hide nothing, and queue rows turn over so fast that the tombstones would slow down scans.
+/// For each change, whether it deletes a key that no level below the active one has. Such a
+/// tombstone would hide nothing, and queue rows turn over so fast that the tombstones would slow
+/// down scans.
 fn needless_tombstones(
     mine: &Overlay,
     frozen: Option<&Overlay>,
     disk: &Disk,
 ) -> Result<Vec<bool>, Error> {
-    // Most removed rows never reached the disk. One search rules out all of them up to the next stored key.
+    // Most removed rows never reached the disk. One search rules out all of them up to the next
+    // stored key.
     let mut stored = Some(&[][..]);
     let mut is_below = |key: &Key| {
         if let Some(value) = frozen.and_then(|frozen| frozen.get(key)) {
@@ -245,7 +254,8 @@ mod tests {
     use super::*;
     use crate::testing::{id, member, open_log, runtime};
 
-    /// Deletes rows from the ends, as a queue does. Each lookup should start where the previous one found a row.
+    /// Deletes rows from the ends, as a queue does. Each lookup should start where the previous one
+    /// found a row.
     #[test]
     fn range_lookup_skips_keys_already_known_to_be_deleted() {
         runtime().block_on(async {

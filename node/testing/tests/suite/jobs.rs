@@ -44,7 +44,8 @@ async fn publish(client: &Client, message: Message<u32>) {
         .unwrap();
 }
 
-/// Starts a worker whose handlers never return and hand their jobs off, as if to a thread that cannot be cancelled.
+/// Starts a worker whose handlers never return and hand their jobs off, as if to a thread that
+/// cannot be cancelled.
 fn start_handing_off(worker: Worker<u32, Json>) -> (Working, mpsc::Receiver<Job<u32>>) {
     let (sender, jobs) = mpsc::channel(8);
     let handler = move |job: Job<u32>| {
@@ -143,7 +144,8 @@ async fn cancelled_handler_holds_its_key_until_it_ends_or_the_grace_period_does(
     }
 }
 
-/// Handles one message, which meets `conflicts` different conflicts. Returns its last token and attempt.
+/// Handles one message, which meets `conflicts` different conflicts. Returns its last token and
+/// attempt.
 async fn with_conflicts(client: &Client, worker: Worker<u32, Json>, conflicts: u32) -> (u64, u32) {
     let (sender, mut jobs) = mpsc::channel(1);
     let runs = AtomicU32::new(0);

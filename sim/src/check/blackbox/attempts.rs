@@ -1,9 +1,9 @@
-//! Checks that the attempt number of each delivery is one more than the number of times the message has
-//! failed.
+//! Checks that the attempt number of each delivery is one more than the number of times the message
+//! has failed.
 //!
 //! A consumer's retry counts as a failure, a release (a plain requeue) does not, and redriving a
-//! dead-lettered message resets the count. A delivery that no client saw may also have failed, so the check
-//! accepts a range.
+//! dead-lettered message resets the count. A delivery that no client saw may also have failed, so
+//! the check accepts a range.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Checks that retried publishes create no duplicates: each message has one position (offset) in its queue,
-//! and each position holds one message.
+//! Checks that retried publishes create no duplicates: each message has one position (offset) in
+//! its queue, and each position holds one message.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,10 @@
-//! Checks that messages with the same key are delivered in order, in queues that are ordered by key.
+//! Checks that messages with the same key are delivered in order, in queues that are ordered by
+//! key.
 //!
-//! A consumer may receive a message only if each earlier one with that key is held by the same consumer or is
-//! finished: a client has tried to acknowledge it, or its queue was deleted. The simulated clients allow only
-//! one message in flight per key, so that requeuing one cannot race with the delivery of the next.
+//! A consumer may receive a message only if each earlier one with that key is held by the same
+//! consumer or is finished: a client has tried to acknowledge it, or its queue was deleted. The
+//! simulated clients allow only one message in flight per key, so that requeuing one cannot race
+//! with the delivery of the next.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,12 @@
-//! Checks that only one consumer at a time holds a message's lease, the exclusive right to process it.
+//! Checks that only one consumer at a time holds a message's lease, the exclusive right to process
+//! it.
 //!
-//! - Each lease has a unique number, its fencing token, which belongs to one message and one consumer.
-//! - The tokens that a consumer sees for a message only increase, even if the queue is deleted and recreated.
-//! - A request to end or extend a lease must fail if the message was already delivered under a newer lease.
+//! - Each lease has a unique number, its fencing token, which belongs to one message and one
+//!   consumer.
+//! - The tokens that a consumer sees for a message only increase, even if the queue is deleted and
+//!   recreated.
+//! - A request to end or extend a lease must fail if the message was already delivered under a
+//!   newer lease.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,6 @@
-//! Checks that no message is lost. Once a queue has been emptied at the end of the simulation, every
-//! confirmed message must have been delivered, and a consumer must have tried to acknowledge it.
+//! Checks that no message is lost. Once a queue has been emptied at the end of the simulation,
+//! every confirmed message must have been delivered, and a consumer must have tried to acknowledge
+//! it.
 
 use std::collections::BTreeSet;
 

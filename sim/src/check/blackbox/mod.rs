@@ -1,8 +1,9 @@
-//! Black-box checks, which use only the recorded client calls and responses, never the Raft log or node
-//! state.
+//! Black-box checks, which use only the recorded client calls and responses, never the Raft log or
+//! node state.
 //!
-//! Failure reports identify each check by the label in this table. A position is a message's offset in its
-//! queue. A lease is a consumer's exclusive hold on a message, and its token is a fencing number.
+//! Failure reports identify each check by the label in this table. A position is a message's offset
+//! in its queue. A lease is a consumer's exclusive hold on a message, and its token is a fencing
+//! number.
 //!
 //! | Label and module | Property |
 //! |---|---|
@@ -18,9 +19,9 @@
 //! | B10 [`transactions`] | Transactions are atomic |
 //! | B11 [`queue_stats`] | Queue statistics agree with the recorded calls |
 //!
-//! The label B12 belongs to `check/convergence.rs`, which compares replicas. A recreated queue never reuses
-//! positions or tokens, so most checks treat it as the same queue. Checks that must account for every message
-//! skip queues that a client tried to delete.
+//! The label B12 belongs to `check/convergence.rs`, which compares replicas. A recreated queue
+//! never reuses positions or tokens, so most checks treat it as the same queue. Checks that must
+//! account for every message skip queues that a client tried to delete.
 
 mod attempts;
 mod dedup;

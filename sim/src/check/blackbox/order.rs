@@ -1,7 +1,8 @@
-//! Checks that no message overtakes an earlier one in queues that are configured for strict (total) order.
+//! Checks that no message overtakes an earlier one in queues that are configured for strict (total)
+//! order.
 //!
-//! A consumer may receive a message only if each earlier one is acknowledged, dead-lettered or held by the
-//! same consumer. An attempt to acknowledge counts, even if its outcome is unknown.
+//! A consumer may receive a message only if each earlier one is acknowledged, dead-lettered or held
+//! by the same consumer. An attempt to acknowledge counts, even if its outcome is unknown.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -68,7 +69,8 @@ pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
 
     let mut acked = Covered::default();
     let parked = Parked::of(queue);
-    // For each consumer: the positions it received, and how far those and the acks cover the queue without a gap.
+    // For each consumer: the positions it received, and how far those and the acks cover the queue
+    // without a gap.
     let mut handed: BTreeMap<Who, (Covered, u64)> = BTreeMap::new();
     for (_, seen) in events {
         let delivery = match seen {

@@ -1,17 +1,18 @@
-//! Infers from client responses when each message was parked (dead-lettered). The checks of delivery order
-//! and attempt numbers need this: a parked message no longer blocks later ones, and a redrive resets its
-//! attempts.
+//! Infers from client responses when each message was parked (dead-lettered). The checks of
+//! delivery order and attempt numbers need this: a parked message no longer blocks later ones, and
+//! a redrive resets its attempts.
 //!
-//! In the checked queues, a message is parked only after too many consumers crash while holding it. If a
-//! client saw it parked, it counts as parked from its last delivery before the redrive until its next
-//! delivery.
+//! In the checked queues, a message is parked only after too many consumers crash while holding it.
+//! If a client saw it parked, it counts as parked from its last delivery before the redrive until
+//! its next delivery.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::check::history_index::QueueHistory;
 
-/// For each position, the token ranges during which it was parked: from its last lease before to its first lease after.
+/// For each position, the token ranges during which it was parked: from its last lease before to
+/// its first lease after.
 pub(super) struct Parked(BTreeMap<u64, Vec<Range<u64>>>);
 
 impl Parked {

@@ -1,6 +1,6 @@
-//! Checks the statistics that a queue reports, such as its length, against the recorded client calls. The
-//! statistics must reflect every call that completed before they were requested, and none that began after
-//! they were returned.
+//! Checks the statistics that a queue reports, such as its length, against the recorded client
+//! calls. The statistics must reflect every call that completed before they were requested, and
+//! none that began after they were returned.
 
 use std::ops::RangeInclusive;
 

@@ -1,8 +1,8 @@
 //! Checks message positions (offsets) and queue statistics for queues that are fed by exchanges.
 //!
-//! Each confirmed publish must get a unique position, higher than any confirmed before it began. Statistics
-//! must agree with those publishes, allowing for dead letters, which add messages that no client sees
-//! confirmed.
+//! Each confirmed publish must get a unique position, higher than any confirmed before it began.
+//! Statistics must agree with those publishes, allowing for dead letters, which add messages that
+//! no client sees confirmed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -61,7 +61,8 @@ pub(super) fn check(past: &HistoryIndex<'_>, report: &mut Report) {
 
 /// The most messages that a call can add to `queue`, directly or as dead letters.
 fn copies_max(op: &Op<'_>, queue: &str, queues: u64) -> u64 {
-    // Until it is rejected, a message visits each queue at most once. Count such paths between two queues.
+    // Until it is rejected, a message visits each queue at most once. Count such paths between two
+    // queues.
     let paths = (0..queues - 1).fold(0, |longer, others| 1 + others * longer);
     let through_any = 1 + (queues - 1) * paths;
     match (op.call, op.returned.map(|(_, _, answer)| answer)) {

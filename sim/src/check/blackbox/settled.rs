@@ -1,5 +1,6 @@
-//! Checks that acknowledgements are final: an acknowledged message is never redelivered, a delivery is
-//! acknowledged or requeued at most once, and a request that refers to a superseded delivery is rejected.
+//! Checks that acknowledgements are final: an acknowledged message is never redelivered, a delivery
+//! is acknowledged or requeued at most once, and a request that refers to a superseded delivery is
+//! rejected.
 
 use std::collections::BTreeMap;
 
@@ -53,7 +54,8 @@ pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
     check_stale_settles(queue, &happened, &ended, report);
 }
 
-/// Checks that no settle succeeded with a token that was already known to be superseded or ended when the settle began.
+/// Checks that no settle succeeded with a token that was already known to be superseded or ended
+/// when the settle began.
 fn check_stale_settles(
     queue: &QueueHistory<'_>,
     happened: &[&Settle],

@@ -1,5 +1,5 @@
-//! Counts the deliveries that no client saw. The server numbers a subscription's deliveries from 1 with lease
-//! tokens, so each gap in the tokens that clients received is such a delivery.
+//! Counts the deliveries that no client saw. The server numbers a subscription's deliveries from 1
+//! with lease tokens, so each gap in the tokens that clients received is such a delivery.
 
 use crate::check::history_index::QueueHistory;
 

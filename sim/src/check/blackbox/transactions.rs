@@ -1,8 +1,8 @@
-//! Checks that transactions are atomic: either all of a transaction's publishes and acknowledgements take
-//! effect or none do, and the response to the client says which.
+//! Checks that transactions are atomic: either all of a transaction's publishes and
+//! acknowledgements take effect or none do, and the response to the client says which.
 //!
-//! Other modules detect a transaction that is applied twice (`dedup`) and check its acknowledgements like any
-//! others (`leases`, `settled`).
+//! Other modules detect a transaction that is applied twice (`dedup`) and check its
+//! acknowledgements like any others (`leases`, `settled`).
 
 use std::collections::BTreeMap;
 
@@ -79,7 +79,8 @@ fn evidence_not_applied(transaction: &Transaction<'_>, known: &Queues<'_, '_>) -
     not_acknowledged(transaction, known).or_else(|| not_published(transaction, known))
 }
 
-/// Describes a message that the transaction should have acknowledged, but that was leased again or acknowledged by another call.
+/// Describes a message that the transaction should have acknowledged, but that was leased again or
+/// acknowledged by another call.
 fn not_acknowledged(transaction: &Transaction<'_>, known: &Queues<'_, '_>) -> Option<String> {
     for ack in transaction.acks {
         let Some((queue, _)) = known.get(ack.queue.as_str()) else {
@@ -107,7 +108,8 @@ fn not_acknowledged(transaction: &Transaction<'_>, known: &Queues<'_, '_>) -> Op
     None
 }
 
-/// Describes a message that the transaction should have published, but that was never delivered although its queue was seen empty after another of its messages arrived.
+/// Describes a message that the transaction should have published, but that was never delivered
+/// although its queue was seen empty after another of its messages arrived.
 fn not_published(transaction: &Transaction<'_>, known: &Queues<'_, '_>) -> Option<String> {
     let (first, _) = first_delivered(transaction, known)?;
     for sent in transaction.sends {
@@ -148,7 +150,8 @@ mod tests {
         Answer::Unknown("…".into())
     }
 
-    /// A history with one leased message, and a transaction that acknowledges it and publishes two more.
+    /// A history with one leased message, and a transaction that acknowledges it and publishes two
+    /// more.
     fn story(answer: Answer) -> HistoryBuilder {
         let mut story = HistoryBuilder::default();
         story.published(1, 7, 1);

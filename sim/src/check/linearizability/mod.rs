@@ -1,8 +1,8 @@
 //! Checks that client operations are linearizable, using the committed Raft log as the order.
 //!
-//! It replays the log on a reference model and finds, for each completed operation, the earliest entry that
-//! gives the same response: its *witness*. An operation that starts after another ends must have a later
-//! witness, or the same one if it is a read.
+//! It replays the log on a reference model and finds, for each completed operation, the earliest
+//! entry that gives the same response: its *witness*. An operation that starts after another ends
+//! must have a later witness, or the same one if it is a read.
 //!
 //! Consumer disconnects and prefetch changes have no witness; `replay` checks those.
 
@@ -153,7 +153,8 @@ impl<'a> Witness<'a, '_> {
             );
             self.report.safety("P7", READ, at, what);
         }
-        // A read barrier is stricter than real-time order: the leader knows every committed entry, even those whose result no client received.
+        // A read barrier is stricter than real-time order: the leader knows every committed entry,
+        // even those whose result no client received.
         let known = op
             .invoked_at
             .checked_sub(Duration::from_nanos(1))

@@ -1,5 +1,5 @@
-//! Checks the response to each read. A response includes the log index at which the read was served, and must
-//! match a reference model of the state machine at that index.
+//! Checks the response to each read. A response includes the log index at which the read was
+//! served, and must match a reference model of the state machine at that index.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -25,7 +25,8 @@ use crate::history::{Answer, Call, OpId};
 use crate::world::NEXT;
 
 const CHECK: &str = "read";
-/// How far a reported age may run ahead of the last entry's timestamp, according to docs/semantics.md.
+/// How far a reported age may run ahead of the last entry's timestamp, according to
+/// docs/semantics.md.
 const AGE_MS_MAX: u64 = 20_000;
 
 /// The number of messages that a peek returns if its count is zero.
@@ -311,7 +312,8 @@ fn non_zero_ms(ms: u64) -> Option<Duration> {
     non_zero(ms).map(Duration::from_millis)
 }
 
-/// Compares the default subscription's settings. Ignores its filter and forward rules, which the recorded settings lack.
+/// Compares the default subscription's settings. Ignores its filter and forward rules, which the
+/// recorded settings lack.
 pub(super) fn same_settings(given: &QueueInfo, expected: Option<&Settings>) -> bool {
     let given = given.default_subscription.clone();
     let given = given.map(|settings| SubscriptionSettings {

@@ -1,5 +1,5 @@
-//! Tests that the linearizability check detects errors. The tests take a valid record of client calls and log
-//! entries, and alter one response, entry or event.
+//! Tests that the linearizability check detects errors. The tests take a valid record of client
+//! calls and log entries, and alter one response, entry or event.
 
 use std::time::Duration;
 
@@ -240,8 +240,8 @@ impl Scenario {
     }
 }
 
-/// Operations: 0 create, 1 open, 2 publish 1, 3 publish 2, 4 attach, 5 ack, 6 release, 7 stat, 8 peek, 9
-/// show, 10 list, 11 close, 12 delete.
+/// Operations: 0 create, 1 open, 2 publish 1, 3 publish 2, 4 attach, 5 ack, 6 release, 7 stat, 8
+/// peek, 9 show, 10 list, 11 close, 12 delete.
 fn scenario() -> Scenario {
     let mut scenario = Scenario::default();
     scenario.create();
@@ -473,7 +473,8 @@ fn detects_a_message_stored_twice() {
 }
 
 impl Scenario {
-    /// Publishes the same message in another session, so that the state machine cannot deduplicate it.
+    /// Publishes the same message in another session, so that the state machine cannot deduplicate
+    /// it.
     fn publish_again(&mut self) {
         let (lengths, messages) = Publish::pack(&[message(1).encode_to_vec()]);
         let publish = Publish {
@@ -509,7 +510,8 @@ fn detects_a_delivery_missing_from_the_log() {
 
 #[test]
 fn enforces_real_time_order() {
-    // An operation that began after another completed gets an earlier log entry. The timestamps are consistent, but the order is not.
+    // An operation that began after another completed gets an earlier log entry. The timestamps are
+    // consistent, but the order is not.
     let mut scenario = Scenario::default();
     scenario.create();
     let late = scenario.story.invoke(

@@ -1,5 +1,5 @@
-//! Finds the log entry that applied each client write, and checks that the client's response matches that
-//! entry's result.
+//! Finds the log entry that applied each client write, and checks that the client's response
+//! matches that entry's result.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -99,7 +99,8 @@ impl<'a> Witness<'a, '_> {
                 session,
                 |outcome| matches!(outcome, Ok(Reply::ProducerOpened(opened)) if opened.last_seq == *last_seq),
             ),
-            // A session also counts as closed if it has expired or been fenced, or if it cannot be resumed. A client whose close response was lost finds out by trying to resume.
+            // A session also counts as closed if it has expired or been fenced, or if it cannot be
+            // resumed. A client whose close response was lost finds out by trying to resume.
             (Call::CloseProducer { session }, Answer::Done) => {
                 let mut candidates = candidates_for(&facts.closes, session, |outcome| {
                     matches!(
@@ -146,7 +147,8 @@ impl<'a> Witness<'a, '_> {
         (!found.is_empty()).then_some(found)
     }
 
-    /// Picks the earliest entry that was applied during the operation, matches its response, and follows every operation that completed before it began.
+    /// Picks the earliest entry that was applied during the operation, matches its response, and
+    /// follows every operation that completed before it began.
     fn pick_witness(
         &mut self,
         op: &Op<'_>,
@@ -188,7 +190,8 @@ impl<'a> Witness<'a, '_> {
         None
     }
 
-    /// Checks the reverse direction: each effect in the log was requested, happened once, and was not reported to the client as failed.
+    /// Checks the reverse direction: each effect in the log was requested, happened once, and was
+    /// not reported to the client as failed.
     pub(super) fn log_follows_history(&mut self) {
         self.check_published_once();
         self.check_publishes_requested();
@@ -196,7 +199,8 @@ impl<'a> Witness<'a, '_> {
         self.check_transactions();
     }
 
-    /// Checks that each transaction in the log was requested, took effect at most once, and was not reported as rejected.
+    /// Checks that each transaction in the log was requested, took effect at most once, and was not
+    /// reported as rejected.
     fn check_transactions(&mut self) {
         let mut asked = BTreeMap::new();
         for op in self.past.ops.values() {
@@ -267,7 +271,8 @@ impl<'a> Witness<'a, '_> {
     }
 
     fn check_publishes_requested(&mut self) {
-        // A body may be resent once it is known not to be stored, so it must be absent only if every attempt failed.
+        // A body may be resent once it is known not to be stored, so it must be absent only if
+        // every attempt failed.
         let mut asked = BTreeMap::new();
         for op in self.past.ops.values() {
             if let Call::Publish {
@@ -314,7 +319,8 @@ impl<'a> Witness<'a, '_> {
         }
     }
 
-    /// Checks that a settle reported as failed had no effect, unless another call requested the same.
+    /// Checks that a settle reported as failed had no effect, unless another call requested the
+    /// same.
     fn check_failed_settles(&mut self) {
         let mut asked: BTreeMap<_, (bool, &Op<'_>)> = BTreeMap::new();
         for op in self.past.ops.values() {
@@ -353,7 +359,8 @@ fn is_lease_error(reason: &str) -> bool {
     ["STALE_LEASE", "NEVER_LEASED"].contains(&reason)
 }
 
-/// Whether a retried publish was rejected because its queue was deleted or recreated. An earlier attempt's outcome is then unknown.
+/// Whether a retried publish was rejected because its queue was deleted or recreated. An earlier
+/// attempt's outcome is then unknown.
 fn is_deleted_queue_error(answer: Option<&Answer>) -> bool {
     let reasons = ["UNKNOWN_QUEUE", "INVALID"];
     matches!(answer, Some(Answer::Refused(reason)) if reasons.contains(&reason.as_str()))
@@ -379,7 +386,9 @@ struct WireSettle {
     delay_ms: Option<u64>,
 }
 
-/// The outcome and delay that the client sends. On the wire, zero means the subscription's default. For a default extension, the client sends what it believes the default to be, so that it knows when the lease ends.
+/// The outcome and delay that the client sends. On the wire, zero means the subscription's default.
+/// For a default extension, the client sends what it believes the default to be, so that it knows
+/// when the lease ends.
 fn to_wire(how: How) -> WireSettle {
     let delay = |given: Option<u64>| given.map_or(0, |ms| ms.max(1));
     let (outcome, delay_ms) = match how {

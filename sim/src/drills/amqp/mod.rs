@@ -1,7 +1,8 @@
-//! Tests that AMQP delivers each confirmed message once and in order while leaders and the gateway crash.
+//! Tests that AMQP delivers each confirmed message once and in order while leaders and the gateway
+//! crash.
 //!
-//! One client publishes numbered messages with confirms. Another forwards them in transactions and rejects
-//! some. Their connections stay open across leader changes.
+//! One client publishes numbered messages with confirms. Another forwards them in transactions and
+//! rejects some. Their connections stay open across leader changes.
 
 mod peer;
 

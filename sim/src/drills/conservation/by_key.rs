@@ -1,7 +1,8 @@
 //! Tests that dead letters are not lost when they are routed by key and cannot be delivered yet.
 //!
-//! Odd-numbered messages match no binding until the end. Even-numbered ones match two bindings, one of which
-//! stops routing whenever the user who created it loses permission. All must arrive eventually.
+//! Odd-numbered messages match no binding until the end. Even-numbered ones match two bindings, one
+//! of which stops routing whenever the user who created it loses permission. All must arrive
+//! eventually.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;

@@ -1,4 +1,5 @@
-//! Tests that what an idempotent Kafka producer writes to a full queue reaches its dead-letter queue.
+//! Tests that what an idempotent Kafka producer writes to a full queue reaches its dead-letter
+//! queue.
 
 use quorate_client::{Forward, NewQueue, OnFull, SubscriptionSettings};
 

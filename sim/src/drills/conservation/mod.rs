@@ -1,8 +1,10 @@
-//! Tests that no confirmed message is lost on its way to a dead-letter or fan-out queue. Meanwhile, those
-//! queues are full, deleted or unbound, the user who declared them is deleted, and nodes crash.
+//! Tests that no confirmed message is lost on its way to a dead-letter or fan-out queue. Meanwhile,
+//! those queues are full, deleted or unbound, the user who declared them is deleted, and nodes
+//! crash.
 //!
-//! Each source queue holds one message, so every publish dead-letters the previous one. The check uses only
-//! what clients saw, so a bug shared by the server and its reference model cannot hide a loss.
+//! Each source queue holds one message, so every publish dead-letters the previous one. The check
+//! uses only what clients saw, so a bug shared by the server and its reference model cannot hide a
+//! loss.
 
 mod by_key;
 mod kafka;
@@ -166,7 +168,8 @@ fn gate() -> Binding {
     binding
 }
 
-/// A forward rule stops working when its owner is deleted, so the administrator declares that queue.
+/// A forward rule stops working when its owner is deleted, so the administrator declares that
+/// queue.
 async fn declare(root: Client, owner: Client) -> Result<(), Error> {
     let topology = owner.topology();
     for queue in DIRECT {

@@ -1,5 +1,6 @@
-//! Tests that the stateless calls behind the HTTP API lose and duplicate no messages. It publishes with
-//! idempotency keys, receives without a consumer session, and acknowledges in separate requests.
+//! Tests that the stateless calls behind the HTTP API lose and duplicate no messages. It publishes
+//! with idempotency keys, receives without a consumer session, and acknowledges in separate
+//! requests.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,6 +1,6 @@
-//! Tests Kafka transactions over three shards, an idempotent producer, compaction, trimming and a group,
-//! while nodes crash and are cut off, and an operator's aborts race with commits. Then it restores a backup
-//! that was taken under load.
+//! Tests Kafka transactions over three shards, an idempotent producer, compaction, trimming and a
+//! group, while nodes crash and are cut off, and an operator's aborts race with commits. Then it
+//! restores a backup that was taken under load.
 
 mod group;
 pub(super) mod peer;
@@ -331,7 +331,8 @@ fn check_group(stage: &mut Stage, first: Member) -> Outcome {
     })
 }
 
-/// Checks that each transaction is in all partitions and offsets, or in none. With `is_whole`, also checks that nothing confirmed is lost.
+/// Checks that each transaction is in all partitions and offsets, or in none. With `is_whole`, also
+/// checks that nothing confirmed is lost.
 fn check(stage: &mut Stage, history: &Rc<History>, is_whole: bool) -> Outcome {
     stage.wait(ms(500))?;
     let (logs, (start, plain), offsets) =

@@ -251,7 +251,8 @@ impl Peer {
         .map(drop)
     }
 
-    /// Reads committed numbers from `offset`, and advances it. Returns whether the end of the log was reached.
+    /// Reads committed numbers from `offset`, and advances it. Returns whether the end of the log
+    /// was reached.
     pub(in crate::drills) async fn fetch(
         &mut self,
         (name, index): Place,

@@ -1,6 +1,6 @@
-//! Recovers a transaction's partition from a replica that missed its commit, and then its coordinator from
-//! one that missed a whole transaction and a commit. Neither transaction may stay open, and no reader may
-//! skip a new record.
+//! Recovers a transaction's partition from a replica that missed its commit, and then its
+//! coordinator from one that missed a whole transaction and a commit. Neither transaction may stay
+//! open, and no reader may skip a new record.
 
 use std::ops::Range;
 
@@ -62,7 +62,8 @@ fn commit(stage: &mut Stage, offset: i64) -> Outcome {
     })
 }
 
-/// The recovery has brought back the older commit. Once that is out of range, a client would skip to the end.
+/// The recovery has brought back the older commit. Once that is out of range, a client would skip
+/// to the end.
 fn check_restored_commit(stage: &mut Stage) -> Outcome {
     write(stage, READ_BY_GROUP, 7)?;
     let unread = operator_call(stage, "resume the group", async |mut peer| {

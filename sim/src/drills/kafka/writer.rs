@@ -1,4 +1,5 @@
-//! Kafka producers: transactional ones, which write a number to every partition, and an idempotent one.
+//! Kafka producers: transactional ones, which write a number to every partition, and an idempotent
+//! one.
 
 use futures::future::join;
 use kafka_protocol::ResponseError as Code;
@@ -50,7 +51,8 @@ impl Writer<'_> {
         TransactionalId(name(self.nth).into())
     }
 
-    /// Runs transactions until `choose` returns `None`. It returns `true` to commit and `false` to abort.
+    /// Runs transactions until `choose` returns `None`. It returns `true` to commit and `false` to
+    /// abort.
     pub(super) async fn run(
         mut self,
         mut choose: impl FnMut() -> Option<bool>,

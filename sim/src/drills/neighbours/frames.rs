@@ -1,5 +1,5 @@
-//! Encodes raw HTTP/2 frames, so that tests can send requests that no HTTP library would. The tests in
-//! `tests/blackbox` also use this file.
+//! Encodes raw HTTP/2 frames, so that tests can send requests that no HTTP library would. The tests
+//! in `tests/blackbox` also use this file.
 
 /// The connection preface, which the client's settings follow.
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";

@@ -1,5 +1,5 @@
-//! Simulated abusive clients that try to exhaust a node's connections and its memory for requests and
-//! responses.
+//! Simulated abusive clients that try to exhaust a node's connections and its memory for requests
+//! and responses.
 
 use std::io;
 

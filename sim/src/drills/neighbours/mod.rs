@@ -1,4 +1,5 @@
-//! Tests that a publisher keeps at least 80% of its target rate while an abusive client overloads the leader.
+//! Tests that a publisher keeps at least 80% of its target rate while an abusive client overloads
+//! the leader.
 //!
 //! Parsing takes no simulated time, so this tests memory and connection limits, not CPU use.
 

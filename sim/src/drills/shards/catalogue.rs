@@ -1,8 +1,8 @@
-//! Tests that data shards (the Raft groups that store queues) stay correct when their copy of the cluster
-//! metadata is stale, or when their replicas move or fail.
+//! Tests that data shards (the Raft groups that store queues) stay correct when their copy of the
+//! cluster metadata is stale, or when their replicas move or fail.
 //!
-//! Shard 0 owns this metadata, called the catalogue: users, nodes and the placement of namespaces. The
-//! cluster has six nodes in three zones, and three of the nodes host shard 0.
+//! Shard 0 owns this metadata, called the catalogue: users, nodes and the placement of namespaces.
+//! The cluster has six nodes in three zones, and three of the nodes host shard 0.
 
 use std::rc::Rc;
 
@@ -122,7 +122,8 @@ fn move_to_a_node_that_is_down(stage: &mut Stage, shard: u32) -> Outcome {
     settle(stage)
 }
 
-/// A namespace must exist once its creation is confirmed, even if its shard is slow to copy the catalogue.
+/// A namespace must exist once its creation is confirmed, even if its shard is slow to copy the
+/// catalogue.
 fn new_namespace_on_slow_disks(stage: &mut Stage) -> Outcome {
     let shard = stage.operator_call("place a namespace", async |client| {
         place(&client, "trial").await

@@ -1,5 +1,5 @@
-//! Tests disaster recovery in a sharded cluster. First a data shard loses its majority, then the metadata
-//! shard (shard 0) does, and finally all disks are lost and a backup is restored.
+//! Tests disaster recovery in a sharded cluster. First a data shard loses its majority, then the
+//! metadata shard (shard 0) does, and finally all disks are lost and a backup is restored.
 
 use quorate_client::{Error, Reason};
 use quorate_machine::Versions;

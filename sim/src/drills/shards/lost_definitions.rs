@@ -1,5 +1,5 @@
-//! Recovers shard 0 from a replica that missed a new subscription of a partitioned queue. The other partition
-//! must keep the subscription's backlog, and partition 0 must get the subscription back.
+//! Recovers shard 0 from a replica that missed a new subscription of a partitioned queue. The other
+//! partition must keep the subscription's backlog, and partition 0 must get the subscription back.
 
 use quorate_client::{Error, Message, QueueSettings, Start, SubscriptionSettings};
 

@@ -1,8 +1,9 @@
-//! Scripted scenarios (drills) for clusters with several shards, each a Raft group. An order-processing
-//! application runs in each namespace, while `check/catalogue.rs` checks all replicas.
+//! Scripted scenarios (drills) for clusters with several shards, each a Raft group. An
+//! order-processing application runs in each namespace, while `check/catalogue.rs` checks all
+//! replicas.
 //!
-//! `catalogue` tests stale cluster metadata. `loss` and `lost_definitions` test the recovery of shard 0, and
-//! the restore of all shards.
+//! `catalogue` tests stale cluster metadata. `loss` and `lost_definitions` test the recovery of
+//! shard 0, and the restore of all shards.
 
 pub(super) mod catalogue;
 pub(super) mod loss;

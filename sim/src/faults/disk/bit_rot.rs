@@ -1,5 +1,5 @@
-//! Flips bits in a running node's files, both on disk and in the page cache. In LMDB files it changes only
-//! stored values, because a corrupt B-tree could crash the simulator.
+//! Flips bits in a running node's files, both on disk and in the page cache. In LMDB files it
+//! changes only stored values, because a corrupt B-tree could crash the simulator.
 
 use super::{FaultContext, any_replica, flip, parts, paths};
 use crate::faults::Injector;

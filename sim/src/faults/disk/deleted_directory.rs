@@ -1,5 +1,5 @@
-//! Deletes a running node's data directory. The node must detect this and exit. It then rejoins as a new
-//! member with an empty disk.
+//! Deletes a running node's data directory. The node must detect this and exit. It then rejoins as
+//! a new member with an empty disk.
 
 use super::FaultContext;
 use crate::disk::Image;

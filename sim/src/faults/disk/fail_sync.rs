@@ -1,5 +1,5 @@
-//! Makes an fsync fail, after which the node must exit. The unsynced data stays readable until the next power
-//! failure discards it.
+//! Makes an fsync fail, after which the node must exit. The unsynced data stays readable until the
+//! next power failure discards it.
 
 use super::FaultContext;
 use crate::faults::Injector;

@@ -1,5 +1,5 @@
-//! Fills a disk so that files cannot grow. Stored data must stay intact, and the node must resume once space
-//! is available. It may refuse to start while the disk is full.
+//! Fills a disk so that files cannot grow. Stored data must stay intact, and the node must resume
+//! once space is available. It may refuse to start while the disk is full.
 
 use super::FaultContext;
 use crate::faults::Injector;

@@ -1,4 +1,5 @@
-//! Blocks a running node's disk I/O, possibly for minutes. Pending operations then complete normally.
+//! Blocks a running node's disk I/O, possibly for minutes. Pending operations then complete
+//! normally.
 
 use super::FaultContext;
 use crate::faults::Injector;

@@ -1,6 +1,6 @@
-//! Stalls writes to a node's Raft log while its state machine can still write, then cuts the power. This
-//! tests that a node never persists the effects of an entry before the entry itself is durable in its own
-//! log.
+//! Stalls writes to a node's Raft log while its state machine can still write, then cuts the power.
+//! This tests that a node never persists the effects of an entry before the entry itself is durable
+//! in its own log.
 
 use super::FaultContext;
 use crate::disk::Loss;

@@ -1,5 +1,5 @@
-//! Makes a disk acknowledge writes but drop or misdirect them. The page cache hides the damage until the next
-//! power failure.
+//! Makes a disk acknowledge writes but drop or misdirect them. The page cache hides the damage
+//! until the next power failure.
 
 use super::FaultContext;
 use crate::disk::Loss;

@@ -1,6 +1,6 @@
-//! Leaves little free space on every node's disk. The write that uses it up is cut short, and later writes
-//! fail. Running nodes must stay up, lose no data and resume once space is available. A stopped node may
-//! refuse to start until then.
+//! Leaves little free space on every node's disk. The write that uses it up is cut short, and later
+//! writes fail. Running nodes must stay up, lose no data and resume once space is available. A
+//! stopped node may refuse to start until then.
 
 use super::FaultContext;
 use crate::faults::Injector;

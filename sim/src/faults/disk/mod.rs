@@ -47,7 +47,8 @@ fn any_replica(site: &mut FaultContext<'_>, node: usize) -> PathBuf {
     quorate_storage::shard_dirs::path(Path::new(""), if is_held { shard } else { 0 })
 }
 
-/// The files that `victim` refers to in a replica's directory. For the state, only the current generation.
+/// The files that `victim` refers to in a replica's directory. For the state, only the current
+/// generation.
 fn paths(replica: &Path, victim: Victim, exists: impl Fn(&Path) -> bool) -> Vec<PathBuf> {
     match victim {
         Victim::Log => {
@@ -68,7 +69,8 @@ fn paths(replica: &Path, victim: Victim, exists: impl Fn(&Path) -> bool) -> Vec<
     }
 }
 
-/// The byte ranges that may be corrupted: the values of an LMDB file, the batches of a log segment, or all of any other file.
+/// The byte ranges that may be corrupted: the values of an LMDB file, the batches of a log segment,
+/// or all of any other file.
 fn parts(path: &Path, file: &[u8]) -> Vec<Range<usize>> {
     if path.extension().is_some_and(|e| e == "mdb") {
         return pages::values(file);
@@ -81,7 +83,8 @@ fn parts(path: &Path, file: &[u8]) -> Vec<Range<usize>> {
         .collect()
 }
 
-/// The batches of a segment, except the last. Damage there is indistinguishable from a torn write, and a drive reads back what it has just written synchronously.
+/// The batches of a segment, except the last. Damage there is indistinguishable from a torn write,
+/// and a drive reads back what it has just written synchronously.
 fn batches(file: &[u8]) -> Vec<Range<usize>> {
     let u32_at = |at: usize| {
         file.get(at..at + 4)

@@ -1,8 +1,8 @@
 //! Wipes a node's disk, to test that a node that has lost its log does not vote.
 //!
-//! The fault first isolates a minority so that it falls behind. It then reconnects that minority, wipes an
-//! up-to-date node and stops other up-to-date nodes, all at once. If the wiped node voted, it and the
-//! minority could elect a leader that lacks committed entries.
+//! The fault first isolates a minority so that it falls behind. It then reconnects that minority,
+//! wipes an up-to-date node and stops other up-to-date nodes, all at once. If the wiped node voted,
+//! it and the minority could elect a leader that lacks committed entries.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Holds back network messages and then delivers them in a burst, even if their senders have timed out by
-//! then.
+//! Holds back network messages and then delivers them in a burst, even if their senders have timed
+//! out by then.
 
 use super::{FaultContext, pairs, pairs_of};
 use crate::faults::Injector;

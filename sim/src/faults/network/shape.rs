@@ -1,5 +1,5 @@
-//! Computes which network links to cut for each kind of partition, such as an isolated node or a one-way
-//! failure.
+//! Computes which network links to cut for each kind of partition, such as an isolated node or a
+//! one-way failure.
 
 use super::{FaultContext, pairs_of};
 use crate::plan::{Shape, Target};
@@ -19,7 +19,8 @@ fn among_nodes(nodes: usize, is_cut: impl Fn(usize, usize) -> bool) -> Cuts {
     both_ways(pairs.filter(|(a, b)| is_cut(*a, *b)))
 }
 
-/// Leaves each node connected to its neighbours on a ring, so that each reaches a different majority.
+/// Leaves each node connected to its neighbours on a ring, so that each reaches a different
+/// majority.
 pub(super) fn ring(nodes: usize) -> Cuts {
     let reach = (nodes / 2).div_ceil(2);
     among_nodes(nodes, |a, b| (b - a).min(nodes - (b - a)) > reach)

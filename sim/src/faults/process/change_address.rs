@@ -1,5 +1,5 @@
-//! Restarts nodes with new network addresses. Only the moved nodes are given the new address list; the others
-//! must learn it from their peers.
+//! Restarts nodes with new network addresses. Only the moved nodes are given the new address list;
+//! the others must learn it from their peers.
 
 use super::FaultContext;
 use crate::disk::Loss;
@@ -26,7 +26,8 @@ impl Move {
 
 impl Injector for Move {
     fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
-        // Until the cluster has formed, nodes know each other only from the address list, so all must restart with the new one.
+        // Until the cluster has formed, nodes know each other only from the address list, so all
+        // must restart with the new one.
         self.nodes = match self.whom.filter(|_| has_formed(site.world)) {
             Some(whom) => vec![site.find(whom)],
             None => (0..site.world.nodes.len()).collect(),

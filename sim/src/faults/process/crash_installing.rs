@@ -1,5 +1,5 @@
-//! Keeps a node down until it is likely to need a snapshot, then crashes it repeatedly during the transfer,
-//! during installation or just after.
+//! Keeps a node down until it is likely to need a snapshot, then crashes it repeatedly during the
+//! transfer, during installation or just after.
 
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
-//! Replaces the leader without its knowledge, to test that the deposed leader serves no stale reads.
+//! Replaces the leader without its knowledge, to test that the deposed leader serves no stale
+//! reads.
 //!
-//! A firewall cuts the leader off from its peers, while clients can still reach it. The peers are restarted,
-//! so that they elect a new leader without waiting for the old one to time out.
+//! A firewall cuts the leader off from its peers, while clients can still reach it. The peers are
+//! restarted, so that they elect a new leader without waiting for the old one to time out.
 
 use super::FaultContext;
 use crate::disk::Loss;

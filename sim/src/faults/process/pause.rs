@@ -1,7 +1,7 @@
 //! Pauses a node's network and disk I/O, then resumes it.
 //!
-//! Unlike with SIGSTOP, the timers keep running, so the node may step down or start an election while paused.
-//! Messages that it sends during the pause are delivered when it resumes.
+//! Unlike with SIGSTOP, the timers keep running, so the node may step down or start an election
+//! while paused. Messages that it sends during the pause are delivered when it resumes.
 
 use super::FaultContext;
 use crate::faults::Injector;

@@ -1,4 +1,5 @@
-//! Pauses a client application and its network traffic, then resumes it with its buffered messages intact.
+//! Pauses a client application and its network traffic, then resumes it with its buffered messages
+//! intact.
 //!
 //! Unlike with SIGSTOP, the timers of its connections keep running.
 

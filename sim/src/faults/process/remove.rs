@@ -1,5 +1,5 @@
-//! Removes a node from the cluster's membership. If the node is running, it must notice that it was removed.
-//! Its disk is then wiped, and it rejoins as a new member.
+//! Removes a node from the cluster's membership. If the node is running, it must notice that it was
+//! removed. Its disk is then wiped, and it rejoins as a new member.
 
 use std::time::Duration;
 

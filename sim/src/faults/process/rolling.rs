@@ -1,5 +1,6 @@
-//! Restarts the nodes gracefully one at a time, optionally upgrading them. During an upgrade the leader is
-//! repeatedly asked to switch to the new log format, and must refuse until every member supports it.
+//! Restarts the nodes gracefully one at a time, optionally upgrading them. During an upgrade the
+//! leader is repeatedly asked to switch to the new log format, and must refuse until every member
+//! supports it.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! A simulated administrator that creates, uses and deletes temporary queues, and queries the cluster's
-//! status.
+//! A simulated administrator that creates, uses and deletes temporary queues, and queries the
+//! cluster's status.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -72,7 +72,8 @@ async fn use_scratch(cx: &Cx, rng: &mut Rng, name: &str) {
         lease_ms: 2000,
         backoff_ms: (0, 0),
     };
-    let _ = create_queue::call(cx, &settings).await; // it may exist with other settings, which is fine
+    // It may exist with other settings, which is fine.
+    let _ = create_queue::call(cx, &settings).await;
     let plan = ProducerPlan {
         queue: 0, // unused: the queue is not in the plan
         session: None,
@@ -130,7 +131,8 @@ async fn send(cx: &Cx, rng: &mut Rng, open: &Open, plan: &ProducerPlan) {
     }
 }
 
-/// Acknowledges a few messages in order. Returns `false` if it skipped one. No more may be taken then, since the queue may be totally ordered.
+/// Acknowledges a few messages in order. Returns `false` if it skipped one. No more may be taken
+/// then, since the queue may be totally ordered.
 async fn take(cx: &Cx, rng: &mut Rng, name: &str, consumer: &mut Consumer) -> bool {
     for _ in 0..rng.between(1, 4) {
         let Ok(delivery) = next(cx, name, consumer, WAIT).await else {

@@ -1,6 +1,6 @@
-//! A simulated client that exercises all queue features on dedicated queues: subscriptions, keys, delays,
-//! TTLs, priorities, dead letters, pauses and moves. The results are checked only by replaying the Raft log
-//! against a reference model of the state machine.
+//! A simulated client that exercises all queue features on dedicated queues: subscriptions, keys,
+//! delays, TTLs, priorities, dead letters, pauses and moves. The results are checked only by
+//! replaying the Raft log against a reference model of the state machine.
 
 use std::time::Duration;
 
@@ -200,7 +200,8 @@ fn at_any_partition(cx: &Cx, rng: &mut Rng) -> Cx {
     }
 }
 
-/// Gives a queue all partitions. A repeated raise to fewer would take local keys from the workflows.
+/// Gives a queue all partitions. A repeated raise to fewer would take local keys from the
+/// workflows.
 async fn raise(cx: &Cx, queue: &str) -> Result<(), Answer> {
     let queues = cx.client.queues();
     cx.manage(
@@ -298,7 +299,8 @@ fn which(rng: &mut Rng) -> Selector {
 
 type Producer = quorate_client::Producer<Bytes, Raw>;
 
-/// Publishes messages with random attributes. Their bodies are too short to hold a number, so the history checks ignore them.
+/// Publishes messages with random attributes. Their bodies are too short to hold a number, so the
+/// history checks ignore them.
 async fn publish(cx: &Cx, rng: &mut Rng, queue: &str, open: &mut Option<Producer>) {
     if open.is_none() {
         let opening = cx

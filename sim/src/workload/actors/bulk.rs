@@ -1,7 +1,8 @@
 //! A simulated client that stresses the server's limits on memory and on work per log entry.
 //!
-//! It sends large concurrent requests to a dedicated queue, and makes many messages become due, expire, or
-//! get redriven, purged, skipped or deleted at once. The results are checked by replaying the Raft log.
+//! It sends large concurrent requests to a dedicated queue, and makes many messages become due,
+//! expire, or get redriven, purged, skipped or deleted at once. The results are checked by
+//! replaying the Raft log.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -24,7 +25,8 @@ const DEAD: &str = "model-crowd-dead";
 const WAIT: Duration = Duration::from_millis(300);
 /// Just under 64 KiB, the limit for a header with its name and for a KV value.
 const LARGE_BYTES: usize = 60 << 10;
-/// The number of keys for large values. They are reused so that the state does not grow during a run.
+/// The number of keys for large values. They are reused so that the state does not grow during a
+/// run.
 const LARGE_KEYS: u64 = 8;
 
 pub(super) async fn run(cx: Cx, plan: BulkPlan, mut rng: Rng) {
@@ -38,7 +40,8 @@ pub(super) async fn run(cx: Cx, plan: BulkPlan, mut rng: Rng) {
     }
 }
 
-/// Fills the queue, and then makes all messages fall due, expire, or be purged, skipped, deleted or unparked together.
+/// Fills the queue, and then makes all messages fall due, expire, or be purged, skipped, deleted or
+/// unparked together.
 async fn bulk_operation(cx: &Cx, plan: &BulkPlan, rng: &mut Rng) {
     let order = *rng.pick(&[DeliveryOrder::None, DeliveryOrder::Key]);
     let dead = rng.percent(50).then(|| DEAD.to_owned());
@@ -154,7 +157,8 @@ async fn take(cx: &Cx, plan: &BulkPlan, rng: &mut Rng) {
     let _ = cx.bounded(consumer.detach()).await; // otherwise the session times out
 }
 
-/// Sends large requests concurrently: messages with headers, and transactions with values, close to the size limit.
+/// Sends large requests concurrently: messages with headers, and transactions with values, close to
+/// the size limit.
 async fn large_requests(cx: &Cx, plan: &BulkPlan, rng: &mut Rng) {
     create(cx, SubscriptionSettings::default()).await;
     let value = Bytes::from(vec![b'v'; LARGE_BYTES]);

@@ -1,4 +1,5 @@
-//! A simulated consumer that receives messages in small batches, then disconnects either cleanly or abruptly.
+//! A simulated consumer that receives messages in small batches, then disconnects either cleanly or
+//! abruptly.
 
 use std::time::Duration;
 
@@ -24,7 +25,8 @@ pub(super) async fn run(cx: Cx, plan: ConsumerPlan, mut rng: Rng) {
         if let Some(mut consumer) = begin(&cx, &queue, &plan, &mut rng).await {
             let left = session(&cx, &queue, &plan, &mut rng, &mut consumer).await;
             if matches!(left, SessionEnd::ByPlan) && !rng.percent(plan.abandon_percent) {
-                let _ = simple::detach(&cx, &queue.name, consumer).await; // the history records the result
+                // The history records the result.
+                let _ = simple::detach(&cx, &queue.name, consumer).await;
             }
         }
         cx.think(&mut rng, plan.away_ms).await;

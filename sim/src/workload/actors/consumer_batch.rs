@@ -1,7 +1,8 @@
-//! Simulates a consumer that processes a batch: it acknowledges, requeues or abandons each message at random.
+//! Simulates a consumer that processes a batch: it acknowledges, requeues or abandons each message
+//! at random.
 //!
-//! On a strictly ordered queue, it stops at the first request whose outcome is unknown. It also sends
-//! acknowledgements that would break the order, which the server must reject.
+//! On a strictly ordered queue, it stops at the first request whose outcome is unknown. It also
+//! sends acknowledgements that would break the order, which the server must reject.
 
 use std::time::Duration;
 
@@ -42,7 +43,8 @@ pub(super) struct BatchProcessor<'a> {
 }
 
 impl BatchProcessor<'_> {
-    /// Processes a batch. Returns `false` if the session must be abandoned to preserve the queue's order.
+    /// Processes a batch. Returns `false` if the session must be abandoned to preserve the queue's
+    /// order.
     pub(super) async fn work(&mut self, mut hand: Vec<Delivery>) -> bool {
         if self.queue.total {
             return match self.rng.below(2) {

@@ -1,5 +1,5 @@
-//! Simulated clients that concurrently copy one queue to another, with interruptions, while publishing to the
-//! source. `check/queue_copy.rs` verifies the copy.
+//! Simulated clients that concurrently copy one queue to another, with interruptions, while
+//! publishing to the source. `check/queue_copy.rs` verifies the copy.
 
 use std::time::Duration;
 
@@ -55,7 +55,8 @@ async fn publish(cx: &Cx, rng: &mut Rng) {
     drop(transact::call(cx, transaction).await);
 }
 
-/// Runs a copy, usually rate-limited so that it overlaps with others. It may be stopped or dropped halfway.
+/// Runs a copy, usually rate-limited so that it overlaps with others. It may be stopped or dropped
+/// halfway.
 async fn copy(cx: &Cx, rng: &mut Rng) {
     let mut copying = cx.client.copy(FROM, TO);
     if rng.percent(70) {

@@ -1,5 +1,5 @@
-//! A simulated client that empties all queues at the end of a simulation by acknowledging the remaining
-//! messages.
+//! A simulated client that empties all queues at the end of a simulation by acknowledging the
+//! remaining messages.
 
 use std::time::Duration;
 
@@ -43,7 +43,8 @@ async fn empty_site(cx: Cx) {
     loop {
         if let Ok(queues) = simple::list_queues(&cx).await {
             let names = queues.into_iter().map(|queue| queue.name).filter(is_here);
-            // Delete these queues instead of draining them, since their messages may be delayed, parked or paused.
+            // Delete these queues instead of draining them, since their messages may be delayed,
+            // parked or paused.
             let (others, names): (Vec<String>, Vec<String>) =
                 names.partition(|name| is_model_queue(name));
             join_all(others.iter().map(|name| simple::delete_queue(&cx, name))).await;
@@ -56,7 +57,8 @@ async fn empty_site(cx: Cx) {
     }
 }
 
-/// Acknowledges messages until the queue is empty or the session must be restarted. Messages that other consumers still hold arrive when their leases expire.
+/// Acknowledges messages until the queue is empty or the session must be restarted. Messages that
+/// other consumers still hold arrive when their leases expire.
 async fn drain_queue(cx: &Cx, queue: &str) {
     let Ok(mut consumer) = attach::call(cx, queue, CREDIT, SESSION_TIMEOUT_MS).await else {
         return;
@@ -76,7 +78,8 @@ async fn drain_queue(cx: &Cx, queue: &str) {
             }
             Err(NoDelivery::Nothing) => match simple::stat(cx, queue).await {
                 Ok(stat) if stat.length + stat.unseen == 0 => break,
-                // Too many consumers in a row crashed while holding these, and nothing else redrives them.
+                // Too many consumers in a row crashed while holding these, and nothing else
+                // redrives them.
                 Ok(stat) if stat.parked > 0 => redrive(cx, queue).await,
                 Ok(_) => {}
                 Err(_) => return,
@@ -87,7 +90,8 @@ async fn drain_queue(cx: &Cx, queue: &str) {
     let _ = simple::detach(cx, queue, consumer).await; // the history records the result
 }
 
-/// Redrives only messages that a peek has shown, because the checks learn of parked messages from the history.
+/// Redrives only messages that a peek has shown, because the checks learn of parked messages from
+/// the history.
 async fn redrive(cx: &Cx, queue: &str) {
     let parked = Peek {
         state: Some(MessageState::Parked),
@@ -103,7 +107,8 @@ async fn redrive(cx: &Cx, queue: &str) {
             to_position: position,
             ..Selector::default()
         };
-        let _ = unpark::call(cx, queue, "default", &which, true, 0).await; // the next stat shows the result
+        // The next stat shows the result.
+        let _ = unpark::call(cx, queue, "default", &which, true, 0).await;
     }
 }
 

@@ -1,5 +1,5 @@
-//! The simulated clients, called actors. Each is a task that plays one role, such as producer or consumer,
-//! and sends requests in a loop until it is stopped.
+//! The simulated clients, called actors. Each is a task that plays one role, such as producer or
+//! consumer, and sends requests in a loop until it is stopped.
 
 pub(crate) mod drain;
 

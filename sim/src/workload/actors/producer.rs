@@ -1,8 +1,9 @@
-//! A simulated producer that publishes bursts of messages in a session, which the server uses to deduplicate
-//! them.
+//! A simulated producer that publishes bursts of messages in a session, which the server uses to
+//! deduplicate them.
 //!
-//! The producer reopens the session after errors, after crashes and at random. The server then reports the
-//! last sequence number it stored, from which the producer decides which unconfirmed messages to resend.
+//! The producer reopens the session after errors, after crashes and at random. The server then
+//! reports the last sequence number it stored, from which the producer decides which unconfirmed
+//! messages to resend.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -155,7 +156,8 @@ impl Producer {
     async fn leave(&mut self, open: Open, left: SessionEnd) {
         match left {
             SessionEnd::Failed => drop(open),
-            SessionEnd::Reopen if self.rng.percent(50) => drop(open), // abandons the sends in flight
+            // Abandons the sends in flight.
+            SessionEnd::Reopen if self.rng.percent(50) => drop(open),
             SessionEnd::Reopen => self.close(open).await,
             SessionEnd::Over => {
                 let flushed = self.cx.bounded(open.producer.flush()).await.is_ok();
@@ -166,7 +168,8 @@ impl Producer {
         }
         let most = if self.plan.shared_session { 4000 } else { 500 };
         let pause = Duration::from_millis(self.rng.between(10, most));
-        // Dropping the producer fails the pending receipts. Wait so that those results get recorded.
+        // Dropping the producer fails the pending receipts. Wait so that those results get
+        // recorded.
         if self.cx.stopping() {
             tokio::time::sleep(pause).await
         } else {

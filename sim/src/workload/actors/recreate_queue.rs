@@ -1,6 +1,6 @@
-//! A simulated client that deletes and recreates queues. Meanwhile, clients publish to those queues and
-//! acknowledge messages delivered before the deletion, directly or in transactions. All calls are recorded
-//! for checking.
+//! A simulated client that deletes and recreates queues. Meanwhile, clients publish to those queues
+//! and acknowledge messages delivered before the deletion, directly or in transactions. All calls
+//! are recorded for checking.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -179,7 +179,8 @@ async fn settle(cx: &Cx, rng: &mut Rng, own: &mut Sessions) {
     }
 }
 
-/// Runs a workflow step: acknowledges some held deliveries and publishes messages in one transaction. It sometimes has a precondition that must fail, or targets a missing queue.
+/// Runs a workflow step: acknowledges some held deliveries and publishes messages in one
+/// transaction. It sometimes has a precondition that must fail, or targets a missing queue.
 async fn step(cx: &Cx, rng: &mut Rng, own: &mut Sessions) {
     let some = rng.below(own.hand.len() as u64 + 1).min(3) as usize;
     let hand: Vec<(&'static str, Delivery)> = own.hand.drain(..some).collect();
@@ -196,7 +197,8 @@ async fn step(cx: &Cx, rng: &mut Rng, own: &mut Sessions) {
         .map(|(queue, delivery)| (*queue, delivery))
         .collect();
     let done = transact::whole(cx, rng, transaction, &held, &queues).await;
-    // After a rejection the leases are untouched and may be kept. Otherwise they are settled or expire.
+    // After a rejection the leases are untouched and may be kept. Otherwise they are settled or
+    // expire.
     if matches!(done, Err(Answer::Refused(_))) && rng.percent(50) {
         own.hand.extend(hand);
     }

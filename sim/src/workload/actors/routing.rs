@@ -1,6 +1,6 @@
-//! A simulated client that publishes through exchanges while changing their bindings. The target queues
-//! expire and dead-letter messages. The results are checked by replaying the Raft log against a reference
-//! model.
+//! A simulated client that publishes through exchanges while changing their bindings. The target
+//! queues expire and dead-letter messages. The results are checked by replaying the Raft log
+//! against a reference model.
 
 use std::time::Duration;
 

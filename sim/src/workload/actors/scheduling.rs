@@ -1,5 +1,5 @@
-//! A simulated client that creates, updates and deletes cron schedules, each of which publishes a message
-//! every second. `check/scheduled.rs` checks that none is published twice.
+//! A simulated client that creates, updates and deletes cron schedules, each of which publishes a
+//! message every second. `check/scheduled.rs` checks that none is published twice.
 
 use quorate_client::QueueSettings;
 

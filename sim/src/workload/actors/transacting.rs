@@ -1,5 +1,6 @@
-//! Generates random transactions for the simulated client in `all_features.rs`. They acknowledge and publish
-//! messages and write to contended keys of the key-value store, with preconditions that may fail.
+//! Generates random transactions for the simulated client in `all_features.rs`. They acknowledge
+//! and publish messages and write to contended keys of the key-value store, with preconditions that
+//! may fail.
 
 use std::time::Duration;
 

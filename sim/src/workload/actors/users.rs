@@ -1,5 +1,6 @@
-//! A simulated client that creates, updates and deletes users and a namespace, while sending requests as one
-//! of those users. `check/permissions.rs` checks that their permissions were enforced.
+//! A simulated client that creates, updates and deletes users and a namespace, while sending
+//! requests as one of those users. `check/permissions.rs` checks that their permissions were
+//! enforced.
 
 use bytes::Bytes;
 use quorate_client::{
@@ -125,7 +126,8 @@ async fn delete_shop(cx: &Cx) -> Result<(), Answer> {
     simple::delete_namespace(cx, SHOP).await.and(gone)
 }
 
-/// Lets the guest forward from a queue, and then revokes a permission that this needs. The model checks what is forwarded.
+/// Lets the guest forward from a queue, and then revokes a permission that this needs. The model
+/// checks what is forwarded.
 async fn tap(cx: &Cx, guest: &Cx, rng: &mut Rng) -> Result<(), Answer> {
     let needed = [Permission::Publish, Permission::Peek, Permission::Manage];
     drop(simple::create_user(cx, ROOT, vec![Grant::admin()]).await);

@@ -132,7 +132,8 @@ pub(crate) struct Pages {
     pub(crate) stalled: BTreeMap<usize, u32>,
     /// When the ledger was last created. Earlier messages may have been deleted with it.
     pub(crate) ledger_since: Duration,
-    /// The queues' number of partitions, if the cluster may be too old for fan-ins and events that span them.
+    /// The queues' number of partitions, if the cluster may be too old for fan-ins and events that
+    /// span them.
     pub(crate) local_joins: Option<u32>,
     /// The partitions that are losing data.
     losing: BTreeSet<u32>,
@@ -215,7 +216,8 @@ impl Pages {
             true => *item.inputs.entry(child).or_insert(place),
             false => *item.output.get_or_insert(place),
         };
-        // A ledger that was created again may have another count, so the predicted partition is outdated.
+        // A ledger that was created again may have another count, so the predicted partition is
+        // outdated.
         if let Some([source, _]) = item.route
             && !is_input
             && item.uses_ledger()
@@ -383,7 +385,8 @@ impl Pages {
         first.into_iter().map(describe).collect()
     }
 
-    /// The items of a period that use the ledger and none of these partitions, and were not refused.
+    /// The items of a period that use the ledger and none of these partitions, and were not
+    /// refused.
     fn healthy(&self, period: &Range<Duration>, impaired: &BTreeSet<u32>) -> Vec<usize> {
         let is_healthy = |item: &Item| {
             period.contains(&item.began)
@@ -436,7 +439,8 @@ impl Pages {
         unfinished.for_each(|item| item.route = None);
     }
 
-    /// Marks these partitions as losing data until [`Pages::repaired`]. Items that use them may be lost or repeated.
+    /// Marks these partitions as losing data until [`Pages::repaired`]. Items that use them may be
+    /// lost or repeated.
     pub(crate) fn lose(&mut self, partitions: BTreeSet<u32>) {
         self.items
             .iter_mut()

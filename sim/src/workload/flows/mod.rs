@@ -1,8 +1,8 @@
-//! Workflows as applications write them: workers, steps that change the key, fan-in, events and publishes
-//! that enter at another partition.
+//! Workflows as applications write them: workers, steps that change the key, fan-in, events and
+//! publishes that enter at another partition.
 //!
-//! `submit` starts items of work, `serve` runs the workers and consumers, and `book` checks that each item
-//! finishes exactly once. The queues are partitioned if the layout has partitions.
+//! `submit` starts items of work, `serve` runs the workers and consumers, and `book` checks that
+//! each item finishes exactly once. The queues are partitioned if the layout has partitions.
 
 mod book;
 mod serve;
@@ -81,7 +81,8 @@ fn subscription(order: DeliveryOrder) -> SubscriptionSettings {
     }
 }
 
-/// Creates all queues except the ledger. The first queue's partition count is the one that may use local keys.
+/// Creates all queues except the ledger. The first queue's partition count is the one that may use
+/// local keys.
 pub(crate) async fn create_queues(client: &Client, layout: &Layout) -> Result<(), Error> {
     let queues = client.queues();
     for name in [ORDERS, PARTS, EXTRAS, RESULTS, JOURNAL] {

@@ -1,4 +1,5 @@
-//! Starts the items of work. Each runs in a task of its own, so one that waits does not delay the next.
+//! Starts the items of work. Each runs in a task of its own, so one that waits does not delay the
+//! next.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Acknowledges a delivered message. The call is recorded with the queue, message offset and delivery number
-//! (lease token), so that the checks can find its Raft log entry.
+//! Acknowledges a delivered message. The call is recorded with the queue, message offset and
+//! delivery number (lease token), so that the checks can find its Raft log entry.
 
 use super::Delivery;
 use crate::history::{Answer, How};

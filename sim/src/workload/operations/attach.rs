@@ -1,5 +1,5 @@
-//! Connects a consumer to a queue and records the call. The consumer is named after the call's ID, so that
-//! the call can be matched to its Raft log entry.
+//! Connects a consumer to a queue and records the call. The consumer is named after the call's ID,
+//! so that the call can be matched to its Raft log entry.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Takes a backup, verifies that it is readable, and records the log index and state hash of each shard.
+//! Takes a backup, verifies that it is readable, and records the log index and state hash of each
+//! shard.
 
 use quorate_storage::backup::{Piece, Reader};
 

@@ -1,4 +1,5 @@
-//! Tests that the simulated clients cover every RPC and state machine command, apart from listed exceptions.
+//! Tests that the simulated clients cover every RPC and state machine command, apart from listed
+//! exceptions.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -154,9 +155,10 @@ const USED: &[(&str, &[&str])] = &[
     ("Op::Reschedule", &["reschedule"]),
     ("Op::Unpark", &["unpark"]),
     ("Op::Transact", &["transact"]),
-    ("Op::Tick", &[]),        // clients cannot request it: the leader proposes it
-    ("Op::GiveNodeIds", &[]), // the leader proposes it for a new member: see `faults/process/remove.rs`
-    ("Op::BeginEpoch", &[]),  // written by a forced recovery: see `quorate_raft::recover`
+    ("Op::Tick", &[]), // clients cannot request it: the leader proposes it
+    // The leader proposes it for a new member: see `faults/process/remove.rs`.
+    ("Op::GiveNodeIds", &[]),
+    ("Op::BeginEpoch", &[]), // written by a forced recovery: see `quorate_raft::recover`
     ("Op::RaiseVersion", &["raise_version"]),
     (
         "Op::PutUser",

@@ -1,5 +1,6 @@
-//! Creates a queue. The call is recorded with the queue's name and settings, so that the checks can find its
-//! Raft log entry. If several clients send the same request, only the first creates the queue.
+//! Creates a queue. The call is recorded with the queue's name and settings, so that the checks can
+//! find its Raft log entry. If several clients send the same request, only the first creates the
+//! queue.
 
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ use crate::seed::Rng;
 use crate::workload::context::Cx;
 use crate::workload::plan::QueuePlan;
 
-/// Draws settings for a scratch queue: usually the same ones, but sometimes conflicting or invalid ones.
+/// Draws settings for a scratch queue: usually the same ones, but sometimes conflicting or invalid
+/// ones.
 pub(crate) fn sample(rng: &mut Rng, name: &str) -> QueuePlan {
     let mut queue = QueuePlan {
         name: name.to_owned(),
@@ -45,7 +47,8 @@ pub(crate) async fn call(cx: &Cx, queue: &QueuePlan) -> Result<(), Answer> {
         },
         lease: given(queue.lease_ms),
         backoff: given(queue.backoff_ms.0).zip(given(queue.backoff_ms.1)),
-        // Queues of order `key` are deleted during a run, before a peek can show the checks what was parked.
+        // Queues of order `key` are deleted during a run, before a peek can show the checks what
+        // was parked.
         max_deaths: if is_keyed(&queue.name) {
             Some(DEATHS_MAX)
         } else {

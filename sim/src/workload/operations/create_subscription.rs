@@ -1,5 +1,5 @@
-//! Creates a subscription (a consumer group) on a queue and records the call. The result is checked later, by
-//! replaying the Raft log against a reference model.
+//! Creates a subscription (a consumer group) on a queue and records the call. The result is checked
+//! later, by replaying the Raft log against a reference model.
 
 use quorate_client::{Start, SubscriptionSettings};
 
@@ -14,7 +14,8 @@ pub(crate) async fn call(
     settings: &SubscriptionSettings,
 ) -> Result<(), Answer> {
     let subs = cx.client.subscriptions(queue);
-    // Avoid `Earliest`: messages that other subscriptions have finished are deleted by ticks, so the earliest position depends on timing.
+    // Avoid `Earliest`: messages that other subscriptions have finished are deleted by ticks, so
+    // the earliest position depends on timing.
     let start = Start::Latest;
     cx.manage(
         queue,

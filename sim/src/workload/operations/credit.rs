@@ -1,5 +1,5 @@
-//! Changes a consumer's credit (prefetch limit): how many unacknowledged messages it may hold. The call is
-//! recorded, but has no response.
+//! Changes a consumer's credit (prefetch limit): how many unacknowledged messages it may hold. The
+//! call is recorded, but has no response.
 
 use super::Consumer;
 use crate::history::Call;

@@ -1,5 +1,5 @@
-//! Marks a node as drained, so that it avoids being leader, or clears that mark. If all nodes are drained,
-//! one of them still leads.
+//! Marks a node as drained, so that it avoids being leader, or clears that mark. If all nodes are
+//! drained, one of them still leads.
 
 use crate::history::{Answer, Call};
 use crate::workload::context::Cx;

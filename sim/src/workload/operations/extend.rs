@@ -1,5 +1,6 @@
-//! Extends a consumer's lease (visibility timeout) on a message, possibly more than once. The call is
-//! recorded with the queue, message offset and lease number, so that the checks can find its Raft log entry.
+//! Extends a consumer's lease (visibility timeout) on a message, possibly more than once. The call
+//! is recorded with the queue, message offset and lease number, so that the checks can find its
+//! Raft log entry.
 
 use std::time::Duration;
 
@@ -9,7 +10,8 @@ use crate::seed::Rng;
 use crate::workload::context::Cx;
 use crate::workload::settle::settle;
 
-/// Draws an extension in milliseconds, which is sometimes invalid, or `None` for the subscription's default.
+/// Draws an extension in milliseconds, which is sometimes invalid, or `None` for the subscription's
+/// default.
 pub(crate) fn sample(rng: &mut Rng) -> Option<u64> {
     match rng.below(20) {
         0..=8 => None,

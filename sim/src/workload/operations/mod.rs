@@ -1,5 +1,5 @@
-//! Wrappers around the client API. Each makes one kind of call and records its request and response, for the
-//! simulator to check later.
+//! Wrappers around the client API. Each makes one kind of call and records its request and
+//! response, for the simulator to check later.
 
 pub(crate) mod ack;
 pub(crate) mod attach;

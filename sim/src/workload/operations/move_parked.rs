@@ -1,5 +1,5 @@
-//! Moves dead-lettered ("parked") messages to another queue, or republishes one to its own queue with a new
-//! body.
+//! Moves dead-lettered ("parked") messages to another queue, or republishes one to its own queue
+//! with a new body.
 
 use std::time::Duration;
 

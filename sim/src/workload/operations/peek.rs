@@ -1,5 +1,5 @@
-//! Reads messages without consuming them, and records the response and the log index at which the read was
-//! served.
+//! Reads messages without consuming them, and records the response and the log index at which the
+//! read was served.
 
 use quorate_client::{MessageState, Peek, Peeked, QueueStat};
 

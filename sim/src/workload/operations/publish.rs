@@ -1,5 +1,5 @@
-//! Publishes one message and records the call. A unique number in the body lets the call be matched to its
-//! Raft log entry. A resend is recorded as a separate call with the same number.
+//! Publishes one message and records the call. A unique number in the body lets the call be matched
+//! to its Raft log entry. A resend is recorded as a separate call with the same number.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -20,7 +20,8 @@ pub(crate) fn sample(cx: &Cx, rng: &mut Rng, bytes: (u64, u64)) -> SentMessage {
     }
 }
 
-/// Passes the message to the producer, and spawns a task that records its receipt. Returns an error if the producer did not accept it.
+/// Passes the message to the producer, and spawns a task that records its receipt. Returns an error
+/// if the producer did not accept it.
 pub(crate) async fn call(
     cx: &Cx,
     open: &Open,
@@ -41,7 +42,8 @@ pub(crate) async fn call(
     let pending = match cx.bounded(open.producer.send(message)).await {
         Ok(pending) => pending,
         Err(answer) => {
-            // The producer had already failed, so this message was never sent. A rejection refers to that earlier failure.
+            // The producer had already failed, so this message was never sent. A rejection refers
+            // to that earlier failure.
             let answer = match answer {
                 Answer::Refused(reason) => Answer::NotDone(reason),
                 other => other,

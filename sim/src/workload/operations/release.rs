@@ -1,6 +1,6 @@
-//! Returns a delivered message to its queue without counting a failure, optionally with a delay. The call is
-//! recorded with the queue, message offset and delivery number, so that the checks can find its Raft log
-//! entry.
+//! Returns a delivered message to its queue without counting a failure, optionally with a delay.
+//! The call is recorded with the queue, message offset and delivery number, so that the checks can
+//! find its Raft log entry.
 
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
-//! Reports that processing a message failed, so that the message is redelivered. The call is recorded with
-//! the queue, message offset and delivery number, so that the checks can find its Raft log entry.
+//! Reports that processing a message failed, so that the message is redelivered. The call is
+//! recorded with the queue, message offset and delivery number, so that the checks can find its
+//! Raft log entry.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Wrappers for the API operations that need only one client call, such as deleting a queue. Each makes the
-//! call and records it for later checking.
+//! Wrappers for the API operations that need only one client call, such as deleting a queue. Each
+//! makes the call and records it for later checking.
 
 use std::time::Duration;
 
@@ -159,7 +159,8 @@ pub(crate) async fn explain(cx: &Cx, queue: &str, name: &str) -> Result<(), Answ
     .await
 }
 
-/// Reads a key of the KV. It has no log entry, but its response includes the index at which it was served.
+/// Reads a key of the KV. It has no log entry, but its response includes the index at which it was
+/// served.
 pub(crate) async fn get_kv(cx: &Cx, key: &str) -> Result<Snapshot, Answer> {
     let state = cx.client.kv();
     let keys = [key];
@@ -202,7 +203,8 @@ pub(crate) async fn list_producers(cx: &Cx) -> Result<(), Answer> {
         .await
 }
 
-/// Lists the queues. The response has no log index, so it may match any state between invocation and return.
+/// Lists the queues. The response has no log index, so it may match any state between invocation
+/// and return.
 pub(crate) async fn list_queues(cx: &Cx) -> Result<Vec<QueueInfo>, Answer> {
     let cx = cx.exact();
     let queues = cx.client.queues();
@@ -294,7 +296,8 @@ pub(crate) async fn raise_version(cx: &Cx) -> Result<(), Answer> {
         .map(drop)
 }
 
-/// Removes a nonexistent member, which must be rejected. Only faults remove real members, because they also bring them back.
+/// Removes a nonexistent member, which must be rejected. Only faults remove real members, because
+/// they also bring them back.
 pub(crate) async fn remove_member(cx: &Cx, name: &str) -> Result<(), Answer> {
     let cluster = cx.client.cluster();
     let work = cluster.remove(name);
@@ -343,7 +346,8 @@ pub(crate) async fn show_queue(cx: &Cx, queue: &str) -> Result<(), Answer> {
         .map(drop)
 }
 
-/// Counts a queue's messages. It has no log entry, but its response includes the index at which it was served.
+/// Counts a queue's messages. It has no log entry, but its response includes the index at which it
+/// was served.
 pub(crate) async fn stat(cx: &Cx, queue: &str) -> Result<QueueStat, Answer> {
     let queues = cx.client.queues();
     let work = queues.stat(queue, "");
@@ -390,7 +394,8 @@ pub(crate) async fn update_namespace(cx: &Cx, name: &str, quotas: Quotas) -> Res
     .await
 }
 
-/// Asks which versions the members can read. One node answers from local state, without a log entry.
+/// Asks which versions the members can read. One node answers from local state, without a log
+/// entry.
 pub(crate) async fn version(cx: &Cx) -> Result<(), Answer> {
     let cluster = cx.client.cluster();
     let work = cluster.version();

@@ -1,5 +1,5 @@
-//! Makes a random call to the `Topology` API, which declares, lists and removes exchanges, bindings and
-//! queues.
+//! Makes a random call to the `Topology` API, which declares, lists and removes exchanges, bindings
+//! and queues.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Commits a transaction and records the call. Each transaction also writes a unique key to the key-value
-//! store, so that the call can be matched to its Raft log entry.
+//! Commits a transaction and records the call. Each transaction also writes a unique key to the
+//! key-value store, so that the call can be matched to its Raft log entry.
 
 use std::time::Duration;
 
@@ -21,7 +21,8 @@ pub(crate) async fn call(cx: &Cx, transaction: Transaction) -> Result<(), Answer
     commit(cx, transaction, Vec::new(), Vec::new()).await
 }
 
-/// Like [`call`], but first adds an ack for each delivery in `hand` and a message for each of `queues`, and records those in the history.
+/// Like [`call`], but first adds an ack for each delivery in `hand` and a message for each of
+/// `queues`, and records those in the history.
 pub(crate) async fn whole(
     cx: &Cx,
     rng: &mut Rng,

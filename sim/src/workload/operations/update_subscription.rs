@@ -1,4 +1,5 @@
-//! Changes the lease duration (visibility timeout) of a queue's subscription, using a compare-and-set.
+//! Changes the lease duration (visibility timeout) of a queue's subscription, using a
+//! compare-and-set.
 
 use std::time::Duration;
 

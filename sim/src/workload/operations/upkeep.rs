@@ -1,12 +1,13 @@
-//! Asks a node to compact its database file or to verify its stored data (a scrub). Neither may affect the
-//! results that other clients see.
+//! Asks a node to compact its database file or to verify its stored data (a scrub). Neither may
+//! affect the results that other clients see.
 
 use std::time::Duration;
 
 use crate::history::{Answer, Call};
 use crate::workload::context::Cx;
 
-/// Without it, the client would wait as long as a disk hangs. The operation continues after the timeout.
+/// Without it, the client would wait as long as a disk hangs. The operation continues after the
+/// timeout.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Scrubs the member if `scrubs` is set, and otherwise compacts it.

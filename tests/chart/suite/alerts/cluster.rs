@@ -236,7 +236,8 @@ fn local_addr(port: u16) -> String {
     format!("{}:{port}", Ipv4Addr::LOCALHOST)
 }
 
-/// An unused port below the ephemeral range, so that a stopped node still finds it free when it restarts.
+/// An unused port below the ephemeral range, so that a stopped node still finds it free when it
+/// restarts.
 pub fn free_port() -> u16 {
     static NEXT_OFFSET: AtomicU16 = AtomicU16::new(0);
     let first = 10_000 + u16::try_from(std::process::id() % 200).expect("less than 200") * 100;

@@ -79,7 +79,8 @@ async fn repeat_until(cluster: &Cluster, line: &str, done: impl Future<Output = 
     }
 }
 
-/// Publishes whenever free space is at least twice the reserve. Purging the Raft log frees space again, and a node that is filling up purges without waiting.
+/// Publishes whenever free space is at least twice the reserve. Purging the Raft log frees space
+/// again, and a node that is filling up purges without waiting.
 async fn keep_almost_full(cluster: &Cluster, publish: &str) {
     let node = &cluster.nodes[0];
     let reserve = node

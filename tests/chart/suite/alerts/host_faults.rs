@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// A library that is loaded before libc. It reads the clock offset in seconds and the sync latency in milliseconds from a file that the test writes. The latency also applies to `O_DSYNC` writes. Sync calls do not reach the disk, so that timing does not depend on its other users.
+/// A library that is loaded before libc. It reads the clock offset in seconds and the sync latency
+/// in milliseconds from a file that the test writes. The latency also applies to `O_DSYNC` writes.
+/// Sync calls do not reach the disk, so that timing does not depend on its other users.
 const SOURCE: &str = r#"
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -42,7 +44,8 @@ ssize_t pwrite64(int fd, const void *bytes, size_t len, off64_t at) {
 }
 "#;
 
-/// Compiles `SOURCE` to `machine.so` in this directory. Building this test already requires a C compiler.
+/// Compiles `SOURCE` to `machine.so` in this directory. Building this test already requires a C
+/// compiler.
 pub fn build(dir: &Path) {
     let source = dir.join("machine.c");
     fs::write(&source, SOURCE).expect("a file");

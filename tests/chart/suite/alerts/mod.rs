@@ -1,8 +1,8 @@
 //! Tests that every alert fires and resolves, with a real Prometheus scraping real nodes.
 //!
-//! Four clusters run concurrently: `members`, `disk_space`, `queues` and `shards`. `rules` shortens all
-//! durations by one factor. An alert that is never triggered fails the test. `promql.rs` uses synthetic
-//! series to check when alerts must not fire.
+//! Four clusters run concurrently: `members`, `disk_space`, `queues` and `shards`. `rules` shortens
+//! all durations by one factor. An alert that is never triggered fails the test. `promql.rs` uses
+//! synthetic series to check when alerts must not fire.
 
 mod cluster;
 mod disk_space;

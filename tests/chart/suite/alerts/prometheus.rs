@@ -17,7 +17,8 @@ use super::rules;
 
 /// How often to poll the alerts.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The longest rule duration is two hours, or one minute here, and a late scrape response restarts it.
+/// The longest rule duration is two hours, or one minute here, and a late scrape response restarts
+/// it.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(150);
 
 /// The firing alerts, as pairs of job and alert name.
@@ -85,7 +86,8 @@ impl Prometheus {
         }
     }
 
-    /// Asserts that these alerts are not firing, runs `cause`, and waits until they fire. List them in firing order, or the printed times will be too long.
+    /// Asserts that these alerts are not firing, runs `cause`, and waits until they fire. List them
+    /// in firing order, or the printed times will be too long.
     pub async fn fires(&self, job: &str, alerts: &[&str], cause: impl Future<Output = ()>) {
         for alert in alerts {
             assert!(
@@ -135,7 +137,8 @@ impl Prometheus {
         }
     }
 
-    /// Asserts that every alert fired and resolved, and that Prometheus logged no problem with the nodes or rules.
+    /// Asserts that every alert fired and resolved, and that Prometheus logged no problem with the
+    /// nodes or rules.
     pub fn finish(&self) {
         assert_eq!(
             self.all,

@@ -113,7 +113,8 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster, dir: &Path) {
         .await;
 }
 
-/// Makes 100 logins with a wrong token. They run concurrently, or they would miss the alert's shortened window on a busy host.
+/// Makes 100 logins with a wrong token. They run concurrently, or they would miss the alert's
+/// shortened window on a busy host.
 async fn fail_logins(cluster: &Cluster, dir: &Path) {
     let start = |_| {
         cluster

@@ -9,7 +9,8 @@ use serde_json::Value;
 /// The factor by which rule durations are shortened: a minute becomes half a second.
 pub const SPEEDUP: u32 = 120;
 
-/// Returns the shortened rules file and the names of its alerts. Everything else is as shipped, including thresholds in seconds that metrics are compared with.
+/// Returns the shortened rules file and the names of its alerts. Everything else is as shipped,
+/// including thresholds in seconds that metrics are compared with.
 pub fn shortened() -> (String, BTreeSet<String>) {
     let text =
         fs::read_to_string(root().join("helm/quorate/rules/quorate.yaml")).expect("the rules");

@@ -24,7 +24,8 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster) {
     cluster
         .retry_until_success("namespace create busy --partitions 1")
         .await;
-    // The shard lags from the kills if it has not confirmed its namespace yet, and otherwise from the pause.
+    // The shard lags from the kills if it has not confirmed its namespace yet, and otherwise from
+    // the pause.
     let outage = async {
         n2.kill().await;
         n3.kill().await;

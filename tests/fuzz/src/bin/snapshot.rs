@@ -1,4 +1,5 @@
-//! Fuzzes the rows of a snapshot. Queries and the next tick may fail, but must terminate without a panic.
+//! Fuzzes the rows of a snapshot. Queries and the next tick may fail, but must terminate without a
+//! panic.
 
 #![no_main]
 

@@ -1,4 +1,5 @@
-//! Lists the client's public API from its source, a line for each thing that a program can depend on.
+//! Lists the client's public API from its source, a line for each thing that a program can depend
+//! on.
 
 use std::collections::BTreeSet;
 use std::fs;

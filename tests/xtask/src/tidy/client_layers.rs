@@ -99,7 +99,8 @@ fn client_modules_do_not_import_higher_layers() {
     );
 }
 
-/// Public items and what is in them, as far as others see it: the lines where each begins, and its text.
+/// Public items and what is in them, as far as others see it: the lines where each begins, and its
+/// text.
 fn shown(text: &str) -> Vec<(usize, String)> {
     let lines: Vec<&str> = text
         .lines()

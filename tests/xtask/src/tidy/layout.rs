@@ -23,30 +23,34 @@ fn files_stay_small() {
     );
 }
 
+/// The numbers of the lines with a comment that is too wide. Code blocks and tables cannot be
+/// wrapped.
+fn wide_comments(text: &str) -> Vec<usize> {
+    let mut is_in_block = false;
+    let mut wide = Vec::new();
+    for (number, line) in (1..).zip(text.lines()) {
+        let Some(comment) = line.trim_start().strip_prefix("//") else {
+            continue;
+        };
+        let comment = comment.trim_start_matches(['/', '!', ' ']);
+        is_in_block ^= comment.starts_with("```");
+        if !is_in_block && !comment.starts_with('|') && line.chars().count() > COMMENT_COLUMNS_MAX {
+            wide.push(number);
+        }
+    }
+    wide
+}
+
 /// rustfmt leaves comments as they are.
 #[test]
 fn comment_lines_are_at_most_100_columns() {
-    let is_wide = |line: &&str| {
-        let comment = line.trim_start().starts_with("//") || line.contains(" // ");
-        comment && line.chars().count() > COMMENT_COLUMNS_MAX
-    };
     let mut wide = Vec::new();
     for source in sources() {
-        for (index, line) in source
-            .text
-            .lines()
-            .enumerate()
-            .filter(|(_, line)| is_wide(line))
-        {
-            wide.push(format!(
-                "{}:{}: {} columns",
-                source.path,
-                index + 1,
-                line.chars().count()
-            ));
+        for number in wide_comments(&source.text) {
+            wide.push(format!("{}:{number}", source.path));
         }
     }
-    assert_none(&wide, "break it: a line of comment has at most 100 columns");
+    assert_none(&wide, "wrap it: a comment line has at most 100 columns");
 }
 
 #[test]
@@ -62,8 +66,8 @@ fn functions_stay_small() {
     assert_none(&long, "split it: a function has at most 100 lines");
 }
 
-/// Name, first line and length of every function with a body, in code that rustfmt has formatted: it closes a
-/// function with a brace at the indentation of its first line.
+/// Name, first line and length of every function with a body, in code that rustfmt has formatted:
+/// it closes a function with a brace at the indentation of its first line.
 fn functions(text: &str) -> Vec<(String, usize, usize)> {
     let lines: Vec<&str> = text.lines().collect();
     let mut found = Vec::new();
@@ -165,6 +169,11 @@ fn layout_rules_detect_violations() {
         .map(|(_, _, length)| length)
         .collect();
     assert_eq!(lengths, [5, 1, 1]);
+    let wide = format!("/// {}\n", "x ".repeat(COMMENT_COLUMNS_MAX));
+    assert_eq!(
+        wide_comments(&format!("/// ```\n{wide}/// ```\n{wide}")),
+        [4]
+    );
     assert_eq!(paired_lets("fn f() { let (a, b) = (1, 2); }"), ["(a , b)"]);
     let allowed = "fn f() { let (a, b) = g(); let (Some(c), 1) = (a, b) else { return }; }";
     assert!(paired_lets(allowed).is_empty());

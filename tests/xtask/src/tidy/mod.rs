@@ -1,5 +1,5 @@
-//! Source rules that no lint can check: `cargo xtask tidy`. They read files only, so they need no build of
-//! the product.
+//! Source rules that no lint can check: `cargo xtask tidy`. They read files only, so they need no
+//! build of the product.
 
 mod client_api;
 mod client_layers;

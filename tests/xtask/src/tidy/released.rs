@@ -1,4 +1,5 @@
-//! What was released stays: the client's API, metric names, and the stored files of each format version.
+//! What was released stays: the client's API, metric names, and the stored files of each format
+//! version.
 
 #[path = "../../../released/check.rs"]
 mod check;

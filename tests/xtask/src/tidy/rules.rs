@@ -76,8 +76,8 @@ fn nondeterministic_apis_are_confined_to_allowed_files() {
         ),
         "take the injected Random; only node/src/random.rs and client/src/random.rs draw from the system",
     );
-    // A simulation has the one thread of `on_a_fresh_thread`; a bench, which no simulation runs, the one that
-    // keeps its pace; a Python or TypeScript client, that of its runtime.
+    // A simulation has the one thread of `on_a_fresh_thread`; a bench, which no simulation runs,
+    // the one that keeps its pace; a Python or TypeScript client, that of its runtime.
     let starting = [
         "client/binding/src/engine.rs",
         "node/storage/src/disk.rs",
@@ -96,8 +96,8 @@ fn nondeterministic_apis_are_confined_to_allowed_files() {
         ),
         "take the injected DiskRunner; only node/storage/src/disk.rs starts threads",
     );
-    // The simulator's commands run simulations in processes of their own: they count the cores, and sleep
-    // while they wait.
+    // The simulator's commands run simulations in processes of their own: they count the cores, and
+    // sleep while they wait.
     let waiting = [
         "sim/src/cli/mutants.rs",
         "sim/src/cli/process.rs",
@@ -194,7 +194,8 @@ fn sites() -> Vec<(String, String)> {
     found
 }
 
-/// The beginning of the name of a site in this file: its crate and its file, or the directory of a `mod.rs`.
+/// The beginning of the name of a site in this file: its crate and its file, or the directory of a
+/// `mod.rs`.
 fn site_prefix(path: &str) -> String {
     let (krate, below) = path.split_once("/src/").unwrap_or_default();
     let file = below

@@ -1,6 +1,8 @@
 //! Stores a channel's publishes and confirms them.
 //!
-//! All waiting publishes go into one transaction, and only one transaction is in flight. That keeps the order across queues and exchanges, and the client's session applies it exactly once even if the leader changes.
+//! All waiting publishes go into one transaction, and only one transaction is in flight. That keeps
+//! the order across queues and exchanges, and the client's session applies it exactly once even if
+//! the leader changes.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -45,7 +47,8 @@ pub(super) struct Publisher {
     pub(super) confirmed: Option<u64>,
     waiting: VecDeque<Outgoing>,
     in_flight: Option<BoxFuture<'static, (Vec<Outgoing>, Stored)>>,
-    /// Halved after a rejected batch, which isolates a faulty message and adapts the batch size to the routing cost.
+    /// Halved after a rejected batch, which isolates a faulty message and adapts the batch size to
+    /// the routing cost.
     batch_max: usize,
 }
 

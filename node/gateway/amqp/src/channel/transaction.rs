@@ -1,4 +1,5 @@
-//! Buffers a `tx` channel's publishes, and commits them with the channel's settles in one cluster transaction.
+//! Buffers a `tx` channel's publishes, and commits them with the channel's settles in one cluster
+//! transaction.
 
 use std::sync::Arc;
 
@@ -29,7 +30,8 @@ impl Transaction {
                 PUBLISH_BYTES_MAX >> 20
             )));
         }
-        // Move the message out of the inbox budget, or buffered messages could keep the commit from being read.
+        // Move the message out of the inbox budget, or buffered messages could keep the commit from
+        // being read.
         let share = Arc::clone(&shared.transaction_bytes).try_acquire_many_owned(bytes as u32);
         outgoing.share = share.map_err(|_| {
             refused(format!(

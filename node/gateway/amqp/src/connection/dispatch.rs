@@ -38,7 +38,8 @@ pub(super) struct Dispatcher {
     inbox_bytes: Arc<Semaphore>,
     /// The total announced size of the partly received messages.
     partial_bytes: usize,
-    /// When partly received messages become overdue, and may be aborted to free memory for other connections.
+    /// When partly received messages become overdue, and may be aborted to free memory for other
+    /// connections.
     partial_due: Instant,
     barrier: Barrier,
 }
@@ -216,7 +217,8 @@ impl Dispatcher {
         self.send_response(id, &method!(Channel, channel::OpenOk {}))
     }
 
-    /// Returns a request and its size if the frame completes one. Bytes are copied so that they do not pin the read buffer.
+    /// Returns a request and its size if the frame completes one. Bytes are copied so that they do
+    /// not pin the read buffer.
     fn assemble(
         &mut self,
         id: u16,

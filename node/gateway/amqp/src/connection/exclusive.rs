@@ -1,4 +1,5 @@
-//! Keeps a connection's exclusive queues alive, and deletes them when it closes. If the node dies, they expire.
+//! Keeps a connection's exclusive queues alive, and deletes them when it closes. If the node dies,
+//! they expire.
 
 use futures::{StreamExt as _, stream};
 

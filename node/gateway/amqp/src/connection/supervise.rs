@@ -1,4 +1,5 @@
-//! Keeps a connection counted against its quotas, and closes it if its user loses access or it starves others of memory.
+//! Keeps a connection counted against its quotas, and closes it if its user loses access or it
+//! starves others of memory.
 
 use std::time::Duration;
 
@@ -10,7 +11,8 @@ use crate::exception::{CONNECTION_FORCED, Exception, NOT_ALLOWED, RESOURCE_ERROR
 use crate::limits::STALL_TIMEOUT;
 use crate::shared::ConnectionState;
 
-/// Delay before retrying a quota check, since the cluster may not yet have noticed that the client's previous connection ended.
+/// Delay before retrying a quota check, since the cluster may not yet have noticed that the
+/// client's previous connection ended.
 const QUOTA_RETRY: Duration = Duration::from_millis(100);
 const OCCUPY_TIMEOUT: Duration = Duration::from_secs(3);
 const OCCUPY_RETRY: Duration = Duration::from_secs(5);
@@ -24,7 +26,8 @@ async fn occupy(vhost: &Vhost) -> std::result::Result<Occupation, Error> {
         .await
 }
 
-/// Counts a new connection against its quotas. `None` if the leader is unavailable or too old to do that.
+/// Counts a new connection against its quotas. `None` if the leader is unavailable or too old to do
+/// that.
 pub(super) async fn admit(vhost: &Vhost) -> Result<Option<Occupation>> {
     let mut occupied = occupy(vhost).await;
     if occupied

@@ -92,7 +92,8 @@ impl Consuming {
         self.on_reject.unwrap_or(self.is_amqp_queue) && !self.queue_parks
     }
 
-    /// Whether the gateway must drop a rejected message itself, by acknowledging it. That is needed before format version 6, and for a consumer that overrides its queue.
+    /// Whether the gateway must drop a rejected message itself, by acknowledging it. That is needed
+    /// before format version 6, and for a consumer that overrides its queue.
     pub(crate) fn acknowledges_rejects(&self) -> bool {
         self.on_reject == Some(true) && !self.has_dead_letter_exchange
     }

@@ -143,7 +143,9 @@ impl Definitions {
             .collect()
     }
 
-    /// Validates every declaration. Unless `is_dry_run` is set, it then stores the policies, creates missing objects and applies the policies to existing ones. Idempotent. Returns additional warnings.
+    /// Validates every declaration. Unless `is_dry_run` is set, it then stores the policies,
+    /// creates missing objects and applies the policies to existing ones. Idempotent. Returns
+    /// additional warnings.
     ///
     /// # Errors
     /// All declarations that are not supported, or the first that the cluster refuses.
@@ -260,7 +262,8 @@ impl Definitions {
             .filter(|one| !one.spec.name.is_empty() && !one.spec.name.starts_with("amq."))
     }
 
-    /// Stores and applies a vhost's policies. Returns warnings if they cannot be stored, or if partitioned queues reject them.
+    /// Stores and applies a vhost's policies. Returns warnings if they cannot be stored, or if
+    /// partitioned queues reject them.
     async fn apply_policies(&self, vhost: &Vhost) -> Result<Vec<String>, Vec<String>> {
         let is_here = |name: &str| namespace_of(name) == namespace_of(&vhost.name);
         let own: Vec<_> = self

@@ -129,8 +129,8 @@ impl ExchangeSpec {
             current.labels.get(ALTERNATE)
         };
         check_equivalent(of, ALTERNATE, received, alternate.map(String::as_str))?;
-        // This applies a new policy, and makes the user an owner of the alternate exchange. A user who lacks
-        // the grants for that may still use the exchange.
+        // This applies a new policy, and makes the user an owner of the alternate exchange. A user
+        // who lacks the grants for that may still use the exchange.
         let has_changed = reconcile::exchange(vhost, &stored, &current)
             .await
             .unwrap_or(false);

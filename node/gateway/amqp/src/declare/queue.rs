@@ -56,7 +56,8 @@ pub(super) fn expiry(options: &QueueOptions, is_exclusive: bool) -> Option<Durat
         .min()
 }
 
-/// An error suffix that lists the arguments set by a policy, since the cause may be one that the client did not send.
+/// An error suffix that lists the arguments set by a policy, since the cause may be one that the
+/// client did not send.
 fn policy_note(options: &QueueOptions) -> String {
     let names: Vec<_> = options
         .labels
@@ -119,7 +120,8 @@ impl QueueSpec {
         Ok((new, options))
     }
 
-    /// Creates the queue, or checks that the existing one is equivalent. `None` if it has expired already.
+    /// Creates the queue, or checks that the existing one is equivalent. `None` if it has expired
+    /// already.
     pub(crate) async fn declare(&self, vhost: &Vhost) -> Result<Option<DeclaredQueue>> {
         let topology = vhost.client.topology();
         let find = async || vhost.if_exists(topology.queue(&self.name).await);
@@ -138,13 +140,15 @@ impl QueueSpec {
                 .transpose();
         };
         self.compare(vhost, &queue.options)?;
-        // This renews the queue, and makes the user an owner of its dead-letter exchange. A consumer may still start if it lacks the grants for the latter, or if the disk is full.
+        // This renews the queue, and makes the user an owner of its dead-letter exchange. A
+        // consumer may still start if it lacks the grants for the latter, or if the disk is full.
         if queue.options.expires.is_some() {
             vhost.check(topology.declare_queue(&self.name, new, options).await)?;
         } else if queue.options.dead_letter.is_some() {
             drop(topology.declare_queue(&self.name, new, options).await);
         }
-        // Failing to apply a new policy is also tolerated, unless the client asks for a stronger guarantee.
+        // Failing to apply a new policy is also tolerated, unless the client asks for a stronger
+        // guarantee.
         let stronger = self.arguments.labels("").filter(|(name, value)| {
             name == STRATEGY_LABEL
                 && value != "at-most-once"

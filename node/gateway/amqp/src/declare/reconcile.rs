@@ -1,6 +1,8 @@
 //! Applies a changed policy to existing queues and exchanges.
 //!
-//! Their labels record their own arguments and those of their last policy. Only the differences between that policy and the new one are applied, so other settings from `quorate queue update` are kept.
+//! Their labels record their own arguments and those of their last policy. Only the differences
+//! between that policy and the new one are applied, so other settings from `quorate queue update`
+//! are kept.
 
 use std::collections::BTreeMap;
 
@@ -71,7 +73,8 @@ fn merge<T: PartialEq>(current: &mut T, old: T, new: T) {
     }
 }
 
-/// Reconciles a queue with its policy, and returns whether it changed. `added` holds additional arguments of the queue itself.
+/// Reconciles a queue with its policy, and returns whether it changed. `added` holds additional
+/// arguments of the queue itself.
 pub(super) async fn queue(
     vhost: &Vhost,
     stored: &Policies,
@@ -114,7 +117,9 @@ pub(super) async fn queue(
     if labels == current.labels && options == *current {
         return Ok(false);
     }
-    // While the limits change, the queue keeps the dead-letter exchange and strategy from either policy. The other labels are written last, so that the next attempt repairs a failure in between.
+    // While the limits change, the queue keeps the dead-letter exchange and strategy from either
+    // policy. The other labels are written last, so that the next attempt repairs a failure in
+    // between.
     let mut both = options.clone();
     both.dead_letter = both.dead_letter.or_else(|| current.dead_letter.clone());
     let keeps = |(name, value): &(String, String)| {
@@ -191,7 +196,8 @@ pub(super) async fn exchange(vhost: &Vhost, stored: &Policies, current: &Exchang
         .map(|()| true)
 }
 
-/// Reconciles a whole virtual host. Returns how many queues and exchanges changed, and a warning for each partitioned queue that rejected its policy.
+/// Reconciles a whole virtual host. Returns how many queues and exchanges changed, and a warning
+/// for each partitioned queue that rejected its policy.
 pub(super) async fn all(vhost: &Vhost) -> std::result::Result<(u64, Vec<String>), Vec<String>> {
     let client = vhost.first_partition();
     let topology = client.topology();

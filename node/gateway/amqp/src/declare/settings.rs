@@ -30,7 +30,8 @@ pub(super) fn settings(
     let mut exchange = None;
     let mut key = None;
     let has_defaults = has_current_format && arguments.get("x-queue-type") == Some("quorum");
-    // AMQP requeues immediately. A lost consumer session means here that a node died, which is not the message's fault.
+    // AMQP requeues immediately. A lost consumer session means here that a node died, which is not
+    // the message's fault.
     new.default_subscription.backoff = Some((NO_BACKOFF, NO_BACKOFF));
     new.default_subscription.max_deaths = Some(DEATHS_MAX);
     new.default_subscription.max_attempts = has_defaults.then_some(QUORUM_ATTEMPTS);

@@ -66,13 +66,15 @@ impl Vhost {
 /// The policies cannot be read.
 pub async fn policies(client: &Client) -> Result<Vec<Policy>> {
     match client.kv().get(AMQP_POLICIES_KEY).await {
-        // Every user of the namespace may read the key, unless the server is too old to have policies.
+        // Every user of the namespace may read the key, unless the server is too old to have
+        // policies.
         Err(error) if error.reason() == Some(&Reason::PermissionDenied) => Ok(Vec::new()),
         entry => parse(Vhost::of(client).check(entry)?.as_ref()),
     }
 }
 
-/// Removes, adds or replaces policies in the client's namespace, and applies all of them. Returns how many queues and exchanges changed. Idempotent.
+/// Removes, adds or replaces policies in the client's namespace, and applies all of them. Returns
+/// how many queues and exchanges changed. Idempotent.
 ///
 /// # Errors
 /// A policy is invalid or cannot be stored, or some queues or exchanges could not be changed.

@@ -10,7 +10,8 @@ use quorate_terms::routing::{AMQP_DURABLE_LABEL, AMQP_POLICY_PREFIX};
 use super::policy::{Applied, Policies, Target};
 use crate::exception::{Exception, PRECONDITION_FAILED, Result};
 
-/// Records the `durable` flag, which has no effect since everything is durable. Natively created objects lack this label.
+/// Records the `durable` flag, which has no effect since everything is durable. Natively created
+/// objects lack this label.
 pub(super) const DURABLE_LABEL: &str = AMQP_DURABLE_LABEL;
 /// The prefix of labels that record a policy's arguments.
 pub(super) const POLICY_PREFIX: &str = AMQP_POLICY_PREFIX;
@@ -60,7 +61,8 @@ impl Vhost {
         self.has_current_format.store(true, Ordering::Relaxed);
     }
 
-    /// A client for reading definitions without counts. Partition 0 has all definitions, so the other partitions need not be available.
+    /// A client for reading definitions without counts. Partition 0 has all definitions, so the
+    /// other partitions need not be available.
     pub(crate) fn first_partition(&self) -> Client {
         if self.has_current_format() {
             self.client.partition(0)
@@ -96,7 +98,8 @@ impl Vhost {
         }
     }
 
-    /// Finds the policy that applies. At equal priority, a stored policy wins over one from the file.
+    /// Finds the policy that applies. At equal priority, a stored policy wins over one from the
+    /// file.
     pub(super) fn policy(&self, stored: &Policies, target: Target, name: &str) -> Option<Applied> {
         let is_here = |vhost: &str| namespace_of(vhost) == namespace_of(&self.name);
         let found = [(&*self.policies, false), (stored, true)]

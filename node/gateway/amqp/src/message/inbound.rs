@@ -52,8 +52,8 @@ impl Published {
         hidden().map_or(Cow::Borrowed(&self.properties), Cow::Owned)
     }
 
-    /// The message to store, and its content type. `replies` is the channel's queue for direct reply-to.
-    /// `has_current_format`: the cluster has format version 6.
+    /// The message to store, and its content type. `replies` is the channel's queue for direct
+    /// reply-to. `has_current_format`: the cluster has format version 6.
     pub(crate) fn convert(
         &self,
         user: &str,
@@ -109,7 +109,8 @@ impl Published {
         ))
     }
 
-    /// Builds the routing metadata. A valid routing key becomes the subject; keys also go into headers if it is invalid or has `CC` or `BCC` keys with it.
+    /// Builds the routing metadata. A valid routing key becomes the subject; keys also go into
+    /// headers if it is invalid or has `CC` or `BCC` keys with it.
     fn routing(&self, headers: &FieldTable) -> Result<Meta> {
         let key = self.method.routing_key.as_str();
         let mut meta = Meta::default();
@@ -184,7 +185,8 @@ fn mirror_headers(
             Some(value) if meta.headers.len() < limit => meta
                 .headers
                 .push((name.to_string(), value.into_owned().into())),
-            // The rest is packed for bindings only. Long values are omitted, since no binding can match one.
+            // The rest is packed for bindings only. Long values are omitted, since no binding can
+            // match one.
             _ => pack_header(&mut packed, name.as_str(), value.as_deref()),
         }
     }

@@ -14,7 +14,8 @@ use crate::limits::FRAME_BYTES_MAX;
 use crate::wire::properties::{Properties, Property};
 use crate::wire::table::{self, string};
 
-/// Maximum size of the headers. The rest of the frame is for the other properties and the headers that the gateway adds.
+/// Maximum size of the headers. The rest of the frame is for the other properties and the headers
+/// that the gateway adds.
 const HEADERS_BYTES_MAX: usize = FRAME_BYTES_MAX as usize - (8 << 10);
 /// A field's two lengths and its type.
 const FIELD_OVERHEAD_BYTES: usize = 6;
@@ -145,7 +146,8 @@ fn native_properties(delivery: &Delivery<Bytes>) -> Vec<u8> {
     all.encode()
 }
 
-/// Builds a table of the headers that fit in a frame, plus a count of those omitted. Only a Kafka record can exceed that.
+/// Builds a table of the headers that fit in a frame, plus a count of those omitted. Only a Kafka
+/// record can exceed that.
 fn headers_within_frame<'a>(headers: impl Iterator<Item = (&'a str, &'a [u8])>) -> FieldTable {
     let mut left = HEADERS_BYTES_MAX;
     let mut omitted = 0;

@@ -1,5 +1,5 @@
-//! Makes a request wait for the publishes that its connection sent before it, on any channel. Programs rely
-//! on a `basic.get` finding what they have just published.
+//! Makes a request wait for the publishes that its connection sent before it, on any channel.
+//! Programs rely on a `basic.get` finding what they have just published.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

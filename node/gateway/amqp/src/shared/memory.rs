@@ -79,7 +79,8 @@ impl Memory {
 }
 
 impl BufferLimit for Memory {
-    /// The further a connection is behind, the earlier it stops, which leaves memory for the others.
+    /// The further a connection is behind, the earlier it stops, which leaves memory for the
+    /// others.
     fn has_room(&self, is_awaited: bool) -> bool {
         let own = self.undelivered.load(Ordering::Relaxed);
         self.deliveries.fits(if is_awaited || own < KEEPS_UP_BYTES {

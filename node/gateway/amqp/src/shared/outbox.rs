@@ -1,4 +1,5 @@
-//! Buffers a client's outgoing frames. Adding never blocks, so that leases are still extended while a client is not reading. Callers check [`Outbox::backlog`] first.
+//! Buffers a client's outgoing frames. Adding never blocks, so that leases are still extended while
+//! a client is not reading. Callers check [`Outbox::backlog`] first.
 
 use std::io;
 use std::sync::OnceLock;
@@ -102,7 +103,8 @@ impl Outbox {
             .saturating_sub(self.written())
     }
 
-    /// Total bytes that the writer has taken. The client may receive them before they count as written.
+    /// Total bytes that the writer has taken. The client may receive them before they count as
+    /// written.
     pub(crate) fn taken(&self) -> u64 {
         let waiting = self.waiting.lock();
         self.added.load(Ordering::Relaxed) - waiting.len() as u64

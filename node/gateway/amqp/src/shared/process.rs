@@ -1,4 +1,5 @@
-//! Distinguishes this process's exclusive queues from those left behind by the node's previous process.
+//! Distinguishes this process's exclusive queues from those left behind by the node's previous
+//! process.
 
 use quorate_client::Random;
 
@@ -7,7 +8,8 @@ use crate::declare::{OWNER_LABEL, Vhost};
 pub(crate) struct Process {
     node: String,
     id: String,
-    /// Keeps a connection from deleting the queue that another has just declared in place of a stale one.
+    /// Keeps a connection from deleting the queue that another has just declared in place of a
+    /// stale one.
     releasing: tokio::sync::Mutex<()>,
 }
 

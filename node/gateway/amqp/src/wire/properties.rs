@@ -26,7 +26,8 @@ pub enum Property {
 pub struct Properties<'a>([Option<&'a [u8]>; 14]);
 
 impl<'a> Properties<'a> {
-    /// Parses encoded properties, or returns `None` if they are malformed. The header table is not validated.
+    /// Parses encoded properties, or returns `None` if they are malformed. The header table is not
+    /// validated.
     pub fn parse(mut encoded: &'a [u8]) -> Option<Self> {
         let flags = encoded.try_get_u16().ok()?;
         let mut all = Self::default();

@@ -53,7 +53,8 @@ pub fn string(text: impl AsRef<[u8]>) -> AMQPValue {
     AMQPValue::LongString(text.as_ref().into())
 }
 
-/// Returns a string's bytes, or a number or boolean as text. Values are compared in this form, since clients choose integer widths freely.
+/// Returns a string's bytes, or a number or boolean as text. Values are compared in this form,
+/// since clients choose integer widths freely.
 pub(crate) fn scalar(value: &AMQPValue) -> Option<Cow<'_, [u8]>> {
     let text = match value {
         AMQPValue::LongString(text) => return Some(text.as_bytes().into()),

@@ -18,7 +18,8 @@ const FRESH_FOR: Duration = Duration::from_millis(25);
 /// How long to wait for responses. For a slower node, its previous response is used.
 const ANSWER_WAIT: Duration = Duration::from_millis(250);
 const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
-/// An unresponsive node stays listed for this long, since some clients would otherwise forget its connection.
+/// An unresponsive node stays listed for this long, since some clients would otherwise forget its
+/// connection.
 const LISTED_FOR: Duration = Duration::from_secs(30);
 /// Nodes are also polled in the background, so that a failed node's address is already known.
 const ASK_INTERVAL: Duration = Duration::from_secs(5);

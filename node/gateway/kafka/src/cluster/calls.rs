@@ -1,4 +1,5 @@
-//! The messages that gateways exchange. Tags are frozen, because nodes of different releases use them.
+//! The messages that gateways exchange. Tags are frozen, because nodes of different releases use
+//! them.
 
 use bytes::Bytes;
 use kafka_protocol::ResponseError as Code;

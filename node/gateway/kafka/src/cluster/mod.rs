@@ -234,9 +234,11 @@ pub(crate) async fn grow_namespace(
         .map(drop)
 }
 
-/// Lists the named topics of the caller's namespace, or all of them, and whether the list is current. It is not filtered by the caller's permissions.
+/// Lists the named topics of the caller's namespace, or all of them, and whether the list is
+/// current. It is not filtered by the caller's permissions.
 ///
-/// Without a leader, any replica of the home shard responds. Otherwise a consumer would mistake a missing topic for a subscription change, and make its group rebalance.
+/// Without a leader, any replica of the home shard responds. Otherwise a consumer would mistake a
+/// missing topic for a subscription change, and make its group rebalance.
 pub(crate) async fn list(
     caller: &Caller,
     names: Option<Vec<String>>,

@@ -69,7 +69,8 @@ macro_rules! requests {
             }
         }
 
-        /// Decodes the body of a request other than Produce and SASL. Returns whether it is well formed.
+        /// Decodes the body of a request other than Produce and SASL. Returns whether it is well
+        /// formed.
         pub fn decode_only(key: i16, version: i16, body: Bytes) -> bool {
             match ApiKey::try_from(key) {
                 $(Ok(ApiKey::$key) => decode::<wire::$request>(ApiKey::$key, version, body).is_some(),)*
@@ -153,7 +154,8 @@ fn find(key: ApiKey, version: i16) -> Option<Route> {
 }
 
 impl Head {
-    /// Splits a frame into header and body, and sets the caller's version and client id. `None` if the gateway cannot serve it.
+    /// Splits a frame into header and body, and sets the caller's version and client id. `None` if
+    /// the gateway cannot serve it.
     pub(crate) fn read(mut frame: Bytes, caller: &mut Caller) -> Option<(Self, Bytes)> {
         let number = |at: usize| Some(i16::from_be_bytes(*frame.get(at..)?.first_chunk()?));
         let key = ApiKey::try_from(number(0)?).ok()?;
@@ -248,7 +250,8 @@ pub(crate) async fn handle(
         Route::Home => Some(caller.home_shard()),
         Route::First => Some(FIRST),
     };
-    // If forwarding fails, the local handler reports that this node is not the leader, in its own response format.
+    // If forwarding fails, the local handler reports that this node is not the leader, in its own
+    // response format.
     if let Some((shard, frame)) = shard.zip(frame)
         && let Ok(answer) = cluster::forward(caller, shard, frame).await
     {
@@ -260,7 +263,8 @@ pub(crate) async fn handle(
     charge_response(caller, response.frame)
 }
 
-/// Charges a response to the budget. Returns `None`, which closes the connection, if the namespace has too many unread responses.
+/// Charges a response to the budget. Returns `None`, which closes the connection, if the namespace
+/// has too many unread responses.
 fn charge_response(caller: &Caller, frame: Bytes) -> Option<Response> {
     let permits = std::mem::take(&mut *caller.permits.lock());
     if permits.is_empty() {

@@ -11,7 +11,8 @@ use tokio::io::{AsyncBufReadExt as _, AsyncRead, BufReader, ReadBuf};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 const BLOCK_BYTES: usize = 32 << 10;
-/// Maximum blocks read ahead while looking for the end of the stream. They hold more than both sides' socket buffers.
+/// Maximum blocks read ahead while looking for the end of the stream. They hold more than both
+/// sides' socket buffers.
 const BLOCKS_MAX: usize = 512;
 
 pub(super) struct Input<R> {
@@ -28,7 +29,8 @@ impl<R: AsyncRead + Unpin> Input<R> {
         }
     }
 
-    /// Waits for `duration`, and returns whether the client has closed the connection. Its data can still be read.
+    /// Waits for `duration`, and returns whether the client has closed the connection. Its data can
+    /// still be read.
     pub(super) async fn pause(&mut self, duration: Duration, budget: &Share) -> bool {
         let deadline = Instant::now() + duration;
         let is_closed = timeout_at(deadline, self.read_ahead_to_eof(budget))

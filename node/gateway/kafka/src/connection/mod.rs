@@ -1,6 +1,7 @@
 //! Serves one connection. Responses are sent in request order.
 //!
-//! Produce requests are pipelined, and proposed in arrival order. As in Kafka, any other request starts only after all earlier ones are answered.
+//! Produce requests are pipelined, and proposed in arrival order. As in Kafka, any other request
+//! starts only after all earlier ones are answered.
 
 pub(crate) mod dispatch;
 mod input;
@@ -87,7 +88,8 @@ pub(crate) async fn serve(gateway: Arc<GatewayState>, accepted: KafkaConnection,
 async fn write_all(mut to: impl AsyncWrite + Unpin, mut pending: mpsc::Receiver<Pending>) {
     let mut is_open = true;
     while let Some((response, _busy)) = pending.recv().await {
-        // Await even after a close: a command is proposed only if awaited, and a producer without acks may have disconnected.
+        // Await even after a close: a command is proposed only if awaited, and a producer without
+        // acks may have disconnected.
         let Some(response) = response.await.filter(|_| is_open) else {
             is_open = false;
             pending.close();
@@ -98,7 +100,8 @@ async fn write_all(mut to: impl AsyncWrite + Unpin, mut pending: mpsc::Receiver<
         });
         is_open = matches!(written.await, Ok(Ok(())));
         if !is_open {
-            // Stop reading, since the client may have resent its unread requests on another connection.
+            // Stop reading, since the client may have resent its unread requests on another
+            // connection.
             pending.close();
         }
     }

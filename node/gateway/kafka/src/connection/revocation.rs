@@ -1,4 +1,5 @@
-//! Notices that a connection's credentials are no longer valid, even while it is idle (guarantee P13).
+//! Notices that a connection's credentials are no longer valid, even while it is idle (guarantee
+//! P13).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,7 @@
 //! Authenticates a connection: by its certificate, or with SASL PLAIN, OAUTHBEARER or SCRAM.
 //!
-//! The credentials are checked again with every request, so a revocation applies to open connections.
+//! The credentials are checked again with every request, so a revocation applies to open
+//! connections.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -162,7 +163,8 @@ impl Authentication {
         Some(Bytes::from([&(answer.len() as u32).to_be_bytes(), &answer[..]].concat()).into())
     }
 
-    /// Processes one message of the exchange. Returns the response, and the time in milliseconds until the client must reauthenticate.
+    /// Processes one message of the exchange. Returns the response, and the time in milliseconds
+    /// until the client must reauthenticate.
     async fn process_token(
         &mut self,
         caller: &Caller,

@@ -40,7 +40,8 @@ impl LiveGroup {
         self.mark_dirty();
     }
 
-    /// Moves a member one step towards its target. It gets a partition only after the previous owner has reported releasing it.
+    /// Moves a member one step towards its target. It gets a partition only after the previous
+    /// owner has reported releasing it.
     pub(super) fn reconcile(&mut self, id: &str, owned: Option<&BTreeSet<Partition>>) {
         let Some(before) = self.group.members.get(id) else {
             return;

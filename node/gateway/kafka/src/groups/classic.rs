@@ -1,4 +1,5 @@
-//! The classic group protocol: all members join, one of them assigns, and all fetch their assignments.
+//! The classic group protocol: all members join, one of them assigns, and all fetch their
+//! assignments.
 //!
 //! Protocol types and assignments are opaque, as Kafka Streams and Connect need them.
 
@@ -129,7 +130,8 @@ impl LiveGroup {
             None => self.group.members.get(&id).cloned(),
         };
         let is_same = before.as_ref().is_some_and(|old| match replaced {
-            // A restarted consumer's metadata lists different owned partitions, so compare only the subscription.
+            // A restarted consumer's metadata lists different owned partitions, so compare only the
+            // subscription.
             Some(_) if protocol_type == "consumer" => {
                 old.subscription() == member.subscription()
                     && member.metadata(&self.group.protocol).is_some()
@@ -148,7 +150,8 @@ impl LiveGroup {
         match (self.phase, is_same, replaced.is_some()) {
             (Phase::Stable, true, true) => {
                 self.mark_dirty();
-                // Before version 9, a leader would compute new assignments, so it is not told that it leads.
+                // Before version 9, a leader would compute new assignments, so it is not told that
+                // it leads.
                 let joined = self.joined(&id);
                 let skips_assignment = version >= 9 && self.group.leader == id;
                 let joined = if skips_assignment {
@@ -335,7 +338,8 @@ impl LiveGroup {
         }
     }
 
-    /// Picks the protocol by vote: each member votes for its first choice among those that all members support.
+    /// Picks the protocol by vote: each member votes for its first choice among those that all
+    /// members support.
     fn choose_protocol(&self) -> String {
         let members = &self.group.members;
         let mut votes = BTreeMap::<&str, usize>::new();

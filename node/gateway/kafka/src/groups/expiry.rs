@@ -1,4 +1,5 @@
-//! Deletes the offsets of deleted topics, and of groups that have been empty for the retention period.
+//! Deletes the offsets of deleted topics, and of groups that have been empty for the retention
+//! period.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,11 +50,13 @@ async fn expire_all(gateway: &Arc<GatewayState>, namespace: String) -> Result<()
     Ok(())
 }
 
-/// Expires one group's offsets. Loading the group also starts the session timers of members inherited from an earlier leader.
+/// Expires one group's offsets. Loading the group also starts the session timers of members
+/// inherited from an earlier leader.
 async fn expire(gateway: &Arc<GatewayState>, context: &Context, name: &str) -> Result<(), Fault> {
     let service = &gateway.service;
     let prefix = offsets::committed(name);
-    // A group may have been active in history that was lost, so retention counts from the loss at the earliest.
+    // A group may have been active in history that was lost, so retention counts from the loss at
+    // the earliest.
     let lost_at_ms = service.loss_time_ms(context, 0)?.unwrap_or(0);
     let is_old = |at_ms: u64| at_ms.max(lost_at_ms) + RETENTION_MS <= service.time_ms(context);
     // A share group's progress is in its subscriptions, which only its deletion removes.

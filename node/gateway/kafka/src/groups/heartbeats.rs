@@ -24,7 +24,8 @@ use crate::{share, wire::text};
 const LEAVE_EPOCH: i32 = -1;
 /// The epoch that a static member sends when it leaves temporarily.
 const STATIC_LEAVE_EPOCH: i32 = -2;
-/// How many new subscriptions one write of a share group records. Each write stores the whole group.
+/// How many new subscriptions one write of a share group records. Each write stores the whole
+/// group.
 const SUBSCRIPTIONS_PER_WRITE: usize = 64;
 
 /// A heartbeat. Absent fields are unchanged.
@@ -236,7 +237,8 @@ async fn subscribe(
     if missing.is_empty() {
         return Ok(());
     }
-    // Record the topics first, so that deleting the group finds the subscriptions even if this node stops meanwhile.
+    // Record the topics first, so that deleting the group finds the subscriptions even if this node
+    // stops meanwhile.
     let announce = |live: &mut LiveGroup| {
         for topic in &missing {
             if live.group.created.remove(*topic).is_some() || !live.group.shared.contains(topic) {

@@ -15,7 +15,8 @@ use crate::gateway::GatewayState;
 
 const OFFSETS_MAX: usize = 20_000;
 
-/// Lists the offsets of one group, or of all groups that the caller may see, and whether there are more.
+/// Lists the offsets of one group, or of all groups that the caller may see, and whether there are
+/// more.
 pub(crate) async fn offsets(
     gateway: Arc<GatewayState>,
     context: Context,

@@ -1,4 +1,5 @@
-//! Finds the topics that a member subscribes to. Each connection matches its pattern against a name only once.
+//! Finds the topics that a member subscribes to. Each connection matches its pattern against a name
+//! only once.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,8 @@ use crate::cluster::Topic;
 use crate::fault::Fault;
 use crate::topics::{self, is_name};
 
-/// Size limits to try in turn, since the library does not report a pattern's compiled size. Each comes with its cost in steps per [`NAME_BYTES_PER_STEP`] of a name.
+/// Size limits to try in turn, since the library does not report a pattern's compiled size. Each
+/// comes with its cost in steps per [`NAME_BYTES_PER_STEP`] of a name.
 const SIZES: [(usize, usize); 3] = [(4 << 10, 1), (64 << 10, 16), (1 << 20, 256)];
 const NAME_BYTES_PER_STEP: usize = 16;
 /// A pattern up to this length that fits the smallest size limit needs no separate thread.
@@ -70,7 +72,8 @@ pub(super) async fn topics(
 }
 
 impl Matches {
-    /// Matches the names that are not cached yet. If they exceed one request's budget, the client's retry continues from there.
+    /// Matches the names that are not cached yet. If they exceed one request's budget, the client's
+    /// retry continues from there.
     async fn extend(&mut self, caller: &Caller, pattern: &str, all: &[Topic]) -> Result<(), Fault> {
         let is_known = self.pattern == hash(pattern) && self.by_name.len() <= 2 * all.len();
         let new = Vec::from_iter(
@@ -144,7 +147,8 @@ fn compile(pattern: &str, sizes: &[(usize, usize)]) -> Result<(Regex, usize), Fa
         let build = |text: &str| RegexBuilder::new(text).size_limit(bytes).build();
         // librdkafka puts each of its patterns in a group, and captures take memory.
         let plain = without_quotes(pattern).replace("|(^", "|(?:^");
-        // Compile it unanchored first, since the anchors' group would balance the parentheses of `a)|(b`.
+        // Compile it unanchored first, since the anchors' group would balance the parentheses of
+        // `a)|(b`.
         match build(&plain).and_then(|_| build(&format!("^(?:{plain})$"))) {
             // Matching stores the positions of all capture groups for each state.
             Ok(regex) if regex.captures_len() * bytes > CAPTURE_BYTES_MAX => {
@@ -160,7 +164,8 @@ fn compile(pattern: &str, sizes: &[(usize, usize)]) -> Result<(Regex, usize), Fa
     Err(Fault::new(Code::InvalidRegularExpression, problem))
 }
 
-/// Escapes what is between `\Q` and `\E`. Java's `Pattern.quote` writes these, and the library lacks them.
+/// Escapes what is between `\Q` and `\E`. Java's `Pattern.quote` writes these, and the library
+/// lacks them.
 fn without_quotes(mut pattern: &str) -> String {
     let mut plain = String::new();
     while let Some((before, after)) = pattern.split_once('\\') {

@@ -1,6 +1,8 @@
 //! The group coordinator, which runs on the leader of the namespace's home shard.
 //!
-//! Heartbeats stay in memory. Members and assignments are stored before any client learns of them, so a new leader continues without a rebalance. `classic` and `heartbeats` implement the two protocols.
+//! Heartbeats stay in memory. Members and assignments are stored before any client learns of them,
+//! so a new leader continues without a rebalance. `classic` and `heartbeats` implement the two
+//! protocols.
 
 pub(crate) mod admin;
 mod assign;
@@ -84,7 +86,8 @@ struct Held {
     permit: Permit,
 }
 
-/// The key and version of a group's state. A write that requires them fails once the group has changed.
+/// The key and version of a group's state. A write that requires them fails once the group has
+/// changed.
 pub(crate) type Fence = (String, u64);
 
 pub(crate) fn permit(context: &Context, any_of: &[Permission], name: &str) -> Result<(), Fault> {
@@ -115,7 +118,8 @@ async fn with_group<T>(
 ) -> Result<(T, Fence), Fault> {
     let slot = slot(gateway, context, name)?;
     let mut guard = slot.held.lock().await;
-    // The group is taken out, so that the next request reloads it if this one is cancelled or the write fails.
+    // The group is taken out, so that the next request reloads it if this one is cancelled or the
+    // write fails.
     let mut held = load(gateway, context, name, guard.take()).await?;
     let done = work(&mut held.live);
     save(gateway, context, &mut held).await?;
@@ -187,7 +191,8 @@ async fn save(gateway: &GatewayState, context: &Context, held: &mut Held) -> Res
             .charge(OVERHEAD_BYTES + live.group.encoded_len());
     }
     if std::mem::take(&mut live.is_dirty) {
-        // Use the quota reserve: members must be able to rejoin at a quota, and a share group frees what it consumes.
+        // Use the quota reserve: members must be able to rejoin at a quota, and a share group frees
+        // what it consumes.
         let drains = held.place.version != 0 || live.group.kind() == state::Kind::Share;
         let quota_use = if drains {
             QuotaUse::Reserve

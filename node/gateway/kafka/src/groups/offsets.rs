@@ -40,7 +40,8 @@ use crate::limits::{ITEM_BYTES, OFFSET_METADATA_BYTES_MAX};
 use crate::topics::is_name;
 use crate::wire::{text, topic_name};
 
-/// Maximum offsets per write. Each may also delete a pending key, and the conditions count towards the limit too.
+/// Maximum offsets per write. Each may also delete a pending key, and the conditions count towards
+/// the limit too.
 const KEYS_PER_WRITE: usize = TRANSACTION_PARTS_MAX / 2 - 2;
 /// Maximum attempts at a commit that conflicts with changes to its group.
 const ATTEMPTS_MAX: u32 = 5;
@@ -105,7 +106,8 @@ impl Offset {
         format!("{prefix}{}/{}", hashed(&self.topic), self.partition)
     }
 
-    /// Whether the topic is still the one that the offset was committed for. False if the caller may not see it.
+    /// Whether the topic is still the one that the offset was committed for. False if the caller
+    /// may not see it.
     pub(super) fn is_current(&self, service: &Service, context: &Context) -> Result<bool, Fault> {
         match service.log(context, &self.topic).map_err(Fault::from) {
             Err(fault)
@@ -197,7 +199,8 @@ pub(super) async fn write(
     Ok(())
 }
 
-/// Commits offsets, or stores them as pending if `transaction` gives a producer and its fence. Returns each offset's error code.
+/// Commits offsets, or stores them as pending if `transaction` gives a producer and its fence.
+/// Returns each offset's error code.
 pub(crate) async fn store(
     caller: &Caller,
     group: &str,
@@ -265,7 +268,8 @@ pub(crate) async fn store(
     }
 }
 
-/// Carries over the time of the group's first commit. After data loss, it shows whether the group was already reading the topic.
+/// Carries over the time of the group's first commit. After data loss, it shows whether the group
+/// was already reading the topic.
 async fn keep_first_commits(
     service: &Service,
     context: &Context,
@@ -397,7 +401,8 @@ async fn find(
             .map(|(topic, each)| (*topic, each.len())),
     );
     caller.spend_on_partitions(counts).await?;
-    // Read pending offsets first, so that one committed meanwhile is seen in at least one of the two places.
+    // Read pending offsets first, so that one committed meanwhile is seen in at least one of the
+    // two places.
     let unstable = if needs_stable {
         read(service, &context, &pending(group, None)).await?
     } else {
@@ -424,7 +429,8 @@ async fn find(
     };
     let mut found = Found::new();
     for key in keys {
-        // Report an error, since "no offset" would make a consumer that gets its grant later skip to the end.
+        // Report an error, since "no offset" would make a consumer that gets its grant later skip
+        // to the end.
         let code = match caller::permit_any(&context, &key.0) {
             Err(_) => Code::TopicAuthorizationFailed.code(),
             Ok(()) if unstable.contains(&key) => Code::UnstableOffsetCommit.code(),

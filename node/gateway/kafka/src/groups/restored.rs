@@ -1,4 +1,5 @@
-//! Corrects committed offsets that a restore or recovery has rolled back. Otherwise a client would reset to the end, or apply an earlier topic's offset, and skip unread records.
+//! Corrects committed offsets that a restore or recovery has rolled back. Otherwise a client would
+//! reset to the end, or apply an earlier topic's offset, and skip unread records.
 
 use std::collections::BTreeMap;
 
@@ -17,11 +18,13 @@ use crate::fault::Fault;
 const SKEW_MS: u64 = 3_600_000;
 const KNOWN_ENDS_MAX: usize = 4096;
 
-/// The last known bounds of each partition, so that a shard that goes down later does not stop a running group at its next rebalance.
+/// The last known bounds of each partition, so that a shard that goes down later does not stop a
+/// running group at its next rebalance.
 #[derive(Default)]
 pub(super) struct KnownEnds(BTreeMap<EndKey, End>);
 
-/// The cache key. An entry is valid only for one data loss, and not for a later topic of the same name.
+/// The cache key. An entry is valid only for one data loss, and not for a later topic of the same
+/// name.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct EndKey {
     lost_at_ms: u64,
@@ -43,7 +46,8 @@ impl KnownEnds {
     }
 }
 
-/// Corrects the offsets of an `OffsetFetch` response. `oldest` maps each topic to the time of the group's oldest commit.
+/// Corrects the offsets of an `OffsetFetch` response. `oldest` maps each topic to the time of the
+/// group's oldest commit.
 pub(super) async fn correct_all(
     caller: &Caller,
     context: &Context,
@@ -93,12 +97,14 @@ pub(super) async fn correct_all(
                 commit.offset = end.start.cast_signed()
             }
             Some(end) => commit.offset = corrected(commit, end, lost_at_ms),
-            // Do not delay a group that is new to the topic: a late start would skip records of healthy partitions.
+            // Do not delay a group that is new to the topic: a late start would skip records of
+            // healthy partitions.
             None if commit.offset < 0 && !oldest.contains_key(&place.0) => {}
             None if is_recent(service, context, lost_at_ms) => {
                 return Err(Code::CoordinatorLoadInProgress.into());
             }
-            // An idle partition keeps its old commit, which must not hold up the others in every outage.
+            // An idle partition keeps its old commit, which must not hold up the others in every
+            // outage.
             None => {}
         }
     }
@@ -121,7 +127,8 @@ pub(super) fn corrected(commit: &Offset, partition: &End, lost_at_ms: u64) -> i6
     if is_outdated { start } else { commit.offset }
 }
 
-/// Where a share group that asks for `latest` starts. A recent data loss may have removed its subscription.
+/// Where a share group that asks for `latest` starts. A recent data loss may have removed its
+/// subscription.
 pub(crate) fn share_start(
     service: &Service,
     context: &Context,
@@ -139,7 +146,8 @@ pub(crate) fn share_start(
     )
 }
 
-/// Whether a topic was created after a recent data loss. A group that seems new to it may have been reading its predecessor.
+/// Whether a topic was created after a recent data loss. A group that seems new to it may have been
+/// reading its predecessor.
 fn may_replace_lost_topic(
     service: &Service,
     context: &Context,
@@ -159,7 +167,8 @@ fn is_recent(service: &Service, context: &Context, lost_at_ms: u64) -> bool {
     service.time_ms(context) < lost_at_ms + LOST_OFFSETS_MS
 }
 
-/// Whether a commit may predate a data loss. Key versions jump at a loss, but only in the affected shard.
+/// Whether a commit may predate a data loss. Key versions jump at a loss, but only in the affected
+/// shard.
 fn may_precede(commit: &Offset, lost_at_ms: u64) -> bool {
     commit.version / NUMBERS_PER_MS < lost_at_ms && commit.committed_at_ms < lost_at_ms + SKEW_MS
 }

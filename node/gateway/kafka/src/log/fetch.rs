@@ -22,7 +22,8 @@ use crate::topics::settings::Configs;
 use crate::wire::encode::{Writer, messages};
 use crate::wire::{message_sets, topic_name};
 
-/// Initial delay before a fetch with too little data reads again. It doubles up to [`POLL_INTERVAL`].
+/// Initial delay before a fetch with too little data reads again. It doubles up to
+/// [`POLL_INTERVAL`].
 const REREAD_AFTER: Duration = Duration::from_millis(10);
 
 /// The delay is also at least this multiple of the last read's duration.
@@ -39,7 +40,8 @@ const BY_ID: i16 = 13;
 /// Clients that send an older version may mistake a commit marker for a record.
 const SKIPS_MARKERS: i16 = 11;
 
-/// Offset ranges without records, by shard and queue. The oldest formats cannot tell a client to skip them.
+/// Offset ranges without records, by shard and queue. The oldest formats cannot tell a client to
+/// skip them.
 pub(crate) type Gaps = BTreeMap<(u32, u64), std::ops::Range<u64>>;
 
 type Source = Result<(Context, Option<Watch>), Fault>;
@@ -254,7 +256,8 @@ fn read(
                 ..wanted
             },
         )?;
-        // Count only reads that advance: every fetch rereads a gap at the end, which must not starve the other partitions.
+        // Count only reads that advance: every fetch rereads a gap at the end, which must not
+        // starve the other partitions.
         *gap_reads += usize::from(records.next > from);
     }
     // Read the bounds after the records, so that no record lies beyond them.
@@ -295,7 +298,8 @@ fn read(
     Ok((log.bounds, writer.finish()))
 }
 
-/// Encodes records in format 0 or 1. These take more space than stored messages, so the limit is applied again.
+/// Encodes records in format 0 or 1. These take more space than stored messages, so the limit is
+/// applied again.
 fn message_set(records: &Records, format: u8, bytes_max: usize) -> bytes::Bytes {
     let mut set = Vec::new();
     for stretch in &records.stretches {

@@ -85,7 +85,8 @@ pub(crate) async fn list(caller: &Caller, request: ListOffsetsRequest) -> ListOf
     build!(ListOffsetsResponse { topics })
 }
 
-/// The search for ListOffsets version 0, whose clients treat -1 as the end and may write records without timestamps. Kafka also rounds down.
+/// The search for ListOffsets version 0, whose clients treat -1 as the end and may write records
+/// without timestamps. Kafka also rounds down.
 async fn search_in_version_0(
     caller: &Caller,
     context: &Context,
@@ -120,7 +121,8 @@ async fn search_in_version_0(
     ))
 }
 
-/// Finds the record with the latest timestamp. A log tracks that timestamp, so a full scan is needed only if the record was deleted or aborted.
+/// Finds the record with the latest timestamp. A log tracks that timestamp, so a full scan is
+/// needed only if the record was deleted or aborted.
 async fn latest(
     caller: &Caller,
     context: &Context,
@@ -142,7 +144,8 @@ async fn latest(
     search(caller, context, log, LATEST_TIME, is_committed).await
 }
 
-/// Returns the timestamp and offset of the first record at or after `time`, or with `LATEST_TIME` of the first with the latest timestamp.
+/// Returns the timestamp and offset of the first record at or after `time`, or with `LATEST_TIME`
+/// of the first with the latest timestamp.
 async fn search(
     caller: &Caller,
     context: &Context,

@@ -28,9 +28,11 @@ use crate::transactions;
 use crate::wire::decode::Batch;
 use crate::wire::{self, message_sets, topic_name};
 
-/// Clients that send an older version, such as kafka-python 2.0, may not retry `KAFKA_STORAGE_ERROR`.
+/// Clients that send an older version, such as kafka-python 2.0, may not retry
+/// `KAFKA_STORAGE_ERROR`.
 const RETRIES_STORAGE_ERRORS: i16 = 8;
-/// Larger batches are decompressed on a separate thread, since decompression cannot yield and its time also grows with its input.
+/// Larger batches are decompressed on a separate thread, since decompression cannot yield and its
+/// time also grows with its input.
 const INLINE_BYTES_MAX: usize = 256 << 10;
 
 /// The base offset, the append time if the topic uses broker timestamps, and the log start offset.
@@ -169,7 +171,8 @@ impl BatchProposer<'_> {
         partition: i32,
         bytes: &[u8],
     ) -> BoxFuture<'static, Stored> {
-        // Do not track an overlong name: no such topic exists, and the connection would keep the name in memory.
+        // Do not track an overlong name: no such topic exists, and the connection would keep the
+        // name in memory.
         let sequence = wire::decode::sequence(bytes)
             .filter(|_| topic.len() <= QUEUE_NAME_BYTES_MAX && !message_sets::is_one(bytes));
         let batch = sequence.map(
@@ -216,7 +219,8 @@ impl BatchProposer<'_> {
         if !is_compressed {
             return wire::decode::batch(bytes, keeps_times, &mut self.budget);
         }
-        // A few bytes can take long to decompress, so a namespace gets only its share of the threads.
+        // A few bytes can take long to decompress, so a namespace gets only its share of the
+        // threads.
         let thread = self
             .caller
             .gateway
@@ -250,7 +254,8 @@ impl BatchProposer<'_> {
         batch
     }
 
-    /// The size that retention counts for a batch. Kafka first compresses it with the topic's codec.
+    /// The size that retention counts for a batch. Kafka first compresses it with the topic's
+    /// codec.
     async fn counted_bytes(&self, log: &LogInfo, sent: &[u8], batch: &Batch) -> usize {
         if ["producer", "uncompressed"].contains(&Configs::of(log).text("compression.type")) {
             return sent.len();

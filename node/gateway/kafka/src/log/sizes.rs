@@ -18,7 +18,8 @@ pub(crate) async fn describe(
     request: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
     let found = sizes(caller, &request).await;
-    // Report a placeholder: partitions have no directories of their own, and not every user may see a node's paths.
+    // Report a placeholder: partitions have no directories of their own, and not every user may see
+    // a node's paths.
     let result = build!(DescribeLogDirsResult {
         error_code: found.code(),
         log_dir: format!("/{}", caller.login.namespace).into(),

@@ -1,4 +1,5 @@
-//! Tracks a connection's unconfirmed batches, because a failed one changes the response to those behind it.
+//! Tracks a connection's unconfirmed batches, because a failed one changes the response to those
+//! behind it.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +9,8 @@ use parking_lot::Mutex;
 use crate::fault::Fault;
 use crate::limits::REQUEST_PARTITIONS_MAX;
 
-/// How many consecutive out-of-order batches get a retriable error: twice the four that can follow a failed one.
+/// How many consecutive out-of-order batches get a retriable error: twice the four that can follow
+/// a failed one.
 const GAPS_MAX: u8 = 8;
 
 /// Topic, partition, producer and epoch.
@@ -28,7 +30,8 @@ struct Batches {
 impl Unconfirmed {
     /// Returns whether the batch follows an unconfirmed one.
     ///
-    /// A partition lets an unknown producer start at any sequence number. If the first of several pipelined batches fails, the next must not be mistaken for that start.
+    /// A partition lets an unknown producer start at any sequence number. If the first of several
+    /// pipelined batches fails, the next must not be mistaken for that start.
     pub(super) fn begin(&self, lane: Lane, sequence: u32) -> bool {
         let mut all = self.0.lock();
         if all.len() > REQUEST_PARTITIONS_MAX {
@@ -45,9 +48,9 @@ impl Unconfirmed {
 
     /// Returns the result to send to the client. Must be called in response order.
     ///
-    /// A gap is retriable at first, because the missing batch has usually just failed, here or on the former
-    /// leader. After `OUT_OF_ORDER_SEQUENCE_NUMBER`, librdkafka resends all its unconfirmed batches under a
-    /// new epoch, which duplicates those that were stored.
+    /// A gap is retriable at first, because the missing batch has usually just failed, here or on
+    /// the former leader. After `OUT_OF_ORDER_SEQUENCE_NUMBER`, librdkafka resends all its
+    /// unconfirmed batches under a new epoch, which duplicates those that were stored.
     pub(super) fn end<T>(
         &self,
         lane: Lane,

@@ -1,4 +1,5 @@
-//! Share groups (KIP-932). A group is a subscription on each of its topics, and an acquired record is a lease.
+//! Share groups (KIP-932). A group is a subscription on each of its topics, and an acquired record
+//! is a lease.
 
 mod partition;
 
@@ -35,7 +36,8 @@ const CONCURRENCY: usize = 64;
 const BACKOFF_MS: u64 = 1;
 const OPEN_EPOCH: i32 = 0;
 const CLOSE_EPOCH: i32 = -1;
-/// A waiting fetch also polls, since messages can become ready without a change to their queue. The interval doubles within this range.
+/// A waiting fetch also polls, since messages can become ready without a change to their queue. The
+/// interval doubles within this range.
 const POLL_INTERVAL: RangeInclusive<Duration> = Duration::from_millis(200)..=Duration::from_secs(4);
 
 /// A topic id and a partition.
@@ -314,7 +316,8 @@ impl Session {
     }
 }
 
-/// Collects a request's acknowledgements by partition. ShareFetch and ShareAcknowledge have types of the same shape.
+/// Collects a request's acknowledgements by partition. ShareFetch and ShareAcknowledge have types
+/// of the same shape.
 macro_rules! acks {
     ($request:expr) => {
         BTreeMap::from_iter($request.topics.iter().flat_map(|topic| {

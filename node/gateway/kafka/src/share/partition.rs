@@ -33,7 +33,8 @@ const REJECT: i8 = 3;
 
 /// The token and expiry time of each lease, by offset.
 pub(super) type Leases = BTreeMap<i64, (u64, Instant)>;
-/// Offset ranges as first and last offset, with one acknowledgement type for the whole range or one per offset.
+/// Offset ranges as first and last offset, with one acknowledgement type for the whole range or one
+/// per offset.
 pub(super) type Acks = Vec<(i64, i64, Vec<i8>)>;
 
 /// A subscription in a partition that this node leads.
@@ -82,7 +83,8 @@ impl Source {
         found
     }
 
-    /// Leases up to `count` records and `bytes`, if any are ready. With `needs_one`, the first may be larger.
+    /// Leases up to `count` records and `bytes`, if any are ready. With `needs_one`, the first may
+    /// be larger.
     pub(super) async fn acquire(
         &self,
         caller: &Caller,
@@ -95,12 +97,14 @@ impl Source {
         let service = caller.service();
         let queue = self.log.name.clone();
         service.term(&self.context)?;
-        // Even an empty receive costs log entries. The next heartbeat creates a missing subscription.
+        // Even an empty receive costs log entries. The next heartbeat creates a missing
+        // subscription.
         match service.ready(&self.context, &queue, &self.subscription) {
             Ok(0) | Err(QueryError::Refused(_)) => return Ok(None),
             ready => ready.map(drop)?,
         }
-        // Do not wait for more memory while holding an earlier partition's send budget, which could deadlock.
+        // Do not wait for more memory while holding an earlier partition's send budget, which could
+        // deadlock.
         let memory = caller.gateway.responses.share(&*caller.owner);
         let reserved = if needs_one {
             None
@@ -171,7 +175,9 @@ impl Source {
         Ok((acquired.count > 0).then_some(acquired))
     }
 
-    /// Releases leases, given by position and token, without counting an attempt. A receive includes the message that crosses its byte limit, but a client rejects an oversized response.
+    /// Releases leases, given by position and token, without counting an attempt. A receive
+    /// includes the message that crosses its byte limit, but a client rejects an oversized
+    /// response.
     async fn release(&self, service: &Service, leases: impl Iterator<Item = (u64, u64)>) {
         let range = |(first_position, first_token)| Range {
             first_position,
@@ -218,7 +224,8 @@ impl Source {
             visits_left = visits_left.checked_sub(held).ok_or(Code::InvalidRequest)?;
             is_stale |= held + gaps < count;
             for (offset, (first_token, _)) in leases.range(first..=last) {
-                // Kafka's release maps to a retry, since Quorate's release counts no attempt. A delay of 0 would mean the backoff.
+                // Kafka's release maps to a retry, since Quorate's release counts no attempt. A
+                // delay of 0 would mean the backoff.
                 let (outcome, delay_ms, reason) =
                     match types[(offset - first) as usize % types.len()] {
                         GAP | ACCEPT => (Outcome::Ack, 0, ""),
@@ -265,7 +272,8 @@ impl Source {
     }
 }
 
-/// The position, token, attempt and remaining time of each lease, and how many of them fit the response.
+/// The position, token, attempt and remaining time of each lease, and how many of them fit the
+/// response.
 type LeaseList = Arc<Mutex<(Vec<(u64, u64, u32, u64)>, usize)>>;
 
 fn encoder(log: &LogInfo, bytes: usize, needs_one: bool, noted: LeaseList) -> Encode {

@@ -1,4 +1,5 @@
-//! Answers the requests for ACLs and client quotas, which Quorate's grants and namespace quotas replace.
+//! Answers the requests for ACLs and client quotas, which Quorate's grants and namespace quotas
+//! replace.
 
 use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::create_acls_response::AclCreationResult;

@@ -197,7 +197,8 @@ fn check_partition_count(given: i32) -> Result<u32, Fault> {
     })
 }
 
-/// Grows the namespace to enough partitions within its existing shards. A Kafka client never creates a shard.
+/// Grows the namespace to enough partitions within its existing shards. A Kafka client never
+/// creates a shard.
 async fn grow_namespace(caller: &Caller, context: &Context, partitions: u32) -> Result<(), Fault> {
     let have = caller.service().partition_shards(context).await?;
     if have.len() >= partitions as usize {

@@ -44,7 +44,8 @@ fn cluster_id(caller: &Caller) -> StrBytes {
         .into()
 }
 
-/// The broker reported as controller. Any node forwards administrative requests, so this only saves a hop.
+/// The broker reported as controller. Any node forwards administrative requests, so this only saves
+/// a hop.
 fn controller(caller: &Caller, view: &View) -> BrokerId {
     let me = || broker_id(caller.service().member_id().map_or(0, |it| it.node_id));
     view.leader(caller.home_shard())

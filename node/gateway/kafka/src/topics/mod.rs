@@ -22,7 +22,8 @@ use crate::fault::Fault;
 
 const KNOWN_MAX: usize = 200_000;
 
-/// The last topic metadata from the home shards, by namespace and by the hash in a topic's id. It lets clients find the leaders of other shards while a home shard is down.
+/// The last topic metadata from the home shards, by namespace and by the hash in a topic's id. It
+/// lets clients find the leaders of other shards while a home shard is down.
 #[derive(Default)]
 pub(crate) struct TopicCache(Mutex<BTreeMap<(String, u64), Topic>>);
 
@@ -74,7 +75,8 @@ pub(crate) async fn list(
         .collect())
 }
 
-/// Like [`list`], but runs on any node and also returns whether the list is current. It is not filtered by the caller's permissions.
+/// Like [`list`], but runs on any node and also returns whether the list is current. It is not
+/// filtered by the caller's permissions.
 pub(crate) async fn find(caller: &Caller, names: Option<Vec<String>>) -> (Vec<Topic>, bool) {
     let listed = cluster::list(caller, names.clone()).await;
     let namespace = &caller.login.namespace;
@@ -124,7 +126,8 @@ pub(crate) async fn names_of(caller: &Caller, ids: &[Uuid]) -> BTreeMap<Uuid, St
         .collect()
 }
 
-/// Like [`names_of`], for ids that each come with a partition. It reads this node's replicas, so it works while the home shard is down.
+/// Like [`names_of`], for ids that each come with a partition. It reads this node's replicas, so it
+/// works while the home shard is down.
 pub(crate) async fn names_in_replicas(
     caller: &Caller,
     ids: Vec<(Uuid, i32)>,

@@ -224,7 +224,8 @@ impl<'a> Configs<'a> {
     }
 }
 
-/// Converts a topic's configuration to log queue settings, and validates it against the replica count.
+/// Converts a topic's configuration to log queue settings, and validates it against the replica
+/// count.
 pub(crate) fn resolve(mut given: Vec<LogConfig>, replicas: usize) -> Result<LogSettings, Fault> {
     given.reverse();
     given.sort_by(|one, other| one.name.cmp(&other.name));
@@ -248,7 +249,8 @@ pub(crate) fn resolve(mut given: Vec<LogConfig>, replicas: usize) -> Result<LogS
         return Err(Fault::new(Code::InvalidConfig, problem));
     }
     let natural = |name| configs.number(name).cast_unsigned();
-    // With compaction alone, retention does not apply. Stream processors set both on their changelogs.
+    // With compaction alone, retention does not apply. Stream processors set both on their
+    // changelogs.
     let bound = |name| {
         u64::try_from(configs.number(name))
             .ok()

@@ -1,4 +1,5 @@
-//! Tracks topics that temporarily must not be auto-created. A refused creation is stored in the namespace, or in memory if that fails.
+//! Tracks topics that temporarily must not be auto-created. A refused creation is stored in the
+//! namespace, or in memory if that fails.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,7 +23,8 @@ const TOPICS_MAX: usize = 4096;
 pub(super) enum WithholdReason {
     /// The topic was deleted, and clients that still use it would immediately recreate it.
     Deleted,
-    /// Its creation was refused. Its creator would otherwise continue with a topic that has different settings and may delete its records.
+    /// Its creation was refused. Its creator would otherwise continue with a topic that has
+    /// different settings and may delete its records.
     Refused,
 }
 

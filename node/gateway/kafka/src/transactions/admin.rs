@@ -1,4 +1,5 @@
-//! Lists and describes transactions and producers, and aborts a transaction that a partition has open.
+//! Lists and describes transactions and producers, and aborts a transaction that a partition has
+//! open.
 
 use std::collections::BTreeSet;
 
@@ -206,7 +207,8 @@ pub(crate) async fn describe_producers(
     build!(DescribeProducersResponse { topics })
 }
 
-/// Handles WriteTxnMarkers. Unlike Kafka, it aborts the whole transaction. Requires the manage permission on one of its topics.
+/// Handles WriteTxnMarkers. Unlike Kafka, it aborts the whole transaction. Requires the manage
+/// permission on one of its topics.
 pub(crate) async fn abort(
     caller: &Caller,
     request: WriteTxnMarkersRequest,

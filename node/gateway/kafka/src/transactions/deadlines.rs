@@ -16,13 +16,15 @@ use crate::ledger;
 const INTERVAL: Duration = Duration::from_millis(500);
 const CONCURRENCY: usize = 64;
 
-/// When to check each transactional id, keyed by namespace and id. A deadline may be early, but never late.
+/// When to check each transactional id, keyed by namespace and id. A deadline may be early, but
+/// never late.
 #[derive(Default)]
 pub(crate) struct Deadlines(Mutex<BTreeMap<(String, String), Instant>>);
 
 impl Deadlines {
     pub(super) fn add(&self, key: (String, String), in_ms: u64) {
-        // Wait at least `INTERVAL`, since the deciding request usually completes the transaction by then.
+        // Wait at least `INTERVAL`, since the deciding request usually completes the transaction by
+        // then.
         let at = Instant::now() + Duration::from_millis(in_ms).max(INTERVAL);
         self.0
             .lock()
@@ -53,7 +55,8 @@ pub(crate) async fn deadline_loop(gateway: Arc<GatewayState>) {
                 .map(|(key, _)| key),
         );
         if !due.is_empty() {
-            // Spawn a task, so that a transaction waiting for a shard does not delay later deadlines.
+            // Spawn a task, so that a transaction waiting for a shard does not delay later
+            // deadlines.
             let own = Arc::clone(&gateway);
             gateway.spawn(
                 futures::stream::iter(due).for_each_concurrent(CONCURRENCY, move |key| {

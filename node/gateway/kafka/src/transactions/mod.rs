@@ -1,6 +1,9 @@
-//! The transaction coordinator, which runs on the leader of the namespace's home shard (guarantee P15).
+//! The transaction coordinator, which runs on the leader of the namespace's home shard (guarantee
+//! P15).
 //!
-//! Each transactional id has a state in the ledger, which every request reads and conditionally writes. A single write decides a transaction. Any request that finds a decision completes it, so no lock is needed, and a new leader only has to rebuild the deadlines.
+//! Each transactional id has a state in the ledger, which every request reads and conditionally
+//! writes. A single write decides a transaction. Any request that finds a decision completes it, so
+//! no lock is needed, and a new leader only has to rebuild the deadlines.
 
 pub(crate) mod admin;
 mod deadlines;
@@ -30,8 +33,8 @@ pub(crate) use deadlines::{Deadlines, deadline_loop};
 /// The kind of state in the ledger.
 const KIND: &str = "transaction";
 
-/// See [`quorate_machine::command::Sequence::owner`]. A transactional id owns its producer, so that any user
-/// with a grant on the id can take over. Any other producer belongs to its user.
+/// See [`quorate_machine::command::Sequence::owner`]. A transactional id owns its producer, so that
+/// any user with a grant on the id can take over. Any other producer belongs to its user.
 pub(crate) fn owner(context: &Context, transactional_id: Option<&str>) -> u64 {
     let name = match (transactional_id, context.principal()) {
         (Some(id), _) => [KIND, "/", id].concat(),
@@ -131,10 +134,12 @@ impl Transaction {
             .state
             .due_ms(own.data_loss_epoch)
             .is_some_and(|due| due <= own.now_ms());
-        // After a data loss, the producer may be in a transaction that is missing records or partitions.
+        // After a data loss, the producer may be in a transaction that is missing records or
+        // partitions.
         let is_lost = own.exists() && own.state.data_loss_epoch != own.data_loss_epoch;
         if is_lost {
-            // Later epochs may already have been issued, so jump to the last one, after which the id gets a new producer.
+            // Later epochs may already have been issued, so jump to the last one, after which the
+            // id gets a new producer.
             own.fence_with(i16::MAX.into(), false).await?;
         } else if own.state.phase() == Phase::Ongoing && (is_late || own.may_lack_records()) {
             own.fence(true).await?;

@@ -55,7 +55,8 @@ pub(crate) async fn list(
     Ok((oldest.into_iter().map(|(_, open)| open).collect(), has_more))
 }
 
-/// Aborts the id's undecided transaction, and returns whether it had one. The service has already checked the permission.
+/// Aborts the id's undecided transaction, and returns whether it had one. The service has already
+/// checked the permission.
 pub(crate) async fn abort(
     gateway: Arc<GatewayState>,
     context: Context,

@@ -1,8 +1,8 @@
-//! Ends transactions that are open in a partition, but not at their coordinator. That happens when either
-//! shard is restored or recovered alone.
+//! Ends transactions that are open in a partition, but not at their coordinator. That happens when
+//! either shard is restored or recovered alone.
 //!
-//! A partition's leader reports its open transactions, and the coordinator decides. A stale report is
-//! harmless, because a marker ends only the transaction with its serial number.
+//! A partition's leader reports its open transactions, and the coordinator decides. A stale report
+//! is harmless, because a marker ends only the transaction with its serial number.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,14 +21,16 @@ use crate::gateway::GatewayState;
 use crate::{cluster, ledger};
 
 const INTERVAL: Duration = Duration::from_secs(5);
-/// A shard is scanned again after this multiple of the last scan's duration, within the bounds below.
+/// A shard is scanned again after this multiple of the last scan's duration, within the bounds
+/// below.
 const PAUSE_FACTOR: u32 = 100;
 const PAUSE_MIN: Duration = Duration::from_secs(10);
 const PAUSE_MAX: Duration = Duration::from_secs(300);
 const REPORTS_PER_CALL: usize = 256;
 const PRODUCERS_MAX: usize = 1 << 20;
 
-/// Builds the report of a producer's open transaction. Pass `Marker::Abort` to end it even if it is still in use.
+/// Builds the report of a producer's open transaction. Pass `Marker::Abort` to end it even if it is
+/// still in use.
 pub(super) fn report(
     context: &Context,
     topic: &str,
@@ -108,7 +110,8 @@ async fn scan_namespace(gateway: &Arc<GatewayState>, partitions: &[String]) -> R
     }
 }
 
-/// Runs on the coordinator, and ends the reported transactions that are no longer ongoing or are to be aborted.
+/// Runs on the coordinator, and ends the reported transactions that are no longer ongoing or are to
+/// be aborted.
 pub(crate) async fn resolve(
     gateway: &Arc<GatewayState>,
     context: Context,
@@ -162,7 +165,8 @@ async fn decide(mut own: Transaction, report: &Mark) -> Result<Option<Marker>, F
     })
 }
 
-/// Finds the transactional ids with these owner hashes. It reads only the first part of each state, so concurrent writes cannot hide one.
+/// Finds the transactional ids with these owner hashes. It reads only the first part of each state,
+/// so concurrent writes cannot hide one.
 async fn ids_of(
     gateway: &GatewayState,
     context: &Context,

@@ -42,7 +42,8 @@ pub(crate) fn permit(context: &Context, any_of: &[Permission], id: &str) -> Resu
     )
 }
 
-/// Maps errors for the client. `PRODUCER_FENCED` exists only from version `fenced_from`, which differs by request.
+/// Maps errors for the client. `PRODUCER_FENCED` exists only from version `fenced_from`, which
+/// differs by request.
 fn to_client_error(caller: &Caller, fenced_from: i16) -> impl Fn(Fault) -> Fault {
     let is_old = caller.version < fenced_from;
     move |fault| match fault.code {
@@ -65,7 +66,8 @@ impl Transaction {
                 Err(Code::InvalidProducerIdMapping.into())
             }
             epoch if epoch == self.state.epoch => Ok(()),
-            // The transaction timed out. This code makes the Java client abort and ask for the new epoch.
+            // The transaction timed out. This code makes the Java client abort and ask for the new
+            // epoch.
             epoch if Some(epoch) == self.state.former_epoch => {
                 Err(Code::InvalidProducerEpoch.into())
             }
@@ -119,7 +121,8 @@ impl Transaction {
 /// Bounds a shard's first producer id, so that ids stay exact in JavaScript.
 const FIRST_PRODUCER_MAX: u64 = 1 << 50;
 
-/// Allocates a producer id from a KV version, which never repeats in a namespace, even after a restore. Deleting an absent key consumes one.
+/// Allocates a producer id from a KV version, which never repeats in a namespace, even after a
+/// restore. Deleting an absent key consumes one.
 async fn new_producer(caller: &Caller, context: &Context) -> Result<i64, Fault> {
     let puts = vec![Put {
         key: ledger::prefix("producer"),
@@ -136,7 +139,8 @@ async fn new_producer(caller: &Caller, context: &Context) -> Result<i64, Fault> 
             },
         )
         .await?;
-    // Before format version 7, a data shard that is created again after a restore repeats its versions.
+    // Before format version 7, a data shard that is created again after a restore repeats its
+    // versions.
     let catalogue = caller.service().directory().catalogue();
     let identity = catalogue
         .layout
@@ -192,7 +196,8 @@ async fn init(
         return Err(Code::InvalidTransactionTimeout.into());
     }
     let mut own = load(caller, id).await?;
-    // A producer that sends its epoch is resuming after an error, and must not replace a newer producer.
+    // A producer that sends its epoch is resuming after an error, and must not replace a newer
+    // producer.
     let claimed =
         (request.producer_id.0 >= 0 && own.exists()).then_some(i32::from(request.producer_epoch));
     let is_repeat = claimed.is_some() && claimed == own.state.former_epoch;
@@ -326,7 +331,8 @@ pub(crate) async fn add_offsets(
     })
 }
 
-/// Stores a transaction's offsets. `serial` keeps a retry within the same transaction as the first attempt.
+/// Stores a transaction's offsets. `serial` keeps a retry within the same transaction as the first
+/// attempt.
 async fn store_offsets(
     caller: &Caller,
     request: &TxnOffsetCommitRequest,
@@ -384,7 +390,8 @@ pub(crate) async fn commit_offsets(
 ) -> TxnOffsetCommitResponse {
     let mut serial = None;
     let mut stored = store_offsets(caller, &request, &mut serial).await;
-    // Retry here, since librdkafka adds partitions concurrently and would wait 500 ms before its own retry.
+    // Retry here, since librdkafka adds partitions concurrently and would wait 500 ms before its
+    // own retry.
     if stored.as_ref().is_err_and(Fault::is_conflict) {
         stored = store_offsets(caller, &request, &mut serial).await;
     }
@@ -429,7 +436,8 @@ pub(crate) async fn end(caller: &Caller, request: EndTxnRequest) -> EndTxnRespon
                     Phase::PrepareAbort
                 });
                 own.save().await?;
-                // The decision is durable. If a partition is down, a later request or the deadline task completes it.
+                // The decision is durable. If a partition is down, a later request or the deadline
+                // task completes it.
                 drop(own.complete().await);
                 Ok(())
             }

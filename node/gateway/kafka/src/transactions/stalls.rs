@@ -1,8 +1,9 @@
 //! Detects a producer that has announced offsets for its transaction and does not send them.
 //!
-//! librdkafka 2.16 can wait for a group coordinator that it has already discarded, for example after a
-//! restart of the cluster (its issues 5511 and 5456). It looks for the current one only when one of its
-//! connections changes state, so the gateway closes the connection of the announcement.
+//! librdkafka 2.16 can wait for a group coordinator that it has already discarded, for example
+//! after a restart of the cluster (its issues 5511 and 5456). It looks for the current one only
+//! when one of its connections changes state, so the gateway closes the connection of the
+//! announcement.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +18,8 @@ use crate::limits::ANNOUNCED_OFFSETS_WAIT;
 /// A namespace and a transactional id.
 type Key = (String, String);
 
-/// The deadline of each producer whose offsets have not arrived. They may come on another connection.
+/// The deadline of each producer whose offsets have not arrived. They may come on another
+/// connection.
 #[derive(Default)]
 pub(crate) struct Announced(Mutex<BTreeMap<Key, Instant>>);
 
@@ -40,7 +42,8 @@ pub(super) fn announce(caller: &Caller, id: &str) {
     });
 }
 
-/// Cancels the deadline, because the offsets have arrived or the transaction is ending without them.
+/// Cancels the deadline, because the offsets have arrived or the transaction is ending without
+/// them.
 pub(super) fn cancel(caller: &Caller, id: &str) {
     caller
         .gateway

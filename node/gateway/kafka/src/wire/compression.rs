@@ -42,7 +42,8 @@ pub(super) fn decompress(
     }
 }
 
-/// Like [`snappy`]. Empty blocks cost time too, so the stream counts as truncated once it is mostly padding.
+/// Like [`snappy`]. Empty blocks cost time too, so the stream counts as truncated once it is mostly
+/// padding.
 fn gzip(bytes: &[u8], bytes_max: usize, out: &mut Vec<u8>) -> io::Result<usize> {
     let mut decoder = flate2::bufread::MultiGzDecoder::new(bytes.take(GZIP_PADDING_BYTES as u64));
     while out.len() <= bytes_max {

@@ -42,7 +42,8 @@ fn invalid(problem: impl Into<String>) -> Fault {
     Fault::new(Code::InvalidRecord, problem)
 }
 
-/// Converts one batch. Its decompressed size is deducted from `budget`, even if it is rejected. Without `keeps_times`, its records get the time at which they are stored.
+/// Converts one batch. Its decompressed size is deducted from `budget`, even if it is rejected.
+/// Without `keeps_times`, its records get the time at which they are stored.
 ///
 /// # Errors
 /// The batch is malformed, damaged or too large.

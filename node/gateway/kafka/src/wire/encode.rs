@@ -138,7 +138,8 @@ impl Writer {
         );
     }
 
-    /// Advances the client to `next`, if the last record does not. It writes a commit marker, because many clients do not advance past an empty batch.
+    /// Advances the client to `next`, if the last record does not. It writes a commit marker,
+    /// because many clients do not advance past an empty batch.
     pub fn skip_to(&mut self, from: u64, next: u64) {
         if next > self.next.max(from) {
             let marker = Record {

@@ -11,9 +11,11 @@ use super::reader::Reader;
 use crate::fault::Fault;
 use crate::limits::BATCH_BYTES_MAX;
 
-/// The offset of the format byte, after a message's offset, length and checksum. It is the same in a record batch.
+/// The offset of the format byte, after a message's offset, length and checksum. It is the same in
+/// a record batch.
 const FORMAT_AT: usize = 16;
-/// The budget charged for each compressed message after a set's first, since a decoder may clear 4 MiB for one byte.
+/// The budget charged for each compressed message after a set's first, since a decoder may clear 4
+/// MiB for one byte.
 const FURTHER_FRAME_BYTES: usize = 1 << 20;
 
 /// Whether these records are in format 0 or 1.

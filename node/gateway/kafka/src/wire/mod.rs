@@ -15,7 +15,8 @@ pub use crate::fault::Fault;
 use kafka_protocol::messages::TopicName;
 use kafka_protocol::protocol::StrBytes;
 
-/// The size of a record batch's header, the offset of its checksum, and the start of the checksummed bytes.
+/// The size of a record batch's header, the offset of its checksum, and the start of the
+/// checksummed bytes.
 const HEADER_BYTES: usize = 61;
 const CRC_AT: usize = 17;
 const CHECKED_FROM: usize = 21;

@@ -1,4 +1,5 @@
-//! Parses a Produce request. The library would allocate according to the request's counts, which at this request size could take gigabytes.
+//! Parses a Produce request. The library would allocate according to the request's counts, which at
+//! this request size could take gigabytes.
 
 use super::reader::Reader;
 use crate::limits::REQUEST_PARTITIONS_MAX;

@@ -1,4 +1,5 @@
-//! Fan-ins and events in the reference model. Each name has one record in the KV of its home partition.
+//! Fan-ins and events in the reference model. Each name has one record in the KV of its home
+//! partition.
 
 mod publish;
 mod record;
@@ -70,7 +71,8 @@ pub(crate) fn validate(join: &Join) -> Result<(), Refusal> {
     require(join.kind() != JoinKind::Wait || is_timer, "message")
 }
 
-/// Why a step conflicts with its key's record, if it does. `record` is `None` if the value is not a record.
+/// Why a step conflicts with its key's record, if it does. `record` is `None` if the value is not a
+/// record.
 fn conflict(join: &Join, record: Option<&Record>) -> Option<String> {
     let is_fan_in = matches!(join.kind(), JoinKind::Child | JoinKind::Timeout);
     let problem = match record.filter(|record| record.children().is_some() == is_fan_in) {

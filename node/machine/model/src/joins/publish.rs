@@ -31,7 +31,8 @@ pub(super) fn with_header(mut message: Message, name: &str, value: &str) -> Mess
 }
 
 impl Naive {
-    /// Publishes a step's message. For an accepted step, it waits in an outbox if its queue rejects it, or earlier messages are waiting.
+    /// Publishes a step's message. For an accepted step, it waits in an outbox if its queue rejects
+    /// it, or earlier messages are waiting.
     pub(super) fn publish_join_message(
         &mut self,
         home: &mut Home,
@@ -86,8 +87,8 @@ impl Naive {
         positions
     }
 
-    /// Stores a waiter's message here, delayed. Returns whether it belongs to another partition, or `None`
-    /// if it gets no timer.
+    /// Stores a waiter's message here, delayed. Returns whether it belongs to another partition, or
+    /// `None` if it gets no timer.
     pub(super) fn set_timer(
         &mut self,
         home: &mut Home,

@@ -42,7 +42,8 @@ impl Record {
         }
     }
 
-    /// Parses a KV value; `None` if it is not a record. A record can publish on timeout only if a step wrote it.
+    /// Parses a KV value; `None` if it is not a record. A record can publish on timeout only if a
+    /// step wrote it.
     pub(super) fn of(kept: &Kept) -> Option<Self> {
         let mut record = match serde_json::from_slice(&kept.value).ok()? {
             Value::String(kind) if ["delivered", "relayed"].contains(&kind.as_str()) => {

@@ -10,7 +10,8 @@ use crate::naive::Naive;
 use crate::namespaces::{parts, path};
 
 impl Naive {
-    /// Moves the timeout, or cancels the waiter if `due_ms` is 0. Returns whether there is such a waiter.
+    /// Moves the timeout, or cancels the waiter if `due_ms` is 0. Returns whether there is such a
+    /// waiter.
     pub(crate) fn reschedule_untimed(
         &mut self,
         namespace: &str,
@@ -39,7 +40,8 @@ impl Naive {
             .map(|_| true)
     }
 
-    /// Before a queue gets limits, removes the timers of waiters that belong to other partitions. Returns whether all are removed.
+    /// Before a queue gets limits, removes the timers of waiters that belong to other partitions.
+    /// Returns whether all are removed.
     pub(crate) fn withdraw_timers(
         &mut self,
         namespace: &str,

@@ -1,4 +1,5 @@
-//! Partition 0 decides every change of a partitioned queue, and the others adopt its whole definition.
+//! Partition 0 decides every change of a partitioned queue, and the others adopt its whole
+//! definition.
 
 use prost::Message as _;
 use quorate_machine::command::{
@@ -81,7 +82,8 @@ impl Naive {
         }
     }
 
-    /// Applies an operation that changes a partitioned queue, and sends the new definition. Returns `None` for any other operation.
+    /// Applies an operation that changes a partitioned queue, and sends the new definition. Returns
+    /// `None` for any other operation.
     pub(crate) fn redefine(&mut self, op: &Op) -> Option<Outcome> {
         let (namespace, name) = op.defines()?;
         let count = self.queues.get(&path(namespace, name))?.partitioning?.count;
@@ -199,7 +201,8 @@ impl Naive {
         if command.lacks_partitions {
             return Err(Refusal::TooFewPartitions(count));
         }
-        // Partitions without the queue have to learn that the local keys are placed differently now.
+        // Partitions without the queue have to learn that the local keys are placed differently
+        // now.
         let targets_end = if space.key_partitions == keys_before {
             count
         } else {

@@ -1,6 +1,7 @@
 //! Partitioned queues in the reference model. Partition `k` of `shop` is the namespace `shop@k`.
 //!
-//! `split` places messages, `transit` holds those for other partitions, `relay` receives from other partitions, and `definitions` keeps a queue's settings equal in all its partitions.
+//! `split` places messages, `transit` holds those for other partitions, `relay` receives from other
+//! partitions, and `definitions` keeps a queue's settings equal in all its partitions.
 
 pub(crate) mod compare;
 mod definitions;

@@ -1,4 +1,5 @@
-//! Receives what another partition relays: each message once and in order, up to the first that is rejected.
+//! Receives what another partition relays: each message once and in order, up to the first that is
+//! rejected.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -90,7 +91,8 @@ impl Naive {
         })
     }
 
-    /// Keeps a deleted queue's markers from before version 7, so that its messages are not received twice.
+    /// Keeps a deleted queue's markers from before version 7, so that its messages are not received
+    /// twice.
     pub(crate) fn keep_older_markers(&mut self, queue: u64, name: &str) {
         for (&(space, id, source, cargo), marker) in &self.transit.markers {
             if self.has_joins && id == queue && cargo == Cargo::Unplaced {
@@ -104,7 +106,8 @@ impl Naive {
         }
     }
 
-    /// Handles a relay to a missing queue. An exchange's copies are discarded, and messages below `passed` were already received. The rest waits.
+    /// Handles a relay to a missing queue. An exchange's copies are discarded, and messages below
+    /// `passed` were already received. The rest waits.
     fn discard_routed(&mut self, command: &Relay, passed: u64, missing: Refusal) -> Outcome {
         let gone = Vec::from_iter(
             command
@@ -131,7 +134,8 @@ impl Naive {
         })
     }
 
-    /// Placed messages wait until both partitions have the same queue, and the target has all its changes.
+    /// Placed messages wait until both partitions have the same queue, and the target has all its
+    /// changes.
     fn check_definition(&mut self, command: &Relay) -> Result<(), Refusal> {
         let row = self.queue(&command.namespace, &command.queue)?.partitioning;
         if command
@@ -258,7 +262,8 @@ impl Naive {
             );
             return self.deliver(namespace, name, &decoded).map(|_| true);
         }
-        // Even a queue without priorities accepts them, because the publish can no longer be rejected.
+        // Even a queue without priorities accepts them, because the publish can no longer be
+        // rejected.
         self.transit.is_joining = parcel.is_join;
         let stored = self.publish_to(namespace, name, messages, 0);
         self.transit.is_joining = false;

@@ -75,8 +75,8 @@ impl Naive {
         result
     }
 
-    /// Stores the messages that belong in this partition of a queue, and sends the others. Returns one
-    /// position for each.
+    /// Stores the messages that belong in this partition of a queue, and sends the others. Returns
+    /// one position for each.
     pub(crate) fn place(
         &mut self,
         namespace: &str,
@@ -279,7 +279,8 @@ impl Naive {
         Ok(placed)
     }
 
-    /// Publishes through exchanges from a partition other than 0. Each queue's copies are relayed to partition 0 in their own outbox.
+    /// Publishes through exchanges from a partition other than 0. Each queue's copies are relayed
+    /// to partition 0 in their own outbox.
     pub(crate) fn relay_to_exchanges(
         &mut self,
         command: &Transact,
@@ -330,7 +331,8 @@ impl Naive {
         Ok(())
     }
 
-    /// Rejects a transaction that combines KV keys with a lease whose queue partitions keys differently from the namespace.
+    /// Rejects a transaction that combines KV keys with a lease whose queue partitions keys
+    /// differently from the namespace.
     pub(crate) fn check_local_keys(&mut self, command: &Transact) -> Result<(), Refusal> {
         let mut used = Vec::from_iter(command.put.iter().map(|put| &put.key));
         let mut leased = Vec::from_iter(command.settle.iter().map(|lease| &lease.queue));

@@ -111,7 +111,8 @@ pub struct Transit {
     pub(super) last_number: u64,
     /// Keyed by namespace id, queue id (or 0), source partition and cargo.
     pub(super) markers: BTreeMap<(u32, u64, u32, Cargo), Marker>,
-    /// How far unplaced messages have been received, by namespace id, source partition and queue name.
+    /// How far unplaced messages have been received, by namespace id, source partition and queue
+    /// name.
     pub(super) passed: BTreeMap<(u32, u32, String), u64>,
     /// The highest floor of each source, by the namespace's id and the source.
     pub(super) floors: BTreeMap<(u32, u32), u64>,

@@ -207,7 +207,8 @@ impl World {
         messages
     }
 
-    /// One character per message: `r`eady, `d`elayed, re`t`rying, `p`arked, done (`.`), or the id of its consumer.
+    /// One character per message: `r`eady, `d`elayed, re`t`rying, `p`arked, done (`.`), or the id
+    /// of its consumer.
     fn states(&self, sub: &str) -> String {
         let sub = self.sub(sub);
         let state = |row| match view::state_of(sub, row) {

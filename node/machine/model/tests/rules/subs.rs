@@ -41,7 +41,8 @@ fn batch_is_stored_until_every_subscription_has_consumed_all_its_messages() {
     world
         .add_sub("late", settings(Order::None), StartKind::Earliest, 0)
         .expect("it is fine");
-    // The first message is still stored, because it shares a batch with the second. The third is deleted.
+    // The first message is still stored, because it shares a batch with the second. The third is
+    // deleted.
     assert_eq!(world.states("late"), "rr.rr");
     world
         .add_sub("since", settings(Order::None), StartKind::Time, 10_010)

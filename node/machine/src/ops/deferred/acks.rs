@@ -29,8 +29,8 @@ pub(super) struct Ack {
     end: u64,
 }
 
-/// Adds a range to the acknowledgements of a command, if one consumer holds all of it under the tokens that
-/// it names. Returns that consumer.
+/// Adds a range to the acknowledgements of a command, if one consumer holds all of it under the
+/// tokens that it names. Returns that consumer.
 pub(super) fn check<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,

@@ -1,8 +1,8 @@
 //! Deferred publishes. Each gets its positions in command order; those to one queue are written as
 //! one chunk. A compressed batch gets a chunk of its own.
 //!
-//! Only plain queues qualify, in which a publish has no effect but its own messages: they have no length
-//! limit, retention bound, filter, trace or pending copies.
+//! Only plain queues qualify, in which a publish has no effect but its own messages: they have no
+//! length limit, retention bound, filter, trace or pending copies.
 
 use std::collections::BTreeMap;
 
@@ -205,7 +205,8 @@ pub(super) fn write<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// A slice of the entry if the parts are adjacent in it, or else a copy. The bytes are the same either way.
+/// A slice of the entry if the parts are adjacent in it, or else a copy. The bytes are the same
+/// either way.
 fn concatenated(entry: &Bytes, parts: &[Bytes]) -> Bytes {
     let offset = |part: &Bytes| part.as_ptr().addr().checked_sub(entry.as_ptr().addr());
     let slice = parts.first().and_then(offset).and_then(|from| {

@@ -5,7 +5,8 @@
 //! once, and writes one chunk per queue.
 //!
 //! Two rules keep the result equal to that of applying the commands singly:
-//! - Every other command, and the end of the entry, calls [`write`] first, so no code sees deferred state.
+//! - Every other command, and the end of the entry, calls [`write`] first, so no code sees deferred
+//!   state.
 //! - A command is deferred only if it is certain to succeed, and buffered only after its last
 //!   check. Otherwise it takes the regular path, which produces the refusal. Deferred changes never
 //!   need undo.

@@ -124,7 +124,8 @@ pub(super) fn transact<S: Store>(
 /// The leases that a transaction acknowledges, and the versions of the keys that it has written.
 type Checked = (Vec<acks::Ack>, Vec<u64>);
 
-/// Checks requirements and leases, then writes the keys, which is the last step that can be refused.
+/// Checks requirements and leases, then writes the keys, which is the last step that can be
+/// refused.
 fn check_and_put<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,

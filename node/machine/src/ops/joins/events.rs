@@ -1,11 +1,11 @@
 //! Decides between an event's signal and its waiter's timeout.
 //!
-//! A waiter's timer is its message, delayed, with the event's key as its id. It therefore has a status, and
-//! can be cancelled or purged. The timer stays with the record. If the message belongs to another partition,
-//! a deadline replaces the timer shortly before it is due.
+//! A waiter's timer is its message, delayed, with the event's key as its id. It therefore has a
+//! status, and can be cancelled or purged. The timer stays with the record. If the message belongs
+//! to another partition, a deadline replaces the timer shortly before it is due.
 //!
-//! Such a timer must not use up this partition's limits or retention. With those, the record alone keeps the
-//! message, and stands in for it in statuses, cancels and purges.
+//! Such a timer must not use up this partition's limits or retention. With those, the record alone
+//! keeps the message, and stands in for it in statuses, cancels and purges.
 
 use quorate_terms::joins::{EVENT_HEADER, NO_EVENT, TIMEOUT_HEADER};
 
@@ -214,8 +214,8 @@ fn replace_timer<S: Store>(
     Ok(())
 }
 
-/// Cancels the timer unless it is due or gone, and returns its message without the delay. The record's copy
-/// is not used, because anyone with a grant on the key could have written it.
+/// Cancels the timer unless it is due or gone, and returns its message without the delay. The
+/// record's copy is not used, because anyone with a grant on the key could have written it.
 pub(super) fn take_timer<S: Store>(
     tx: &mut Tx<'_, S>,
     home: &Home,
@@ -296,8 +296,8 @@ pub(super) fn time_out_without_timer<S: Store>(
     Ok(Record::Waiting(then.due_at(0)))
 }
 
-/// The record is about to be deleted. A waiter that depends on it becomes a delayed message in its own
-/// partition, and still times out.
+/// The record is about to be deleted. A waiter that depends on it becomes a delayed message in its
+/// own partition, and still times out.
 pub(super) fn detach_waiter<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -361,7 +361,8 @@ pub(super) fn time_out_surplus_waiter<S: Store>(
     )
 }
 
-/// If the message is a timer, moves the expiry and the deadline of its record. Returns when it is due.
+/// If the message is a timer, moves the expiry and the deadline of its record. Returns when it is
+/// due.
 pub(in crate::ops) fn reschedule_timer<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

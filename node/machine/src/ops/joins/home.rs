@@ -74,7 +74,8 @@ impl Home {
         )?)
     }
 
-    /// Refuses a step whose message its queue would not take later. Only partition 0 knows every queue.
+    /// Refuses a step whose message its queue would not take later. Only partition 0 knows every
+    /// queue.
     pub(super) fn check_target<S: Store>(
         &self,
         tx: &mut Tx<'_, S>,
@@ -123,7 +124,8 @@ impl Home {
         Joining::Exempt.during(tx, |tx| self.publish(tx, queue, message))
     }
 
-    /// Publishes a message. If the step is accepted and the queue cannot take it now, it waits in an outbox.
+    /// Publishes a message. If the step is accepted and the queue cannot take it now, it waits in
+    /// an outbox.
     pub(super) fn publish<S: Store>(
         &mut self,
         tx: &mut Tx<'_, S>,
@@ -175,7 +177,8 @@ impl Home {
     }
 }
 
-/// Whether a step is behind messages that its source could not place. Its message must not be placed first.
+/// Whether a step is behind messages that its source could not place. Its message must not be
+/// placed first.
 fn follows_unplaced<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<bool, Stop> {
     let Some(via) = tx.sent.via.filter(|_| tx.sent.is_behind) else {
         return Ok(false);

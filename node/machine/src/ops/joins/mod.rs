@@ -1,7 +1,8 @@
 //! Applies the steps of fan-ins and events. Since version 7.
 //!
-//! Every name has one record, in partition 0. Other partitions relay their steps there, atomically with the
-//! rest of their transaction. A record that an older client left in another partition is finished there.
+//! Every name has one record, in partition 0. Other partitions relay their steps there, atomically
+//! with the rest of their transaction. A record that an older client left in another partition is
+//! finished there.
 
 mod events;
 mod fan_in;
@@ -89,7 +90,8 @@ fn decide<S: Store>(
     found: Found,
 ) -> Result<(JoinOutcome, u64), Stop> {
     let record = found.fitting(join)?;
-    // A join that has begun can always finish. A timeout is not needed for that, and stores its message.
+    // A join that has begun can always finish. A timeout is not needed for that, and stores its
+    // message.
     let grows = record.is_none() || join.kind() == JoinKind::Timeout;
     let writer = Writer::Join {
         needs_quota: grows && !home.is_accepted,
@@ -208,7 +210,8 @@ fn send<S: Store>(
     .map(drop)
 }
 
-/// A step's message without a key, id or partition stays in the step's partition, as its other messages do.
+/// A step's message without a key, id or partition stays in the step's partition, as its other
+/// messages do.
 fn with_own_partition<S: Store>(tx: &Tx<'_, S>, here: &Home, join: &Join) -> Result<Join, Stop> {
     let mut message = Message::decode(join.message.clone()).unwrap_or_default();
     let is_placed = message.partition.is_some()
@@ -238,7 +241,8 @@ pub(super) fn take_relayed<S: Store>(
     if join.removes {
         return removal::apply_relayed(tx, namespace, join);
     }
-    // Its source has validated it, but the partition that it added may have made its message longer.
+    // Its source has validated it, but the partition that it added may have made its message
+    // longer.
     let is_too_long = |refusal: &Refusal| {
         matches!(
             refusal,

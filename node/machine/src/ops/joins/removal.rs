@@ -23,8 +23,8 @@ pub(in crate::ops) fn may_delete_record(put: &Put) -> bool {
     put.delete && (put.key.starts_with(FAN_IN_PREFIX) || put.key.starts_with(EVENT_PREFIX))
 }
 
-/// Applies a client's write, and returns the key's version. Deleting a name in any partition frees it, as it
-/// does without partitions.
+/// Applies a client's write, and returns the key's version. Deleting a name in any partition frees
+/// it, as it does without partitions.
 pub(in crate::ops) fn write_key<S: Store>(
     tx: &mut Tx<'_, S>,
     id: u32,
@@ -52,8 +52,8 @@ pub(in crate::ops) fn write_key<S: Store>(
     put::put(tx, id, put)
 }
 
-/// Cancels a waiter that has no timer here. Returns whether that is all there is to do. Only a cancel that
-/// cannot fail is relayed, because its transaction does not learn the result.
+/// Cancels a waiter that has no timer here. Returns whether that is all there is to do. Only a
+/// cancel that cannot fail is relayed, because its transaction does not learn the result.
 pub(in crate::ops) fn cancel_waiter<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: &str,

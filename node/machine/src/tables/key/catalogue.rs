@@ -96,7 +96,8 @@ pub(crate) fn forward(id: SubId) -> Key {
     Key::table(Table::Forward).sub(id)
 }
 
-/// Messages waiting to be forwarded. `number` is that of the first, counted from the oldest waiting message.
+/// Messages waiting to be forwarded. `number` is that of the first, counted from the oldest waiting
+/// message.
 pub(crate) fn unsent(number: u64) -> Key {
     all_unsent().u64(number)
 }

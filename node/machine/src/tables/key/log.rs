@@ -16,11 +16,13 @@ pub(crate) enum LogRow {
     Appender = 1,
     /// An open transaction, by its first position. Value: how many of its chunks are stored (u64).
     Open = 2,
-    /// The same for an aborted one, while it has chunks. A transaction with neither row has committed.
+    /// The same for an aborted one, while it has chunks. A transaction with neither row has
+    /// committed.
     Aborted = 3,
     /// By the chunk's first position. Value: `row::LogChunk`.
     Chunk = 4,
-    /// By the hash of a key (u128). Value: the latest position that compaction has seen of it (u64).
+    /// By the hash of a key (u128). Value: the latest position that compaction has seen of it
+    /// (u64).
     Latest = 5,
     /// A chunk that is worth rewriting, by its first position. No value.
     Sparse = 6,

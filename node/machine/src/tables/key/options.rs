@@ -1,4 +1,5 @@
-//! Row keys for a subscription's options, and for the tenants, buckets and statuses that depend on them.
+//! Row keys for a subscription's options, and for the tenants, buckets and statuses that depend on
+//! them.
 
 use super::{Due, Key, SubId, Table};
 use crate::store::StoreError;

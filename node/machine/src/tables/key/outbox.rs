@@ -6,7 +6,8 @@ use super::{Due, Fields, Key, QueueId, Table};
 use crate::store::StoreError;
 use crate::tables::row::{Class, Unsent};
 
-/// Each subscription has its own outbox for a target, because their rules can have different owners.
+/// Each subscription has its own outbox for a target, because their rules can have different
+/// owners.
 pub(crate) fn outbox(of: &Unsent) -> Key {
     outbox_of_class(of, of.class.as_ref())
 }
@@ -50,7 +51,8 @@ pub(crate) fn link(id: QueueId, first_position: u64) -> Key {
 }
 
 impl QueueId {
-    /// The pseudo-queue for rows that belong to no single queue of a namespace. No real queue has this id.
+    /// The pseudo-queue for rows that belong to no single queue of a namespace. No real queue has
+    /// this id.
     pub(crate) fn shared(namespace: u32) -> Self {
         Self {
             namespace,

@@ -2,7 +2,8 @@
 
 use super::{Key, SubId, Table};
 
-/// Replaces 255 as the base of the priority byte for suspected poison messages, so that they sort in a separate range.
+/// Replaces 255 as the base of the priority byte for suspected poison messages, so that they sort
+/// in a separate range.
 const SUSPECTS: u8 = 127;
 
 pub(crate) fn ready_run(id: SubId, priority: u8, first_position: u64) -> Key {
@@ -25,7 +26,8 @@ pub(crate) fn ready_in_company(id: SubId) -> Key {
     Key::table(Table::ReadyRun).sub(id).u8(SUSPECTS + 1)
 }
 
-/// The suffix of a key in any of these indexes: the priority byte and the first position. Suffixes sort the same way in all of them.
+/// The suffix of a key in any of these indexes: the priority byte and the first position. Suffixes
+/// sort the same way in all of them.
 pub(crate) fn turn_of(key: &[u8]) -> &[u8] {
     &key[key.len().saturating_sub(1 + size_of::<u64>())..]
 }

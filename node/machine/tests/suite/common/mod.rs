@@ -40,7 +40,8 @@ pub struct World {
     pub clock_ms: u64,
     /// The result of the last entry.
     pub last: Option<Applied>,
-    /// Skips the invariant check after each entry. It scans the whole state, which is too slow for thousands of entries on a large one.
+    /// Skips the invariant check after each entry. It scans the whole state, which is too slow for
+    /// thousands of entries on a large one.
     pub unchecked: bool,
     /// Overrides the production row budget of an entry.
     pub rows_max: Option<u64>,
@@ -50,7 +51,8 @@ pub struct World {
     pub naive: Option<quorate_model::naive::Naive>,
 }
 
-/// The text of a golden file. With `QUORATE_GOLDEN=write`, one that does not exist is written first.
+/// The text of a golden file. With `QUORATE_GOLDEN=write`, one that does not exist is written
+/// first.
 pub fn golden(name: &str, written: &str) -> String {
     let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("tests/golden")
@@ -162,7 +164,8 @@ impl World {
         replies
     }
 
-    /// Like [`World::run`], but skips the invariant check and also returns the entry's duration. That is `None` if it touches fewer than `rows_min` rows.
+    /// Like [`World::run`], but skips the invariant check and also returns the entry's duration.
+    /// That is `None` if it touches fewer than `rows_min` rows.
     pub fn run_timed(
         &mut self,
         op: Op,

@@ -101,7 +101,8 @@ impl OnDisk {
         }
     }
 
-    /// Applies the entry several times to the same state, and commits the last run. Returns the shortest apply time plus the commit time.
+    /// Applies the entry several times to the same state, and commits the last run. Returns the
+    /// shortest apply time plus the commit time.
     fn run_timed(&self, entry: &Bytes, rows_max: u64) -> Duration {
         let id = LogId { index: 1, ..FIRST };
         append(&self.shard, id, entry);

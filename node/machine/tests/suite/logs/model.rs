@@ -1,4 +1,5 @@
-//! Gives the same random history to a log queue and to a naive model, and compares them after each step.
+//! Gives the same random history to a log queue and to a naive model, and compares them after each
+//! step.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +39,8 @@ struct Model {
     producers: BTreeMap<u64, Producer>,
     is_compacted: bool,
     was_compacted: bool,
-    /// The records that the subscription must have from before its creation, and the offset that follows them.
+    /// The records that the subscription must have from before its creation, and the offset that
+    /// follows them.
     subscribed: Option<(Vec<Record>, u64)>,
 }
 

@@ -1,5 +1,5 @@
-//! Random histories of a worker on a compacted log, whose parked records are copied to a queue that fills
-//! up. They reach the byte quota, and may begin in format version 6.
+//! Random histories of a worker on a compacted log, whose parked records are copied to a queue that
+//! fills up. They reach the byte quota, and may begin in format version 6.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -253,7 +253,8 @@ fn cross_partition_message_over_the_target_queue_byte_limit_is_still_delivered()
         };
         cluster.ok(3, cluster.routed(3, &[&[message.clone(), message]]));
         cluster.drain();
-        // A rejecting queue accepts them one at a time, so that its limit still applies backpressure.
+        // A rejecting queue accepts them one at a time, so that its limit still applies
+        // backpressure.
         let stored = if on_full == OnFull::Reject { 1 } else { 2 };
         assert_eq!(
             cluster.bodies(home, "small"),

@@ -1,4 +1,5 @@
-//! Tests of partitioned queues. Each shard is a state machine of its own, and the tests relay between them.
+//! Tests of partitioned queues. Each shard is a state machine of its own, and the tests relay
+//! between them.
 
 mod exchanges;
 pub mod joins;
@@ -124,7 +125,8 @@ impl Cluster {
         )
     }
 
-    /// Applies a relay. Returns the number below which the target has every parcel, and the refusal that blocked the rest.
+    /// Applies a relay. Returns the number below which the target has every parcel, and the refusal
+    /// that blocked the rest.
     fn deliver(&mut self, target: u32, relay: &Relay) -> (u64, Option<Refusal>) {
         match self.run(target, relay.clone()) {
             Ok(Reply::Relayed { next, blocked, .. }) => (next, blocked.map(|why| *why)),
@@ -296,8 +298,8 @@ fn attach(namespace: &str, queue: &str, credit: u32) -> Attach {
     }
 }
 
-/// Samples for the golden files and for mutation. They need a queue `jobs` and partition 1, and leave a row
-/// in each table of partitions.
+/// Samples for the golden files and for mutation. They need a queue `jobs` and partition 1, and
+/// leave a row in each table of partitions.
 pub fn sample_ops() -> Vec<Op> {
     let parcel = |number,
                   PublishTo {

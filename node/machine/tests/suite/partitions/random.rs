@@ -1,5 +1,5 @@
-//! Gives a random history to the shards, each of which is compared with the reference model after every
-//! entry. Relays are partial, repeated, late, and out of order between outboxes.
+//! Gives a random history to the shards, each of which is compared with the reference model after
+//! every entry. Relays are partial, repeated, late, and out of order between outboxes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,7 +57,8 @@ enum Step {
         count: u32,
         fails: bool,
     },
-    /// Relays the first parcels that some target lacks. The relay arrives now, or only in a later step.
+    /// Relays the first parcels that some target lacks. The relay arrives now, or only in a later
+    /// step.
     Send {
         lane: Index,
         parcels: usize,
@@ -172,7 +173,8 @@ struct Run {
     /// The messages that have arrived: their source, their number there and their target.
     arrived: BTreeSet<(u32, u64, u32)>,
     flights: Vec<Flight>,
-    /// The acknowledgements that sources have received: by source, outbox and target, the number below which every parcel has arrived.
+    /// The acknowledgements that sources have received: by source, outbox and target, the number
+    /// below which every parcel has arrived.
     acked: BTreeMap<(u32, Bytes, u32), u64>,
     /// By partition: the last batch of its producer.
     sessions: Vec<Publish>,
@@ -560,7 +562,8 @@ impl Run {
         }
     }
 
-    /// Enough rounds for a definition, a join, a message that partition 0 passes on, and its arrival.
+    /// Enough rounds for a definition, a join, a message that partition 0 passes on, and its
+    /// arrival.
     fn drain(&mut self) {
         for _ in 0..4 {
             self.sendable_relays(usize::MAX)
@@ -584,7 +587,8 @@ impl Run {
         })
     }
 
-    /// Once every queue exists and has no length limit, everything must arrive, and all partitions must agree.
+    /// Once every queue exists and has no length limit, everything must arrive, and all partitions
+    /// must agree.
     fn finish(&mut self) {
         for name in NAMES {
             self.step(Step::Partition(name, 0));

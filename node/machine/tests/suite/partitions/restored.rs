@@ -1,4 +1,5 @@
-//! Restores partition 0 alone, and checks that the others lose nothing and give it their definitions.
+//! Restores partition 0 alone, and checks that the others lose nothing and give it their
+//! definitions.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Tests what a partitioned queue refuses: settings that cannot hold across partitions, requests that would
-//! see only one, and KV keys that would have two values.
+//! Tests what a partitioned queue refuses: settings that cannot hold across partitions, requests
+//! that would see only one, and KV keys that would have two values.
 
 use quorate_machine::command::{
     Action, Attach, Cancel, Condition, CreateQueue, CreateSub, DeadLetter, DeclareQueue,
@@ -575,7 +575,9 @@ fn put(key: &str) -> Vec<Put> {
 }
 
 impl Cluster {
-    /// Tries a KV write in a transaction that requires a lease of this queue. Returns the KV's partition count if that is rejected as cross-partition. All of the queue's partitions must agree on whether it is.
+    /// Tries a KV write in a transaction that requires a lease of this queue. Returns the KV's
+    /// partition count if that is rejected as cross-partition. All of the queue's partitions must
+    /// agree on whether it is.
     #[track_caller]
     fn conflicting_kv_partitions(&mut self, queue: &str) -> Option<u32> {
         let count = read::partitions(self.store(0), "", queue).expect("it exists");

@@ -5,10 +5,12 @@ use quorate_client::{Job, Quotas};
 use super::*;
 
 const DAY: Duration = Duration::from_secs(86_400);
-/// The number of earlier steps. It is large enough that a later step would overtake them if order were not enforced.
+/// The number of earlier steps. It is large enough that a later step would overtake them if order
+/// were not enforced.
 const EARLIER: u32 = 12;
 
-/// Runs steps in partition 1 that publish to the full queue `next`, then one that completes a fan-in or receives an event, and checks that its message arrives last.
+/// Runs steps in partition 1 that publish to the full queue `next`, then one that completes a
+/// fan-in or receives an event, and checks that its message arrives last.
 async fn assert_decision_follows(client: &Client, key: String, is_event: bool) {
     let target = client.queue::<u32>("next");
     let keyed = move |value| Message::new(value).key(key.clone());
@@ -224,7 +226,14 @@ async fn fan_in_does_not_wait_for_messages_at_the_byte_quota() {
     assert_refused(step.commit().await, &Reason::InTransit);
     // Its handler would delete the result, and so free the quota.
     let mut consumer = target.consumer().attach().await.unwrap();
-    assert_eq!(within_timeout(consumer.next()).await.unwrap().unwrap().value, "done");
+    assert_eq!(
+        within_timeout(consumer.next())
+            .await
+            .unwrap()
+            .unwrap()
+            .value,
+        "done"
+    );
 }
 
 #[tokio::test]

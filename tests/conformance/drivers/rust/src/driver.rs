@@ -110,7 +110,8 @@ impl Driver {
                 .await
                 .unwrap_or(Ok(Value::Null))?,
             "settle" => {
-                // Settling consumes a delivery, so in Rust it is the compiler that rejects a second settle.
+                // Settling consumes a delivery, so in Rust it is the compiler that rejects a second
+                // settle.
                 let delivery = self
                     .held
                     .remove(&lease())

@@ -170,7 +170,8 @@ impl Consumers {
 
     /// Requeues everything that is unacknowledged.
     pub(crate) async fn close(&mut self) {
-        // Unless the whole connection is closing, the client receives the buffered frames before the channel's close.
+        // Unless the whole connection is closing, the client receives the buffered frames before
+        // the channel's close.
         let written = if self.shared.closing.is_cancelled() {
             self.shared.outbox.taken()
         } else {
@@ -186,8 +187,8 @@ impl Consumers {
             .for_each(|source| source.session.set_credit(0));
         let mut seen = BTreeSet::new();
         for held in std::mem::take(&mut self.unacked).into_values() {
-            // A quorum queue counts a failure for each. Others count it only for the oldest delivery, since
-            // the rest were probably not started.
+            // A quorum queue counts a failure for each. Others count it only for the oldest
+            // delivery, since the rest were probably not started.
             match self.sources.get(&held.source).filter(|source| {
                 source.rules.counts_requeues && (seen.insert(held.source) || source.rules.is_quorum)
             }) {

@@ -256,7 +256,8 @@ impl Consumers {
         }
         let is_full = self.is_full();
         for source in self.sources.values_mut() {
-            // Each consumer has credit for the channel's whole prefetch. The excess goes back to its queue.
+            // Each consumer has credit for the channel's whole prefetch. The excess goes back to
+            // its queue.
             if is_full
                 && source.is_limited
                 && source.state.credit(self.global_prefetch) > Some(source.held)

@@ -18,7 +18,8 @@ use crate::exception::{PRECONDITION_FAILED, Result};
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// After this many checks the queue counts as empty.
 const CHECKS_MAX: usize = 200;
-/// How long to wait for the whole queue's message count before using only the partitions that respond.
+/// How long to wait for the whole queue's message count before using only the partitions that
+/// respond.
 const COUNT_WAIT: Duration = Duration::from_secs(2);
 /// How long to wait for the next partition to respond before treating the remaining ones as empty.
 const PARTITION_WAIT: Duration = Duration::from_secs(5);
@@ -60,7 +61,9 @@ impl Consumers {
         self.get_from(&queue, None, further, no_ack).await
     }
 
-    /// Tries one partition at a time, since credit in all of them would lease a message in each. Unless the queue was `counted`, a partition may be down, so they are tried in the order in which they respond.
+    /// Tries one partition at a time, since credit in all of them would lease a message in each.
+    /// Unless the queue was `counted`, a partition may be down, so they are tried in the order in
+    /// which they respond.
     async fn get_from_any(
         &mut self,
         name: &str,

@@ -1,6 +1,8 @@
 //! A channel's consumer sessions, and the deliveries that it holds.
 //!
-//! A session outlives its AMQP consumer while any of its deliveries are unacknowledged. `basic.get` uses separate, passive sessions. Deliveries are identified by tag, since positions repeat across partitions.
+//! A session outlives its AMQP consumer while any of its deliveries are unacknowledged. `basic.get`
+//! uses separate, passive sessions. Deliveries are identified by tag, since positions repeat across
+//! partitions.
 
 mod attach;
 mod deliver;
@@ -37,7 +39,8 @@ pub(super) struct Consumers {
     last_tag: u64,
     /// Settled in the open transaction, by delivery tag.
     deferred: BTreeMap<u64, (Settlement, Held)>,
-    /// `no-ack` deliveries, each with the outbox offset at which it is written and can be acknowledged.
+    /// `no-ack` deliveries, each with the outbox offset at which it is written and can be
+    /// acknowledged.
     unwritten: VecDeque<(u64, Held)>,
     /// The prefetch for each new consumer, and for the whole channel. 0 means no limit.
     prefetch: u16,
@@ -75,7 +78,8 @@ enum State {
         no_ack: bool,
         prefetch: u16,
     },
-    /// Serves `basic.get`. Ends as soon as it holds nothing or, if it `lingers`, at the next tick after that.
+    /// Serves `basic.get`. Ends as soon as it holds nothing or, if it `lingers`, at the next tick
+    /// after that.
     Polling {
         lingers: bool,
     },

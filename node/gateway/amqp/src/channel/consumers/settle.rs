@@ -99,8 +99,8 @@ impl Consumers {
             .any(|(settlement, _)| *settlement != Settlement::Requeue)
     }
 
-    /// A commit is one log entry, so what it settles must be in one partition. Queues without partitions are
-    /// in partition 0.
+    /// A commit is one log entry, so what it settles must be in one partition. Queues without
+    /// partitions are in partition 0.
     pub(crate) fn check_deferred(&self) -> Result {
         let settled = self
             .deferred
@@ -120,7 +120,8 @@ impl Consumers {
         )))
     }
 
-    /// Adds the deferred acks and rejects to a transaction. Requeues follow the commit, which is safe because a crash also requeues those messages.
+    /// Adds the deferred acks and rejects to a transaction. Requeues follow the commit, which is
+    /// safe because a crash also requeues those messages.
     pub(crate) fn add_deferred(&self, transaction: Transaction) -> Transaction {
         self.deferred
             .values()
