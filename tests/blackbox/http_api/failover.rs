@@ -105,8 +105,8 @@ impl Run {
                     expected.to_string(),
                     "{queue}: {message}"
                 );
-                *expected = *expected + 1;
-                count = count + 1;
+                *expected += 1;
+                count += 1;
             }
             if page["more"] == false {
                 return count;

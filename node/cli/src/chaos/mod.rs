@@ -185,8 +185,8 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
                     &plan,
                 )
                 .await?;
-            runs = runs + 1;
-            injected = injected + trial.injected.0.len() as u64;
+            runs += 1;
+            injected += trial.injected.0.len() as u64;
             if trial.has_failed() {
                 return Err(search.report(seed, trial).await?);
             }

@@ -71,7 +71,7 @@ pub(super) fn messages(
             Err(ReadError::Store(why)) => {
                 damage.get_or_insert((from, why));
                 next = Some(from + 1);
-                in_a_row = in_a_row + 1;
+                in_a_row += 1;
             }
             Err(refused) => return Err(refused.into()),
         }
