@@ -4,15 +4,14 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-/// Fails if a line of `tests/released/NAME.txt` is missing from `found`. Additions pass, and `QUORATE_GOLDEN=write` records them. Lines are never removed.
+/// Fails if a line of `tests/released/NAME.txt` is missing from `found`. Additions pass, and
+/// `QUORATE_GOLDEN=write` records them. Lines are never removed.
 pub fn assert_kept(name: &str, found: impl IntoIterator<Item = String>) {
     // Every package that includes this file is two folders below the root.
     let path =
         Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../tests/released/{name}.txt"));
-    let (found, released) = (
-        BTreeSet::from_iter(found),
-        fs::read_to_string(&path).expect("the list is there"),
-    );
+    let found = BTreeSet::from_iter(found);
+    let released = fs::read_to_string(&path).expect("the list is there");
     let gone: Vec<&str> = released
         .lines()
         .filter(|line| !found.contains(*line))

@@ -160,7 +160,8 @@ impl<T, C> ConsumerBuilder<T, C> {
         self
     }
 
-    /// Makes it get messages only while no consumer of a higher priority has credit left. Default 0.
+    /// Makes it get messages only while no consumer of a higher priority has credit left.
+    /// Default 0.
     /// Ignored before format version 6.
     pub fn priority(mut self, priority: i32) -> Self {
         self.priority = priority;

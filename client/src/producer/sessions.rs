@@ -164,7 +164,8 @@ impl Sessions {
                 ..
             } = &self.settings;
             let _runtime = self.runtime.enter();
-            // If the queue had no partitions at first, the first session has this name in partition 0.
+            // If the queue had no partitions at first, the first session has this name in
+            // partition 0.
             let name = if partition == 0 {
                 format!("{name}-0")
             } else {

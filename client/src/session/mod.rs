@@ -260,13 +260,8 @@ impl Session {
                     "the producer session was replaced",
                 ));
             }
-            let acked_seq = self
-                .numbers
-                .lock()
-                .in_flight
-                .first()
-                .map_or(seq, |first| *first)
-                - 1;
+            let oldest = self.numbers.lock().in_flight.first().copied();
+            let acked_seq = oldest.unwrap_or(seq) - 1;
             let request = || v1::TransactRequest {
                 producer,
                 epoch,

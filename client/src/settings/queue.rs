@@ -152,7 +152,8 @@ pub struct Retain {
     /// Size limit: keeps a batch until this many encoded bytes have been published after it; at
     /// least 1.
     pub bytes: Option<u64>,
-    /// Count limit: keeps a batch until this many messages have been published after it; at least 1.
+    /// Count limit: keeps a batch until this many messages have been published after it; at
+    /// least 1.
     pub count: Option<u64>,
     /// Log compaction: keeps the latest message of each key and rejects messages without a key.
     /// Fixed when the queue is created.

@@ -143,7 +143,8 @@ impl Topology {
         self.put_exchange(exchange, false).await
     }
 
-    /// Replaces the alternate exchange and the labels of an existing exchange. Needs format version 6.
+    /// Replaces the alternate exchange and the labels of an existing exchange. Needs format
+    /// version 6.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_EXCHANGE` or `INVALID`.

@@ -78,7 +78,8 @@ const HEALTHY_SERIES: [(&str, &str, &str); 32] = [
     ("quorate_queue_oldest_age_seconds queue=q", "20", ""),
 ];
 
-/// The series that change, and the alerts that must fire at given minutes. None may fire at minute 8.
+/// The series that change, and the alerts that must fire at given minutes. None may fire at
+/// minute 8.
 /// A change is a series prefix, in which `n` matches all nodes, and per-minute values in promtool's
 /// notation, in which `=` is the healthy value. A prefix that matches nothing adds a series.
 type Case = (

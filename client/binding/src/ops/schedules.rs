@@ -78,7 +78,8 @@ fn describe(schedule: &Schedule, problem: Option<&String>, data: &mut Vec<u8>) -
             .unwrap_or_default()
             .as_millis() as u64
     };
-    let (meta, body) = (&schedule.message.meta, &schedule.message.value);
+    let meta = &schedule.message.meta;
+    let body = &schedule.message.value;
     json!({
         "name": schedule.name,
         "cron": schedule.cron.expression,

@@ -125,7 +125,8 @@ macro_rules! with_delivery {
             /// Requires `max_attempts`. Default: `park`.
             #[serde(skip_serializing_if = "Option::is_none")]
             on_exhausted: Option<OnExhausted>,
-            /// A message is also exhausted if this many consumers in a row died with it. Default: 5.
+            /// A message is also exhausted if this many consumers in a row died with it.
+            /// Default: 5.
             #[serde(skip_serializing_if = "Option::is_none")]
             max_deaths: Option<u32>,
             /// In order `key`: how many messages of one key may be leased at once. Default: 1.

@@ -32,7 +32,8 @@ pub struct Attach {
     /// A [`Role`](super::Role). Since version 5.
     #[prost(enumeration = "super::Role", tag = "9")]
     pub role: i32,
-    /// It gets messages only while no consumer of a higher priority has credit left. Since version 6.
+    /// It gets messages only while no consumer of a higher priority has credit left. Since
+    /// version 6.
     #[prost(sint32, tag = "10")]
     pub priority: i32,
     /// Messages that it parks are discarded, unless a forward rule applies. Since version 6.

@@ -158,7 +158,8 @@ pub struct Append {
     /// If set, a repeated batch is stored once.
     #[prost(message, optional, tag = "8")]
     pub sequence: Option<Sequence>,
-    /// The batch's size as the producer sent it. Retention counts no more than that. Since version 7.
+    /// The batch's size as the producer sent it. Retention counts no more than that. Since
+    /// version 7.
     #[prost(uint32, optional, tag = "9")]
     pub sent_bytes: Option<u32>,
 }

@@ -49,7 +49,8 @@ pub struct Relay {
     /// In ascending order.
     #[prost(message, repeated, tag = "5")]
     pub parcels: Vec<Parcel>,
-    /// For unplaced messages: the source has trimmed every parcel below this number. Since version 7.
+    /// For unplaced messages: the source has trimmed every parcel below this number. Since
+    /// version 7.
     #[prost(uint64, tag = "6")]
     pub floor: u64,
 }

@@ -1,4 +1,5 @@
-//! Measures a log as Kafka does: compressed, and without what compaction has removed. Since version 7.
+//! Measures a log as Kafka does: compressed, and without what compaction has removed. Since
+//! version 7.
 //!
 //! Each chunk has a fixed-point weight per byte, so the sums stay exact when compaction splits it.
 

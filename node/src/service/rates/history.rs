@@ -89,7 +89,8 @@ impl Counters {
         }
     }
 
-    /// Replaces the totals with their increase since `before`. A recreated subscription starts at 0.
+    /// Replaces the totals with their increase since `before`. A recreated subscription starts
+    /// at 0.
     fn since(self, before: Self) -> Self {
         Self {
             totals: std::array::from_fn(|at| self.totals[at].saturating_sub(before.totals[at])),

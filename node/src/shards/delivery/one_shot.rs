@@ -19,7 +19,8 @@ pub(super) fn is_one_shot(session: &ConsumerInfo) -> bool {
     session.session.starts_with(PREFIX)
 }
 
-/// Whether a client may be working on its messages. They are sent only after the credit is set to 0.
+/// Whether a client may be working on its messages. They are sent only after the credit is set
+/// to 0.
 pub(super) fn is_working(session: &ConsumerInfo) -> bool {
     is_one_shot(session) && session.credit == 0 && session.outstanding > 0
 }

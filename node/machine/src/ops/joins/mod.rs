@@ -140,7 +140,8 @@ fn write<S: Store>(
     put::write(tx, namespace, &put, writer)
 }
 
-/// Sends a step to its home. Returns the version of the record that notes this, or 0 in partition 0.
+/// Sends a step to its home. Returns the version of the record that notes this, or 0 in
+/// partition 0.
 fn relay<S: Store>(tx: &mut Tx<'_, S>, here: &Home, join: &Join) -> Result<u64, Stop> {
     let to = Transit {
         target: join.home,
