@@ -78,7 +78,7 @@ def test_both_apis_have_the_same_calls(name):
 
 def test_every_reason_has_a_class():
     server = re.findall(r'= "([A-Z_]+)",', (ROOT / "client/src/reason.rs").read_text())
-    own = re.findall(r'=> "([A-Z_]+)",', (ROOT / "client/binding/src/failure.rs").read_text())
+    own = re.findall(r'=>[ {\n]+"([A-Z_]+)"', (ROOT / "client/binding/src/failure.rs").read_text())
     # The server's UNKNOWN arrives as OUTCOME_UNKNOWN.
     assert set(errors._BY_REASON) == {*server, *own, "FORKED"} - {"UNKNOWN"}
 

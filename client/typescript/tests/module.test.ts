@@ -38,7 +38,7 @@ test('the package has the version of the workspace, and no dependencies', () => 
 
 test('each reason of the Rust client has a class', () => {
   const rust = ['src/reason.rs', 'binding/src/failure.rs'].map((file) => readFileSync(`${root}/../${file}`));
-  const reasons = new Set(Array.from(rust.join().matchAll(/=>? "([A-Z_]+)",/g), (match) => match[1]!));
+  const reasons = new Set(Array.from(rust.join().matchAll(/=>?[ {\n]+"([A-Z_]+)"/g), (match) => match[1]!));
   const classes = Object.values<typeof QuorateError>(internal('errors'));
   assert.deepEqual(new Set(classes.map((type) => type.reason)), reasons);
   const { toError } = internal('failure');
