@@ -299,7 +299,8 @@ impl Naive {
             .queues
             .get(&one.to)
             .filter(|queue| queue.namespace == one.namespace);
-        let has_source = self.queues.values().any(|queue| queue.id == one.from.0);
+        // A source that this entry has deleted still relays its copies.
+        let has_source = self.queues_at_start.contains(&one.from.0);
         let passes = has_source && self.must_relay_to_first(namespace, to);
         if target.is_none() && !passes {
             return CopyResult::Blocked(Blocked::NoQueue);

@@ -425,6 +425,8 @@ pub struct Naive {
     pub had_options: bool,
     /// A deleted queue or ended producer waits for a tick.
     pub unswept: bool,
+    /// The ids of the queues that existed when the current entry began.
+    pub(crate) queues_at_start: BTreeSet<u64>,
     pub(crate) last_queue: u64,
     pub(crate) last_consumer: u64,
     pub(crate) last_producer: u64,

@@ -27,6 +27,7 @@ impl Naive {
     pub fn begin(&mut self, version: u32, time_ms: u64) {
         self.effects.clear();
         self.transit.movements.clear();
+        self.queues_at_start = self.queues.values().map(|queue| queue.id).collect();
         self.now_ms = self.now_ms.max(time_ms);
         self.is_first_version = version == 1;
         self.is_before_exchanges = version < 5;

@@ -2,6 +2,7 @@
 //! between them.
 
 mod exchanges;
+mod forwarding;
 pub mod joins;
 pub mod largest;
 mod passing;
