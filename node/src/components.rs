@@ -23,7 +23,7 @@ pub struct Components {
     pub clock: Arc<dyn Clock>,
     /// Generates ids.
     pub random: Arc<dyn Random>,
-    /// Connects and listens.
+    /// Opens and accepts network connections.
     pub transport: Arc<dyn Transport>,
     /// Runs blocking disk work.
     pub disk: Arc<dyn DiskRunner>,
@@ -42,7 +42,7 @@ pub struct Components {
     pub backups: Option<Schedule>,
     /// Fetches the JWT issuer's keys, if they are at a URL.
     pub fetch_keys: Option<FetchKeys>,
-    /// The HTTP API and the console. Without them the HTTP port has only health and metrics.
+    /// The routes of the HTTP API and the console. With `None`, the HTTP port serves only health and metrics.
     pub http_api: Option<Routes>,
     /// Injects faults into commands, in a test cluster.
     pub interceptor: Option<Arc<dyn Interceptor>>,

@@ -66,12 +66,12 @@ pub struct Config {
     pub unanswered_bytes_max: usize,
     /// The limit on client connections. At the limit, a new connection evicts the longest-idle one.
     pub client_connections_max: usize,
-    /// File descriptors available beyond the clients' share. Replicas that need more reduce that
+    /// The number of file descriptors left over after those for client connections. If the replicas need more than this, the client connection limit is lowered. Replicas that need more reduce that
     /// share.
     pub spare_descriptors: usize,
     /// Per-user limits on this node.
     pub user_limits: service::UserLimits,
-    /// The limit on subscriptions with their own metrics. The longest ones are chosen.
+    /// The maximum number of subscriptions that get their own metrics. Those with the largest backlog are chosen.
     pub metrics_subscriptions_max: usize,
     /// The memory limit for partially received requests, in bytes.
     pub half_read_bytes_max: usize,
@@ -79,8 +79,7 @@ pub struct Config {
     /// state has fewer free bytes than this. Unused pages in their files count as free. The reserve
     /// is for operations that free space.
     pub disk_reserve_bytes: u64,
-    /// The maximum size of the log's map and of each state's, in bytes. It is only reserved, not
-    /// allocated.
+    /// The maximum size of the log's memory map and of each state's memory map, in bytes. The space is only reserved, not allocated.
     pub map_bytes_max: u64,
     /// The limit on log bytes queued for writing, which bounds memory use while the disk hangs.
     pub log_queue_bytes: u64,
@@ -89,7 +88,7 @@ pub struct Config {
     /// The hash of the first token
     /// ([`Secret::hash`](crate::service::access::credentials::Secret::hash)). While there are no
     /// users, this token grants full access and all other callers are rejected. With `None`,
-    /// everyone has full access until then.
+    /// everyone has full access until the first user is created.
     pub first_token: Option<[u8; 32]>,
     /// The issuer whose JWTs are accepted.
     pub jwt: Option<service::access::jwt::Issuer>,
@@ -114,7 +113,7 @@ pub const MAP_BYTES_MIN: u64 = 16 * 1024 * 1024;
 pub const MAP_BYTES_MAX: u64 = 16 << 40;
 /// The minimum disk reserve, in bytes.
 pub const DISK_RESERVE_BYTES_MIN: u64 = 1024 * 1024;
-/// The minimum time after which a log counts as stalled. It spans two checks; otherwise every write
+/// The minimum time after which a log counts as stalled. It covers two progress checks; with less, every write
 /// would look like a stall.
 pub const LOG_STALL_AFTER_MIN: Duration = Duration::from_millis(500);
 
@@ -173,7 +172,7 @@ impl Config {
         }
     }
 
-    /// Each address to listen on, with its setting.
+    /// Each address to listen on, with the name of its setting.
     fn addresses(&self) -> Vec<(&'static str, &String)> {
         let mut addresses = vec![
             ("client-addr", &self.client_addr),
@@ -313,7 +312,7 @@ impl Config {
                 format!("must be at least {least}: acks and deletes also need disk space"),
             );
         }
-        // The largest row must arrive before its receiver times out.
+        // At a lower rate, the receiver of a snapshot could time out while waiting for the largest row.
         if (1..1 << 20).contains(&self.raft.snapshot_bytes_per_second) {
             return invalid(
                 "snapshot-rate",

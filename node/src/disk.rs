@@ -17,7 +17,7 @@ use crate::shards::{FIRST, ShardId};
 
 /// How often to check the data directory and its volume.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// Limits a transaction to this fraction (1/n) of its map, because it needs new pages before it
+/// Limits a transaction to this fraction (1/n) of the memory map, because a transaction needs new pages before it
 /// frees the old ones.
 const MAP_DIVISOR: u64 = 16;
 
@@ -69,7 +69,7 @@ pub(crate) fn state_options(config: &Config, parts: &Components, shard: ShardId)
         map: map_size(config),
         flush_bytes: (defaults.flush_bytes / buffer_divisor(shard))
             .min(config.map_bytes_max / MAP_DIVISOR),
-        // The state cannot use the space in the log's free segments.
+        // The state's reserve is separate, because it cannot use the space in the log's free segments.
         reserve_bytes: config.disk_reserve_bytes / STATE_RESERVE_DIVISOR,
         on_fatal: parts.on_fatal.clone(),
         ..defaults
@@ -156,8 +156,7 @@ async fn on_disk_thread<T: Send + 'static>(
     result.await.unwrap_or(Err(Error::Closed))
 }
 
-/// Until `stop`, refreshes the free-space statistics and stops the node if its data directory
-/// disappears.
+/// Starts a task that refreshes the free-space statistics, and stops the node if its data directory disappears. It runs until `stop` is cancelled.
 pub(crate) fn watch(
     dir: &DataDir,
     replica: &Replica,
@@ -176,7 +175,7 @@ pub(crate) fn watch(
     }))
 }
 
-/// Checks periodically, and returns the first error.
+/// Checks the data directory periodically, and returns the first error.
 async fn watch_until_error(watch: &Watch) -> Error {
     let mut interval = tokio::time::interval(CHECK_INTERVAL);
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);

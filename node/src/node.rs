@@ -66,7 +66,7 @@ struct GatewayPorts {
     kafka: Vec<KafkaPort>,
 }
 
-/// Stops the servers on drop if startup fails partway.
+/// The servers and other parts that run during startup. Dropping it stops the servers if startup fails partway.
 struct Started {
     stop: CancellationToken,
     servers: Mutex<Vec<JoinHandle<()>>>,
@@ -254,8 +254,7 @@ impl Node {
     pub async fn drain(&self) {
         self.draining.cancel();
         self.base.peer_api.drain_all(true).await;
-        // Entries in flight are answered once the next leader commits them, which needs the peer
-        // port.
+        // Wait for the requests in flight. They are answered once the next leader commits their entries, so the peer port must stay open until then.
         let _ = tokio::time::timeout(FINISH_TIMEOUT, self.base.service.join()).await;
     }
 
@@ -312,8 +311,7 @@ async fn mark_ready_when_caught_up(base: Base, dir: DataDir, first: Option<Shard
     let directory = base.service.directory();
     let note_pod = || pod::record_uid(&dir, base.config.pod_uid.as_deref());
     match &first {
-        // The node learned of its removal before this start. As the only voter of its own history,
-        // it would not poll again.
+        // The node learned of its removal before this start. It is the only voter in its own membership, so it would not poll the others and learn of it again.
         Some(first) if left_out::is_marked(dir.path()) => return first.replica.end_as_removed(),
         Some(first) => {
             cluster::caught_up(first.replica.me(), &first.replica, &base.parts.transport).await;
@@ -332,7 +330,7 @@ async fn mark_ready_when_caught_up(base: Base, dir: DataDir, first: Option<Shard
         directory.mark_caught_up();
     };
     if first.is_none() {
-        // Its stored catalogue does not show whether a data node was removed while it was down.
+        // A data node's stored catalogue does not show whether it was removed while it was down, so record the pod only after shard 0 has confirmed the node.
         return futures::future::join(directory.await_confirmed().map(|()| note_pod()), ready)
             .map(drop)
             .await;
@@ -528,7 +526,7 @@ async fn resolve_identity(
             }),
         };
     }
-    // The configured seeds may be nodes that were lost in a recovery.
+    // Try the seeds saved by a recovery first, because the configured seeds may be nodes that were lost.
     let seeds = [left_out::seeds(dir.path()), config.seeds()].concat();
     if config.bootstrap.is_empty() && seeds.is_empty() {
         return Err(StartError::NoCluster);

@@ -9,9 +9,7 @@ use quorate_storage::{DataDir, Error, left_out};
 
 use crate::config::Config;
 
-/// For a node that was removed and has shut down: clears its replica of shard 0 if it was a member
-/// in another pod. Returns whether it did, in which case the node joins as a new member at its next
-/// start.
+/// Clears a removed node's replica of shard 0, if the node was a member in a different pod. Call it after the node has shut down. Returns whether the replica was cleared, in which case the node joins as a new member at its next start.
 ///
 /// # Errors
 /// The directory cannot be cleared.
@@ -40,7 +38,7 @@ pub fn begin_anew(config: &Config) -> Result<bool, Error> {
 /// Records the UID of the pod in which the node is a member.
 pub(crate) fn record_uid(dir: &DataDir, uid: Option<&str>) {
     if let Some(Err(e)) = uid.map(|uid| dir.note_pod(uid)) {
-        // The node would rejoin after a removal.
+        // Without the recorded UID, the node would rejoin after a removal even in the same pod.
         tracing::warn!("failed to record the pod UID: {e}");
     }
 }

@@ -28,7 +28,7 @@ pub(crate) struct Listeners {
     pub(crate) http: Box<dyn Listener>,
 }
 
-/// The servers run until `stop` is cancelled.
+/// Starts the client, peer and HTTP servers, which run until `stop` is cancelled.
 pub(crate) async fn start(
     config: &Config,
     parts: &Components,

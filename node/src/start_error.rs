@@ -35,9 +35,9 @@ pub enum StartError {
     /// The data is unusable, and was set aside because of `--rejoin`.
     #[error("{problem} The data was moved to {aside}; restart the node to rejoin as a new member")]
     SetAside {
-        /// What is wrong with it.
+        /// What is wrong with the data.
         problem: String,
-        /// Where it is now.
+        /// The directory that the data was moved to.
         aside: String,
     },
     /// The data directory belongs to a node of another name.

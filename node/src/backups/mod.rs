@@ -23,7 +23,7 @@ use crate::shards::Shard;
 pub use names::PARTIAL;
 use names::{name_of, outdated, time_of};
 
-/// A failed backup is retried after this, unless the next one is due earlier.
+/// How long to wait before retrying a failed backup, unless the next backup is due earlier.
 const RETRY: Duration = Duration::from_secs(60);
 
 /// The bytes of a backup, or the error that ended it.
@@ -55,7 +55,7 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    /// Runs until the replica stops.
+    /// Writes backups on schedule while this node leads. Runs until the replica stops.
     pub(crate) async fn run(self, service: Service, shard: Shard) {
         service.meters().set_backup_interval(self.every);
         let mut leadership = shard.leadership.clone();
@@ -72,7 +72,7 @@ impl Schedule {
         }
     }
 
-    /// Returns the time until the next check.
+    /// Writes a backup if one is due, and prunes old ones. Returns the time until the next check.
     async fn back_up_if_due(&self, service: &Service, shard: &Shard) -> Result<Duration, String> {
         let context = service.admit_node(String::new()).map_err(message)?;
         let prefix = format!("{}-", hex(&shard.replica.me().cluster_id));

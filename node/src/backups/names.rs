@@ -1,5 +1,5 @@
 //! The names of scheduled backups: the cluster's id, then the time. A new, empty cluster therefore
-//! never deletes the backups of the one that it replaces.
+//! never deletes the backups of the cluster that it replaces.
 
 use jiff::Timestamp;
 

@@ -1,7 +1,7 @@
 //! Polls other members to detect this node's removal and to exchange changed addresses.
 //!
 //! The leader stops contacting a removed member, so every non-leader periodically asks one member,
-//! in rotation, whether it is still in the cluster. A leader asks while it has no majority.
+//! in rotation, whether it is still in the cluster. A leader does the same while it has no majority.
 //!
 //! A node that restarts with new addresses is unreachable for the others, and they may have moved
 //! too. A node that has no contact with a leader, or whose addresses differ from those in the
@@ -30,7 +30,7 @@ const POLL_ONE_INTERVAL: Duration = Duration::from_secs(2);
 /// The interval for polling all members, which also announces this node's addresses.
 const POLL_ALL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The state of the polling.
+/// Polls the other members, and remembers what their responses have shown.
 #[derive(Default)]
 pub(super) struct MemberPoller {
     last: Option<Instant>,
@@ -49,7 +49,7 @@ impl MemberPoller {
     }
 
     /// Polls the next member, or all of them, if a poll is due. Stops the replica if a response
-    /// says that it was removed.
+    /// says that this member was removed.
     pub(super) async fn poll_if_due(&mut self, parts: &Parts) {
         let me = &parts.me;
         let replica = &parts.replica;
@@ -111,7 +111,7 @@ impl MemberPoller {
         }
     }
 
-    /// Marks the directory if a recovery may have separated it from the member at `addr`.
+    /// Marks the replica's directory as left out if a forced recovery may have separated this replica from the member at `addr`. An error means that the member's report of the removal cannot be trusted yet.
     async fn mark_if_left_out(
         &self,
         parts: &Parts,
@@ -131,8 +131,7 @@ impl MemberPoller {
             .iter()
             .find(|it| it.shard == me.shard)
             .ok_or("it no longer has the replica")?;
-        // A recovered member defers to the pre-recovery history only while it is still the sole
-        // voter.
+        // A member from before this replica's recovery is believed only while this replica is still the sole voter.
         let is_former =
             other.data_loss_epoch < own.data_loss_epoch && (own.voters > 1 || !own.voter);
         let is_stale = match parts.directory.last_recovery(me.shard) {
@@ -148,8 +147,7 @@ impl MemberPoller {
             return Err("its recovery is not recorded yet".into());
         }
         if other.data_loss_epoch <= own.data_loss_epoch {
-            // If the other member lacks a recovery, or each side had its own, this side has unique
-            // data.
+            // If the other member missed this replica's recovery, or each had a recovery of its own, this replica holds data that the other lacks.
             let members = parts.replica.membership().members;
             let is_fellow = members
                 .iter()

@@ -118,7 +118,7 @@ impl Parts {
         Ok(Ok(Joined::Member { id, joined_at }))
     }
 
-    /// The cluster's data nodes, if this is shard 0 and has any.
+    /// The cluster's data nodes, or an empty list if this task belongs to a data shard.
     pub(super) async fn data_nodes(&self) -> Result<Vec<Member>, NotChanged> {
         if self.me.shard != FIRST || self.replica.written_version() < OUTBOXES {
             return Ok(Vec::new());

@@ -50,7 +50,7 @@ pub struct Removal {
 
 /// A request to raise the active version.
 pub struct Raise {
-    /// The target version; 0 means the highest that every member reads and writes.
+    /// The target version; 0 means the highest version that every member reads and writes.
     pub(super) to: u32,
     pub(super) answer: oneshot::Sender<Result<u32, RaiseError>>,
 }
@@ -73,7 +73,7 @@ pub enum RemoveError {
         name: String,
         /// How many voters would be left.
         rest: usize,
-        /// How many of them respond.
+        /// How many of the remaining voters respond.
         answering: usize,
     },
     /// Too many changes are pending.
@@ -134,7 +134,7 @@ impl Members {
             .unwrap_or(Err(RemoveError::NotChanged(NotChanged::Unknown)))
     }
 
-    /// Raises the active version to `to`, or if that is 0, to the highest that every member reads
+    /// Raises the active version to `to`, or if `to` is 0, to the highest version that every member reads
     /// and writes. Returns the resulting active version, which may already have been higher.
     ///
     /// # Errors

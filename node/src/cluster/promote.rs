@@ -15,7 +15,7 @@ use super::parts::Parts;
 use super::wanted::Wanted;
 use crate::shards::FIRST;
 
-/// A round that takes no longer than this is short.
+/// A learner has caught up once it completes a round within this time.
 const ROUND_MAX: Duration = Duration::from_secs(1);
 
 /// The current catch-up round of each learner.
@@ -113,8 +113,7 @@ impl Rounds {
 }
 
 impl Parts {
-    /// Promotes a learner. The same change removes the voter that it replaces: one with the same
-    /// name, or one whose replica is moving.
+    /// Promotes a learner. The same change removes the voter that it replaces: a voter with the same name, or a voter whose replica is moving.
     async fn promote_to_voter(&self, id: u64, membership: &Membership, wanted: Option<Wanted>) {
         let Some(new) = membership.members.iter().find(|member| member.id == id) else {
             return;
@@ -127,7 +126,7 @@ impl Parts {
             .filter(|other| *other != id)
             .collect();
         if let Some(wanted) = wanted.filter(|_| former.is_empty()) {
-            // If the leader itself must leave, it hands over afterwards.
+            // If the leader itself must leave, it is skipped here, and transfers its leadership after the promotion.
             former.extend(
                 wanted
                     .surplus(membership, true)

@@ -48,7 +48,7 @@ impl Parts {
     }
 
     /// Checks that a majority of the remaining voters responds. It polls them now, because earlier
-    /// contact does not show whether one has since failed.
+    /// contact does not show whether a voter has since failed.
     pub(super) async fn check_quorum(
         &self,
         name: &str,

@@ -15,7 +15,7 @@ use quorate_simpoint::{Bug, planted};
 use super::members::RaiseError;
 use super::parts::{Parts, not_changed};
 
-/// The timeout for a proposed raise. After it, the active version shows the outcome.
+/// The timeout for a proposed version raise. After a timeout, the caller must check the active version to learn the outcome.
 const RAISE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Parts {

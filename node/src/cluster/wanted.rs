@@ -1,5 +1,4 @@
-//! The members that the catalogue wants for a data shard. Its leader reads them from the shard's
-//! own copy, which never regresses, and moves the Raft membership towards them.
+//! The members that the catalogue wants for a data shard. The shard's leader reads them from the shard's own copy of the catalogue, which never regresses, and moves the Raft membership towards them.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +17,7 @@ pub(super) struct Wanted {
 }
 
 impl Wanted {
-    /// `None` for shard 0, before the first copy, and while the state is older than the membership.
+    /// Reads the wanted members from the replica's state. Returns `None` for shard 0, before the catalogue is first copied into the shard, and while the state is older than `membership`.
     pub(super) fn of(replica: &Replica, membership: &Membership) -> Option<Self> {
         let me = replica.me();
         if replica.applied_membership().0 < membership.index() {
@@ -87,7 +86,7 @@ fn votes(membership: &Membership, name: &str) -> bool {
 }
 
 impl Parts {
-    /// Removes voters that are not wanted, once all wanted nodes vote. Returns whether it tried.
+    /// Removes voters that are not wanted, once all wanted nodes vote. Returns whether a removal was due, even if it did not succeed.
     pub(super) async fn drop_surplus(&self, wanted: &Wanted, membership: &Membership) -> bool {
         let surplus = wanted.surplus(membership, true);
         if surplus.is_empty() || !wanted.all_vote(membership) && !planted(Bug::VoterRemovedFirst) {

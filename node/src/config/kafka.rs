@@ -2,13 +2,12 @@
 
 use super::{Invalid, is_wildcard, split_addr};
 
-/// Listeners for Kafka clients. Every node has the same number, in the same order, because a client
-/// is given the addresses of the listener that it connected to.
+/// Listeners for Kafka clients. Every node must have the same number of listeners, in the same order, because a client is given each node's address for the listener that it connected to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KafkaListeners {
     /// `host:port` to listen on.
     pub addrs: Vec<String>,
-    /// `host:port` at which clients reach each of them, if that differs.
+    /// `host:port` at which clients reach each listener, if that differs from its listen address.
     pub advertised: Vec<String>,
 }
 

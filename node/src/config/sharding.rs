@@ -7,7 +7,7 @@ use super::Invalid;
 /// A node holds at most this many replicas.
 pub const REPLICAS_PER_NODE_MAX: usize = 64;
 const ZONE_BYTES_MAX: usize = 128;
-/// Nodes report once a second, and a shorter limit would expire between two reports.
+/// The minimum for `replace_after` and `catalogue_max_age`. Nodes report once a second, and a shorter limit could expire between two reports.
 const SILENCE_MIN: Duration = Duration::from_secs(5);
 
 /// Settings for shard placement. Except for `zone` and `catalogue_max_age`, the values on shard 0's
@@ -18,11 +18,11 @@ pub struct Sharding {
     pub zone: String,
     /// Nodes that join when shard 0 has this many members become data nodes; 0: never.
     pub voters_max: usize,
-    /// The voters of each data shard: 3 or 5.
+    /// The number of voters in each data shard: 3 or 5.
     pub replicas: usize,
     /// A node that is silent for this long has its replicas replaced.
     pub replace_after: Duration,
-    /// New namespaces share data shards once there are this many per node.
+    /// Once the cluster has this many data shards per node, new namespaces share the existing ones.
     pub shards_per_node: usize,
     /// Data shards refuse requests when shard 0 has not confirmed this node's catalogue for this
     /// long.

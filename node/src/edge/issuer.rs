@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 
 use crate::service::access::jwt::Fetched;
 
-/// Keys are fetched this often when no token needs a new one.
+/// How often to fetch the keys, unless a token with an unknown key triggers an earlier fetch.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
 /// The minimum time between two fetches, whatever tokens clients send.
 const FETCH_INTERVAL_MIN: Duration = Duration::from_secs(2);

@@ -35,7 +35,7 @@ pub struct KafkaConnection {
 /// A connection's slot. The connection may be evicted while it is not busy.
 pub struct Seat(Arc<Slot>);
 
-/// Marks a connection as busy until it is dropped.
+/// A guard that marks a connection as busy, until dropped.
 pub struct Busy {
     _call: Call,
 }
@@ -46,7 +46,7 @@ impl Seat {
         self.0.id()
     }
 
-    /// See [`Busy`].
+    /// Marks the connection as busy until the result is dropped.
     pub fn busy(&self) -> Busy {
         Busy {
             _call: self.0.call(),

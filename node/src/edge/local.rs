@@ -11,14 +11,14 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::listen::slots::Slots;
 use super::listen::{Guarded, HTTP2_PREFACE_BYTES};
 
-/// Buffered in each direction of a connection.
+/// The buffer size for each direction of an in-memory connection.
 const BUFFER_BYTES: usize = 256 * 1024;
 
 /// A gateway's listener, and its way to connect to the node.
 pub struct GatewayPort {
-    /// Uses the client port's TLS settings.
+    /// The gateway's listener, which uses the client port's TLS settings.
     pub listener: Box<dyn Listener>,
-    /// Reaches this node, which authenticates and forwards as for any client.
+    /// Connects to this node, which authenticates and forwards the requests like those of any other client.
     pub node: Local,
 }
 
@@ -40,7 +40,7 @@ impl Local {
         (Self(sender), ReceiverStream::new(opened).filter_map(guard))
     }
 
-    /// Fails once the node has stopped.
+    /// Opens a connection to the client API. Fails once the node has stopped.
     pub async fn connect(self) -> io::Result<BoxedIo> {
         let (near, far) = tokio::io::duplex(BUFFER_BYTES);
         self.0

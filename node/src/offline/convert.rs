@@ -22,7 +22,7 @@ use crate::config::Config;
 use crate::start_error::StartError;
 
 /// Creates the data directory of `config`, which must be new, from the directories of a stopped
-/// cluster. Those are only read. Unless `allow_minority` is set, they must cover a majority of the
+/// cluster. The old directories are only read. Unless `allow_minority` is set, they must cover a majority of the
 /// voters, which guarantees that every committed entry is present.
 ///
 /// # Errors
@@ -46,7 +46,7 @@ pub async fn convert(
     Ok(restored)
 }
 
-/// The node that would win an election among these.
+/// Opens the old directories, and returns the node that would win an election among them.
 fn newest(from: &[PathBuf], allow_minority: bool) -> Result<LegacyNode, StartError> {
     // Deduplicate, since opening a directory twice would fail on its own lock.
     let from: BTreeSet<PathBuf> = from
@@ -106,8 +106,7 @@ async fn populate(
     let head = sections.head().await?;
     sections.install(node, parts, &head).await?;
     let backup = sections.end().await?;
-    // All changes count as one empty entry. It is purged, so that other nodes get a snapshot
-    // instead.
+    // Commit all changes of the conversion under one blank entry. That entry is then purged, so that other nodes receive the changes as a snapshot.
     let id = LogId {
         index: backup.head.last.index + 1,
         ..backup.head.last
@@ -135,9 +134,7 @@ async fn populate(
     restore::finish(node, parts, backup, old.last.index, time_ms, Vec::new()).await
 }
 
-/// Applies an entry that a crash left in the log. Limits are tighter now, and the log does not
-/// record the old release's responses, so a command that is rejected now may have been confirmed
-/// then.
+/// Applies an entry that a crash left unapplied in the old log. Fails if a command is rejected: limits are tighter now and the log records no responses, so the old release may have confirmed that command.
 fn replay(
     writer: &mut StateWriter<'_>,
     parts: &Components,
@@ -154,7 +151,7 @@ fn replay(
         ))
     };
     let batch = Batch::decode(record.payload.clone()).map_err(|error| ambiguous(&error))?;
-    // Encoded again, since nested messages have gained required fields.
+    // Encode the batch again, since nested messages have gained required fields.
     let applied = writer
         .apply(parts.versions, &batch.encode())
         .map_err(|error| ambiguous(&error))?;
@@ -171,7 +168,7 @@ fn replay(
     }
 }
 
-/// Why a command that changes data had no effect.
+/// The reason why a data-changing command was rejected, if it was.
 fn rejection_reason(op: &Op, outcome: &Outcome) -> Option<String> {
     match (op, outcome) {
         (Op::Attach(_) | Op::Credit(_) | Op::Detach(_) | Op::CloseProducer(_), _) => None,

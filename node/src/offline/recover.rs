@@ -35,7 +35,7 @@ pub async fn recover_shard(
     recover_above(config, parts, shard, 0).await
 }
 
-/// [`recover_shard`] that supersedes an earlier recovery, whose numbers began at `floor`.
+/// Like [`recover_shard`], but supersedes an earlier recovery, whose positions and tokens began at `floor`.
 pub(crate) async fn recover_above(
     config: &Config,
     parts: &Components,
@@ -61,7 +61,7 @@ async fn make_sole_member(
 ) -> Result<(), StartError> {
     node.catch_up()?;
     let id = node.identity.node_id;
-    // A new member may have its membership only in its log.
+    // A new member's state may not list it yet, if the membership entry is only in its log.
     let peer = known_as(&node.state, id).unwrap_or_else(|_| peer_of(node, parts));
     let note = RecordAudit {
         act: Act::RecoverCluster.into(),

@@ -6,7 +6,7 @@ use quorate_storage::state::State;
 
 use crate::start_error::StartError;
 
-/// The first record that the state has not applied. Reads one at a time, so that a damaged record
+/// The first record that the state has not applied. Records are read one at a time, so that a damaged record
 /// does not affect earlier ones.
 pub(super) fn next(log: &ShardLog, state: &State) -> Result<Option<Record>, StartError> {
     let index = state

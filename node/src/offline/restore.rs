@@ -31,7 +31,7 @@ const NODE_ID: u64 = 1;
 /// While replaying later entries, the state is flushed once its unflushed rows exceed this size.
 const FLUSH_BYTES: u64 = 32 << 20;
 
-/// The entries that followed a backup.
+/// The source of the log entries to replay on top of a backup, for a point-in-time restore.
 #[derive(Clone, Copy)]
 pub struct Later<'a> {
     /// A node of the former cluster, whose log reaches back to the backup.
@@ -47,7 +47,7 @@ pub enum Until {
     End,
     /// After the entry with this index.
     Index(u64),
-    /// Before the first entry later than this, in milliseconds since 1970.
+    /// Before the first entry whose timestamp is later than this time, in milliseconds since 1970.
     Time(u64),
 }
 
@@ -91,7 +91,7 @@ pub(crate) fn restore_into<'a>(
     later: Option<Later<'a>>,
 ) -> BoxFuture<'a, Result<Restored, StartError>> {
     Box::pin(async move {
-        // Set existing replicas aside first, because a repeated restore deletes any that it finds.
+        // Set existing replicas aside first, because retrying an interrupted restore deletes every replica in the directory.
         if dir.identity().is_none() {
             left_out::clear(dir.path())?;
             for id in shard_dirs::list(dir.path())? {
@@ -108,7 +108,7 @@ pub(crate) fn restore_into<'a>(
 }
 
 /// Initializes a new directory for the first node of a new cluster. A node will not start in it
-/// before [`DataDir::restored`].
+/// until [`DataDir::restored`] is called.
 pub(super) async fn begin(
     dir: &DataDir,
     shard: ShardId,
@@ -131,7 +131,7 @@ pub(super) async fn begin(
     Ok(node)
 }
 
-/// The node's peer record, without addresses. A member records those when it starts.
+/// The node's peer record, without addresses. The node records its addresses when it starts.
 pub(super) fn peer_of(node: &Stopped, parts: &Components) -> Peer {
     let Identity {
         name, incarnation, ..
@@ -191,8 +191,7 @@ async fn populate(
     .await
 }
 
-/// Makes the node the only member of its cluster. It has the former cluster's entries up to
-/// `index`.
+/// Makes the node the only member of its cluster. `index` is the last entry restored from the former cluster.
 pub(super) async fn finish(
     node: &Stopped,
     parts: &Components,
@@ -244,7 +243,7 @@ impl<S: Stream<Item = Result<Bytes, String>> + Unpin> Sections<S> {
         }
     }
 
-    /// Begins the next section.
+    /// Reads the head of the next section.
     pub(super) async fn head(&mut self) -> Result<Head, StartError> {
         loop {
             if let Piece::Head(head) = self.next().await? {
@@ -253,7 +252,7 @@ impl<S: Stream<Item = Result<Bytes, String>> + Unpin> Sections<S> {
         }
     }
 
-    /// Verifies the rest of the section.
+    /// Skips the rest of the section, but still verifies it.
     pub(super) async fn skip(&mut self) -> Result<(), StartError> {
         while !matches!(self.next().await?, Piece::End(_)) {}
         Ok(())
@@ -362,7 +361,7 @@ impl Later<'_> {
                     let batch = <Batch as prost::Message>::decode(record.payload.clone());
                     (record, batch.map_or(0, |batch| batch.time_ms))
                 }
-                // The former members do not belong to the new cluster.
+                // Replace membership entries with blank ones, because the former members do not belong to the new cluster.
                 Kind::Blank | Kind::Membership => (
                     Record {
                         kind: Kind::Blank,

@@ -19,8 +19,7 @@ use crate::start_error::StartError;
 /// serves it after `quorate shard refound`.
 ///
 /// # Errors
-/// The node runs or has a replica of the shard, or the backup is damaged, is another cluster's or
-/// lacks the shard.
+/// The node is running or already has a replica of the shard, or the backup is damaged, belongs to another cluster or lacks the shard.
 pub async fn restore_shard(
     config: &Config,
     parts: &Components,
@@ -58,7 +57,7 @@ pub async fn restore_shard(
     }
 }
 
-/// Restores the data shard whose section has just begun.
+/// Restores a data shard from the backup section whose `head` was just read.
 pub(super) async fn restore_section(
     config: &Config,
     parts: &Components,

@@ -20,7 +20,7 @@ pub struct Stopped {
     pub identity: Identity,
     /// The log of the shard.
     pub log: ShardLog,
-    /// Its state.
+    /// The state of the shard.
     pub state: State,
     logs: Log,
     versions: Versions,

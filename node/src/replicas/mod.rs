@@ -48,7 +48,7 @@ pub(crate) struct Running {
 }
 
 impl Base {
-    /// The node as a member of a shard.
+    /// Builds this node's identity as a member of a shard.
     pub(crate) fn member(&self, shard: ShardId, identity: Identity) -> Me {
         as_member(shard, identity, &self.parts, &self.place)
     }

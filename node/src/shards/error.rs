@@ -18,17 +18,17 @@ pub enum Unavailable {
     ShuttingDown,
     /// The caller's user or permissions changed during the request.
     AccessChanged,
-    /// The namespace is in this other shard.
+    /// The namespace is in a different shard, whose id is given.
     WrongShard(u32),
     /// The request needs a client with shard support. The namespace, if any, is in this shard.
     ClientTooOld(u32),
     /// The request names this partitioned queue, but the client has no partition support.
     Partitioned(String),
-    /// The request names a partition, and the active format version has none.
+    /// The request names a partition, but the active format version does not support partitions.
     NoPartitions,
     /// There is no such shard.
     UnknownShard(u32),
-    /// This other shard, which the request needs, has no leader.
+    /// The request also needs the given shard, which has no leader.
     ShardDown(u32),
     /// The node's copy of the catalogue, and so of the users, exceeds its maximum age.
     CatalogueOutdated,

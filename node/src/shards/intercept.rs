@@ -20,7 +20,7 @@ pub enum Intercepted {
     Answer(Answer),
 }
 
-/// Runs on a shard's leader. Its methods must not block.
+/// Test hooks that run on a shard's leader. They must not block.
 pub trait Interceptor: Send + Sync + 'static {
     /// Called before a client's command is proposed.
     fn command(&self, state: &State, op: &Op) -> Intercepted;

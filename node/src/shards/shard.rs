@@ -17,8 +17,7 @@ use super::error::{ShardError, Unavailable};
 use super::intercept::{Intercepted, Interceptor};
 use super::proposal::{LeaderTime, Pending, Permit, Proposer, Urgency};
 
-/// How long a request waits while no leader is known. An election takes less, and a client that
-/// retries instead would notice its end late.
+/// How long a request waits while no leader is known. An election is usually shorter, and a client that had to retry instead would find the new leader later.
 const ELECTION_WAIT: Duration = Duration::from_millis(250);
 /// The timeout for a read barrier.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
@@ -149,8 +148,7 @@ impl Shard {
             .rewritten(rewrite))
     }
 
-    /// Returns the refusal that a command would get after all writes acknowledged before the call,
-    /// if that can be determined without a log entry. Runs a read barrier only if the local state
+    /// Returns the refusal that a command would get, if that can be determined without a log entry. The refusal takes into account all writes acknowledged before the call. Runs a read barrier only if the local state
     /// would refuse the command.
     pub async fn precheck(&self, command: &Measured) -> Result<Option<Refusal>, ShardError> {
         let Some(op) = command
@@ -174,12 +172,12 @@ impl Shard {
         query: impl FnOnce(&StateReader<'_>) -> T,
     ) -> Result<(T, u64), ShardError> {
         self.barrier().await?;
-        let state = self.state().read(); // blocks the next entry until both are read
+        let state = self.state().read(); // held, so that the index matches the state
         let applied_index = self.state().applied().last.map_or(0, |id| id.index);
         Ok((query(&state), applied_index))
     }
 
-    /// Boxed, so that it is compiled once for all reads.
+    /// Waits until the local state is current enough for a linearizable read. The future is boxed, so that it is compiled once for all reads.
     fn barrier(&self) -> BoxFuture<'_, Result<(), ShardError>> {
         Box::pin(async move {
             self.await_leader().await?;

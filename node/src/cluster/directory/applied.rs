@@ -10,15 +10,14 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::{CatalogueError, Directory, LastReport};
 use crate::shards::{Shard, ShardId};
 
-/// How long to wait for the nodes that are up. Clients retry a call after a second.
+/// How long to wait for a catalogue change to reach the nodes that are up. It is below the one second after which clients retry a call.
 const SPREAD_TIMEOUT: Duration = Duration::from_millis(700);
-/// How long to wait for all shards. It counts from the first revocation that waited, so that a
-/// retried call gets a result.
+/// How long to wait for all shards to confirm a revocation. It counts from the first call that had to wait, so that a retried call gets a result.
 const REVOKE_TIMEOUT: Duration = Duration::from_secs(5);
 const VERSION_TIMEOUT: Duration = Duration::from_millis(1500);
 
 impl Directory {
-    /// Returns when the nodes that are up have what `first` has applied, or after a short time.
+    /// Waits until every node that is up has the catalogue of `first` (shard 0), or for [`SPREAD_TIMEOUT`].
     pub async fn await_spread(&self, first: &Shard) {
         let revision = self.catalogue_with(first).revision;
         let mut reports = self.reports();
@@ -29,8 +28,7 @@ impl Directory {
         drop(timeout(SPREAD_TIMEOUT, reports.wait_for(has_spread)).await);
     }
 
-    /// Records the active version in the layout, and waits briefly for the data shards to raise
-    /// theirs. A shard that is down follows later.
+    /// Records the active version in the layout, and waits briefly for the data shards to raise their versions to match. A shard that is down does so later.
     pub async fn spread_version(&self, first: &Shard) {
         let mut reports = self.reports();
         if self.edit(|_| Ok(())).await.is_ok() {
@@ -45,7 +43,7 @@ impl Directory {
         }
     }
 
-    /// Returns when every data shard has committed what `first` has applied.
+    /// Waits until every data shard has committed the catalogue of `first` (shard 0), which makes a revocation effective everywhere. Fails with the lagging shards after a timeout.
     pub async fn await_revoked(&self, first: &Shard) -> Result<(), CatalogueError> {
         let catalogue = self.catalogue_with(first);
         if catalogue.revision == 0 || planted(Bug::RevokeReturnsEarly) {
@@ -77,8 +75,7 @@ impl Directory {
         Ok(())
     }
 
-    /// Whether an earlier revocation may still be waiting for a shard. A new leader cannot rule
-    /// that out.
+    /// Whether an earlier revocation may still be waiting for a shard. A new leader does not know of earlier revocations, so any lagging shard counts.
     pub fn is_revoking(&self) -> bool {
         !self.lagging_shards().is_empty()
     }
@@ -95,7 +92,7 @@ impl Directory {
 }
 
 /// The active shards in which no replica has applied the current catalogue. One replica is enough:
-/// what it has applied is committed, so every later command of its shard sees it.
+/// an applied catalogue is committed, so every later command of that shard sees it.
 fn lagging(catalogue: &Catalogue, reports: &BTreeMap<String, LastReport>) -> Vec<ShardId> {
     let current = reports
         .values()

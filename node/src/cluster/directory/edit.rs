@@ -15,7 +15,7 @@ use super::sync::copy_into;
 use super::{CatalogueError, Directory};
 use crate::shards::{FIRST, Shard};
 
-/// After a data loss in shard 0, this many shard ids may have been used without its knowledge.
+/// How many shard ids to skip after a data loss in shard 0, because its lost history may have used them.
 const SHARD_IDS_LOST_MAX: u32 = 1000;
 const COLLECT_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -169,7 +169,7 @@ impl Directory {
         layout
     }
 
-    /// The local replica of shard 0, or an error that redirects to it.
+    /// The local replica of shard 0, or an error that redirects the client to a node that has one.
     pub(super) async fn first(&self) -> Result<Shard, CatalogueError> {
         match self.replica(FIRST) {
             Some(first) => Ok(first),

@@ -18,7 +18,7 @@ pub enum CatalogueError {
     Unfit {
         /// The node.
         name: String,
-        /// The cause, phrased to follow the name.
+        /// The cause, phrased to follow the node's name, as in "is unreachable".
         problem: String,
     },
     /// The change must be retried later, for the given reason.

@@ -1,5 +1,4 @@
-//! Finds a shard's leader. A node with a replica knows it from Raft; any other node asks the nodes
-//! that have one.
+//! Finds a shard's leader. A node with a replica knows the leader from Raft; any other node asks the nodes that have a replica.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,13 +36,12 @@ pub struct Host {
     pub peer_addr: String,
     /// `host:port` for clients.
     pub client_addr: String,
-    /// False if no leader was found.
+    /// Whether it leads the shard. False if the lookup found no leader and fell back to this node.
     pub leads: bool,
 }
 
 impl Directory {
-    /// The shard's leader if it is another node. A node without a replica falls back to one that
-    /// has one.
+    /// Finds the shard's leader, if that is another node. If this node has no replica and finds no leader, returns any responding node that has a replica.
     pub async fn find_host(&self, id: ShardId) -> Option<Host> {
         let Some(shard) = self.replica(id) else {
             return self.ask_hosts(id).await;
@@ -57,7 +55,7 @@ impl Directory {
         }
     }
 
-    /// Returns when [`Self::find_host`] would give another answer.
+    /// Waits until [`Self::find_host`] would no longer return `host`.
     pub async fn host_replaced(&self, id: ShardId, host: &Host) {
         if let Some(shard) = self.replica(id) {
             let mut leadership = shard.leadership.clone();
@@ -93,8 +91,7 @@ impl Directory {
         }
     }
 
-    /// [`Shard::await_leader`], but a replica that is still catching up asks the others for the
-    /// leader.
+    /// Like [`Shard::await_leader`], but a replica that is still joining asks the shard's other nodes who leads.
     pub(crate) async fn await_leader(&self, shard: &Shard) -> Result<(), Unavailable> {
         match shard.await_leader().await {
             Err(Unavailable::NoQuorum) if is_joining(shard) => {
@@ -104,7 +101,7 @@ impl Directory {
         }
     }
 
-    /// Asks the shard's other nodes which of them leads. Falls back to any that responds.
+    /// Asks the shard's other nodes which of them leads. If none does, returns any node that responded.
     pub async fn ask_hosts(&self, id: ShardId) -> Option<Host> {
         let catalogue = self.catalogue();
         let me = self.me().ok()?;
@@ -197,7 +194,7 @@ impl Directory {
         })
     }
 
-    /// Transfers this node's leadership of a shard to the node `to`, if that node has caught up.
+    /// Transfers this node's leadership of a shard to the node `to`, if `to` has caught up.
     pub async fn hand_over(&self, id: ShardId, to: &str) {
         let Some(shard) = self.replica(id) else {
             return;
@@ -217,7 +214,7 @@ impl Directory {
         }
     }
 
-    /// [`Self::hand_over`] on the node `from`.
+    /// Runs [`Self::hand_over`] on the node `from`, which may be this node.
     pub(in crate::cluster) async fn ask_to_hand_over(&self, id: ShardId, from: &str, to: &str) {
         if self.me().is_ok_and(|me| me.name == from) {
             return self.hand_over(id, to).await;
@@ -267,7 +264,7 @@ impl Directory {
     }
 }
 
-/// A new replica of a data shard learns the leader's address only with the log or the snapshot.
+/// Whether this is a data shard's replica that does not vote yet. It may not know the leader's address, which arrives only with the log or the snapshot.
 fn is_joining(shard: &Shard) -> bool {
     shard.id() != FIRST && !shard.replica.membership().is_voter(shard.replica.node_id())
 }

@@ -4,10 +4,9 @@
 //! The catalogue comes from the state of a local replica, or from the leader of shard 0, to which
 //! every node reports (`report`). That leader changes the layout (`edit`, `admin`) and waits for
 //! changes to spread (`applied`). A data shard's leader copies the catalogue into its shard
-//! (`sync`). `leaders` finds shards of which the node has no replica, and `placements` reaches the
-//! namespaces in them.
+//! (`sync`). `leaders` finds a shard's leader, even without a local replica, and `placements` manages the namespaces in data shards.
 //!
-//! A cluster that has never had a data shard or a data node is at revision 0, and nothing is sent.
+//! A cluster that has never had a data shard or a data node is at catalogue revision 0, and its nodes send no reports.
 
 mod admin;
 mod applied;
@@ -72,7 +71,7 @@ pub struct Directory(Arc<Inner>);
 struct Inner {
     setup: Setup,
     links: Links,
-    /// For relays between partitions, which must not delay reports.
+    /// Separate connections for relays between partitions, so that relays do not delay reports.
     relay_links: Links,
     gateway_links: Links,
     /// The node's identity in shard 0, which is its identity in the cluster.
@@ -89,7 +88,7 @@ struct Inner {
     report_changed: watch::Sender<()>,
     /// On the leader of shard 0: the last report of each node.
     reports: watch::Sender<BTreeMap<String, LastReport>>,
-    /// On the other nodes: the sizes in the leader's last response.
+    /// The disk and shard sizes that the leader of shard 0 sent in its last response. Unused on that leader.
     sizes: Mutex<Sizes>,
     leaders: leaders::Cache,
     /// Held while the layout is changed.
@@ -187,7 +186,7 @@ impl Directory {
         self.catalogue()
     }
 
-    /// The layout. Before there is one, it lists the members of shard 0.
+    /// The cluster's layout. If none is stored yet, builds one that lists the members of shard 0.
     pub fn layout(&self) -> Layout {
         let catalogue = self.catalogue();
         match self.replica(FIRST).filter(|_| catalogue.revision == 0) {
@@ -217,14 +216,14 @@ impl Directory {
         confirmed.unwrap_or(self.0.started).elapsed()
     }
 
-    /// Whether data shards have to refuse requests, because revocations may not have arrived.
+    /// Whether data shards have to refuse requests, because the catalogue is too old and may lack revocations.
     pub fn is_outdated(&self) -> bool {
         self.settings()
             .catalogue_max_age
             .is_some_and(|limit| !self.is_confirmed_within(limit))
     }
 
-    /// Whether the catalogue was known to be current within this time.
+    /// Whether the catalogue was confirmed as current at most `limit` ago.
     pub fn is_confirmed_within(&self, limit: Duration) -> bool {
         let confirmed = *self.0.confirmed.borrow();
         confirmed.is_some_and(|at| at.elapsed() <= limit)
@@ -235,7 +234,7 @@ impl Directory {
         self.0.is_caught_up.load(Ordering::Relaxed)
     }
 
-    /// See [`Self::is_caught_up`].
+    /// Records that the node has caught up; see [`Self::is_caught_up`].
     pub fn mark_caught_up(&self) {
         self.0.is_caught_up.store(true, Ordering::Relaxed);
         self.0.report_changed.send_replace(());
@@ -274,8 +273,7 @@ impl Directory {
             .map_or(0, |entry| entry.numbers_from)
     }
 
-    /// Whether a replica's state lacks its shard's last recorded recovery. Writes confirmed by its
-    /// group would be lost when the recovered replica returns.
+    /// Whether a replica's state lacks its shard's last recorded recovery. Writes confirmed by such a replica's group would be lost when the recovered replica returns.
     pub fn lacks_recovery(&self, replica: &quorate_raft::Replica) -> bool {
         let recorded = self.last_recovery(replica.me().shard);
         recorded > 0 && read::numbers_from(&replica.state().read()).is_ok_and(|own| own < recorded)

@@ -1,5 +1,4 @@
-//! A data shard's leader copies its node's catalogue into the shard's log, and serves nothing newer
-//! than that copy. Applying a command reads users, so they have to be in the shard's own state.
+//! A data shard's leader copies its node's catalogue into the shard's log, and serves no request that needs a newer catalogue than that copy. Applying a command reads users, so they have to be in the shard's own state.
 
 use std::time::Duration;
 
@@ -19,12 +18,12 @@ use crate::shards::{Shard, ShardId};
 
 /// How often a leader checks for membership changes, or retries the copy.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
-/// How long a request waits for the copy.
+/// How long a request waits for the catalogue to be copied into its shard.
 const COPY_TIMEOUT: Duration = Duration::from_secs(2);
 const COPY_POLL: Duration = Duration::from_millis(2);
 
 impl Directory {
-    /// Keeps a data shard's copy current while this node leads it, and signals changes to the
+    /// Keeps a data shard's copy of the catalogue current while this node leads the shard, and signals changes to the
     /// replica's report.
     pub async fn keep_copy(self, shard: Shard) {
         let mut known = self.subscribe();
@@ -44,8 +43,7 @@ impl Directory {
             let leads = shard.leads();
             let mut is_busy = false;
             if leads && self.lacks_recovery(&shard.replica) {
-                // The replica serves nothing without the current catalogue. Check again, since it
-                // may still be applying its log.
+                // Withhold the current catalogue, so that the replica serves nothing. Check again soon, since the recovery may be in the part of its log that is not applied yet.
                 is_busy = true;
                 if !std::mem::replace(&mut has_warned, true) {
                     tracing::warn!(
@@ -76,15 +74,14 @@ impl Directory {
         }
     }
 
-    /// Returns when this node leads the data shard, its copy has reached `revision`, and the
-    /// catalogue has its last recovery.
+    /// Waits until the data shard can be served: this node leads it, its copy of the catalogue has reached `revision`, and the catalogue has recorded its last recovery.
     pub async fn await_copy(&self, shard: &Shard, revision: u64) -> Result<(), Unavailable> {
         let deadline = Instant::now() + COPY_TIMEOUT;
         loop {
             shard.await_leader().await?;
             let copy =
                 read::catalogue_progress(&shard.state().read()).map_or(0, |copy| copy.complete);
-            // A new leader may still have to apply its recovery.
+            // Wait for an entry of the current term, because a new leader's log may hold a recovery that is not applied yet.
             let term = shard.leadership.borrow().term;
             let has_applied = shard
                 .state()
@@ -154,7 +151,7 @@ impl Directory {
     }
 }
 
-/// Proposes the difference between a shard's copy and `catalogue`.
+/// Proposes the difference between a shard's stored copy of the catalogue and `catalogue`.
 pub(super) async fn copy_into(shard: &Shard, catalogue: &Catalogue) -> Result<(), CatalogueError> {
     let ((progress, copy), _) = shard
         .read(|state| (read::catalogue_progress(state), read::catalogue(state)))

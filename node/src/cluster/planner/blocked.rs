@@ -1,4 +1,4 @@
-//! Explains why a replica that has to move does not.
+//! Explains why a necessary replica move is blocked.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use super::{Move, View};
 use crate::config::REPLICAS_PER_NODE_MAX;
 use crate::shards::ShardId;
 
-/// A reason names at most this many nodes.
+/// The most nodes that the explanation of a blocked move names.
 const NAMED_MAX: usize = 3;
 
 /// Why a shard's move is blocked.
@@ -23,7 +23,7 @@ pub struct Blocked {
 /// The kinds of [`Blocked`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Cause {
-    /// The shard cannot change its members.
+    /// The shard has no leader, so it cannot change its members.
     NoLeader,
     /// The target lacks disk space.
     NoSpace,
@@ -95,7 +95,7 @@ impl View {
             });
         }
         if entry.is_moving() {
-            // The target's free space falls as the replica arrives, so only its reserve counts.
+            // The target's free space falls as the replica arrives, so it counts as full only once it is down to its disk reserve.
             let is_stuck =
                 |name: &&String| !self.node(name).is_up || self.node(name).free_bytes == 0;
             let target = Some(&entry.to)
@@ -114,7 +114,7 @@ impl View {
         let target_obstacle = |node: &NodeEntry| self.target_obstacle(layout, &node.name, entry.id);
         let mut problems: Vec<Blocked> = others.map(target_obstacle).collect::<Option<_>>()?;
         problems.sort_by_key(|problem| problem.cause);
-        // Nodes that are merely down have alerts of their own.
+        // Unless a node is leaving, do not report a repair that is blocked only by unreachable nodes, which have their own alerts.
         let cause = Some(problems.first()?.cause)
             .filter(|it| leaving.is_some() || *it != Cause::Unreachable)?;
         let named: Vec<String> = problems

@@ -1,5 +1,4 @@
-//! Evens out leader counts. A leadership can only go to a node with a replica, so a busy node may
-//! have to pass one to a neighbour, which passes another one on.
+//! Evens out leader counts. A leadership can only go to a node with a replica, so an overloaded node may have to hand a shard to a second node, which hands a different shard to a third.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,7 +8,7 @@ use super::{Move, View, WEIGHT};
 use crate::shards::FIRST;
 
 impl View {
-    /// The next hand-overs: at most one for each shard.
+    /// Plans the next leadership transfers, at most one per shard.
     pub fn hand_overs(&self, layout: &Layout) -> Vec<Move> {
         let mut loads = self.leader_loads(layout);
         let mut all = Vec::new();
@@ -57,7 +56,7 @@ impl View {
         loads
     }
 
-    /// The shortest chain of hand-overs from a node to one that has at least two leaderships fewer.
+    /// Finds the shortest chain of leadership transfers from `start` to a node that leads at least two fewer shards.
     fn find_chain(
         &self,
         layout: &Layout,

@@ -3,7 +3,7 @@
 //!
 //! The decisions are pure functions of the layout and a [`View`] of the nodes. By priority, the
 //! planner replaces replicas of lost and leaving nodes, adds missing ones, keeps any zone from
-//! holding a majority, evens out replica counts (`replicas`), and then leader counts (`leaders`).
+//! holding a majority, evens out replica counts (`replicas`), and then evens out leader counts (`leaders`).
 //! It never moves shard 0. `blocked` explains the moves that it cannot make.
 
 mod blocked;
@@ -22,8 +22,7 @@ use crate::shards::ShardId;
 pub use blocked::{Blocked, Cause};
 pub use task::keep_planning;
 
-/// A replica or leadership of a data shard weighs this much, and one of shard 0 weighs 1. Counts
-/// then differ by at most one, with or without shard 0.
+/// The load that a data shard's replica or leadership adds to a node; shard 0 adds 1. With these weights, the counts of balanced nodes differ by at most one, whether or not shard 0 is counted.
 const WEIGHT: usize = 2;
 
 /// A plan is cut off after about this many moves, which bounds the work for one request.
@@ -36,7 +35,7 @@ pub struct View {
     pub nodes: BTreeMap<String, NodeView>,
     /// The shards that have a leader, including shard 0.
     pub shards: BTreeMap<ShardId, ShardView>,
-    /// The voters that a data shard should have.
+    /// The number of voters that a data shard should have.
     pub replicas: usize,
 }
 
@@ -62,7 +61,7 @@ pub struct ShardView {
     pub bytes: u64,
 }
 
-/// The figures of a [`View`] that only the leader of shard 0 has for all nodes.
+/// The free disk space and shard sizes in a [`View`]. Only the leader of shard 0 receives them from all nodes.
 #[derive(Clone, Debug, Default)]
 pub struct Sizes {
     /// [`NodeView::free_bytes`] of the nodes that are up.
@@ -71,15 +70,14 @@ pub struct Sizes {
     pub shard_bytes: BTreeMap<ShardId, u64>,
 }
 
-/// The move of a replica or a leadership between nodes. `from` is empty if the shard grows, and
-/// `to` if it shrinks.
+/// The move of a replica or a leadership between nodes. `from` is empty if the shard grows, and `to` is empty if it shrinks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {
     /// The shard.
     pub shard: ShardId,
-    /// The node that loses it.
+    /// The node that gives up the replica or leadership.
     pub from: String,
-    /// The node that gains it.
+    /// The node that receives the replica or leadership.
     pub to: String,
     /// Only the leadership moves.
     pub is_leadership: bool,
@@ -106,7 +104,7 @@ impl View {
         }
     }
 
-    /// The moves that would follow those under way if nothing failed and balancing were on.
+    /// Predicts the moves that follow the current ones, assuming that nothing fails and balancing is not paused.
     pub fn plan(mut self, mut layout: Layout) -> Vec<Move> {
         let mut all = Vec::new();
         layout.is_paused = false;
@@ -153,7 +151,7 @@ impl View {
     }
 }
 
-/// Changes the wanted nodes of a shard. Either name may be empty.
+/// Replaces `from` with `to` among the nodes assigned to a shard, and records the move. Either name may be empty.
 pub(super) fn replace(entry: &mut ShardEntry, from: &str, to: &str) {
     entry.nodes.retain(|name| name != from);
     entry.nodes.extend((!to.is_empty()).then(|| to.to_owned()));

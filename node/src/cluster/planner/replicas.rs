@@ -12,7 +12,7 @@ use crate::shards::ShardId;
 /// With fewer zones than this, some zone always holds a majority.
 const ZONES_MIN: usize = 3;
 
-/// One pass over the shards.
+/// The working state of one planning pass over the shards.
 struct Round<'a> {
     view: &'a View,
     /// The nodes that are neither lost nor leaving.
@@ -27,8 +27,7 @@ struct Round<'a> {
 }
 
 impl View {
-    /// The nodes of a new shard, its founder first. `None` if less than a majority of them could be
-    /// found.
+    /// Chooses the nodes of a new shard, with its founder first. Returns `None` if too few nodes are available to form a majority.
     pub fn place(&self, layout: &Layout) -> Option<Vec<String>> {
         let mut round = Round::new(self, layout);
         round.busy.clear();
@@ -132,8 +131,8 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Stops shrinking a shard once the removal of its node is cancelled. If the remaining voters
-    /// have no quorum, that move would never finish.
+    /// Stops shrinking a shard once the leaving node's removal is cancelled. If the remaining voters
+    /// have no quorum, the shrink would never finish.
     fn cancel_shrink(&mut self, entry: &mut ShardEntry) {
         let is_back = self.staying.contains_key(&entry.from) && self.view.node(&entry.from).is_up;
         if is_back
@@ -146,8 +145,7 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Replaces a node that is lost or leaving. One that is down is replaced even during another
-    /// move, which might wait for it.
+    /// Replaces a node that is lost or leaving. If the node is down, it is replaced even while the shard has another move under way, because that move might be waiting for the node.
     fn repair(&mut self, entry: &mut ShardEntry, nodes: &[NodeEntry]) {
         let going = entry
             .nodes
@@ -201,8 +199,7 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Starts the move that narrows the widest gap between two nodes. Returns whether there was
-    /// one.
+    /// Starts the move that narrows the widest gap in load between two nodes. Returns whether it started a move.
     fn balance_replicas(&mut self, shards: &mut [&mut ShardEntry]) -> bool {
         let loads = || {
             self.staying
@@ -217,7 +214,7 @@ impl<'a> Round<'a> {
             .enumerate()
             .filter(|(_, entry)| max_load > min_load + WEIGHT && self.can_rebalance(entry));
         let sources = steady.flat_map(|(at, entry)| entry.nodes.iter().map(move |from| (at, from)));
-        // Moving a follower interrupts no client.
+        // Among equal candidates, prefer followers, since moving one interrupts no client.
         let rank = |(at, from): (usize, &String)| {
             (
                 self.load(from),
@@ -258,7 +255,7 @@ impl<'a> Round<'a> {
                 )));
             }
         }
-        // Waiting for the best move avoids moving a replica twice.
+        // If the best move involves a busy node, wait for it. A worse move could mean moving a replica twice.
         let Some((_, true, _, at, from, to)) = best else {
             return false;
         };
@@ -315,8 +312,7 @@ impl<'a> Round<'a> {
             .sum()
     }
 
-    /// Whether a shard may be moved for balance: it must be complete, healthy and not moving. So a
-    /// node restart moves nothing, and a shard gets its missing replicas first.
+    /// Whether a shard may be moved for balance: it must be complete, healthy and not moving. As a result, a node restart triggers no moves, and a shard gets its missing replicas first.
     fn can_rebalance(&self, entry: &ShardEntry) -> bool {
         let is_healthy =
             |name: &String| self.view.node(name).is_up && self.staying.contains_key(name);

@@ -17,15 +17,14 @@ use super::{Move, NodeView, ShardView, View};
 use crate::cluster::directory::{CatalogueError, Directory, LastReport};
 use crate::shards::{FIRST, Shard, ShardId};
 
-/// The minimum pause between rounds, which reports trigger.
+/// The minimum pause between planning rounds. Every incoming report triggers a round.
 const PAUSE: Duration = Duration::from_millis(25);
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 /// A new leader collects reports for this long before it moves anything.
 const WARM_UP: Duration = Duration::from_secs(3);
-/// A shard is abandoned if it has not formed within this time, or if one of its nodes is down
-/// first.
+/// A shard is abandoned if it has not formed within this time, or if one of its nodes goes down before it has formed.
 const FORM_TIMEOUT: Duration = Duration::from_secs(30);
-/// Leaders are balanced this long after the last change, when the reports show its result.
+/// How long to wait after a change before balancing leaders, so that the reports reflect the change.
 const SETTLE_DELAY: Duration = Duration::from_secs(2);
 
 struct Planner {
@@ -37,7 +36,7 @@ struct Planner {
     forming: BTreeMap<ShardId, Instant>,
 }
 
-/// Plans whenever this node leads shard 0.
+/// Runs the planner whenever this node leads shard 0.
 pub async fn keep_planning(directory: Directory, first: Shard) {
     drop(
         directory
@@ -87,7 +86,7 @@ impl Planner {
                 Ok(())
             };
         }
-        // Most rounds change nothing, and need no barrier.
+        // Try the round on a copy of the layout first. Most rounds change nothing, and can skip the read barrier in `edit`.
         let catalogue = directory.catalogue_with(&first);
         let mut layout = directory.with_current_nodes(&first, catalogue.layout.clone());
         self.advance(&mut layout);
@@ -134,7 +133,7 @@ impl Planner {
         self.leads_since.elapsed() >= WARM_UP
     }
 
-    /// Records progress, and returns the moves that it starts.
+    /// Records the shards' reported progress in `layout`, then starts the next moves and returns them.
     fn advance(&mut self, layout: &mut Layout) -> Vec<Move> {
         let reports = self.directory.reports().borrow().clone();
         let revision = layout.revision;
@@ -181,7 +180,7 @@ impl Planner {
 }
 
 impl View {
-    /// What the nodes have reported, if this node leads shard 0.
+    /// Builds a view from the nodes' reports. Returns `None` unless this node leads shard 0.
     pub fn of_leader(directory: &Directory, layout: &Layout) -> Option<Self> {
         directory
             .leading()
@@ -245,8 +244,7 @@ impl View {
     }
 }
 
-/// The node that leads a shard in the highest term since its last recovery, and its report. A newer
-/// recovery has not served yet, so it counts only while the former majority has no leader.
+/// Finds a shard's leader and its report: the leader with the highest term since the last recorded recovery. The leader of a newer, unrecorded recovery has not served yet, so it counts only while the former majority has no leader.
 fn leader_of<'a>(
     entry: &ShardEntry,
     reports: &'a BTreeMap<String, LastReport>,
@@ -272,7 +270,7 @@ fn leader_of<'a>(
         })
 }
 
-/// The replica that a shard's founder reports. `revision` is the catalogue's.
+/// The founder's report of its replica of a new shard, if there is one. `revision` is the current catalogue revision.
 fn founded_replica<'a>(
     entry: &ShardEntry,
     reports: &'a BTreeMap<String, LastReport>,
@@ -282,7 +280,7 @@ fn founded_replica<'a>(
         .get(entry.nodes.first()?)
         .filter(|one| one.is_up())?
         .report;
-    // An older report may be from before the node's restart, and name the group that was lost.
+    // A report with an older revision may be from before the node's restart, and name the group that was lost.
     if entry.was_lost && report.revision < revision {
         return None;
     }

@@ -1,4 +1,4 @@
-//! The planner's decisions, with every move succeeding.
+//! Tests of the planner's decisions, in a model where every move succeeds.
 
 use std::collections::BTreeMap;
 
@@ -289,7 +289,7 @@ proptest! {
         for (nth, node) in cluster.layout.nodes.iter_mut().enumerate().filter(|_| zones > 0) {
             node.zone = format!("z{}", nth % zones);
         }
-        // With enough nodes, every zone keeps two.
+        // Lose a node only if the cluster is large enough for every zone to keep two nodes.
         let lost = lost.filter(|_| first + more > 3 * zones.max(2)).map(|nth| format!("n{nth:02}"));
         lost.iter().for_each(|name| cluster.set(name, NodeView { is_lost: true, ..NodeView::default() }));
         cluster.settle();
@@ -366,7 +366,7 @@ fn a_replica_that_cannot_move_has_a_cause() {
 fn cancelled_removal_does_not_block_that_of_a_lost_node() {
     let mut cluster = Cluster::new(3, 0, 3, 1);
     cluster.set("n02", NodeView::default());
-    // The first move cannot end, because the rest has no quorum.
+    // The first move cannot finish, because the remaining voters have no quorum.
     for (node, is_leaving) in [(1, true), (1, false), (2, true)] {
         cluster.layout.nodes[node].is_leaving = is_leaving;
         cluster.view.start_moves(&mut cluster.layout);

@@ -1,7 +1,7 @@
 //! Turns a connection to the leader's peer port into a client connection.
 //!
 //! The follower sends the following, big-endian, and the leader confirms with the byte 1. HTTP/2
-//! follows. A node that does not forward, or is another member, closes the connection.
+//! follows. The receiving node closes the connection if it does not support forwarding, or is not the addressed member.
 //!
 //! ```text
 //! 0 "FWD1" | 4 cluster id | 20 the leader's node id, u64 | 28 length, u16 | 30 the certificate's user
@@ -25,13 +25,12 @@ use crate::edge::listen::{Guarded, HTTP2_PREFACE_BYTES};
 use crate::service::Service;
 use crate::service::leader::MemberId;
 
-/// One per [`Protocol`]. The first byte differs from that of the HTTP/2 preface, which begins
-/// Raft's connections.
+/// The first bytes of a handshake, for each [`Protocol`]. Raft's connections begin with the HTTP/2 preface, whose first byte is different.
 const MAGIC: [[u8; 4]; 2] = [*b"FWD1", *b"FWH1"];
 const CONFIRMED: u8 = 1;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The follower's side. `user` is the one that the client's certificate names.
+/// Performs the follower's side of the handshake. `user` is the user named by the client's certificate.
 pub(super) async fn request(
     io: &mut BoxedIo,
     protocol: Protocol,
@@ -57,9 +56,7 @@ pub(super) async fn request(
     }
 }
 
-/// Splits the peer port's connections into Raft's and forwarded ones, which take one of the
-/// `clients`' slots. There is a stream of them for each [`Protocol`]; these advance only while
-/// Raft's is polled.
+/// Splits the peer port's connections into a stream of Raft connections, and a stream of forwarded connections for each [`Protocol`]. A forwarded connection takes a slot from `clients`. The forwarded streams advance only while the Raft stream is polled.
 pub fn split(
     incoming: impl Stream<Item = Guarded>,
     service: Service,

@@ -31,7 +31,7 @@ use crate::service::reason::Reason;
 /// connection.
 const STREAM_WINDOW_BYTES: u32 = 256 * 1024;
 const CONNECTION_WINDOW_BYTES: u32 = 2 * 1024 * 1024;
-/// The interval and timeout together bound the wait for a silent leader. An idle link sends no
+/// The keep-alive interval and timeout together bound the wait for a silent leader. An idle link sends no
 /// pings.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -63,7 +63,7 @@ impl Describe for Lost {
 }
 
 impl Upstream {
-    /// The open link to `leader`, or else the one that `connect` makes.
+    /// Returns the open link to `leader`, or opens a new one with `connect`.
     pub(super) async fn link_to(
         &self,
         shard: u32,

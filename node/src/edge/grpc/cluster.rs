@@ -71,7 +71,7 @@ impl Cluster for Api {
             .collect();
         // A client without shard support would mistake data shard replicas for members.
         replicas.retain(|replica| replica.shard == FIRST || caller.shard.is_some());
-        // A replica that has moved away is deleted a moment later.
+        // Omit replicas that have moved away; their nodes are about to delete them.
         replicas.retain(|it| {
             layout
                 .shard(it.shard)
@@ -401,14 +401,14 @@ impl Cluster for Api {
     }
 }
 
-/// Converts the replicas that a node reports. Those that it should have but does not report are
+/// Converts the replicas that a node reports. Replicas that the node should have but does not report are
 /// listed as unreachable.
 fn replicas_out(node: &NodeStatus, all: &[NodeStatus], layout: &Layout) -> Vec<v1::ReplicaStatus> {
     let name = &node.name;
     let is_down = node.replicas.is_none();
     let mut replicas = node.replicas.clone().unwrap_or_default();
     for replica in &mut replicas {
-        // A replica that lacks the last recovery serves nothing.
+        // A replica that lacks the last recovery serves nothing, so it is not shown as a voter.
         replica.voter &= layout
             .shard(replica.shard)
             .is_none_or(|it| replica.numbers_from >= it.numbers_from);

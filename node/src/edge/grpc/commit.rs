@@ -96,8 +96,7 @@ impl Api {
         })
     }
 
-    /// The request was admitted for its first transaction. The others count against the rate limit
-    /// too.
+    /// Commits one transaction of a request. Admitting the request covered only its first transaction, so each later one is admitted here and counts against the rate limit.
     async fn commit_one(
         &self,
         admitted: &Result<Context, Failure>,

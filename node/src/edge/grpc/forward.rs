@@ -21,7 +21,7 @@ use crate::service::FIRST;
 const NODE_METHODS: [&str; 7] = [
     "Members", "Status", "Version", "Diagnose", "Drain", "Locate", "Shards",
 ];
-/// The methods that every node with a replica of the shard serves itself.
+/// The methods of `Cluster` that a node serves itself if it has a replica of the shard.
 const REPLICA_METHODS: [&str; 3] = ["Compact", "Scrub", "Recover"];
 
 fn is_one_of(methods: &[&str], path: &str) -> bool {
@@ -101,7 +101,7 @@ where
     }
 }
 
-/// Ends a broken response with trailers. A body's error would reset the stream without a reason.
+/// A relayed response body that ends with a gRPC status in its trailers if the leader is lost. Returning a body error would reset the stream without giving a reason.
 struct WithStatus(Option<Relayed>);
 
 impl http_body::Body for WithStatus {

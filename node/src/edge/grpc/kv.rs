@@ -103,7 +103,7 @@ fn entry_out(entry: KvEntry) -> v1::KvEntry {
     }
 }
 
-/// The service's former name.
+/// Serves the `Kv` service under its former name, `State`.
 #[tonic::async_trait]
 impl v1::state_server::State for Api {
     async fn get(

@@ -18,7 +18,7 @@ use tonic::{Response, Status};
 
 /// Ready messages are batched into one frame until it reaches this size.
 const FRAME_TARGET_BYTES: usize = 32 * 1024;
-/// gRPC's compression flag and length.
+/// The size of a gRPC message's prefix: its compression flag and length.
 const PREFIX_BYTES: usize = 5;
 
 /// Carries the real body past tonic, among the response's extensions.
@@ -26,13 +26,13 @@ const PREFIX_BYTES: usize = 5;
 struct Replacement(Arc<Mutex<Option<Body>>>);
 
 struct Encoded<T> {
-    /// `None` after the end.
+    /// The messages still to encode; `None` once the stream has ended.
     messages: Option<BoxStream<'static, Result<T, Status>>>,
     /// The status to send after the last data frame.
     status: Option<Status>,
 }
 
-/// A response that streams these messages. It must pass through [`replace_body`].
+/// Builds a response that streams `messages`. The response must pass through [`replace_body`].
 pub(super) fn response<T: Message + 'static>(
     messages: impl Stream<Item = Result<T, Status>> + Send + 'static,
 ) -> Response<BoxStream<'static, Result<T, Status>>> {

@@ -60,7 +60,7 @@ use status::Failure;
 
 /// The request size limit of services that receive no queue messages, in bytes.
 const SETTINGS_BYTES_MAX: usize = 1024 * 1024;
-/// Largest reflection request, in bytes. Its stream keeps a buffer of that size.
+/// The size limit of a reflection request, in bytes. A reflection stream keeps a buffer as large as its largest request.
 const REFLECTION_BYTES_MAX: usize = 8 * 1024;
 /// HTTP/2 flow-control windows per call and per connection. They bound the unread bytes buffered
 /// here.
@@ -117,7 +117,7 @@ impl Api {
             .await?)
     }
 
-    /// Admits a call that concerns the shard in its header.
+    /// Admits a call to the shard that its `quorate-shard` header names, by default shard 0.
     async fn admit_to_shard(&self, caller: &Caller) -> Result<Context, Failure> {
         Ok(self
             .0
@@ -128,7 +128,7 @@ impl Api {
             .await?)
     }
 
-    /// Admits a call that every node serves.
+    /// Admits a call that any node can serve, whether or not it leads.
     async fn admit_to_node(&self, caller: &Caller) -> Result<Context, Failure> {
         Ok(self.0.admit_for(&caller.credentials, Target::Node).await?)
     }
@@ -150,7 +150,7 @@ impl Api {
         Ok(response)
     }
 
-    /// Counts a stream's connection against its limits, as long as the result is held.
+    /// Counts a stream's connection against the connection limits of its user and namespace, until the result is dropped.
     fn count_connection(
         &self,
         context: &Context,

@@ -444,7 +444,7 @@ pub(super) fn queue_out(queue: QueueInfo) -> v1::Queue {
     }
 }
 
-/// `applied_index` is 0 if the enclosing response has its own.
+/// Converts a subscription's statistics. Pass 0 as `applied_index` if the enclosing response carries the index itself.
 pub(super) fn stat_out(stat: &Stat, applied_index: u64) -> v1::StatResponse {
     v1::StatResponse {
         length: stat.length,
@@ -472,7 +472,7 @@ pub(super) fn stat_out(stat: &Stat, applied_index: u64) -> v1::StatResponse {
     }
 }
 
-/// The state that a peek asks for; none means every state but done.
+/// Converts the message state that a peek filters by. `None` means every state except done.
 fn state_in(state: i32) -> Result<Option<State>, Failure> {
     Ok(match v1::MessageState::try_from(state) {
         Ok(v1::MessageState::Unspecified) => None,

@@ -23,7 +23,7 @@ const PATHS: [&str; 3] = [
     "/quorate.v1.Consumer/Receive",
     "/quorate.v1.Transactions/Commit",
 ];
-/// gRPC's compression flag and length.
+/// The size of a gRPC message's prefix: its compression flag and length.
 const PREFIX_BYTES: usize = 5;
 
 /// A request stream, which ends after its first error.
@@ -74,7 +74,7 @@ fn decode<T: Message + Parts + Default + 'static>(body: Body) -> Requests<T> {
 
 struct Reader {
     body: Body,
-    /// The rest of the last frame.
+    /// The unread part of the most recent frame.
     unread: Bytes,
 }
 
@@ -100,7 +100,7 @@ impl Reader {
         Ok(Some(message.into()))
     }
 
-    /// Copies, because a slice of a frame would keep the connection's whole read buffer alive.
+    /// Reads the next `missing` bytes into `into`. It copies them, because a slice of a frame would keep the connection's whole read buffer alive.
     async fn read(&mut self, mut missing: usize, mut into: impl BufMut) -> Result<(), Status> {
         while missing > 0 {
             if !self.has_more().await? {

@@ -251,7 +251,7 @@ mod tests {
         AdmitError, ConsumeError, LeadError, NoSpace, Overload, Unavailable, Unfit,
     };
 
-    /// One refusal of each kind, and of each set of details.
+    /// Sample refusals that cover every kind of refusal and every set of detail fields.
     #[allow(clippy::too_many_lines)] // a table of cases
     fn refusals() -> Vec<Refusal> {
         let name = || "n".to_owned();

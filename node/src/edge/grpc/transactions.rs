@@ -104,7 +104,7 @@ fn counts(request: &v1::TransactRequest) -> Counts {
 }
 
 fn transaction_in(mut request: v1::TransactRequest) -> Result<Transaction, Failure> {
-    // This requirement exists only to make older servers reject the request.
+    // Drop the trailing `Joins` requirement, which exists only to make older servers reject the request.
     request
         .require
         .pop_if(|last| matches!(last.condition, Some(Wanted::Joins(_))));
@@ -157,7 +157,7 @@ fn transaction_in(mut request: v1::TransactRequest) -> Result<Transaction, Failu
     })
 }
 
-/// The state machine rejects a requirement without a condition.
+/// Converts a requirement. A missing condition is passed on, for the state machine to reject.
 fn require_in(require: v1::Require) -> Require {
     let condition = require.condition.and_then(|wanted| {
         Some(match wanted {

@@ -1,4 +1,4 @@
-//! Guards the end of a request body.
+//! Handles request bodies that are cut short or left unread.
 //!
 //! An HTTP/2 body that ends without END_STREAM fails. hyper 1.12 takes a reset with the code
 //! NO_ERROR for a normal end, so half of a cancelled upload would be stored.
@@ -19,10 +19,10 @@ use hyper::body::Incoming;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct CheckedBody {
-    /// `None` after its end.
+    /// The wrapped body; `None` once it has ended.
     body: Option<Incoming>,
     is_http2: bool,
-    /// The client sends nothing until the body is first read.
+    /// Whether the client is waiting for `100 Continue`, and so sends nothing until the body is first read.
     awaits_continue: bool,
 }
 

@@ -1,7 +1,6 @@
 //! Closes a connection whose request head arrives too slowly.
 //!
-//! hyper's own timeout also runs while a keep-alive connection is idle. This one starts with the
-//! first byte.
+//! hyper's own timeout also runs while a keep-alive connection is idle. This timeout starts with the request's first byte.
 
 use std::io;
 use std::pin::Pin;
@@ -15,11 +14,11 @@ use tokio::time::{Instant, Sleep};
 
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Counts the starts and ends of a connection's requests, so it is odd while one is being handled.
+/// Counts the starts and ends of a connection's requests, so the count is odd while a request is being handled.
 #[derive(Clone, Default)]
 pub(super) struct HeadTracker(Arc<AtomicU64>);
 
-/// A request is being handled until this is dropped.
+/// Marks a request as being handled, until dropped.
 pub(super) struct RequestGuard(HeadTracker);
 
 impl HeadTracker {
@@ -60,7 +59,7 @@ pub(super) struct HeadTimeoutIo<T> {
     heads: HeadTracker,
     /// The counter's value and the time when the current head began.
     begun: Option<(u64, Instant)>,
-    /// Created only for a head that does not arrive in one piece.
+    /// The timer for the deadline, created only if a request head does not arrive in one piece.
     timer: Option<Pin<Box<Sleep>>>,
 }
 
@@ -77,7 +76,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for HeadTimeoutIo<T> {
             this.timer = None;
         }
         let read = Pin::new(&mut this.io).poll_read(cx, buf);
-        // Bytes that a busy node has not read yet are not the client's delay.
+        // Time out only if no bytes are ready, so that a busy node's delay in reading is not blamed on the client.
         if let Some((_, since)) = this.begun.filter(|_| read.is_pending()) {
             let timer = this
                 .timer

@@ -33,12 +33,11 @@ const HEAD_BYTES_MAX: u32 = 128 * 1024;
 const HEADERS_MAX: usize = 128;
 /// The HTTP/2 flow-control window.
 const WINDOW_BYTES: u32 = 1024 * 1024;
-/// Concurrent requests of a client that speaks HTTP/2.
+/// The limit on concurrent requests per HTTP/2 client connection.
 const STREAMS_MAX: u32 = 16;
 const KEEP_ALIVE_INTERVAL: std::time::Duration = std::time::Duration::from_secs(5);
 
-/// The connections of the HTTP port. While its own slots are full, up to half of the `clients`' are
-/// used too: a burst of new clients must not evict each other before their first requests are read.
+/// Accepts connections on the HTTP port. When its `own` slots are full, it borrows from `clients` while under half of those slots are taken, so that new connections in a burst do not evict each other before their first requests are read.
 pub fn incoming(
     listener: Box<dyn Listener>,
     own: Slots,
@@ -84,7 +83,7 @@ pub fn serve(
     })
 }
 
-/// Serves HTTP/1.1 and HTTP/2; followers forward over the latter. Connection errors are ignored,
+/// Serves HTTP/1.1 and HTTP/2; followers use HTTP/2 to forward requests. Connection errors are ignored,
 /// since they concern only the client.
 async fn serve_connection(
     io: Guarded,

@@ -1,4 +1,4 @@
-//! What the node gives to the HTTP API. That is a crate of its own (`node/http`), so that the
+//! The node's interface to the HTTP API. The API is a separate crate (`node/http`), so that the
 //! simulator and test clusters do not build it.
 
 use std::time::Duration;
@@ -63,8 +63,7 @@ pub struct Port {
 }
 
 impl Port {
-    /// Counts the connection as a client's, and as busy while the result is held. `None` at the
-    /// limit.
+    /// Moves the connection to a client slot, and marks it as busy until the result is dropped. Returns `None` if the client connection limit is reached.
     pub fn begin_call(&self, connection: &mut Connection) -> Option<Call> {
         connection.slot = self.clients.adopt(&connection.slot)?;
         Some(connection.slot.call())

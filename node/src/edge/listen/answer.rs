@@ -43,7 +43,7 @@ pub(in crate::edge) struct TrackedBody {
     permit: Option<Whole>,
     /// The part of a large frame that the transport has not been given yet.
     rest: Bytes,
-    /// Completes when the transport has dropped all of that frame.
+    /// Completes when the transport has written and dropped every piece of the current large frame.
     written: Option<oneshot::Receiver<()>>,
 }
 
@@ -85,9 +85,7 @@ impl TrackedBody {
         })
     }
 
-    /// hyper asks for the next frame as soon as it has queued one, however large. Polling the body
-    /// releases the previous frame's budget, so this waits until a large frame is written. Such a
-    /// frame is sent in pieces, which shows the client's progress.
+    /// Yields the next frame, or the next piece of a large frame; the pieces let the node see the client's progress. Polling the inner body releases the previous frame's budget, and hyper polls as soon as it has queued a frame of any size. So this waits until a large frame is written before it polls the inner body again.
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         if self.rest.is_empty() {
             if let Some(written) = &mut self.written {

@@ -8,18 +8,18 @@ use super::slots::Slots;
 pub const RESERVED: u64 = (PEER_CONNECTIONS_MAX + HTTP_CONNECTIONS_MAX) as u64 + 128;
 /// The limit on peer connections without data shards. Each member opens up to six.
 pub const PEER_CONNECTIONS_MAX: usize = 192;
-/// The limit on HTTP connections for health checks. One that uses the HTTP API counts as a client
+/// The limit on HTTP connections for health checks. A connection that uses the HTTP API counts as a client
 /// connection instead.
 pub const HTTP_CONNECTIONS_MAX: usize = 64;
 /// Below this open file limit, the node logs a warning.
 const LOW_OPEN_FILES: u64 = 4096;
 
-// A common limit is 1024, and clients need some of that.
+// A common open file limit is 1024, and enough of it must remain for clients.
 const _: () = assert!(RESERVED < 512);
 
 /// What each replica of a data shard adds: inbound peer connections, and total descriptors.
 const PER_REPLICA: (usize, usize) = (12, 48);
-/// What each node adds in a cluster with data shards, in the same form.
+/// What each node of a cluster with data shards adds: inbound peer connections, and total descriptors.
 const PER_NODE: (usize, usize) = (2, 4);
 
 /// Divides a node's descriptors between its clients and its replicas.
@@ -27,7 +27,7 @@ pub(crate) struct Budget {
     pub(crate) clients: Slots,
     pub(crate) peers: Slots,
     pub(crate) clients_max: usize,
-    /// Descriptors beyond [`RESERVED`] and those of the clients.
+    /// The descriptors left over after [`RESERVED`] and the client connections.
     pub(crate) spare: usize,
 }
 

@@ -22,7 +22,7 @@ pub const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
 /// Connection details that are attached to each request.
 #[derive(Clone)]
 pub struct Connection {
-    /// Its slot.
+    /// The connection's slot.
     pub slot: Arc<Slot>,
     /// The user that the client's certificate names.
     pub user: Option<Arc<str>>,
@@ -42,7 +42,7 @@ pub struct Guarded {
     is_forwarded: bool,
     /// A byte that the next read returns first.
     peeked: Option<u8>,
-    /// `None` once the first bytes have arrived.
+    /// Tracks the deadline for the connection's first bytes; `None` once they have arrived.
     greeting: Option<Greeting>,
 }
 
@@ -72,7 +72,7 @@ impl Guarded {
         }
     }
 
-    /// The same connection in another slot, on behalf of a client whose certificate names `user`.
+    /// Moves the connection to `slot`, and marks it as forwarded on behalf of a client whose certificate names `user`.
     pub(in crate::edge) fn into_forwarded(
         self,
         slot: Arc<Slot>,

@@ -54,7 +54,7 @@ where
     }))
 }
 
-/// The HTTP/2 connections of a port.
+/// Accepts a port's HTTP/2 connections, each with a slot.
 pub fn incoming(listener: Box<dyn Listener>, slots: Slots) -> impl Stream<Item = Guarded> {
     futures::stream::unfold((listener, slots), |(mut listener, slots)| async move {
         let io = accept(&mut listener, &slots, HTTP2_PREFACE_BYTES).await;

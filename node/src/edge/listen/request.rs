@@ -3,13 +3,12 @@
 //! The server buffers each gRPC message until it is complete. An incomplete message reserves its
 //! full length, taken from its header, from a node-wide budget. When the budget is exhausted,
 //! reading pauses and the message is rejected after a timeout, or immediately if another message on
-//! the same connection is already waiting. A started message must complete by a deadline, and a
-//! call's first message must start by one. This bounds memory use and prevents a stalled sender
+//! the same connection is already waiting. A started message must complete by a deadline, and a call's first message also has a deadline to start. This bounds memory use and prevents a stalled sender
 //! from blocking others indefinitely. Small messages have a separate budget, so large publishes do
 //! not block acks and reads.
 //!
 //! An HTTP request uses its namespace's share of the budget. The namespace of an incomplete gRPC
-//! message is unknown, so those share by credentials and order of magnitude.
+//! message is unknown, so gRPC messages get one share for each combination of credentials and size class.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::pin::Pin;
@@ -38,7 +37,7 @@ const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A started message must complete within this time, plus one second for every
 /// [`BYTES_PER_SECOND_MIN`] bytes.
 pub const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
-/// See [`MESSAGE_TIMEOUT`].
+/// The slowest accepted upload rate; see [`MESSAGE_TIMEOUT`].
 pub const BYTES_PER_SECOND_MIN: usize = 256 * 1024;
 /// A message waits this long for the budget.
 const BUDGET_TIMEOUT: Duration = Duration::from_secs(5);
@@ -46,7 +45,7 @@ const BUDGET_TIMEOUT: Duration = Duration::from_secs(5);
 pub const SHORT_BYTES_MAX: usize = 64 * 1024;
 /// The budget for partially received small messages, in bytes.
 const SHORT_BUDGET_BYTES: usize = 32 * 1024 * 1024;
-/// A shorter message counts as this long.
+/// The minimum charge to the budget for one message, in bytes.
 const CHARGED_BYTES_MIN: usize = 1024;
 /// The length of a gRPC message's prefix: its compression flag and length.
 const HEADER_BYTES: usize = 5;
@@ -67,7 +66,7 @@ struct Budgets {
 }
 
 impl HalfRead {
-    /// Partially received messages hold at most `bytes_max`. A message larger than
+    /// Creates the budgets. Large partially received messages hold at most `bytes_max` in total. A message larger than
     /// `message_bytes_max` reserves nothing, since its service rejects it. `send_budget` tracks how
     /// clients read responses, and `on_response` observes each response's headers.
     pub fn new(
@@ -179,7 +178,7 @@ struct BudgetedBody {
     timer: Option<Pin<Box<Sleep>>>,
 }
 
-/// See [`BudgetedBody::waiting`].
+/// Data that is withheld until its message gets a permit from the budget.
 struct Waiting {
     data: Bytes,
     permit: BoxFuture<'static, Permit>,
@@ -187,21 +186,20 @@ struct Waiting {
     _wait: Option<WaitGuard>,
 }
 
-/// The position within the current gRPC message at which the data seen so far ends.
+/// Tracks how much of the current gRPC message has been received.
 #[derive(Default)]
 struct MessageCursor {
     /// Counts the messages that have begun, this one included.
     number: u64,
     header: [u8; HEADER_BYTES],
     header_bytes: usize,
-    /// Valid once the header is complete.
+    /// The message's length, valid once its header is complete.
     length: usize,
     missing: usize,
 }
 
 impl MessageCursor {
-    /// Advances over `data`. If `data` ends inside a message whose header it completed, returns the
-    /// offset at which that message begins, or 0 if it began earlier.
+    /// Advances over `data`. If `data` completes a message's header but not its body, returns the offset in `data` at which that message begins, or 0 if it began in earlier data.
     fn scan(&mut self, data: &[u8]) -> Option<usize> {
         let whole = data.len();
         let mut data = data;
@@ -258,7 +256,7 @@ impl BudgetedBody {
         }
     }
 
-    /// Processes received data. Returns it, except for any part that must wait for a permit.
+    /// Charges received data to the budget. Returns the data, except for any part that must wait for a permit.
     fn receive(&mut self, mut data: Bytes) -> Option<Bytes> {
         let before = self.message.number;
         let begins = self.message.scan(&data);
@@ -325,7 +323,7 @@ impl BudgetedBody {
         Poll::Ready(self.waiting.take().map(|waiting| waiting.data))
     }
 
-    /// Polls the deadline while no data is available. Yields the failure once it has passed.
+    /// Polls the deadline while no data is available. Yields the failure once the deadline has passed.
     fn poll_deadline(&mut self, cx: &mut Context<'_>) -> Poll<Failure> {
         if self.message.number > 0 && self.message.is_complete() && self.waiting.is_none() {
             return Poll::Pending; // there is no deadline between messages

@@ -45,8 +45,7 @@ struct Session {
     lost_at: Option<Instant>,
     /// Whether deliveries are paused until the session is attached again.
     is_muted: bool,
-    /// Whether the session had a stream to this leader. If so, a missing stream means that the
-    /// consumer disconnected.
+    /// Whether the session had a stream to this leader. If so, a missing stream means that the consumer disconnected, not that the leader changed.
     was_here: bool,
 }
 
@@ -54,7 +53,7 @@ struct Session {
 pub(super) struct Absent {
     pub(super) consumer: u64,
     pub(super) generation: u64,
-    /// Whether its stream ended on this leader, rather than with the previous one.
+    /// Whether its stream ended on this leader, rather than being cut by a leader change.
     pub(super) was_here: bool,
 }
 
@@ -127,7 +126,7 @@ impl Hub {
         receiver
     }
 
-    /// Registers a session without a stream; it expires unless one opens in time. Does nothing if
+    /// Registers a session without a stream; the session expires unless a stream opens in time. Does nothing if
     /// this or a later generation is already known.
     pub(super) fn register_absent(&self, consumer: u64, generation: u64, session_timeout_ms: u64) {
         let mut consumers = self.consumers.lock();
@@ -153,7 +152,7 @@ impl Hub {
         }
     }
 
-    /// Whether this is still the session's latest generation.
+    /// Whether `generation` is still the session's latest generation.
     pub fn is_current(&self, consumer: u64, generation: u64) -> bool {
         self.consumers
             .lock()
@@ -208,7 +207,7 @@ impl Hub {
         if notification == Notification::Ended {
             consumers.remove(&consumer);
         } else if !is_sent {
-            session.sender = None; // it stopped reading, but may resume
+            session.sender = None; // the consumer stopped reading, but may resume
             session.lost_at = Some(Instant::now());
         }
     }

@@ -40,7 +40,7 @@ pub struct Parts {
     pub hub: Arc<Hub>,
     /// The effects of applied entries.
     pub applied: mpsc::UnboundedReceiver<Applied>,
-    /// Watches the effects, in a test cluster.
+    /// Observes the effects of applied entries. Set only in a test cluster.
     pub interceptor: Option<Arc<dyn Interceptor>>,
     /// Stops the tasks.
     pub stop: CancellationToken,
@@ -99,8 +99,7 @@ async fn dispatch(
     due.send_replace(stored.unwrap_or_default());
     let leadership = replica.leadership();
     while let Some(entry) = applied.recv().await {
-        // Wake the ticker only for an earlier deadline. Nearly every settle postpones it, which the
-        // ticker sees when it wakes for the old one.
+        // Wake the ticker only for an earlier deadline. Nearly every settle postpones the deadline, and the ticker notices that when it wakes for the old deadline.
         due.send_if_modified(|due| {
             let former = std::mem::replace(due, entry.next_deadline_ms);
             due.unwrap_or(u64::MAX) < former.unwrap_or(u64::MAX)

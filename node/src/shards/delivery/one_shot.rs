@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use quorate_machine::read::ConsumerInfo;
 
-/// The rest of the name is random.
+/// The prefix of a one-shot session's name. The rest of the name is random.
 const PREFIX: &[u8] = b"\0once\0";
 
 /// Turns 16 random bytes into the name of a one-shot session.
@@ -19,13 +19,12 @@ pub(super) fn is_one_shot(session: &ConsumerInfo) -> bool {
     session.session.starts_with(PREFIX)
 }
 
-/// Whether a client may be working on its messages. They are sent only after the credit is set
-/// to 0.
+/// Whether this is a one-shot session whose client may be processing its messages. The messages are sent only after the session's credit is set to 0.
 pub(super) fn is_working(session: &ConsumerInfo) -> bool {
     is_one_shot(session) && session.credit == 0 && session.outstanding > 0
 }
 
-/// Whether it has delivered its messages and holds none of them any more.
+/// Whether this is a one-shot session that has delivered its messages and holds no more leases.
 pub fn is_finished(session: &ConsumerInfo) -> bool {
     is_one_shot(session) && session.credit == 0 && session.outstanding == 0
 }

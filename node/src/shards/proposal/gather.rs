@@ -18,7 +18,7 @@ pub type Answer = Result<Outcome, NotDone>;
 /// Charges a command's bytes to the server's memory limits until it is answered.
 pub type Permit = Option<Hold>;
 
-/// See [`Permit`].
+/// The permits that a command holds until it is answered; see [`Permit`].
 pub struct Hold {
     _permit: quorate_budget::Permit,
     _extra: Option<OwnedSemaphorePermit>,
@@ -35,7 +35,7 @@ impl Hold {
         }
     }
 
-    /// Also holds a permit of a second limit.
+    /// Adds the permit of a second limit, to be held and released together with the first.
     #[must_use]
     pub fn with(self, extra: Option<OwnedSemaphorePermit>) -> Self {
         Self {
@@ -54,7 +54,7 @@ pub enum Urgency {
     WithNext,
 }
 
-/// See [`Urgency::WithNext`].
+/// How long a command with [`Urgency::WithNext`] waits for others to share its entry.
 const BATCH_LINGER: Duration = Duration::from_millis(1);
 
 /// A command that is queued for the next entry.
@@ -136,7 +136,7 @@ impl Batcher {
         Some((commands, callers))
     }
 
-    /// The next queued command. While the batch has only deferrable commands, waits for one until
+    /// The next queued command. While the batch has only deferrable commands, waits for another command until
     /// `linger_until`.
     async fn next_command(
         &mut self,
@@ -149,7 +149,7 @@ impl Batcher {
                 let next = tokio::time::timeout_at(until, self.waiting.recv())
                     .await
                     .ok()??;
-                tokio::task::yield_now().await; // as above
+                tokio::task::yield_now().await; // let other tasks submit commands first
                 next
             }
         };

@@ -1,12 +1,11 @@
-//! Bounds the rows that the proposer reads for one entry, because every client of the shard waits
-//! for it.
+//! Bounds the rows that the proposer reads for one entry, because every client of the shard waits while the proposer reads.
 
 use std::cell::Cell;
 
 use bytes::Bytes;
 use quorate_machine::store::{Read, StoreError};
 
-/// A store whose reads fail once `left` is used up.
+/// A store that allows `left` more reads, and fails all later ones.
 pub(super) struct LimitedReads<'a, R> {
     pub(super) store: &'a R,
     pub(super) left: &'a Cell<u64>,

@@ -40,7 +40,7 @@ const SIMULATED_DELAY: Duration = Duration::from_millis(20);
 
 /// Entries below this size cost more to replicate than their commands cost to apply.
 const SMALL_BYTES: usize = 128 * 1024;
-/// While this many small entries are in flight, commands gather for the next one.
+/// While this many small entries are in flight, the proposer waits, so that new commands accumulate for the next entry.
 const SMALL_IN_FLIGHT_MAX: usize = 2;
 
 /// The handle for submitting commands. Clones share the same proposer.
@@ -83,8 +83,7 @@ impl Proposer {
         )
     }
 
-    /// Queues a command, waiting for capacity if necessary. On return, its order among the commands
-    /// is fixed. The result comes later, through the returned [`Pending`].
+    /// Queues a command, waiting for capacity if necessary. Once this returns, the command's order relative to other commands is fixed. The result comes later, through the returned [`Pending`].
     pub async fn submit(&self, command: Measured, urgency: Urgency, permit: Permit) -> Pending {
         let (answer, receiver) = oneshot::channel();
         // If the proposer has stopped, the send below drops the reply channel, which `Pending`
@@ -155,7 +154,7 @@ impl Pending {
                 Some(rewrite) => rewrite(answer),
                 None => answer,
             },
-            // Dropped before it was proposed.
+            // The command was dropped before it was proposed.
             Ok(Err(_)) => Err(NotDone::NotLeader { leader: None }),
             Err(_) => Err(NotDone::Unknown),
         }
@@ -178,7 +177,7 @@ pub(crate) fn first_version(replica: &Replica) -> Option<u32> {
         .ok()
         .filter(|now_ms| *now_ms == 0)?;
     if replica.me().shard != super::FIRST {
-        // The first version with data shards. The catalogue says how far to raise it.
+        // A data shard starts at the first version that supports data shards, and later raises it to the catalogue's version.
         return Some(OUTBOXES);
     }
     replica
@@ -190,9 +189,9 @@ pub(crate) fn first_version(replica: &Replica) -> Option<u32> {
 }
 
 impl Packer {
-    /// Compresses the batches of an entry, whose limits were applied to its plain size of `bytes`.
+    /// Compresses the message batches of an entry. `bytes` is the entry's uncompressed size, to which the size limits were applied.
     fn compress(&self, commands: &mut [Measured], bytes: usize) {
-        // Tiny blocks make the entry grow.
+        // Forced compression uses tiny blocks, which can make the entry grow, so simulations force it only for entries far below the size limit.
         let is_forced =
             8 * bytes <= self.entry_bytes && buggify("node/proposal/compress_everything");
         let policy = if is_forced {
@@ -200,7 +199,7 @@ impl Packer {
         } else {
             Policy::DEFAULT
         };
-        // Routing one batch can read thousands of rows. Batches past this limit stay plain.
+        // Routing one batch can read thousands of rows. Once this read limit is used up, the remaining batches stay uncompressed.
         let left = &Cell::new(ENTRY_ROWS);
         for command in commands {
             command.compress(policy, |to, lengths, messages| {
@@ -228,7 +227,7 @@ impl Packer {
                 None
             };
             is_new = first.is_some();
-            // The raise goes last, since no caller waits for its reply. It fits in the space
+            // A new cluster's version raise goes last, since no caller waits for its reply. It fits in the space
             // reserved for the entry's header.
             commands.extend(
                 first.and_then(|to| Measured::of(Op::RaiseVersion(RaiseVersion { to })).ok()),
