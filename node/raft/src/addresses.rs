@@ -39,8 +39,7 @@ pub struct Addresses {
     /// This node's id and addresses.
     own: (u64, Place),
     claims: Mutex<BTreeMap<u64, Place>>,
-    /// Each moved member's recorded and actual addresses. The override applies only while the
-    /// membership still has the recorded ones; after that, the membership is newer.
+    /// Each moved member's recorded and actual addresses. The actual addresses apply only until the member's record changes, because the record is then the newer source.
     moved: Mutex<BTreeMap<u64, (Place, Place)>>,
 }
 
@@ -53,8 +52,7 @@ impl Addresses {
         }
     }
 
-    /// Records a member's announced, still unverified addresses. `written` is its record in the
-    /// membership.
+    /// Records a member's announced, still unverified addresses. `written` is the member's record in the membership.
     pub(crate) fn claim(&self, id: u64, written: &Peer, place: Place) {
         let mut known = written.clone();
         self.update_addresses(id, &mut known);

@@ -18,15 +18,15 @@ use crate::peers::PEER_MESSAGE_BYTES_MAX;
 
 /// The RPC's route.
 pub(crate) const PATH: &str = "/quorate.peer.v1.Peer/Append";
-/// Anything shorter is copied: a frame of its own would cost a system call.
+/// The smallest buffer that is shared instead of copied. Giving a shorter one its own frame would cost an extra system call.
 const SHARED_BYTES_MIN: usize = 16 * 1024;
-/// gRPC's compression flag and length.
+/// The size of gRPC's message prefix: a compression flag and a length.
 const PREFIX_BYTES: usize = 5;
 /// Tags of [`wire::AppendRequest::entries`] and [`wire::Entry::payload`].
 const ENTRIES_TAG: u32 = 4;
 const PAYLOAD_TAG: u32 = 3;
 
-/// The body's frames for requests of at most [`PEER_MESSAGE_BYTES_MAX`].
+/// Encodes requests as the frames of an HTTP body. No request may exceed [`PEER_MESSAGE_BYTES_MAX`].
 pub(crate) fn encode(
     requests: impl Stream<Item = wire::AppendRequest> + Unpin,
 ) -> impl Stream<Item = Bytes> {
@@ -64,7 +64,7 @@ fn encode_request(mut request: wire::AppendRequest, out: &mut Pieces) {
     }
 }
 
-/// The requests in a body's frames. The caller stops at the first error.
+/// Decodes the requests in the frames of an HTTP body. The caller stops at the first error.
 pub(crate) fn decode(
     mut frames: impl Stream<Item = Result<Bytes, Status>> + Unpin,
 ) -> impl Stream<Item = Result<wire::AppendRequest, Status>> + Unpin {
@@ -104,10 +104,10 @@ fn parse_length_prefix(prefix: &mut impl Buf) -> Result<usize, Status> {
 
 /// A queue of bytes that shares large buffers and copies small ones.
 struct Pieces {
-    /// None is empty.
+    /// The queued buffers, each of which is non-empty.
     pieces: VecDeque<Bytes>,
     pieces_bytes: usize,
-    /// Follows the pieces.
+    /// Copied bytes that come after all of `pieces`.
     tail: BytesMut,
 }
 

@@ -32,14 +32,13 @@ impl Digest {
     }
 }
 
-/// Identifies one stream of chunks. An abandoned stream may still deliver some, which must be
-/// ignored.
+/// Identifies one stream of chunks. An abandoned stream may still deliver chunks, which must be ignored.
 #[derive(Default)]
 pub(crate) struct Ticket(Arc<()>);
 
 /// Why a stream cannot continue.
 pub(crate) enum ReceiveError {
-    /// Another stream superseded it, or the partial snapshot to resume is missing.
+    /// Another stream superseded this one, or the partial snapshot to resume is missing.
     Replaced,
     Store(quorate_storage::Error),
 }

@@ -25,13 +25,13 @@ use crate::transport::Transport;
 /// How long the leader delays its response to a report if nothing has changed.
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
-/// For responses that may be large or need a quorum.
+/// The timeout of calls whose response may be large or need a quorum.
 const SLOW_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for each part of a backup.
 const BACKUP_TIMEOUT: Duration = Duration::from_secs(60);
 /// A relay's timeout grows by one second per this many bytes, since its link may be slow.
 const RELAY_BYTES_PER_SECOND: usize = 32 << 10;
-/// Addresses change over time, so the connection cache is cleared when it reaches this size.
+/// The size at which the connection cache is cleared. Addresses change over time, so it would otherwise keep growing.
 const LINKS_MAX: usize = 256;
 
 /// Connections to other nodes, by peer address.
@@ -41,7 +41,7 @@ pub struct Links {
 }
 
 impl Links {
-    /// Connections are opened when they are first used.
+    /// Creates an empty connection cache. Each connection is opened on first use.
     pub fn new(transport: Arc<dyn Transport>) -> Self {
         Self {
             transport,
@@ -59,7 +59,7 @@ impl Links {
         .await
     }
 
-    /// The node's encoded catalogue.
+    /// Fetches the encoded catalogue from the node at `addr`.
     pub async fn fetch(&self, addr: &str, cluster_id: Bytes) -> Result<Bytes, String> {
         let mut all = BytesMut::new();
         let mut revision = None;
@@ -81,7 +81,7 @@ impl Links {
         }
     }
 
-    /// Whether the node leads the shard. An error if it has no replica.
+    /// Asks whether the node at `addr` leads the shard. Fails if the node has no replica of it.
     pub async fn leads(&self, addr: &str, request: ShardRequest) -> Result<bool, String> {
         Ok(self
             .call_with_timeout(
@@ -93,7 +93,7 @@ impl Links {
             .leads)
     }
 
-    /// Asks a shard's leader to hand over.
+    /// Asks a shard's leader to hand over its leadership.
     pub async fn hand_over(&self, addr: &str, request: ShardRequest) -> Result<(), String> {
         self.call_with_timeout(addr, SLOW_TIMEOUT, self.client_for(addr).hand_over(request))
             .await
@@ -142,7 +142,7 @@ impl Links {
             .data)
     }
 
-    /// A shard's part of a backup. It has a connection of its own, so that it delays no report.
+    /// Streams a shard's part of a backup. Uses a separate connection, so that the transfer does not delay reports.
     pub async fn backup(
         &self,
         addr: &str,

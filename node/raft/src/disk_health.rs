@@ -29,7 +29,7 @@ struct Progress {
     durable: Option<u64>,
     /// See [`ShardLog::chores`].
     chores: u64,
-    /// Since when writes have been pending without progress.
+    /// When pending writes stopped making progress.
     since: Option<Instant>,
     /// When the Raft core last failed to answer a leader in time. The core also blocks on the disk,
     /// to persist a vote or truncate the log.
@@ -37,8 +37,7 @@ struct Progress {
 }
 
 impl Progress {
-    /// A batch may wait for several syncs of a slow disk. Each of them shows that the disk does not
-    /// hang.
+    /// Restarts the stall timer if the log has finished another housekeeping step. A batch may wait for several such steps on a slow disk, and each one shows that the disk is not hung.
     fn note_chores(&mut self, chores: u64) {
         if std::mem::replace(&mut self.chores, chores) != chores {
             self.since = None;
@@ -71,7 +70,7 @@ impl Progress {
 }
 
 impl Health {
-    /// `silent_after` is the longest expected gap between two messages from a leader.
+    /// Creates the monitor. `silent_after` is the longest expected gap between two messages from a leader.
     pub fn new(log: ShardLog, state: State, silent_after: Duration) -> Self {
         Self {
             log,
@@ -118,7 +117,7 @@ impl Health {
             .store(drained && !planted(Bug::DrainIgnored), Ordering::Relaxed);
     }
 
-    /// A node counts as drained while it compacts its state, regardless of the operator's setting.
+    /// Records whether the state is being compacted. A compacting node counts as drained, regardless of the operator's setting.
     pub fn set_compacting(&self, compacting: bool) {
         self.compacting.store(compacting, Ordering::Relaxed);
     }

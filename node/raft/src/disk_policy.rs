@@ -2,18 +2,16 @@
 //! Pure functions: nothing here reads a clock or a disk.
 //!
 //! A commit needs a majority with free space. The leader accepts new data while a majority of the
-//! voters is known to have more free space than their reserves, and rejects it before that stops
-//! being true. The reserves remain for operations that free space (settles, purges, deletes). A
+//! voters is known to have more free space than their reserves, and starts rejecting data before that majority is lost. The reserves remain for operations that free space (settles, purges, deletes). A
 //! full voter is treated like one that is down, so a full minority blocks nothing. Replication to a
-//! follower that the quorum does not need pauses before its disk is completely full, which leaves
-//! space for the snapshot that it catches up from once the state has shrunk.
+//! follower that the quorum does not need pauses before its disk is completely full, so that the follower has space to catch up from a snapshot once the state has shrunk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_simpoint::{Bug, planted};
 
-/// How many entries a successor may lag behind the leader. More would delay the handover.
+/// How many entries a successor may lag behind the leader. A larger lag would delay the handover.
 pub const LAG_ENTRIES_MAX: u64 = 256;
 
 /// A node's report on its disk and its fitness to lead.
@@ -29,11 +27,10 @@ pub struct Report {
     pub stalled: Duration,
     /// The node was asked to give up leadership.
     pub drained: bool,
-    /// How far its wall clock is ahead of the leader's, in milliseconds. Network delay lowers this
+    /// How far the node's wall clock is ahead of the leader's, in milliseconds. Network delay lowers this
     /// value.
     pub ahead_ms: i64,
-    /// Its last log index. A new leader would otherwise learn this only from followers that it
-    /// sends entries to.
+    /// The node's last log index. Without this field, a new leader would learn the index only from the followers that it sends entries to.
     pub last_index: u64,
 }
 
@@ -44,7 +41,7 @@ pub enum Level {
     Short,
     /// Close to the reserve: a leader tries to hand over.
     Low,
-    /// Enough, but too little to take over from a `Low` leader, which may recover a moment later.
+    /// Enough space to lead, but not to take over from a `Low` leader, which may recover a moment later.
     Fair,
     /// Enough.
     Roomy,
@@ -63,7 +60,7 @@ impl Report {
     }
 
     /// Whether free space is below three quarters of the reserve, or below the whole reserve if
-    /// replication to it is already paused (`is_spared`).
+    /// replication to the node is already paused (`is_spared`).
     pub fn is_nearly_full(&self, is_spared: bool) -> bool {
         self.free_bytes
             < if is_spared {
@@ -92,7 +89,7 @@ impl Report {
 /// The voters, as the leader sees them.
 #[derive(Debug)]
 pub struct Voters<'a> {
-    /// One set, or two while they change: each needs a majority of its own.
+    /// One set of voter ids, or two during a membership change. Each set needs its own majority.
     pub sets: &'a [BTreeSet<u64>],
     /// The leader's id.
     pub leader: u64,
@@ -102,8 +99,7 @@ pub struct Voters<'a> {
     pub is_new: bool,
     /// A log counts as stalled after this long without progress.
     pub stall_after: Duration,
-    /// Set if the leader's write buffer is full and its disk has made no progress for this long,
-    /// which blocks all writes.
+    /// Set while all writes are blocked because the leader's write buffer is full. The value is the stall threshold that the leader's disk has exceeded.
     pub blocked: Option<Duration>,
 }
 
@@ -137,9 +133,7 @@ impl Voters<'_> {
         Ok(())
     }
 
-    /// The nearly full followers to which replication is paused: those that no majority needs. If
-    /// not all can be paused, prefers those whose missing entries would not fit anyway, then those
-    /// `already` paused, then those with the least free space. `fits` returns whether a follower
+    /// The nearly full followers to which replication is paused: those that no majority needs. If not all can be paused, the first choice is a follower whose missing entries would not fit anyway, then one that is `already` paused, then the one with the least free space. `fits` returns whether a follower
     /// has space for all its missing entries.
     pub fn spared(&self, already: &BTreeSet<u64>, fits: impl Fn(&Report) -> bool) -> BTreeSet<u64> {
         let is_able = |id: &u64| {
@@ -171,8 +165,7 @@ impl Voters<'_> {
         spared
     }
 
-    /// The node to hand over to, if this leader is unfit and another voter is healthier: two
-    /// free-space levels higher, to prevent flapping, or writing while the leader's log is stalled.
+    /// The node to hand over to, if this leader is unfit and another voter is healthier. To prevent flapping, that voter must be two free-space levels higher, unless the leader is stalled or drained.
     /// `matched` returns a voter's match index, and `last` is the leader's last index.
     pub fn successor(&self, matched: impl Fn(u64) -> Option<u64>, last: u64) -> Option<u64> {
         let own = self.reports.get(&self.leader)?;

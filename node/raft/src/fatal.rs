@@ -16,19 +16,18 @@ pub enum Fatal {
     /// The node was removed from the cluster.
     #[error("{name} (id {id}) was removed from the cluster")]
     Removed {
-        /// Its name.
+        /// The node's name.
         name: String,
-        /// Its former id, which is never reused.
+        /// The node's former id, which is never reused.
         id: u64,
     },
     /// A majority was lost, and the node must restart to continue as the only member.
     #[error("{name} is restarting as the only member, as requested by recovery")]
     Recovers {
-        /// Its name.
+        /// The node's name.
         name: String,
     },
-    /// This leader has an entry that is too large for a peer. No later entry could be committed,
-    /// and no other node has it to lead with.
+    /// This leader has an entry that is too large for a peer. The entry would block every later commit. Only this node has it, so a new leader can continue without it.
     #[error(
         "entry {index} needs {bytes} bytes, but {peer} accepts messages of at most {limit} bytes. The entry \
          was not confirmed to any client; the other nodes continue without it"
@@ -43,16 +42,15 @@ pub enum Fatal {
         /// The peer that cannot receive it.
         peer: String,
     },
-    /// The replica encountered data that this build cannot read. The others may have continued past
-    /// it.
+    /// The replica encountered data that this build cannot read. The other replicas may already have applied it.
     #[error("{what} cannot be read: {why}: upgrade this node")]
     Unreadable {
-        /// Which entry, snapshot or member it was.
+        /// The unreadable entry, snapshot or member.
         what: String,
         /// What is unsupported, and what this build supports.
         why: String,
     },
-    /// Its state differs from the other replicas' after applying the same entries.
+    /// This replica's state differs from the others' although it applied the same entries.
     #[error(
         "this node's state has diverged from the other nodes: at index {index} its digest is {mine}, theirs \
          is {theirs}"
@@ -83,7 +81,7 @@ impl End {
         self.0.send_if_modified(|first| {
             let is_first = first.is_none();
             if is_first {
-                // The node logs these itself, because they are routine for a data shard.
+                // The node logs removal and recovery itself, because they are routine for a data shard.
                 if !matches!(why, Fatal::Removed { .. } | Fatal::Recovers { .. }) {
                     tracing::error!("{why}");
                 }

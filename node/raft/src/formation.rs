@@ -1,8 +1,7 @@
 //! Bootstraps a cluster from new nodes.
 //!
 //! Every node started with `--bootstrap` asks the others for their identities. Only if all are new
-//! does the first node in the list generate the cluster id and number the nodes in list order. It
-//! persists its own identity, then sends the others theirs until each has persisted it. Only then
+//! does the first node in the list generate the cluster id and number the nodes in list order. It persists its own identity, then sends each other node an identity, and retries until all have persisted theirs. Only then
 //! does the log start. If this founding node crashes midway, it resumes from its own identity with
 //! the same numbering.
 //!
@@ -32,7 +31,7 @@ type Answer = (String, wire::HelloResponse);
 /// The last logged error for each bootstrap node, so that it is logged only once.
 type LoggedErrors = BTreeMap<String, String>;
 
-/// A node that has no cluster yet, and the list it was started with.
+/// A node that has no cluster yet, and its `--bootstrap` list.
 pub struct Formation {
     /// This node's name.
     pub name: String,
@@ -157,7 +156,7 @@ impl Formation {
         }
     }
 
-    /// Sends every other node its identity until all have persisted it. Returns the members.
+    /// Sends every other node its identity, and retries until all have persisted theirs. Returns the members.
     pub async fn adopt_all(
         &self,
         me: &Me,
@@ -328,7 +327,7 @@ fn decide_from_responses(
     left_behind.map_or(Ok(Some(Founding::Found)), Err)
 }
 
-/// A starting node reports no log at first, and then briefly no members, whatever it has stored.
+/// Whether the node has opened its log and found it empty. A missing log or member list proves nothing, because a starting node briefly reports neither, whatever it has stored.
 fn has_empty_log(hello: &wire::HelloResponse) -> bool {
     !hello.tails.is_empty() && hello.tails.iter().all(|tail| tail.last.is_none())
 }
@@ -422,7 +421,7 @@ mod tests {
         );
     }
 
-    /// The error asks the operator to empty all directories.
+    /// `FounderLost` tells the operator to empty all data directories, so it must never be wrong.
     #[test]
     fn cluster_counts_as_unformed_only_if_every_node_reports_empty_storage() {
         let adopted = || node(2, Some(0));

@@ -98,8 +98,7 @@ impl Gate {
         }
     }
 
-    /// Converts a storage result. Stops the replica here on data loss, because openraft keeps only
-    /// the error's text.
+    /// Converts a storage result for openraft. On data loss, stops the replica here, because openraft keeps only the error's text and not its kind.
     pub(crate) fn check_storage_result<T>(
         &self,
         result: Result<T, quorate_storage::Error>,

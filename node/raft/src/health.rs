@@ -3,7 +3,7 @@
 //! Every node monitors its own disk (`disk_health.rs`) and reports on it in heartbeat responses. An
 //! affected leader hands over to a healthier node, and an affected follower delays its candidacy so
 //! that others can win first. A stalled disk does not affect the other nodes while pending writes
-//! fit in the buffer. Once the buffer is full they must wait, so the leader hands over much sooner.
+//! fit in the buffer. Once the buffer is full, all writes wait for that disk, so the leader hands over much sooner.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::reports::{Short, Shortage};
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a leader waits for its successor to take over. After that, normal elections decide.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
-/// A leader that could not hand over tries again after this.
+/// How long a leader waits before it retries a failed handover.
 const HAND_OVER_INTERVAL: Duration = Duration::from_secs(5);
 
 /// State kept between health checks.

@@ -8,8 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Covers the gap between a snapshot's arrival and the request to send the next entry, from which
-/// point openraft retains the log itself.
+/// How long the log stays retained after a snapshot has arrived. This covers the gap until openraft resumes replication and retains the log itself.
 const GRACE: Duration = Duration::from_secs(3);
 
 /// The snapshots that this node is sending.
@@ -24,9 +23,9 @@ struct Sending {
 }
 
 struct InflightSnapshot {
-    /// Index of the last entry in it.
+    /// Index of the last entry in the snapshot.
     last: u64,
-    /// Set once it has arrived.
+    /// When to stop retaining the log. Set once the snapshot has arrived.
     forget_at: Option<Instant>,
 }
 

@@ -21,14 +21,14 @@ use crate::peers;
 use crate::transport::Transport;
 use crate::types::versions_to_wire;
 
-/// Pause between two rounds.
+/// The pause between two rounds of join requests.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-/// Long enough for the leader to verify the new node and commit two entries before it responds.
+/// The timeout of a join request: long enough for the leader to verify the new node and commit two entries before it responds.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A node that has no cluster yet.
 pub struct Joiner {
-    /// Its name.
+    /// The node's name.
     pub name: String,
     /// The unique id of its data directory.
     pub incarnation: [u8; 16],
@@ -51,7 +51,7 @@ pub struct TakenIn {
     pub cluster_id: [u8; 16],
     /// The new member's id.
     pub node_id: u64,
-    /// The index of a membership entry that includes it.
+    /// The index of a membership entry that includes the new member.
     pub joined_at: u64,
 }
 

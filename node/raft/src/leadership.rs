@@ -18,7 +18,7 @@ pub struct Leadership {
     pub term: u64,
     /// The leader's id, if one is known.
     pub leader: Option<u64>,
-    /// Whether it is this node.
+    /// Whether this node is the leader.
     pub mine: bool,
 }
 
@@ -38,7 +38,7 @@ pub(crate) async fn watch(
         let mut now = {
             let seen = metrics.borrow_watched();
             let mine = seen.state == ServerState::Leader && seen.current_leader == Some(me);
-            // The vote is the persisted one, but the leader comes from the vote in memory. Publish
+            // The metrics hold the persisted vote, but derive the leader from the vote in memory. Publish
             // the leader only if the two match.
             let vote = &seen.vote.leader_id;
             if vote.term > std::mem::replace(&mut term, vote.term) && vote.node_id == me {
@@ -51,8 +51,7 @@ pub(crate) async fn watch(
             }
         };
         // A node with a stalled disk cannot persist its vote for the next leader. Until it can,
-        // openraft reports this node or no node as the leader, although a newer one has been heard.
-        // Publish the newer one, and never an older one after it.
+        // openraft reports this node or no node as the leader, although a newer leader has been in contact. Publish the newer leader, and never go back to an older one.
         let known = (
             now.term,
             now.leader.unwrap_or(if now.mine { me } else { 0 }),
@@ -80,7 +79,7 @@ pub(crate) async fn watch(
         let stopped = tokio::select! {
             biased;
             changed = metrics.changed() => changed.is_err(),
-            // Its sender lives as long as the replica, and this task ends with that.
+            // The sender of `heard` lives as long as the replica, and this task ends with the replica.
             _ = heard.changed() => false,
         };
         if stopped {

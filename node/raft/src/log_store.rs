@@ -25,8 +25,7 @@ use crate::types::{
 pub(crate) const READ_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// The byte limit of a request that does not continue the previous one; it always carries at least
 /// one entry. A new leader uses such requests to binary-search for the end of each follower's log.
-/// It commits nothing meanwhile, and reads their entries from disk only for the follower to drop
-/// them.
+/// These probes are kept small: the leader commits nothing meanwhile, and a follower drops the entries of a probe that does not match.
 const PROBE_BYTES_MAX: u64 = 16 * 1024;
 
 /// The log of one shard, for openraft.
@@ -34,8 +33,7 @@ const PROBE_BYTES_MAX: u64 = 16 * 1024;
 pub struct LogStore {
     log: ShardLog,
     gate: Gate,
-    /// The index after the last entry that was read for replication. Each follower has a clone of
-    /// its own.
+    /// The index after the last entry that was read for replication. Each follower's replication task has its own clone of the store.
     sent_to: u64,
 }
 
@@ -54,8 +52,7 @@ impl LogStore {
         &self.log
     }
 
-    /// The byte limit of one read, which its last entry may exceed. It shrinks in proportion to a
-    /// small write buffer.
+    /// The byte limit of one read, which its last entry may exceed. The limit is at most an eighth of the write buffer.
     fn read_bytes(&self) -> u64 {
         if buggify("raft/log_store/tiny_reads") {
             return 1;
@@ -144,7 +141,7 @@ impl RaftLogReader<Types> for LogStore {
         } else {
             PROBE_BYTES_MAX
         });
-        // Only replication calls this, and its request may predate the last purge. An error would
+        // Only replication calls this method, and the range that it asks for may have been purged since. An error would
         // stop the leader, so return no entries; `network.rs` then ends the stream.
         let entries = match self.log.read(start, end, bytes_max) {
             Err(quorate_storage::Error::Purged { .. }) => Vec::new(),
@@ -154,8 +151,7 @@ impl RaftLogReader<Types> for LogStore {
         Ok(entries)
     }
 
-    /// The last entry of each leader: openraft's start expects that, though the trait's text says
-    /// the first. Its own search would read some ten entries from the disk for each of them.
+    /// Returns the id of each leader's last entry, which is what openraft expects at startup, although the trait's documentation says the first. openraft's default search would read about ten entries from disk per leader.
     async fn get_key_log_ids(&mut self, range: RangeInclusive<LogId>) -> io::Result<Vec<LogId>> {
         let mut from = range.start().index;
         let to = range.end().index + 1;
@@ -234,7 +230,7 @@ impl RaftLogStorage<Types> for LogStore {
     }
 }
 
-/// A range as `from <= index < to`.
+/// Converts a range to half-open bounds: `from <= index < to`.
 fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     let from = match range.start_bound() {
         Bound::Included(index) => *index,

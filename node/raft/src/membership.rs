@@ -22,9 +22,9 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// Assigned by the cluster and never reused.
+    /// The member's id, which the cluster assigns and never reuses.
     pub id: u64,
-    /// Its identity and addresses.
+    /// The member's identity and addresses.
     pub peer: Peer,
 }
 
@@ -44,7 +44,7 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// Index of the entry that set it.
+    /// Index of the entry that set this membership.
     pub fn index(&self) -> u64 {
         self.log_id.as_ref().map_or(0, |id| id.index)
     }
@@ -73,7 +73,7 @@ impl Membership {
         self.voters.iter().any(|set| set.contains(&id))
     }
 
-    /// Whether it is a member.
+    /// Whether node `id` is a member.
     pub fn has(&self, id: u64) -> bool {
         self.members.iter().any(|member| member.id == id)
     }
@@ -85,8 +85,7 @@ impl Membership {
             .filter(|member| !self.is_voter(member.id))
     }
 
-    /// Learners whose name a newer member has. The newer one was admitted only because they were
-    /// gone, so nothing waits for them. An interrupted join can leave them behind.
+    /// The learners that a newer member with the same name has replaced. An interrupted join can leave them behind. Nothing waits for them, because the newer member was admitted only after they were gone.
     pub fn leftovers(&self) -> BTreeSet<u64> {
         let later = |one: &Member| self.named(&one.peer.name).any(|other| other.id > one.id);
         self.learners()
@@ -109,7 +108,7 @@ pub enum NotChanged {
     /// Another node leads.
     #[error("this node is not the leader")]
     NotLeader {
-        /// Its id, if known.
+        /// The leader's id, if known.
         leader: Option<u64>,
     },
     /// Nothing was changed: another change is under way, or the membership is not the expected one
@@ -263,7 +262,7 @@ impl Replica {
             last_membership_log_id: based_on.log_id,
         };
         let changing = self.raft().change_membership_if(change, false, [unchanged]);
-        // A timeout after the first step leaves a joint membership.
+        // A timeout between the two steps of a voter change leaves a joint membership.
         let timeout = if quorate_simpoint::buggify("raft/membership/time_out") {
             Duration::ZERO
         } else {

@@ -24,7 +24,7 @@ use crate::types::{LogId, Peer, log_id_from_wire, versions_from_wire, versions_t
 pub(crate) const READ_ENTRIES_MAX: u64 = 300;
 /// The allowance in a peer message for entry headers and future fields.
 const MESSAGE_HEAD_BYTES_MAX: usize = 1024 * 1024;
-/// Largest message between peers, in bytes: one read of the log, and an entry on top of it.
+/// The largest message between peers, in bytes: one read of the log, plus one entry by which a read may exceed its limit, plus headers.
 pub const PEER_MESSAGE_BYTES_MAX: usize =
     READ_BYTES_MAX as usize + ENTRY_BYTES_MAX + MESSAGE_HEAD_BYTES_MAX;
 
@@ -33,16 +33,14 @@ const _: () = assert!(READ_ENTRIES_MAX as usize * ENTRY_HEAD_BYTES <= MESSAGE_HE
 const _: () = assert!(PUBLISH_BYTES_MAX + MESSAGE_HEAD_BYTES_MAX < PEER_MESSAGE_BYTES_MAX);
 /// Deadline of a hello, and of opening a connection.
 pub const HELLO_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long, and how often, to retry a member that is still opening its log. It needs entries to
-/// become ready.
+/// How long, and how often, to retry a member that is still opening its log. Retrying at once matters because that member is not ready until it receives entries.
 const START_TIMEOUT: Duration = Duration::from_millis(200);
 const START_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The overhead of one entry in a message, in bytes.
 pub(crate) const ENTRY_HEAD_BYTES: usize = 64;
 
-/// An entry that arrives in one HTTP/2 frame is not copied, and most entries are at most half this
-/// size.
+/// The HTTP/2 frame size limit. Most entries are at most half this size, and an entry that arrives in a single frame is not copied.
 pub(crate) const FRAME_BYTES_MAX: u32 = 1024 * 1024;
 pub(crate) const STREAM_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 64 * 1024 * 1024;
@@ -60,13 +58,13 @@ pub struct Me {
     pub incarnation: [u8; 16],
     /// Its name.
     pub name: String,
-    /// The index of a membership entry that included it.
+    /// The index of a membership entry that included this node.
     pub joined_at: u64,
     /// The format versions that its build reads and writes.
     pub versions: Versions,
     /// Its addresses.
     pub place: Place,
-    /// The shard in which it has this identity.
+    /// The shard in which the node has this identity.
     pub shard: u32,
 }
 
@@ -82,7 +80,7 @@ impl Me {
         }
     }
 
-    /// `active_version` is 0 unless this node leads.
+    /// Builds this node's hello request. `active_version` is 0 unless this node leads.
     fn hello(&self, active_version: u32) -> wire::HelloRequest {
         wire::HelloRequest {
             versions: Some(versions_to_wire(self.versions)),
@@ -146,11 +144,11 @@ pub struct NodeStatus {
     pub incarnation: Bytes,
     /// The format versions that its build reads and writes.
     pub versions: Versions,
-    /// It belongs to the same cluster and knows that the calling node was removed.
+    /// Whether the responding node belongs to the same cluster and knows that the calling node was removed.
     pub removed: bool,
     /// Its addresses.
     pub place: Place,
-    /// The members' peer addresses as it knows them; empty if it belongs to another cluster.
+    /// The members' peer addresses as the responding node knows them; empty if it belongs to another cluster.
     pub members: Vec<String>,
     /// Term and index of the last entry of its log.
     pub tail: (u64, u64),
@@ -216,7 +214,7 @@ pub(crate) async fn greet(
 /// Why the handshake with a peer failed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum HelloError {
-    /// It did not answer.
+    /// The peer did not respond.
     #[error("{name} at {addr} is unreachable: {problem}")]
     Silent {
         /// The peer.
@@ -226,7 +224,7 @@ pub enum HelloError {
         /// What happened.
         problem: String,
     },
-    /// A different node responds at its address.
+    /// A different node responds at the peer's address.
     #[error(
         "expected {name} (id {id}) at {addr}, but found {found}: check the addresses and the data \
          directories"
@@ -241,7 +239,7 @@ pub enum HelloError {
         /// The expected id.
         id: u64,
     },
-    /// Its build cannot read the active version.
+    /// The peer's build cannot read the active version.
     #[error(
         "{name} (id {id}) supports {versions}, but the cluster is at version {active}: upgrade it"
     )]
@@ -255,7 +253,7 @@ pub enum HelloError {
         /// The active version.
         active: u32,
     },
-    /// It lost entries that it had acknowledged.
+    /// The peer lost entries that it had acknowledged.
     #[error(
         "{name} (id {id}) acknowledged the log up to {confirmed}, but its log now ends at {found}: its disk \
          lost data; remove it, keep its directory, and add it with a new one"
@@ -302,7 +300,7 @@ impl Confirmed {
 }
 
 /// Performs the hello handshake. Rejects a peer that has the wrong identity, cannot read the active
-/// version or has lost acknowledged entries. Returns the addresses that it announces.
+/// version or has lost acknowledged entries. Returns the addresses that the peer announces.
 pub async fn hello(
     client: &mut PeerClient<Channel>,
     (me, active): (&Me, u32),
@@ -319,7 +317,7 @@ pub async fn hello(
         // Only the second response is used.
         let _ = tokio::time::timeout(HELLO_TIMEOUT, client.hello(me.hello(active))).await;
     }
-    // Read this first: acknowledgements that arrive during the call may be newer than its response.
+    // Read the acknowledged log id before the call: an acknowledgement that arrives during the call may be newer than the hello response.
     let acknowledged = confirmed.get(id, shard, term);
     let starts_until = tokio::time::Instant::now() + START_TIMEOUT;
     let answer = loop {

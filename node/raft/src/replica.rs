@@ -52,7 +52,7 @@ pub enum NotDone {
     /// Another node leads; nothing happened here.
     #[error("this node is not the leader")]
     NotLeader {
-        /// Its id, if known.
+        /// The leader's id, if known.
         leader: Option<u64>,
     },
     /// This node leads but cannot reach a majority; nothing happened.
@@ -61,7 +61,7 @@ pub enum NotDone {
     /// The entry exceeds the size that peers accept; nothing happened.
     #[error("a log entry can have at most {limit} bytes, got {bytes}")]
     TooLarge {
-        /// Its length, in bytes.
+        /// The entry's length, in bytes.
         bytes: usize,
         /// The size limit, in bytes.
         limit: usize,
@@ -78,9 +78,9 @@ pub struct Parts {
     pub me: Me,
     /// Timeouts and size limits.
     pub settings: Settings,
-    /// Its log.
+    /// The shard's log.
     pub log: ShardLog,
-    /// Its state.
+    /// The shard's state.
     pub state: State,
     /// Opens connections to peers.
     pub transport: Arc<dyn Transport>,
@@ -119,7 +119,7 @@ struct Inner {
     tasks: Mutex<Vec<JoinHandle<()>>>,
     under_way: Arc<InflightSnapshots>,
     arriving: IncomingSnapshot,
-    /// Whether it was shut down.
+    /// Whether the replica was shut down.
     is_shut_down: watch::Sender<bool>,
     upkeep: watch::Sender<crate::upkeep::Last>,
     upkeep_asked_at: Mutex<tokio::time::Instant>,
@@ -182,8 +182,7 @@ impl Replica {
     }
 
     /// Like [`propose`](Replica::propose) for one command, but only if this node has led
-    /// continuously in `term`. Only the leader changes the membership, so the caller's view of it
-    /// still holds when the entry is written.
+    /// continuously in `term`. Only the leader changes the membership, so the caller's view of the membership still holds when the entry is written.
     pub async fn propose_in(&self, term: u64, entry: Bytes) -> Result<Outcome, NotDone> {
         let (send, receive) = oneshot::channel();
         let responder = Done::new(move |result| drop(send.send(to_outcomes(result, 1))));
@@ -259,8 +258,7 @@ impl Replica {
         self.0.gate.end().reached().await
     }
 
-    /// Resolves on shutdown. A call from a vanished leader never ends by itself, and would keep the
-    /// replica's files open.
+    /// Resolves when the replica is shut down. Used to end inbound calls: one from a vanished leader never ends by itself, and would keep the replica's files open.
     pub(crate) fn shut_down(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut is_shut_down = self.0.is_shut_down.subscribe();
         async move { drop(is_shut_down.wait_for(|it| *it).await) }
@@ -383,7 +381,7 @@ impl Replica {
         }
     }
 
-    /// Hands leadership to that voter, if this node leads. Returns once another node leads or the
+    /// Hands leadership to the voter `to`, if this node leads. Returns once another node leads or the
     /// deadline has passed.
     pub async fn hand_over_to(&self, to: u64, deadline: Duration) {
         let mut leadership = self.leadership();
@@ -424,8 +422,7 @@ impl Replica {
         &self.0.settings
     }
 
-    /// The last index of the oldest snapshot that this node is sending. Its receiver needs the
-    /// entries after it.
+    /// The last index of the oldest snapshot that this node is sending. The receiver needs the entries after that index.
     pub fn inflight_snapshots(&self) -> Option<u64> {
         self.0.under_way.oldest()
     }

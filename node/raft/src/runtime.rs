@@ -5,11 +5,11 @@ use std::time::Duration;
 use openraft::AsyncRuntime;
 use openraft_rt_tokio::TokioRuntime as Tokio;
 
-/// Tokio, except for how tasks are spawned.
+/// openraft's Tokio runtime, changed to spawn chained tasks.
 #[derive(Debug)]
 pub struct Runtime(Tokio);
 
-/// The equivalent executor for hyper and tonic.
+/// An executor for hyper and tonic that spawns chained tasks.
 #[derive(Clone, Copy)]
 pub(crate) struct Executor;
 

@@ -32,8 +32,7 @@ use seats::{PeerApiState, Seat};
 
 pub use port::Port;
 
-/// The peer API's handler. It serves from startup, even before the node has an identity, because
-/// cluster formation depends on that response.
+/// The peer API's handler. It serves from startup, even before the node has an identity, because cluster formation needs the hello responses of new nodes.
 #[derive(Clone)]
 pub struct PeerApi(Arc<PeerApiState>);
 
@@ -62,14 +61,14 @@ pub struct Join {
 /// The response to a join request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Joined {
-    /// It is a member.
+    /// The joining node is now a member.
     Member {
         /// Its id.
         id: u64,
         /// The index of a membership entry that includes it.
         joined_at: u64,
     },
-    /// Another node leads; holds its peer address, if known.
+    /// Another node leads. Holds the leader's peer address, if known.
     Elsewhere(Option<String>),
 }
 
@@ -248,7 +247,7 @@ impl Peer for PeerApi {
 
     type AppendStream = replicate::Answers;
 
-    /// For tonic's own server. [`Port`] calls `replicate` directly.
+    /// Opens a replication stream. Only tonic's own server uses this method; [`Port`] calls `replicate` directly.
     async fn append(
         &self,
         request: Request<Streaming<wire::AppendRequest>>,
@@ -268,8 +267,7 @@ impl Peer for PeerApi {
         let differs = digest_check::from_wire(request.differs.as_ref());
         let request = append_request(request, replica.gate())?;
         replica.heard().note(&request.vote);
-        // The leader waits for one interval, and needs the report even if Raft is blocked on the
-        // disk.
+        // Respond within one heartbeat interval, which is how long the leader waits. It needs the disk report even if Raft is blocked on the disk.
         let timeout = Duration::from_millis(replica.settings().heartbeat_ms) * 3 / 4;
         let answered = tokio::time::timeout(timeout, replica.raft().append_entries(request)).await;
         replica.health().core_answered(answered.is_ok());

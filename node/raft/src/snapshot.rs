@@ -96,8 +96,7 @@ pub async fn send(
         vote: Some(vote_to_wire(vote)),
         last: Some(log_id_to_wire(&log_id_from_store(last))),
         membership: snapshot.membership(),
-        // The current active version may be newer than the snapshot's, but a node that cannot read
-        // it cannot participate anyway.
+        // Announce the current active version, which may be newer than the snapshot's. A node that cannot read the current version cannot participate anyway.
         version: quorate_machine::read::active_version(&state.read()).map_err(failed)?,
         bytes: snapshot.bytes(),
         ..Default::default()
@@ -130,7 +129,7 @@ pub async fn send(
 /// A snapshot that is being sent.
 struct Sending {
     head: wire::SnapshotHead,
-    /// The chunks pin part of the log, so they are released soon after the last one is sent.
+    /// The source of the chunks. It pins part of the log, so it is released soon after the last chunk is sent.
     chunks: Option<Chunks>,
     throttle: Throttle,
     /// Resume points at the ends of the most recent chunks.
@@ -155,7 +154,7 @@ impl Sending {
             .ok_or_else(|| failed("the snapshot was released before the response arrived"))
     }
 
-    /// Sends the rest in one stream.
+    /// Sends the remaining chunks in one stream.
     async fn stream(
         &mut self,
         client: &mut PeerClient<Channel>,
@@ -172,7 +171,7 @@ impl Sending {
             if let Err(why) = self.produce(parts, progress).await {
                 return why;
             }
-            // Resending a small snapshot is quicker than lingering for the full time.
+            // Stay resumable no longer than the transfer took: a small snapshot is quicker to resend.
             tokio::time::sleep(LINGER.min(self.began.elapsed())).await;
             self.chunks = None;
             std::future::pending().await
@@ -237,7 +236,7 @@ impl Sending {
         Ok(())
     }
 
-    /// The digest of what has arrived, once the receiver can be reached.
+    /// Asks the receiver for the digest of the chunks that have arrived, retrying while it is unreachable.
     async fn query_received(&mut self, client: &mut PeerClient<Channel>) -> Result<Bytes, NotSent> {
         self.chunks()?;
         let head = wire::SnapshotHead {

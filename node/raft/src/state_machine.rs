@@ -39,7 +39,7 @@ pub struct Applied {
     pub index: u64,
     /// Side effects for the leader to perform.
     pub effects: Vec<quorate_machine::effect::Effect>,
-    /// The ids of the queues that it may have changed or deleted.
+    /// The ids of the queues that the entry may have changed or deleted.
     pub queues: Vec<u64>,
     /// When the next tick is due, by replicated time.
     pub next_deadline_ms: Option<u64>,
@@ -64,8 +64,7 @@ pub struct StateMachine {
 }
 
 impl StateMachine {
-    /// Wraps a shard's state. Every applied entry is sent to `applied`, whose reader only forwards
-    /// it, so the channel is bounded by the entries in flight. Unreadable data is reported to
+    /// Wraps a shard's state. Every applied entry is sent to `applied`, whose reader only forwards notifications, so the channel never holds more than the entries in flight. Unreadable data is reported to
     /// `gate`.
     pub fn new(state: State, applied: mpsc::UnboundedSender<Applied>, gate: Gate) -> Self {
         Self {
@@ -212,7 +211,7 @@ impl RaftStateMachine<Types> for StateMachine {
                 tokio::time::sleep(spent).await;
             }
             if buggify("raft/state_machine/flush_each_entry") {
-                let _ = self.state.flush().await; // the next entry meets the same error
+                let _ = self.state.flush().await; // the next entry reports any error
             }
             if let Some(responder) = responder {
                 responder.send(Answers(answers));
@@ -266,8 +265,7 @@ impl RaftStateMachine<Types> for StateMachine {
     async fn get_current_snapshot(
         &mut self,
     ) -> io::Result<Option<SnapshotOf<Types, SnapshotData>>> {
-        // Without a flush, which every start would wait for: the log is never purged beyond the
-        // last one.
+        // Do not flush here, since every start would wait for it. The last flush is enough, because the log is never purged beyond it.
         Ok(Some(self.current()?).filter(|snapshot| snapshot.meta.last_log_id.is_some()))
     }
 }

@@ -16,7 +16,7 @@ pub struct ReplicaStatus {
     pub shard: u32,
     /// Its member id in the shard; 0 if its node's release does not report it.
     pub id: u64,
-    /// Whether it votes there, as far as it knows.
+    /// Whether the replica is a voter, according to its own view of the membership.
     pub voter: bool,
     /// The number of voters in the shard; 0 if its node's release does not report it.
     pub voters: u32,
@@ -54,7 +54,7 @@ pub struct ReplicaStatus {
     pub clock_ms: u64,
     /// How many times the cluster has recovered from losing a majority.
     pub data_loss_epoch: u64,
-    /// Where its positions and tokens continued after the last such loss, or 0.
+    /// The number from which positions and tokens continued after the last recovery from a lost majority, or 0.
     pub numbers_from: u64,
     /// The size of its state file, in bytes.
     pub state_bytes: u64,
@@ -121,7 +121,7 @@ pub async fn fetch_status(
         .collect())
 }
 
-/// Drains another member of leadership, or undoes that. Returns once it no longer leads, or if no
+/// Drains another member of leadership, or undoes that. Returns once the member no longer leads, or if no
 /// node took over within [`HAND_OVER_TIMEOUT`](crate::HAND_OVER_TIMEOUT).
 ///
 /// # Errors

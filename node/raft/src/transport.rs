@@ -36,11 +36,11 @@ pub trait Listener: Send + 'static {
     /// The next connection.
     fn accept(&mut self) -> BoxFuture<'_, io::Result<BoxedIo>>;
 
-    /// Where it listens.
+    /// The address that the listener is bound to.
     fn local_addr(&self) -> io::Result<SocketAddr>;
 }
 
-/// The listen backlog, if the system allows it. A client that overflows it retries only after a
+/// The listen backlog, if the system allows it. A client that finds the backlog full retries only after a
 /// second, so the standard library's 128 is too small for a busy node.
 const BACKLOG: u32 = 4096;
 

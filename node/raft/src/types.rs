@@ -106,7 +106,7 @@ impl<T: Send + 'static> Responder<Types, T> for Done<T> {
     }
 }
 
-/// Term and node: two nodes may lead one term, which saves an election round on a tie.
+/// Identifies a leader by term and node id. Two nodes may lead in the same term, one after the other, which saves an election round on a tie.
 pub type LeaderId = leader_id_adv::LeaderId<u64, u64>;
 /// A log id in openraft's terms.
 pub type LogId = openraft::LogId<LeaderId>;
@@ -294,7 +294,7 @@ pub struct MembershipRecord {
     /// Voters and learners.
     #[prost(message, repeated, tag = "2")]
     pub members: Vec<wire::Member>,
-    /// Log id of the entry that set it; only in the state.
+    /// The log id of the entry that set this membership. Stored in the state, but not in the log.
     #[prost(message, optional, tag = "3")]
     pub log_id: Option<wire::LogId>,
 }
@@ -302,7 +302,7 @@ pub struct MembershipRecord {
 /// Ids of voters.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct VoterSet {
-    /// In ascending order.
+    /// The voters' ids, in ascending order.
     #[prost(uint64, repeated, tag = "1")]
     pub ids: Vec<u64>,
 }
@@ -343,7 +343,7 @@ impl TryFrom<MembershipRecord> for Membership<u64, Peer> {
     }
 }
 
-/// The membership with its log id, as the state keeps it.
+/// Encodes a membership with its log id, in the state's format.
 pub fn members_to_bytes(members: &Members) -> Bytes {
     let mut record = MembershipRecord::from(members.membership());
     record.log_id = members.log_id().as_ref().map(log_id_to_wire);

@@ -16,7 +16,7 @@ pub enum Work {
     Compact,
     /// Reads and verifies the log and the state.
     Scrub {
-        /// 0: no limit.
+        /// The read rate limit; 0 means unlimited.
         bytes_per_second: u64,
     },
 }
@@ -24,7 +24,7 @@ pub enum Work {
 /// One maintenance job. A replica runs one at a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Upkeep {
-    /// Chosen by the caller. Repeating a request polls its progress.
+    /// The job's id, chosen by the caller. Repeating the same request polls the job's progress.
     pub id: u64,
     /// The kind of maintenance.
     pub work: Work,

@@ -50,7 +50,7 @@ pub struct DataDir(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     path: PathBuf,
-    /// Closing it releases the lock.
+    /// The lock file. Closing it releases the lock.
     lock: File,
     /// The directory's device and inode, to detect a replacement at the same path.
     number: FileId,
@@ -173,7 +173,7 @@ impl DataDir {
         self.identity().map_or(Contents::New, Contents::Member)
     }
 
-    /// Whether data was set aside in it, which means that its next owner was a member before.
+    /// Whether data was set aside in this directory, which means that its next owner was a member before.
     pub fn has_set_aside(&self) -> bool {
         names(&self.0.path).is_ok_and(|names| names.iter().any(|name| name.starts_with(ASIDE)))
     }
@@ -261,7 +261,7 @@ impl DataDir {
         self.0.path.join(LOG)
     }
 
-    /// The data shard whose replica is in this directory, regardless of the directory's name.
+    /// The data shard whose replica is in the directory `path`, regardless of the directory's name.
     pub fn data_shard_at(path: &Path) -> Option<u32> {
         names(path)
             .ok()?
@@ -317,7 +317,7 @@ impl DataDir {
         })
     }
 
-    /// Records that a missing log means data loss from now on. Called once the log exists, before
+    /// Sets the identity's `voted` flag, after which a missing log counts as data loss. Called once the log exists, before
     /// any vote or acknowledgement.
     pub(crate) fn mark_voted(&self) -> Result<(), Error> {
         let mut slot = self.0.identity.lock();
@@ -439,7 +439,7 @@ fn check_restored(path: &Path) -> Result<(), Error> {
     }
 }
 
-/// Whether a node created this directory entry. The volume may have its own files there.
+/// Whether a node created this directory entry. The directory may also hold files that belong to the volume.
 fn is_data(name: &str) -> bool {
     let name = name.strip_suffix(".new").unwrap_or(name);
     [LOG, POD, DAMAGED].contains(&name)

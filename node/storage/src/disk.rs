@@ -38,21 +38,21 @@ pub struct Volume {
     pub free_bytes: u64,
     /// Its total size in bytes; 0 if the query failed.
     pub total_bytes: u64,
-    /// It is mounted read-only.
+    /// Whether the file system is mounted read-only.
     pub is_read_only: bool,
-    /// It overwrites blocks in place. On a copy-on-write file system each write needs new blocks,
+    /// Whether the file system overwrites blocks in place. On a copy-on-write file system each write needs new blocks,
     /// so preallocation does not help on a full volume.
     pub writes_in_place: bool,
-    /// It is a tmpfs, so synced data does not survive a power loss.
+    /// Whether the file system is a tmpfs, on which synced data does not survive a power loss.
     pub is_in_memory: bool,
-    /// It is a network file system, on which LMDB's memory map and locks are not safe.
+    /// Whether this is a network file system, on which LMDB's memory map and locks are not safe.
     pub is_remote: bool,
 }
 
-/// Copy-on-write file systems: btrfs, ZFS, bcachefs.
+/// The magic numbers of copy-on-write file systems: btrfs, ZFS, bcachefs.
 const COPY_ON_WRITE: [u64; 3] = [0x9123_683E, 0x2FC1_2FC1, 0xCA45_1A4E];
 const TMPFS: u64 = 0x0102_1994;
-/// NFS, SMB, SMB2, CIFS, CephFS.
+/// The magic numbers of network file systems: NFS, SMB, SMB2, CIFS, CephFS.
 const REMOTE: [u64; 5] = [0x6969, 0x517B, 0xFE53_4D42, 0xFF53_4D42, 0x00C3_6400];
 
 fn stat_volume(path: &Path) -> rustix::io::Result<Volume> {
@@ -103,7 +103,7 @@ impl Running {
     }
 }
 
-/// A thread per actor: for real nodes.
+/// Runs each actor on its own thread. Real nodes use this runner.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Threads;
 
@@ -132,7 +132,7 @@ impl DiskRunner for Threads {
     }
 }
 
-/// A task on the current runtime: for simulation, where a disk call takes no virtual time.
+/// Runs each actor as a task on the current runtime. Used in simulation, where a disk call takes no virtual time.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Inline;
 

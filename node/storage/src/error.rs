@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_machine::store::StoreError;
 
-/// Moving the whole directory would also take the node's intact replicas out of service.
+/// The advice for a node with damaged data. It suggests `--rejoin`, because moving the whole directory away would also take the node's intact replicas out of service.
 const REJOIN: &str = "start the node with --rejoin, which sets only the damaged replica aside and replaces it \
                       with a new member";
 
@@ -120,9 +120,9 @@ pub enum Error {
     NoSpaceForSnapshot {
         /// The shard.
         shard: u32,
-        /// The environment that it would have been written to.
+        /// The environment that the snapshot would have been written to.
         path: PathBuf,
-        /// Its approximate size in bytes.
+        /// The snapshot's approximate size in bytes.
         needed_bytes: u64,
         /// The bytes available on disk or under `--map-bytes-max`.
         free_bytes: u64,
@@ -144,7 +144,7 @@ pub enum Error {
         "the backup is compressed with {program}: decompress it, or pipe `{program} -dc FILE` and give - as the path"
     )]
     PackedBackup {
-        /// The program that wrote it.
+        /// The program that compressed the backup.
         program: &'static str,
     },
     /// The directory has the format of release `1b0962f`.

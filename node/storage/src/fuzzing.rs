@@ -6,7 +6,7 @@ use twox_hash::XxHash3_64;
 use crate::identity::Identity;
 use crate::log::record::{HEADER_BYTES, decode, sum};
 
-/// A record of the log of shard 0.
+/// Decodes `bytes` as a log record of shard 0, after correcting its checksum.
 pub fn record(index: u64, bytes: &[u8]) {
     let mut value = bytes.to_vec();
     let Some((header, payload)) = value.split_first_chunk_mut::<HEADER_BYTES>() else {
@@ -18,7 +18,7 @@ pub fn record(index: u64, bytes: &[u8]) {
     drop(decode(0, index, &value.into()));
 }
 
-/// A copy of a node's identity.
+/// Decodes `bytes` as an identity file, after appending a valid checksum.
 pub fn identity(bytes: &[u8]) {
     let with_sum = [bytes, &XxHash3_64::oneshot(bytes).to_le_bytes()].concat();
     if let Ok(Some((sequence, identity))) = Identity::decode(&with_sum) {

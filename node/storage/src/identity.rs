@@ -21,7 +21,7 @@ use crate::error::Error;
 pub const FORMAT: u16 = 1;
 /// Longest name of a node, in bytes.
 pub const NAME_BYTES_MAX: usize = 1024;
-/// [`Identity::joined_at`] of a data node, which is in no membership of shard 0.
+/// The value of [`Identity::joined_at`] for a data node, which is not a member of shard 0.
 pub const DATA_NODE: u64 = u64::MAX;
 const MAGIC: &[u8; 4] = b"QIDN";
 const FIXED: usize = 66;
@@ -41,8 +41,7 @@ pub struct Identity {
     pub name: String,
     /// Generated randomly when the directory was created.
     pub incarnation: [u8; 16],
-    /// The index of a membership entry that included the node. If a later membership lacks it, it
-    /// was removed.
+    /// The index of a membership entry that included the node. If a later membership lacks the node, the node was removed.
     pub joined_at: u64,
     /// Whether the node may have voted or acknowledged anything. Set permanently once its log
     /// exists.
@@ -67,7 +66,7 @@ impl Identity {
         out
     }
 
-    /// `None` if the bytes are not a whole, undamaged copy.
+    /// Decodes one copy into its sequence number and identity; `None` if it is incomplete or corrupt. Fails with the copy's format version if that is too new.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Option<(u64, Identity)>, u16> {
         let Some(body_len) = bytes.len().checked_sub(8) else {
             return Ok(None);

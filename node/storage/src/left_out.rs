@@ -1,8 +1,7 @@
 //! Marks a replica that a forced recovery left out. Its files may hold confirmed messages that the
 //! cluster lacks, so they are set aside and never deleted.
 //!
-//! The markers are named like the directories that were set aside, so they stay when the files
-//! move.
+//! The markers have the same `aside-` prefix as set-aside directories, so they stay in place when the replica's files are moved.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,10 +13,10 @@ use crate::identity::sync_dir;
 /// The marker while the files are still in place. Lists the peer addresses at which to rejoin, if
 /// any.
 const PENDING: &str = "aside-pending";
-/// The same list, once the files were set aside.
+/// The marker after the files were set aside. Lists the same addresses as `PENDING`.
 const SEEDS: &str = "aside-seeds";
 
-/// Marks a directory. With `seeds`, its node rejoins there when it starts.
+/// Marks a directory as left out. If there are `seeds`, its node rejoins through those peer addresses at its next start.
 ///
 /// # Errors
 /// [`Error::Disk`].
@@ -30,12 +29,12 @@ pub fn is_marked(dir: &Path) -> bool {
     dir.join(PENDING).exists()
 }
 
-/// Whether it was marked with seeds.
+/// Whether a directory was marked with peer addresses at which to rejoin.
 pub fn is_to_rejoin(dir: &Path) -> bool {
     !lines(&dir.join(PENDING)).is_empty()
 }
 
-/// [`DataDir::set_aside`] for a marked directory. After a crash, it can be repeated.
+/// Runs [`DataDir::set_aside`] on a marked directory and keeps its seeds. Safe to repeat after a crash.
 ///
 /// # Errors
 /// [`Error::InUse`] while a process has it open, [`Error::Disk`].

@@ -1,7 +1,6 @@
-//! Reads a data directory of release `1b0962f`, which kept its log in LMDB. Nothing in it is
-//! written.
+//! Reads a data directory of release `1b0962f`, which kept its log in LMDB. The directory is only read.
 //!
-//! Its state uses the current storage format. A log record has the key `shard u32 | index u64`,
+//! That release's state uses the current storage format. A log record has the key `shard u32 | index u64`,
 //! big-endian, and this value, little-endian:
 //!
 //! ```text
@@ -91,7 +90,7 @@ pub struct LegacyNode {
     pub identity: Identity,
     /// What its state has applied.
     pub applied: Applied,
-    /// The last entry that it has, applied or not.
+    /// The node's last log entry, applied or not.
     pub last: LogId,
     log: Environment,
     state: Environment,
@@ -196,8 +195,7 @@ impl LegacyNode {
         ))
     }
 
-    /// A row's value. `verified` is the log entry that was verified last: many bodies can share
-    /// one.
+    /// A row's value. `verified` is the index of the last verified log entry, which saves verifying an entry again for each body in it.
     fn value<'a>(
         &'a self,
         key: &[u8],

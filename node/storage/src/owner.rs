@@ -22,7 +22,7 @@ pub(crate) const FORMAT: u16 = 1;
 const MAGIC: &[u8; 4] = b"QOWN";
 const BYTES: usize = 40;
 
-/// The row for an environment of `identity`.
+/// Encodes the owner record for `identity`.
 pub(crate) fn encode(identity: &Identity) -> [u8; BYTES] {
     let mut row = [0; BYTES];
     row[..4].copy_from_slice(MAGIC);

@@ -122,8 +122,7 @@ impl Preallocation {
             return Err(error);
         }
         // No sync is needed, although a truncated file counts as corrupt on open. Nothing refers to
-        // the new range until LMDB writes to it, and LMDB syncs that data, and with it the file's
-        // length, before the meta page that refers to it.
+        // the new range until LMDB writes to it, and LMDB syncs its data, which includes the file's length, before the meta page that refers to that data.
         self.len.store(to, Ordering::Relaxed);
         Ok(())
     }
@@ -180,7 +179,7 @@ pub(crate) fn reserve(file: &File, from: u64, bytes: u64) -> io::Result<()> {
     }
 }
 
-/// Always unsupported, so the caller writes zeros instead.
+/// Always fails as unsupported outside Linux, so that the caller writes zeros instead.
 #[cfg(not(target_os = "linux"))]
 pub(crate) fn reserve(_: &File, _: u64, _: u64) -> io::Result<()> {
     Err(ErrorKind::Unsupported.into())

@@ -1,5 +1,5 @@
 //! The directories of a node's replicas of data shards. Each is a complete data directory,
-//! `shards/<id>`, with its own identity. Shard 0 has the root.
+//! `shards/<id>`, with its own identity. Shard 0 uses the root directory.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -36,8 +36,7 @@ pub fn list(root: &Path) -> Result<Vec<u32>, Error> {
     Ok(ids)
 }
 
-/// Deletes a replica. It is renamed first, so that a crash leaves all of it or nothing that
-/// [`list`] finds.
+/// Deletes a replica. Its directory is renamed first, so that after a crash [`list`] finds either the whole replica or none of it.
 ///
 /// # Errors
 /// [`Error::InUse`] while it is open, [`Error::Disk`].

@@ -103,7 +103,7 @@ impl FreeSpace {
     }
 }
 
-/// For example, `12 MiB free (reserve: 64 MiB) on disk`.
+/// Formats as, for example, `12 MiB free (reserve: 64 MiB) on disk`.
 impl fmt::Display for FreeSpace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let place = match self.bound {
@@ -140,9 +140,9 @@ impl fmt::Display for Size {
 /// The bytes that an environment still has to store for accepted data.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Owed {
-    /// On its volume.
+    /// The bytes that count against the volume's free space.
     pub volume_bytes: u64,
-    /// Within its quota.
+    /// The bytes that count against the quota.
     pub quota_bytes: u64,
 }
 

@@ -84,7 +84,7 @@ impl DiskRunner for Quick {
     }
 }
 
-/// Counts instead of aborting.
+/// An `OnFatal` callback that counts its calls instead of aborting, and the counter.
 pub(crate) fn counting_on_fatal() -> (OnFatal, Arc<AtomicUsize>) {
     let count = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&count);

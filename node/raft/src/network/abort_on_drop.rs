@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 /// A request stream that ends when its [`AbortOnDrop`] is dropped.
 pub(super) struct Abortable<S>(Arc<RequestSlot<S>>);
 
-/// Drops the requests when it is dropped, even if tonic still holds the stream.
+/// A guard that drops the request stream when it is dropped itself, even if tonic still holds the stream.
 pub(super) struct AbortOnDrop<S>(Arc<RequestSlot<S>>);
 
 struct RequestSlot<S> {

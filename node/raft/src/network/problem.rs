@@ -12,7 +12,7 @@ impl Problem {
             .is_none_or(|before| before != problem)
     }
 
-    /// Call after a successful request.
+    /// Forgets the last problem. Call this after a successful request.
     pub fn clear(&mut self) {
         self.0 = None;
     }

@@ -27,7 +27,7 @@ pub(super) fn message_bytes(request: &AppendEntriesRequest<Types>) -> usize {
         .sum()
 }
 
-/// Ends with an error on a reset, which makes openraft discard its in-flight entries.
+/// Passes `answers` through until a reset is requested, then yields an error, which makes openraft discard its in-flight entries.
 pub(super) fn until_reset<S: Stream<Item = StreamItem> + Send + Unpin>(
     mut answers: S,
     asked: impl Future<Output = ()> + Send,
@@ -44,7 +44,7 @@ pub(super) fn until_reset<S: Stream<Item = StreamItem> + Send + Unpin>(
     })
 }
 
-/// Ends once this node has voted in a term later than `term`. openraft stops its replication task
+/// Ends `input` once this node has voted in a term later than `term`. openraft stops its replication task
 /// slightly later. Meanwhile the task could continue from an entry that the new leader has
 /// replaced, which trips openraft's debug assertions.
 pub(super) fn until_deposed<S: Stream + Unpin>(

@@ -10,11 +10,9 @@ use super::{HAND_OVER_TIMEOUT, Replica};
 use crate::throttle::Throttle;
 use crate::upkeep::{Last, SoFar, Upkeep, Work};
 
-/// How long a poll waits for completion. Shorter than the time after which a client also tries
-/// another node.
+/// How long a poll waits for completion. This must be shorter than the delay after which a client also tries another node.
 const WAIT_TIMEOUT: Duration = Duration::from_millis(200);
-/// A scrub that has not been polled for this long yields to other work, since at a low rate it
-/// takes days.
+/// A scrub that has not been polled for this long may be replaced by another job. At a low rate, a scrub would otherwise block other jobs for days.
 const ABANDONED_AFTER: Duration = Duration::from_secs(3);
 
 fn running(last: &Last) -> Option<Upkeep> {
@@ -25,8 +23,7 @@ fn running(last: &Last) -> Option<Upkeep> {
 }
 
 impl Replica {
-    /// Starts the work unless it is the most recently requested one. Waits briefly, then returns
-    /// its progress.
+    /// Starts the job `asked`, or only polls it if it is already the latest job. Waits briefly, then returns its progress.
     ///
     /// # Errors
     /// The reason for the failure, phrased to follow this node's name.
@@ -80,7 +77,7 @@ impl Replica {
         }
     }
 
-    /// Publishes the progress, unless other work has superseded this one.
+    /// Publishes a job's progress, unless another job has replaced it.
     fn report(&self, upkeep: Upkeep, outcome: Result<SoFar, String>) {
         self.0.upkeep.send_modify(|last| {
             if running(last) == Some(upkeep) {
@@ -89,7 +86,7 @@ impl Replica {
         });
     }
 
-    /// Hands over leadership first, because compaction may block applying. The log keeps accepting
+    /// Compacts the state and returns the bytes freed. Hands over leadership first, because entries may not be applied during compaction. The log keeps accepting
     /// entries and still counts towards the quorum.
     async fn compact(&self) -> Result<u64, Error> {
         self.0.health.set_compacting(true);

@@ -103,7 +103,7 @@ impl Replica {
             heard,
             resets,
             refusal: watch::Sender::new(None),
-            // Every append wakes it on a follower.
+            // The watcher is a chained task, because on a follower every append wakes it.
             tasks: Mutex::new(vec![quorate_chain::spawn(watcher)]),
             is_shut_down: watch::Sender::new(false),
             under_way,
@@ -140,8 +140,7 @@ fn check_version(state: &State, gate: &Gate) -> Result<(), Error> {
     Ok(())
 }
 
-/// The startup error. Prefers corruption or unreadable data recorded in the gate to openraft's
-/// vaguer error.
+/// Builds the error for a failed start. If the gate has recorded corrupt or unreadable data, reports that instead of openraft's vaguer error.
 fn startup_error(gate: &Gate, e: &impl ToString) -> Error {
     match gate.end().why() {
         Some(Fatal::Damaged(e)) => Error::Damaged(e),

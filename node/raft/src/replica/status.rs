@@ -104,8 +104,7 @@ impl Replica {
         (self.0.wall_ms)()
     }
 
-    /// The time according to the voters' clocks, as far as this node has learned them as a
-    /// candidate or a leader.
+    /// The time according to the voters' clocks, which this node learns only while it is a candidate or the leader.
     pub fn agreed_time(&self) -> AgreedTime {
         let voters = self
             .0
@@ -121,7 +120,7 @@ impl Replica {
             .agreed(self.0.me.node_id, self.wall_ms(), &voters)
     }
 
-    /// Whether its disk is healthy and it is not drained.
+    /// Whether this node is fit to lead: its disk is healthy and it is not drained.
     pub fn may_lead(&self) -> bool {
         !self
             .0
@@ -178,7 +177,7 @@ impl Replica {
     /// it receives one.
     pub(crate) fn send_heartbeat_now(&self) {
         if self.0.leadership.borrow().mine {
-            // If Raft's queue is full, the member waits for the interval.
+            // If Raft's queue is full, the member waits for the next regular heartbeat.
             let _ = futures::FutureExt::now_or_never(self.0.raft.trigger().heartbeat());
         }
     }
@@ -237,7 +236,7 @@ impl Replica {
         u32::try_from(rank).ok()
     }
 
-    /// Incarnation of a member, if it is one.
+    /// The incarnation of node `id`; `None` if it is not a member.
     pub(crate) fn incarnation_of(&self, id: u64) -> Option<[u8; 16]> {
         let membership = self
             .0

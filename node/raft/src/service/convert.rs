@@ -28,7 +28,7 @@ pub(super) fn new_node(request: wire::JoinRequest) -> Result<NewNode, Status> {
     })
 }
 
-/// Candidates of older releases do not name the leader that handed over to them, so the voter's
+/// Converts a vote request from the wire format. Candidates of older releases do not name the leader that handed over to them, so the voter's
 /// `own` vote is used instead.
 pub(super) fn vote_request(
     request: wire::VoteRequest,

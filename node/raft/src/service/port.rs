@@ -1,5 +1,5 @@
 //! The HTTP/2 server of the peer port. Unlike tonic's, it runs connections and replication streams
-//! as [chained tasks](quorate_chain), and gives those streams their frames uncopied.
+//! as [chained tasks](quorate_chain), and passes HTTP/2 frames to those streams without copying them.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -34,7 +34,7 @@ use crate::peers::{
 use crate::runtime::Executor;
 use crate::transport::BoxedIo;
 
-/// The limit on concurrent calls per peer connection: one stream and a few unary calls.
+/// The limit on concurrent calls per peer connection. A peer needs only one stream and a few unary calls.
 const STREAMS_PER_CONNECTION_MAX: u32 = 64;
 
 /// The services of the peer port.
@@ -45,7 +45,7 @@ pub struct Port {
 }
 
 impl Port {
-    /// The peer API, beside `others`.
+    /// Combines the peer API with the services in `others`.
     pub fn new(api: PeerApi, others: Routes) -> Self {
         let service = PeerServer::new(api.clone())
             .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
@@ -74,7 +74,7 @@ impl Port {
         })
     }
 
-    /// The peer notices a failed connection, and opens another.
+    /// Serves one connection. Errors are ignored, because the peer notices a failed connection and opens another.
     async fn serve_connection(self, io: BoxedIo, stop: CancellationToken) {
         let connection = http2::Builder::new(Executor)
             .timer(TokioTimer::new())
@@ -101,7 +101,7 @@ impl Port {
                 .await
                 .unwrap_or_else(Status::into_http));
         }
-        // An ordinary task, because these calls may take long.
+        // Run other calls in an ordinary task instead of a chained one, because they may take long.
         let handler = AbortOnDropHandle::new(tokio::spawn(self.routes.oneshot(request)));
         handler
             .await

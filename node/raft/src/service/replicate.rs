@@ -16,7 +16,7 @@ use crate::unanswered;
 pub(super) type Answers = BoxStream<'static, Result<wire::AppendResponse, Status>>;
 
 impl PeerApi {
-    /// Passes the requests to the replica that the first one names.
+    /// Passes a stream of append requests to the replica named by the first request's route.
     pub(super) async fn replicate(
         &self,
         mut requests: impl Stream<Item = Result<wire::AppendRequest, Status>> + Send + Unpin + 'static,

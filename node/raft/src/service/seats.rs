@@ -23,7 +23,7 @@ pub(super) struct PeerApiState {
     is_drained: AtomicBool,
 }
 
-/// The node in one shard. A data node has an identity in shard 0, but no replica.
+/// This node's identity and replica in one shard. A data node has an identity in shard 0, but no replica.
 #[derive(Clone)]
 pub(super) struct Seat {
     pub(super) incarnation: [u8; 16],
@@ -106,7 +106,7 @@ impl PeerApi {
         self.0.is_drained.load(Ordering::Relaxed)
     }
 
-    /// [`Replica::drain`] for every replica, also for those that start later.
+    /// Calls [`Replica::drain`] on every replica. The setting also applies to replicas that start later.
     pub async fn drain_all(&self, drained: bool) {
         self.0.is_drained.store(drained, Ordering::Relaxed);
         join_all(self.replicas().iter().map(|replica| replica.drain(drained))).await;
@@ -138,7 +138,7 @@ impl PeerApi {
         }
     }
 
-    /// The replica that a request is meant for, if it is meant for this node at all.
+    /// Finds the replica that a request is addressed to. Fails if the request is for another node.
     pub(super) fn replica(&self, route: Option<wire::Route>) -> Result<Replica, Status> {
         let route = route.ok_or_else(|| Status::invalid_argument("the request has no route"))?;
         let replica = {
@@ -179,8 +179,7 @@ impl PeerApi {
     }
 }
 
-/// Whether a recovery may have excluded this sender, which is not a known member. A newer member
-/// would have a higher id than the known ones, and could not lead without a sole voter knowing.
+/// Whether a recovery may have excluded this sender, which is not a known member. The sender could also be a member that this node has not heard of yet. But such a member would have a higher id than all known ones, and cannot be leading if this node is the only voter.
 fn is_excluded_by_recovery(replica: &Replica, sender: u64) -> bool {
     let membership = replica.membership();
     let is_sole_voter =

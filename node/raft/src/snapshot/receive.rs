@@ -150,10 +150,7 @@ fn to_status(e: ReceiveError) -> Status {
 
 /// Whether the durable log already covers `last`. It must contain that exact entry, not merely
 /// reach its index: a later leader that never had `last` may have written another entry there (Raft
-/// paper, figure 8). Purged entries are committed, as is everything in a snapshot. A leader that
-/// has purged its log and does not know a follower's progress may send a needless snapshot.
-/// openraft would then move back to the snapshot's end, which trips its debug assertions. If the
-/// vote differs, openraft decides.
+/// paper, figure 8). A purged index counts as covered, because purged entries are committed, as is everything in a snapshot. This check exists because a leader that has purged its log and does not know a follower's progress may send a needless snapshot. Installing it would move openraft back to the snapshot's end, which trips its debug assertions. Returns false if the log's vote is not `vote`, which leaves the decision to openraft.
 fn log_covers(log: &ShardLog, vote: &Vote, last: &LogId) -> Result<bool, Error> {
     let last = log_id_to_store(last);
     if log.vote() != Some(vote_to_store(vote))
@@ -270,7 +267,7 @@ mod tests {
     }
 
     /// Raft, figure 8: S1 wrote X in term 2, to a minority. S5 led term 3 with other votes and
-    /// wrote Y there. S1 leads again, in term 4, commits X by an entry of its own behind it, and
+    /// wrote Y there. S1 leads again, in term 4, commits X by appending an entry after it, and
     /// sends S5 a snapshot that ends at X. S5 has Y, whose term is higher and whose index is the
     /// same, and must not say that it has X.
     #[tokio::test]

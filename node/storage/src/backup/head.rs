@@ -21,9 +21,9 @@ pub struct Head {
     pub cluster_id: [u8; 16],
     /// The shard.
     pub shard: u32,
-    /// The last entry whose effects it includes.
+    /// The last entry whose effects the backup includes.
     pub last: LogId,
-    /// Replicated time at that entry, in milliseconds since 1970.
+    /// Replicated time at the entry `last`, in milliseconds since 1970.
     pub time_ms: u64,
     /// The active version, which a build must support to restore the backup.
     pub version: u32,
@@ -31,7 +31,7 @@ pub struct Head {
     pub digest: [u8; 16],
     /// The approximate disk space that the rows need, in bytes.
     pub state_bytes: u64,
-    /// The version of the build that created it.
+    /// The version of the build that created the backup.
     pub program: String,
 }
 

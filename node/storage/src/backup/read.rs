@@ -20,7 +20,7 @@ const COMPRESSION_MAGICS: [(&[u8], &str); 4] = [
 /// A verified backup, or one shard's section of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Summary {
-    /// Its metadata. For a whole backup, that of shard 0.
+    /// The section's metadata. A whole backup uses the metadata of shard 0.
     pub head: Head,
     /// How many rows it has.
     pub rows: u64,
@@ -35,7 +35,7 @@ pub struct Summary {
 pub enum Piece {
     /// The start of a shard's section.
     Head(Head),
-    /// Rows of that shard.
+    /// A chunk of the current section's rows.
     Chunk(Bytes),
     /// The end of a verified section.
     End(Summary),

@@ -32,11 +32,11 @@ pub(crate) const BATCH_HEADER_BYTES: usize = 48;
 const CHECKSUMMED_BYTES: usize = 40;
 const VERSION: u16 = 1;
 const MAGIC: &[u8; 4] = b"QBAT";
-/// A larger buffer is freed after use.
+/// The largest write buffer that is kept for the next batch. A larger one is freed after use.
 const BUFFER_BYTES_KEPT: usize = 4 << 20;
 /// The most that is read ahead at once when records are small or every block is scanned.
 const WINDOW_BYTES: u64 = 2 << 20;
-/// After skipping a payload this large, only two blocks are read, since the next payload is
+/// The payload size that turns off read-ahead. After skipping such a payload, only two blocks are read, since the next payload is
 /// probably large too.
 const SKIP_BYTES: u64 = 32 << 10;
 
@@ -74,8 +74,7 @@ pub(crate) struct Buffer {
 }
 
 impl Buffer {
-    /// Encodes a batch for this segment and chain position. Returns each record's offset in it, and
-    /// its checksum.
+    /// Encodes a batch for this segment and chain position. Returns each record's offset in the batch, and the batch's checksum.
     pub fn fill(
         &mut self,
         segment: u32,

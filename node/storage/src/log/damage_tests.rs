@@ -129,7 +129,7 @@ fn log_with_a_sparse_hole_before_later_batches_is_reported_as_corrupt() {
     assert!(matches!(opened.map(drop), Err(Error::Corrupt { .. })));
 }
 
-/// Every byte of the last three batches.
+/// Corrupts each used byte of the last three batches in turn.
 #[test]
 fn single_corrupt_byte_loses_at_most_the_in_flight_write() {
     let appends = one_by_one(5, 40);
@@ -192,7 +192,7 @@ fn torn_batch_does_not_reappear_after_later_appends() {
                 .unwrap();
             shard.wait_durable(1).await.unwrap();
         });
-        // The second crash comes before the summary of the first segment.
+        // Simulate a second crash before the first segment's summary was written.
         let mut bytes = fs::read(&log.file).unwrap();
         bytes[block(63)].fill(0);
         match log.with(&bytes) {

@@ -28,8 +28,7 @@ impl Live {
         self.last_number()
     }
 
-    /// Removes the last segment if no batch could be written to it, since its number would be
-    /// missing on disk.
+    /// Removes the last segment if no batch could be written to it. Keeping it would leave a gap in the segment numbers on disk.
     pub fn pop_empty(&mut self) -> Option<Arc<Segment>> {
         if self.at == 0 {
             self.segments.pop_back().map(|(segment, _)| segment)

@@ -19,7 +19,7 @@ pub(crate) struct Memory {
     pub vote: Option<Vote>,
     /// The last record on disk.
     pub flushed: Option<LogId>,
-    /// The records on disk. Only the writer updates it, so it may briefly include truncated or
+    /// The locations of the records on disk. Only the writer updates this index, so it may briefly include truncated or
     /// purged records.
     pub index: Index,
     /// Recent records without a gap, up to `last`.
@@ -105,8 +105,7 @@ impl Memory {
         }
     }
 
-    /// Records a completed write and its `new` records, and evicts durable records from the tail if
-    /// it is too large.
+    /// Records a completed write and its `new` records, and evicts durable records while the tail is too large.
     pub fn flushed(&mut self, head: &Head, new: Vec<(LogId, Place)>, tail_bytes_max: u64) {
         new.into_iter()
             .for_each(|(id, place)| self.index.push(id, place));

@@ -1,5 +1,4 @@
-//! Keeps only the most recently used segment files open, so that descriptors do not grow with the
-//! backlog.
+//! Keeps only the most recently used segment files open, so that the number of descriptors does not grow with the backlog.
 
 use std::fs::File;
 use std::io;
@@ -21,7 +20,7 @@ pub(super) type FileId = (u64, u64);
 pub(super) struct Handles {
     pub id: FileId,
     pub file: File,
-    /// Bypasses the page cache, where the file system can.
+    /// A descriptor that bypasses the page cache, if the file system supports that.
     pub direct: Option<File>,
 }
 
@@ -46,7 +45,7 @@ impl OpenFiles {
         Ok(handles)
     }
 
-    /// Reopens the file if it was closed. Another file at its path counts as missing.
+    /// Returns a file's descriptors, reopening the file if it was closed. Fails with `NotFound` if another file has replaced it.
     pub(super) fn get(&self, path: &Path, id: FileId) -> io::Result<Arc<Handles>> {
         {
             let mut open = self.0.lock();
@@ -63,7 +62,7 @@ impl OpenFiles {
         Ok(handles)
     }
 
-    /// A deleted file keeps its disk space while it is open.
+    /// Closes a file. Needed on deletion, because a deleted file keeps its disk space while it is open.
     pub(super) fn close(&self, id: FileId) {
         self.0.lock().retain(|handles| handles.id != id);
     }

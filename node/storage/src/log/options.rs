@@ -8,10 +8,9 @@ use crate::OnFatal;
 pub struct LogOptions {
     /// The size limit of all segments together. At the limit, writes wait for space.
     pub max_bytes: u64,
-    /// The size of its segment files.
+    /// The size range of the segment files.
     pub segment: SegmentSize,
-    /// The size, to within one segment, to which the files are preallocated from the first purge
-    /// on, if the volume has ample space. A backlog can grow them further. With 0, they grow only
+    /// The total size to preallocate for the segment files, to within one segment. Preallocation starts at the first purge, if the volume has ample space. A backlog can grow the files further. With 0, they grow only
     /// when a segment is needed.
     pub steady_bytes: u64,
     /// The number of records between interim segment summaries; at least 1. Startup scans the

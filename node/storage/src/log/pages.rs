@@ -5,7 +5,7 @@ use std::ops::{Deref, DerefMut, Range};
 
 use memmap2::MmapMut;
 
-/// A huge page of x86-64, and of AArch64 with pages of 4 KiB.
+/// The size of a huge page on x86-64, and on AArch64 with 4 KiB pages.
 const HUGE_BYTES: usize = 2 << 20;
 /// Buffers up to this size use ordinary pages.
 const SMALL_BYTES: usize = 64 << 10;

@@ -36,7 +36,7 @@ const AHEAD_BYTES: u64 = 256 << 10;
 /// Whether the page cache keeps what is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Cache {
-    /// Costs a copy, but saves readers a disk read.
+    /// Writes through the page cache. This costs a copy, but saves readers a disk read.
     Keep,
     /// Uses direct I/O if the file system supports it.
     Bypass,
@@ -48,7 +48,7 @@ pub(crate) struct Segment {
     path: PathBuf,
     id: FileId,
     open: OpenFiles,
-    /// Set when the file is deleted, for readers that still hold the segment.
+    /// The open descriptors of a deleted file, kept for readers that still hold the segment.
     removed: Mutex<Option<Arc<Handles>>>,
     /// The bytes available for batches.
     pub len: u64,
@@ -109,7 +109,7 @@ impl Segment {
     }
 
     fn handles(&self) -> io::Result<Arc<Handles>> {
-        // Held while the file is opened, so that it cannot be deleted in between.
+        // Hold the lock while opening the file, so that the file cannot be deleted meanwhile.
         let removed = self.removed.lock();
         removed
             .clone()
@@ -166,8 +166,7 @@ impl Segment {
         file.write_all_at(&end, len)
     }
 
-    /// The never-written range ahead of the next batch to zero-fill now, as offset and length. A
-    /// block's first write also updates file metadata, which takes longer than writing a small
+    /// The offset and length of the unwritten range after `at` that should be zero-filled now, if any. Zero-filling in advance helps because a block's first write also updates file metadata, which takes longer than writing a small
     /// batch.
     pub fn unwritten_ahead(&self, at: u64) -> Option<(u64, usize)> {
         let written = self.written.load(Ordering::Relaxed).max(at);
@@ -202,7 +201,7 @@ impl Segment {
         self.handles()?.file.write_all_at(&[0; BLOCK as usize], at)
     }
 
-    /// Writes blocks at the end, which are on disk when this returns.
+    /// Writes blocks at the end of the segment. They are on disk when this returns.
     pub fn write_end(&self, blocks: &[u8]) -> io::Result<()> {
         self.handles()?
             .file
@@ -222,7 +221,7 @@ impl Segment {
         Ok(bytes)
     }
 
-    /// Reads whole blocks into aligned memory, past the page cache where the file system allows it.
+    /// Reads whole blocks into aligned memory, bypassing the page cache where the file system allows it.
     ///
     /// # Errors
     /// [`Error::Disk`].

@@ -57,7 +57,7 @@ impl ShardLog {
         self.shard.memory.read().purged
     }
 
-    /// The last record appended, or purged if nothing follows it.
+    /// The last appended record, or the last purged one if the log is empty.
     pub fn last(&self) -> Option<LogId> {
         self.shard.memory.read().last
     }
@@ -165,7 +165,7 @@ impl ShardLog {
 
     /// Appends `records`, which follow the last one without a gap (the first of an empty log may
     /// have any index). They can be read when this returns. `done` is called from the writer, in
-    /// the order of the calls, with `Ok` after they are synced. It must be quick. If this returns
+    /// the order of the calls, with `Ok` after the records are synced. `done` must be quick. If this returns
     /// an error, nothing was appended and `done` is not called.
     ///
     /// # Errors
@@ -197,8 +197,7 @@ impl ShardLog {
             bytes,
             done,
         };
-        // Sent under the lock, so that the writer sees the appends in the order in which readers
-        // do.
+        // Sent under the lock, so that the writer and the readers see appends in the same order.
         self.jobs.send(job).map_err(|_| self.closed())?;
         records.into_iter().for_each(|record| memory.push(record));
         self.core.queued.send_modify(|queued| *queued += bytes);
@@ -367,8 +366,7 @@ impl ShardLog {
         }
     }
 
-    /// Writes an extra batch after the last one unless it is already sealed, so that its corruption
-    /// cannot be mistaken for a torn write. Does not wait for the disk.
+    /// Seals the last batch by writing an extra one after it, unless that was already done. Corruption of a sealed batch cannot be mistaken for a torn write. Does not wait for the disk.
     pub fn seal(&self) {
         // A closed log needs no seal.
         let _ = self.send(Job::Seal);

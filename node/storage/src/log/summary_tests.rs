@@ -94,7 +94,7 @@ fn full_segment_is_scanned_only_if_it_has_no_summary() {
     assert_eq!(read(tmp.path()).unwrap(), all);
 }
 
-/// Three segments and a part of the fourth. Only the second and the third have summaries on both
+/// The log fills three segments and part of a fourth. Only the second and the third have summaries on both
 /// sides.
 #[test]
 fn startup_skips_batch_checksums_in_segments_with_consistent_summaries() {
@@ -161,7 +161,7 @@ fn stale_segment_summary_is_ignored() {
     assert_eq!(read(tmp.path()).unwrap(), all);
 }
 
-/// One segment holds all records, and gets an interim summary after every eighth.
+/// Opens a log in which one segment holds all records, with an interim summary every eight records.
 fn open_long(dir: &Path) -> Result<Log, Error> {
     let segment = SegmentSize {
         min_bytes: 1 << 20,
@@ -195,7 +195,7 @@ fn write_long(dir: &Path, indexes: std::ops::Range<u64>) {
     });
 }
 
-/// How many records are read while a bit of each of these bytes is flipped in the first segment.
+/// Flips one bit at each of the offsets `flips` in the first segment, and counts the records that can then be read.
 fn count_with_flips(dir: &Path, flips: &[usize]) -> Result<usize, Error> {
     let path = dir.join("log/segment-1");
     let whole = fs::read(&path).unwrap();

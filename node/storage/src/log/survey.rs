@@ -1,8 +1,7 @@
 //! Determines the order of the segments from their first batches.
 //!
 //! Verifying a batch costs one read per large record. The header of a first batch is therefore
-//! trusted without that check when checksummed summaries confirm it: the previous segment's summary
-//! points to it, and its own points to the next segment. Such a batch was once written completely.
+//! trusted without that check when checksummed summaries confirm it: the previous segment's summary points to this batch, and this segment's summary points to the next segment. Such a batch was once written completely.
 //! Later corruption is detected when a record is read, as in any other batch.
 
 use std::collections::BTreeMap;
@@ -20,7 +19,7 @@ pub(crate) struct Used {
     pub segment: Arc<Segment>,
     /// The chain link of its first batch.
     pub begins: Link,
-    /// May be left over from an earlier use of the segment.
+    /// The segment's summary, which may be left over from an earlier use of the segment.
     pub summary: Option<Summary>,
 }
 
@@ -36,7 +35,7 @@ impl Used {
 /// The segments found on disk.
 #[derive(Default)]
 pub(crate) struct Survey {
-    /// Keyed by segment number in the log.
+    /// The segments that begin with a batch, by their number in the log.
     pub used: BTreeMap<u32, Used>,
     pub free: Vec<Arc<Segment>>,
     /// The highest number in a segment file's name.

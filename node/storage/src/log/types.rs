@@ -43,7 +43,7 @@ pub struct Record {
     pub id: LogId,
     /// What it holds.
     pub kind: Kind,
-    /// Opaque here; under 4 GiB.
+    /// The record's contents, which the log does not interpret. Less than 4 GiB.
     pub payload: Bytes,
 }
 

@@ -147,7 +147,7 @@ impl Touched {
         let inside = head.has_records()
             && head.start <= upto.index
             && head.last.is_some_and(|last| upto.index <= last.index);
-        // Purged beyond its end, the log begins anew.
+        // A purge beyond the end of the log restarts the checksum chain at 0.
         let sum = if inside { self.checksum_of(upto)? } else { 0 };
         let head = &mut self.head;
         head.purged = Some(upto);

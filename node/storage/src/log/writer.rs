@@ -49,7 +49,7 @@ pub(crate) struct Writer {
     /// Whether the last batch is a seal, whose loss would be harmless.
     sealed: bool,
     queue: mpsc::UnboundedReceiver<Job>,
-    /// Taken from the queue and not yet in a batch.
+    /// Jobs that were taken from the queue and are not in a batch yet.
     waiting: VecDeque<Job>,
     runner: Arc<dyn DiskRunner>,
 }
@@ -59,7 +59,7 @@ pub(crate) async fn run(mut writer: Writer) {
     let end = writer.serve().await;
     writer.core.stop(end.clone());
     writer.queue.close();
-    // Not `try_recv`: a job that the queue accepted before it was closed may still be on its way.
+    // Use `recv`, not `try_recv`: a job that the queue accepted before it was closed may still be on its way.
     while let Some(job) = unconstrained(writer.queue.recv()).await {
         writer.waiting.push_back(job);
     }
@@ -199,8 +199,7 @@ impl Writer {
         if buggify("storage/writer/late_callbacks") {
             self.runner.pause(LATE).await;
         }
-        // In one tight loop: a completion that trails the one before wakes Raft's task a second
-        // time.
+        // Complete all jobs in one tight loop: a pause between two completions would wake Raft's task twice.
         let votes = batch.iter().any(|job| matches!(job, Job::Vote { .. }));
         let finish = || batch.into_iter().for_each(|job| job.finish(Ok(())));
         quorate_chain::lend_thread(finish, || self.waiting.is_empty() && self.queue.is_empty());
@@ -313,8 +312,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Consumers read a backlog from the leader, so only its own records are worth a copy in the
-    /// page cache.
+    /// Decides whether a batch goes through the page cache. Consumers read backlogs from the leader, so only large batches that this node writes as the leader are worth caching.
     fn cache_policy(&self, work: &Work) -> Cache {
         let leads = work
             .records

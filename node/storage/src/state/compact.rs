@@ -44,7 +44,7 @@ impl Flusher {
                 "it is receiving a snapshot, which also compacts the state".into(),
             ));
         }
-        // The copy must not use the log's reserve for settles.
+        // The copy must not use the disk space that the log reserves for settles.
         let needed = old.quota(0).used_bytes;
         let free = old
             .look()
@@ -95,7 +95,7 @@ impl Flusher {
     }
 
     async fn copy_part(&self, part: Part, old: &Map, fresh: &mut Fresh) -> Result<(), Error> {
-        // A transaction needs space for everything that it adds, so use small ones in a small map.
+        // A transaction needs space for everything that it adds, so use small transactions in a small map.
         let bytes_max = GROUP_BYTES.min(old.quota(0).limit_bytes / 32);
         let mut after = Vec::new();
         while !old.has_timed_out() {

@@ -8,11 +8,10 @@ use parking_lot::Mutex;
 
 /// The cache's size limit, counting both the compressed and the decompressed form.
 const BYTES_MAX: usize = 4 << 20;
-/// Bounds the linear search.
+/// The maximum number of cached blocks, which bounds the linear search.
 const BLOCKS_MAX: usize = 64;
 
-/// Compressed blocks with their contents, the last used at the end. A block is compared as a whole,
-/// because a user could make the checksums of two collide.
+/// Compressed blocks with their contents, the most recently used last. Lookups compare whole blocks, because a user could craft two blocks with the same checksum.
 #[derive(Default)]
 pub(crate) struct Decompressed(Mutex<VecDeque<(Box<[u8]>, Bytes)>>);
 

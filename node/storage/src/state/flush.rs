@@ -31,7 +31,7 @@ pub(super) struct Flusher {
     pub(super) runner: Arc<dyn DiskRunner>,
     /// The incoming snapshot.
     pub(super) fresh: Option<Fresh>,
-    /// Whether that snapshot is complete, so that its installation must not fail.
+    /// Whether the incoming snapshot has fully arrived. From then on, its installation must not fail.
     pub(super) is_complete: bool,
 }
 
@@ -145,7 +145,7 @@ impl Flusher {
     }
 
     /// Copies some bodies from the log into their rows, and returns whether more remain. Gives up
-    /// if space runs out, because the flush queued behind it may free some.
+    /// if space runs out, because waiting would block the next flush, which may free space.
     async fn bring_in(&self, upto: u64) -> Result<bool, Error> {
         match self.move_bodies_from_log(upto) {
             Ok(more) => Ok(more),
@@ -164,8 +164,7 @@ impl Flusher {
         let core = &*self.core;
         let mut needed = Needed::default();
         let before = core.levels.read_recursive().needed.bytes;
-        // A transaction needs its new pages before it frees the old ones, so use small ones in a
-        // small map.
+        // A transaction needs its new pages before it frees the old ones, so use small transactions in a small map.
         let bytes_max = BRING_IN_BYTES.min(core.map().quota(0).limit_bytes / 32);
         let mut fill = |map: &Map, txn: &mut heed::RwTxn| {
             needed.bytes = before;
@@ -234,8 +233,7 @@ impl Flusher {
     }
 }
 
-/// Writes rows. `in_log` is the total size of the bodies referenced in the log; returns its updated
-/// value.
+/// Writes rows. `in_log` is the total size of the bodies that rows reference in the log. Returns the new total.
 fn put_rows<'a>(
     shard: ShardId,
     map: &Map,

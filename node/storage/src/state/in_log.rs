@@ -1,6 +1,4 @@
-//! Keeps message bodies in the Raft log instead of copying them into the state. A row points to the
-//! body, so it is written once, and never again if the message is acknowledged before that part of
-//! the log is purged.
+//! Keeps message bodies in the Raft log instead of copying them into the state. A row only points to the body in the log. The body is thus written to disk just once, provided that the message is acknowledged before that part of the log is purged.
 //!
 //! The LMDB table `in_log` tracks the records that are still referenced. Its keys are
 //! `index u64 BE | key of the row`, and its values `length u32 LE | xxh3-64 of key and length`. It
@@ -17,7 +15,7 @@ use crate::error::Error;
 use crate::log::ShardLog;
 use crate::map::{FillError, Map};
 
-/// Smaller bodies are stored inline, because a reference would cost about as much.
+/// The smallest body that stays in the log. A smaller one is stored in its row, because a reference would take about as much space.
 const BYTES_MIN: usize = 256;
 
 /// A value's location in the log.
@@ -69,7 +67,7 @@ pub(crate) struct Entry {
 
 impl Entry {
     /// The location of `value` in this entry, if it is a slice of the entry and a message body.
-    /// Only body rows are written just once.
+    /// Only bodies qualify, because other rows may be rewritten.
     pub fn place(&self, key: &[u8], value: &Bytes) -> Option<Place> {
         let offset = (value.as_ptr() as usize).checked_sub(self.payload.as_ptr() as usize)?;
         let inside = offset + value.len() <= self.payload.len();

@@ -160,8 +160,7 @@ impl Installer {
     }
 }
 
-/// A completely received snapshot. No other can start until it is installed or dropped, because
-/// Raft changes its log before the installation and stops if that fails.
+/// A completely received snapshot. No other snapshot can start until this one is installed or dropped, because Raft changes its log beforehand and stops if the installation then fails.
 pub struct Arrived(Installer);
 
 impl Arrived {

@@ -4,7 +4,7 @@
 use std::cmp::Ordering;
 use std::ops::Deref;
 
-/// Only keys that contain names are longer than this.
+/// The number of key bytes that are stored inline. Only keys that contain names are longer.
 const HEAD_BYTES: usize = 40;
 
 /// A row key, ordered bytewise.

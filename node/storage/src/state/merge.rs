@@ -15,7 +15,7 @@ use super::shared::{Core, Levels};
 use crate::error::Error;
 use crate::map::{HeldView, Map};
 
-/// Overlays over the disk: the running entry's, the active one, the one that is being flushed.
+/// The maximum number of overlays above the disk: the current entry's, the active one, and the one being flushed.
 const LEVELS_MAX: usize = 3;
 
 /// A row as the machine reads it.
@@ -45,7 +45,7 @@ pub(crate) struct Disk<'a> {
 }
 
 impl<'a> Disk<'a> {
-    /// The caller must hold `levels` as long as this value, so that the merged view stays
+    /// Creates the disk level. The caller must keep `levels` locked while this value exists, so that the merged view stays
     /// consistent although the transaction opens later.
     pub fn new(core: &'a Core, levels: &Levels) -> Disk<'a> {
         Disk {
@@ -87,7 +87,7 @@ impl<'a> Disk<'a> {
     }
 }
 
-/// The value at `key`. `overlays` from new to old.
+/// The value at `key`. `overlays` are ordered from newest to oldest.
 pub(crate) fn get(overlays: &[&Overlay], disk: &Disk, key: &[u8]) -> Result<Option<Bytes>, Error> {
     let sought = Key::new(key);
     for overlay in overlays {

@@ -191,8 +191,7 @@ impl State {
     }
 
     /// Copies bodies from the records up to `upto` into their rows, as far as space allows, so that
-    /// those records can be purged. Records that a snapshot references stay needed until it is
-    /// sent.
+    /// those records can be purged. Records that an outgoing snapshot references cannot be purged until the snapshot has been sent.
     ///
     /// # Errors
     /// As [`flush`](State::flush), and [`Error::Corrupt`].
@@ -230,9 +229,7 @@ impl State {
         wait.await.unwrap_or_else(|_| Err(self.closed()))
     }
 
-    /// Copies the rows into a new file and removes the old one, whose free pages go back to the
-    /// file system. Reading goes on meanwhile, and applying until the overlays are full. A crash
-    /// leaves either file.
+    /// Copies the rows into a new file and removes the old one, which returns its free pages to the file system. Reads continue meanwhile, and entries can be applied until the overlays are full. After a crash, the state is complete in either the old file or the new one.
     ///
     /// # Errors
     /// [`Error::NotCompacted`], [`Error::Corrupt`], or why the state stopped.
@@ -254,30 +251,28 @@ impl State {
         wait.await.unwrap_or_else(|_| Err(self.closed()))
     }
 
-    /// Bytes of its file up to the last page that was ever used; what [`quota`](State::quota) does
-    /// not count as used is free.
+    /// The size of the state's file up to the last page that was ever used, in bytes. Subtracting the used bytes of [`quota`](State::quota) gives the size of the free pages.
     pub fn file_bytes(&self) -> u64 {
         self.core.map().file_bytes()
     }
 
-    /// Whether a flush is waiting for space or for the map to grow. Either may require all
-    /// snapshots to end.
+    /// Whether a flush is waiting for space or for the map to grow. Either wait may last until all outgoing snapshots have ended.
     pub fn is_held_up(&self) -> bool {
         self.core.map().is_held_up()
     }
 
-    /// The data directory that it is in.
+    /// The data directory that holds the state.
     pub fn data_dir(&self) -> &std::path::Path {
         self.core.dir.path()
     }
 
-    /// The shard whose state it is.
+    /// The shard that this state belongs to.
     pub fn shard(&self) -> ShardId {
         self.core.shard
     }
 
     /// The quota usage of the shard's environment. The owed bytes include unflushed rows and all
-    /// bodies in the log, which may have to be copied out of it.
+    /// bodies in the log, which may have to be copied into the state.
     pub fn quota(&self) -> Quota {
         self.core
             .map()

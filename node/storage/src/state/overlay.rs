@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::key::Key;
 use super::row::Value;
 
-/// Smaller values are copied out of their entry. A long-lived row would otherwise keep the whole
+/// Values below this size are copied out of their log entry. A long-lived row would otherwise keep the whole
 /// entry in memory, which can be hundreds of times larger.
 const COPY_BELOW: usize = 16 << 10;
 /// The approximate memory overhead of one row, for the tree and the value's buffer.
@@ -22,7 +22,7 @@ pub(crate) struct Overlay {
 }
 
 impl Overlay {
-    /// About how much memory it takes, in bytes.
+    /// The overlay's approximate memory use, in bytes.
     pub fn cost(&self) -> u64 {
         self.cost
     }
@@ -63,8 +63,7 @@ impl Overlay {
         }
     }
 
-    /// The changes from `key` on, ascending. The tree is searched once: a second bound would cost
-    /// as much again.
+    /// The changes from `key` on, ascending. There is no upper bound, because that would cost a second search of the tree.
     pub fn from(&self, key: &Key) -> impl Iterator<Item = (&Key, &Option<Value>)> {
         self.rows.range(key..)
     }

@@ -20,7 +20,7 @@ pub struct Scrub {
 enum At {
     #[default]
     Beginning,
-    /// `end` is fixed at the start, because a busy cluster writes faster than a scrub reads.
+    /// Checking the log records `next..end`. `end` is fixed when the scrub starts, because a busy cluster writes faster than a scrub reads.
     Log {
         next: u64,
         end: u64,

@@ -28,7 +28,7 @@ pub(crate) struct Core {
     pub runner: Arc<dyn DiskRunner>,
     pub options: StateOptions,
     pub levels: RwLock<Levels>,
-    /// Known empty ranges of the committed rows. An active writer takes them until it commits.
+    /// Known empty ranges of the committed rows. A writer takes this cache, and puts it back when it commits.
     pub gaps: Mutex<Gaps>,
     pub stopped: OnceLock<Error>,
     pub bodies: Bodies,
@@ -106,17 +106,17 @@ impl Core {
 
 /// The overlays, the environment below them, and the entries that they reflect.
 pub(crate) struct Levels {
-    /// Replaced when a snapshot is installed. A short read transaction on it requires the lock on
+    /// The LMDB environment, which a snapshot or a compaction replaces. A short read transaction on it requires the lock on
     /// the levels.
     pub map: Arc<Map>,
     pub active: Overlay,
-    /// Being flushed, with what was applied when it was frozen.
+    /// The overlay being flushed, with the last applied entry and membership at the time it was frozen.
     pub frozen: Option<(Arc<Overlay>, Applied)>,
     pub applied: Applied,
     pub flushed: Option<LogId>,
     /// The log data that the rows on disk reference.
     pub needed: Needed,
-    /// Rows on disk below both overlays.
+    /// The number of rows on disk, ignoring both overlays.
     pub disk_rows: u64,
     /// Whether a flush of the active overlay was already requested.
     pub flush_asked: bool,

@@ -50,7 +50,7 @@ pub struct Chunk {
     pub bytes: Bytes,
     /// The number of rows in it.
     pub rows: u64,
-    /// Where the next one begins.
+    /// Where the next chunk begins.
     pub next: Cursor,
 }
 
@@ -69,7 +69,7 @@ pub struct Snapshot {
     view: LongView,
     applied: Applied,
     bytes: u64,
-    /// The first log index that its rows reference, which is retained until it is dropped.
+    /// The first log index that the snapshot's rows reference. The log is retained from there until the snapshot is dropped.
     holds: Option<u64>,
     at: Cursor,
 }
@@ -100,12 +100,12 @@ impl Snapshot {
         })
     }
 
-    /// The last entry in it; `None` if nothing was ever applied.
+    /// The last entry in the snapshot; `None` if nothing was ever applied.
     pub fn applied(&self) -> Option<LogId> {
         self.applied.last
     }
 
-    /// The membership in it; empty if there was none.
+    /// The snapshot's membership; empty if there was none.
     pub fn membership(&self) -> Bytes {
         self.applied.membership.clone()
     }

@@ -75,7 +75,7 @@ pub(super) fn check(reader: &impl Read, model: &Rows) {
     assert_eq!(reader.last(&[9], &[1]).unwrap(), None);
 }
 
-/// A third of the keys are those of bodies, which stay in the log.
+/// The test key number `at`. A third of the keys belong to bodies, which stay in the log.
 pub(super) fn key_of(at: u8) -> Vec<u8> {
     vec![at.min(Table::Body as u8), at]
 }

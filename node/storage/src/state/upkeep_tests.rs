@@ -14,7 +14,7 @@ use crate::testing::{counting_on_fatal, id, member, open_log, record, runner, ru
 
 const ROW: u8 = Table::Queue as u8;
 
-/// An entry that puts its payload under a key, or deletes the key if there is none.
+/// Applies an entry that stores `payload` under `key`, or deletes the key if the payload is empty.
 fn apply(log: &ShardLog, state: &State, key: &[u8], payload: &[u8]) {
     let index = log.last().map_or(0, |id| id.index + 1);
     let payload = Bytes::copy_from_slice(payload);
