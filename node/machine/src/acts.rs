@@ -89,7 +89,7 @@ pub(crate) fn put_namespace(op: &PutNamespace) -> Option<AuditEvent<'_>> {
     ))
 }
 
-/// A schedule changes by a transaction that writes its key and requires the key's version.
+/// The audit event of a transaction that changes a schedule. Such a transaction writes the schedule's key and has a precondition on that key's version.
 pub(crate) fn schedule(op: &Transact) -> Option<AuditEvent<'_>> {
     let put = op.put.first()?;
     let name = put.key.strip_prefix(SCHEDULE_PREFIX)?;

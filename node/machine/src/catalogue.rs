@@ -1,11 +1,11 @@
-//! The whole catalogue at one revision, and the commands that turn a copy into it.
+//! The whole catalogue at one revision, and the commands that bring a shard's copy up to that revision.
 
 use prost::Message as _;
 
 use crate::command::{HeirCopy, Layout, Placement, SyncCatalogue, UserCopy};
 use crate::limits::SYNC_RECORDS_MAX;
 
-/// A step ends after the record that takes it above this size.
+/// A `SyncCatalogue` command takes no more records once it exceeds this size.
 const STEP_BYTES: usize = 256 << 10;
 
 /// The metadata that every node and shard needs. Nodes exchange it in this encoding.
@@ -31,7 +31,7 @@ pub struct Catalogue {
 /// How up to date a shard's catalogue is. Stored as a row of the state.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Progress {
-    /// The newest revision of which a part was applied.
+    /// The newest revision that was applied at least in part.
     #[prost(uint64, tag = "1")]
     pub begun: u64,
     /// The newest revision that was applied completely.
@@ -43,8 +43,7 @@ pub struct Progress {
     /// The shard that this state belongs to.
     #[prost(uint32, tag = "4")]
     pub shard: u32,
-    /// Shard 0 may have lost changes that the copies have. It refuses changes until the next
-    /// `PutLayout`.
+    /// Set if shard 0 may have lost changes that the other shards' copies have. Shard 0 then refuses catalogue changes until the next `PutLayout`.
     #[prost(bool, tag = "5")]
     pub is_recovering: bool,
 }
@@ -124,7 +123,7 @@ impl Catalogue {
         all
     }
 
-    /// Heirs come first, so that topology never lacks an owner between two steps.
+    /// The records in which `copy` differs from this catalogue. Heirs of deleted users come first, so that no exchange or binding lacks an owner between two steps.
     fn differences(&self, copy: &Self) -> impl Iterator<Item = Record> {
         let has_heir = |heir: &HeirCopy| {
             copy.heirs

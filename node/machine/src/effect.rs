@@ -27,7 +27,7 @@ pub struct Lease {
     pub first_token: u64,
     /// 1 for the first delivery.
     pub attempt: u32,
-    /// They were leased before, whether or not that counted as an attempt.
+    /// Whether the messages were leased before, even if that did not count as an attempt.
     pub redelivered: bool,
     /// When the leases end, by replicated time.
     pub deadline_ms: u64,
@@ -66,9 +66,9 @@ pub enum Effect {
         /// [`key_hash`] of the key.
         key: u64,
     },
-    /// A message whose subscription keeps statuses has finished, was parked, or has new progress.
+    /// A message has finished, was parked or has new progress, in a subscription that keeps statuses.
     StatusChanged {
-        /// [`id_hash`] of its id.
+        /// [`id_hash`] of the message's id.
         id: u64,
     },
     /// The session is over: close its stream.

@@ -141,7 +141,7 @@ pub(crate) fn encode_pairs(ids: impl Iterator<Item = (u64, u128)>) -> Bytes {
     pairs.freeze()
 }
 
-/// Removes the id rows of a deleted chunk, or leaves that to ticks if it exceeds the work budget.
+/// Removes the id rows of a deleted chunk, or leaves them to ticks if the work budget is too small.
 /// Leftover rows are harmless, because they point to messages that are no longer in the queue.
 pub(crate) fn remove_chunk_ids<S: Store>(
     tx: &mut Tx<'_, S>,

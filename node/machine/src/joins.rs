@@ -1,8 +1,7 @@
 //! The records of fan-ins and events. They are JSON values in the KV, in a format that clients from
 //! before version 7 read and write themselves.
 //!
-//! Such a client fails on a variant that it does not know. That is intended: it would otherwise
-//! drop a timeout, or start a second record for the same name.
+//! Such a client fails on a variant that it does not know. The failure is intended: otherwise the client would drop a timeout, or start a second record for the same name.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -23,7 +22,7 @@ use crate::tables::row::{self, Queue, Value};
 use crate::tables::{Key, QueueId, key};
 use crate::tx::Tx;
 
-/// The KV key that lists the last relayed steps that did not fit their records.
+/// The KV key that lists the latest relayed steps that were rejected for not matching their records.
 pub(crate) const REJECTED_KEY: &str = "$rejected-steps";
 /// The maximum number of missing children to report.
 const MISSING_MAX: usize = 10;
@@ -35,8 +34,7 @@ pub(crate) enum Joining {
     Yes,
     /// The message is exempt from the byte quota, which was checked when the fan-in or event began.
     Exempt,
-    /// Like `Exempt`, but the message also replaces its timer, so length limits do not apply.
-    /// Otherwise waiters could block their own signals.
+    /// Like `Exempt`, but length limits do not apply either, because the message replaces a waiter's timer. Otherwise a queue full of timers would refuse the signals for those waiters.
     Replacing,
 }
 
@@ -78,10 +76,9 @@ pub(crate) enum Record {
     ExpiredFanIn(Children),
     /// A waiter, whose timer is a delayed message in this partition.
     Waiting(Continuation),
-    /// A waiter whose queue could not take the timer, or would have counted it against another
-    /// partition.
+    /// A waiter that has no timer, because the queue refused the timer, or because the timer would have used up this partition's limits for another partition's message.
     WaitingWithoutTimer(Continuation),
-    /// The event came first.
+    /// The event was signalled before there was a waiter.
     Early(String),
     /// The event came after the timeout.
     Late(String),
@@ -96,7 +93,7 @@ pub(crate) struct Children {
     pub(crate) remaining: u32,
     /// A bit for each child, in Base64.
     done: String,
-    /// The queue that waits. Older clients do not record it.
+    /// The queue that gets a message when the fan-in completes. Older clients do not record it.
     #[serde(default)]
     pub(crate) queue: String,
 }
@@ -105,21 +102,19 @@ pub(crate) struct Children {
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Continuation {
     pub(crate) queue: String,
-    /// In Base64.
+    /// The encoded message, in Base64.
     message: String,
-    /// When the state machine publishes it; 0: its timer does.
+    /// When the state machine publishes the message; 0 if the message is a timer that falls due by itself.
     #[serde(default)]
     pub(crate) due_ms: u64,
-    /// The partition that has the record, as `namespace@partition`. A timeout has no command that
-    /// names it.
+    /// The partition that has the record, as `namespace@partition`. It is stored here because a timeout has no command that names the partition.
     #[serde(default)]
     pub(crate) namespace: String,
     /// For a waiter without a timer: its queue's [`epoch`] when the wait began, if the queue
     /// existed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) epoch: Option<[u64; 2]>,
-    /// The position of a waiter's timer. Its id may pass to the previous waiter's message, if that
-    /// is late.
+    /// The position of a waiter's timer. The timer's id is not enough to find it, because a late message of the previous waiter may take over that id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) timer: Option<u64>,
     /// When a waiter without a timer was cancelled.
@@ -127,12 +122,12 @@ pub(crate) struct Continuation {
     pub(crate) cancelled_ms: Option<u64>,
 }
 
-/// Changes when a queue is purged or created again, which ends its waiters.
+/// A queue's epoch. It changes when the queue is purged or recreated, both of which end the queue's waiters.
 pub(crate) fn epoch(id: QueueId, queue: &Queue) -> [u64; 2] {
     [id.queue, queue.waiter_purges]
 }
 
-/// The value of [`REJECTED_KEY`], oldest first.
+/// The value stored under [`REJECTED_KEY`]: a count and the latest rejections, oldest first.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Rejections {
     pub(crate) count: u64,
@@ -206,8 +201,7 @@ impl Continuation {
         }
     }
 
-    /// Whether the queue was neither purged nor deleted in the meantime. `epoch` is its current
-    /// epoch, if it exists.
+    /// Whether the waiter's queue was neither purged nor deleted since the wait began. `epoch` is the queue's current epoch, if the queue exists.
     pub(crate) fn is_current(&self, epoch: Option<[u64; 2]>) -> bool {
         self.epoch.is_none() || self.epoch == epoch
     }
@@ -232,7 +226,7 @@ impl Record {
         }
     }
 
-    /// Whether it is an incomplete fan-in, or an event that lacks its signal or its waiter.
+    /// Whether the record is an incomplete fan-in, or an event that lacks its signal or its waiter.
     pub(crate) fn is_open(&self) -> bool {
         self.open_children().is_some()
             || matches!(
@@ -241,13 +235,12 @@ impl Record {
             )
     }
 
-    /// Whether the record survives a deletion in the same transaction as a child or a signal.
-    /// Otherwise late children would restart the fan-in.
+    /// Whether the record is kept when one transaction both deletes it and reports a child or a signal for it. Without the record, late children would restart the fan-in.
     pub(crate) fn is_spared(&self) -> bool {
         self.is_open() || matches!(self, Self::ExpiredFanIn(_))
     }
 
-    /// When the state machine has to act on it; 0: never.
+    /// When the state machine has to handle the record's timeout; 0: never.
     pub(crate) fn due_ms(&self) -> u64 {
         match self {
             Self::TimedFanIn { timeout: then, .. }
@@ -268,17 +261,17 @@ pub(crate) fn is_waiter(message: &Message) -> bool {
             .any(|header| header.name == EVENT_HEADER || header.name == TIMEOUT_HEADER)
 }
 
-/// Tags a relayed step by the queue and key of its message, if that has a key.
+/// The tag that indexes a relayed step by the queue and key of its message. `None` if the message has no key.
 pub(crate) fn message_tag(queue: &str, key: &[u8]) -> Option<u64> {
     (!key.is_empty()).then(|| lane_of(&[queue.as_bytes(), b"\0", key].concat()) | 2)
 }
 
-/// Tags a relayed step or removal by its name. The two low bits keep a parcel's tags apart.
+/// The tag that indexes a relayed step or removal by the name of its fan-in or event. The two low bits distinguish the kinds of tag on one parcel.
 pub(crate) fn name_tag(key: &str, is_removal: bool) -> u64 {
     lane_of(key.as_bytes()) << 2 | u64::from(is_removal)
 }
 
-/// A further tag of a relayed signal, which has no message.
+/// The second tag of a relayed signal. It replaces the [`message_tag`], since a signal has no message.
 pub(crate) fn signal_tag(key: &str) -> u64 {
     name_tag(key, false) | 2
 }
@@ -288,10 +281,9 @@ pub(crate) fn encode(value: &impl Serialize) -> Bytes {
     serde_json::to_vec(value).unwrap_or_default().into()
 }
 
-/// The record under a key.
+/// Reads the fan-in or event record under a KV key.
 ///
-/// Any user with a grant on the key can write it, so the parts that publish without a further check
-/// of permissions count only if the state machine wrote them.
+/// Any user with a grant on the key can write the record. Fields that cause a publish without a further permission check are therefore trusted only if the state machine wrote them.
 pub(crate) fn read(rows: &impl Read, namespace: u32, name: KvKey<'_>) -> Result<Found, StoreError> {
     let Some(value) = row::get::<Value>(rows, &key::kv(namespace, name))? else {
         return Ok(Found::Nothing);
@@ -317,8 +309,7 @@ pub(crate) fn reopens(put: &Put, old: &[u8]) -> bool {
     put.key.starts_with(FAN_IN_PREFIX) && is_open(&put.value) && !is_open(old)
 }
 
-/// The waiter without a timer whose message has this id, if it waits in this queue or was
-/// cancelled.
+/// Finds the waiter of the event `id` in this queue, if it waits without a timer or was cancelled while doing so.
 pub(crate) fn untimed_waiter(
     rows: &impl Read,
     queue: QueueId,
@@ -345,7 +336,7 @@ pub(crate) enum Found {
 }
 
 impl Found {
-    /// Returns the record, if any. Refuses a step that does not match it.
+    /// Returns the record, if any. Refuses `join` if it does not match the record.
     pub(crate) fn fitting(self, join: &Join) -> Result<Option<Record>, Refusal> {
         let refuse = |problem: String| {
             Err(Refusal::Invalid {
@@ -381,7 +372,7 @@ impl Found {
     }
 }
 
-/// The index rows of a KV value. They have no values of their own.
+/// The keys of the index rows for a KV value that holds a fan-in or event. These rows have empty values.
 pub(crate) fn index_rows(namespace: u32, name: KvKey<'_>, value: &Value) -> Vec<Key> {
     let record = value
         .is_join

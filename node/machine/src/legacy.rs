@@ -16,7 +16,7 @@ use crate::tables::key::Fields;
 use crate::tables::row::{self, Consumer, Counts, Namespace, Queue, Sub};
 use crate::tables::{Key, SubId, Table, key, time};
 
-/// The last fields of a subscription's row, whose tags have other types now.
+/// The last fields of the old subscription row. The current format uses their tags for other types.
 #[derive(Clone, PartialEq, prost::Message)]
 struct OldCounts {
     #[prost(uint64, tag = "19")]
@@ -109,8 +109,7 @@ fn upgrade_subscription<S: Store>(rows: &mut Digested<'_, S>, key: &Key, value: 
         dropped,
         ..Counts::default()
     };
-    // The default, so that a program that creates its queues at every start finds the same
-    // settings.
+    // Use the default, so that a program that creates its queues at every start still finds matching settings.
     sub.settings.max_deaths = DEATHS_DEFAULT;
     sub.seat = id.sub;
     sub.paused_ms = if sub.paused { now_ms } else { 0 };
@@ -129,7 +128,7 @@ fn upgrade_lease<S: Store>(rows: &mut Digested<'_, S>, sub: SubId, run: &Run) ->
     let bytes = chunk::bytes_of(rows, sub.queue, run.first, run.end())?;
     change(rows, &key::consumer(consumer), |row: &mut Consumer| {
         row.outstanding_bytes += bytes;
-        // Credit had no limit in bytes, so that limit must not be what stops this consumer.
+        // The old release had no byte credit, so set it high enough not to stall this consumer.
         row.credit_bytes = row.credit_bytes.max(row.outstanding_bytes + 1);
     })
 }

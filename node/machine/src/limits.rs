@@ -26,13 +26,10 @@ pub const ENTRY_WEIGHT: u64 = 24_576;
 pub const COMMAND_ROWS_MAX: u64 = 16_384;
 
 /// The maximum messages in a chunk if each has its own rows (for its id, its expiry or the
-/// latest-per-key index). Those rows are all deleted with the chunk, in one entry. This many also
-/// use up the budget of the entry that publishes them, so follow-up work for the rest of the batch
-/// is left to ticks.
+/// latest-per-key index). Those rows are all deleted with the chunk, in one entry. Publishing this many such messages also uses up an entry's work budget, so follow-up work for the rest of the batch is left to ticks.
 pub const CHUNK_MESSAGES_WITH_ROWS_MAX: usize = 2560;
 
-/// The publishes of one entry share a chunk up to this many messages. One remaining message keeps
-/// the whole chunk stored.
+/// The maximum messages in a chunk that the publishes of one entry share. It is small because one unfinished message keeps the whole chunk stored.
 pub const JOINED_MESSAGES_MAX: usize = 256;
 /// The byte limit of a chunk that publishes share.
 pub const JOINED_BYTES_MAX: usize = 256 * 1024;
@@ -54,7 +51,7 @@ pub const SWEEP_ROWS_MIN: u64 = 256;
 /// Rows that an entry may always touch to forward messages, regardless of other work.
 pub const FORWARD_ROWS_MIN: u64 = 1024;
 
-/// Before version 6: messages that wait to be forwarded, in all namespaces. Further copies are
+/// Before version 6: the maximum messages that wait to be forwarded, in all namespaces. Further copies are
 /// dropped.
 pub const FORWARDS_WAITING_MAX: u64 = 100_000;
 
@@ -63,26 +60,25 @@ pub const PENDING_COPIES_MAX: u64 = 100_000;
 /// A queue with this many bytes of pending copies refuses publishes.
 pub const PENDING_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
-/// Copies of a namespace's publishes that wait for their first attempt. Further large fan-outs are
+/// The maximum copies of a namespace's publishes that wait for their first attempt. Further large fan-outs are
 /// refused.
 pub const FAN_OUT_PENDING_MAX: u64 = 1_000_000;
 /// Rows that routing the messages of one transaction may touch: enough for [`FAN_OUT_MAX`] queues.
 pub const ROUTING_ROWS_MAX: u64 = 2 * COMMAND_ROWS_MAX;
-/// Copies that the exchanges make of one batch.
+/// The maximum message copies that exchanges may make from one batch.
 pub const ROUTED_COPIES_MAX: u64 = 8 * COMMAND_ROWS_MAX;
-/// An entry's work budget, divided by this, is the number of queues that get a message at once.
+/// The rows budgeted for each queue in a fan-out. It limits how many queues get a message in the entry that routes it.
 pub const ROWS_PER_COPY: u64 = 16;
-/// A body of this size that reaches several queues is stored once.
+/// A body of at least this size is stored only once if it reaches several queues.
 pub const SHARED_BYTES_MIN: usize = 16 * 1024;
 
 /// Shortest wait before a blocked outbox is tried again.
 pub const OUTBOX_RETRY_MS_MIN: u64 = 20;
 /// Longest wait before a blocked outbox is tried again.
 pub const OUTBOX_RETRY_MS_MAX: u64 = 5000;
-/// A queue with more outboxes than this waits longer in proportion, which bounds the rate of its
-/// retries.
+/// If a queue has more outboxes than this, their retry intervals grow in proportion. That bounds the queue's total retry rate.
 pub const OUTBOXES_AT_FULL_RATE: u64 = 1024;
-/// Header names by which the waiting dead letters of one queue are kept apart.
+/// The maximum header names used to sort one queue's waiting dead letters into separate outboxes.
 pub const CLASS_HEADERS_MAX: usize = 64;
 /// How long the automatic deletion of a queue is postponed while it has pending copies.
 pub const DELETION_RETRY_MS: u64 = 1000;
@@ -91,7 +87,7 @@ pub const DELETION_RETRY_MS: u64 = 1000;
 /// owners.
 pub const TOPOLOGY_OVERHEAD_BYTES: u64 = 128;
 
-/// Users that a binding or dead-letter exchange remembers as its owners.
+/// The maximum owners that a binding or dead-letter exchange remembers.
 pub const OWNERS_MAX: usize = 8;
 
 /// Rows that an entry may always touch to assign messages, regardless of other work.
@@ -123,27 +119,26 @@ pub const ENTRY_BYTES_MAX: usize = COMMAND_BYTES_MAX + ENTRY_HEAD_BYTES_MAX;
 
 const _: () = assert!(ENTRY_BYTES_MAX < u32::MAX as usize);
 
-/// Records in one step of copying the catalogue.
+/// The maximum records in one step of copying the catalogue.
 pub const SYNC_RECORDS_MAX: usize = 128;
 
-/// The encoded list of nodes and shards, in bytes.
+/// The maximum size of the encoded list of nodes and shards, in bytes.
 pub const LAYOUT_BYTES_MAX: usize = 512 << 10;
 
-/// An outbox to another partition with this many bytes, or [`PENDING_COPIES_MAX`] messages, refuses
-/// more.
+/// An outbox to another partition is full at this many bytes, or at [`PENDING_COPIES_MAX`] messages.
 pub const TRANSIT_BYTES_MAX: u64 = 64 << 20;
-/// Changes of a namespace's partitioned queues that some partition does not have yet.
+/// The maximum changes to a namespace's partitioned queues that may wait to reach a partition.
 pub const DEFINITIONS_IN_TRANSIT_MAX: u64 = 1024;
-/// An entry that has made more parcels postpones the commands that would add some.
+/// The maximum parcels that one entry creates. Beyond it, commands that would add parcels are postponed.
 pub const ENTRY_PARCELS_MAX: u64 = 2048;
-/// Queues that a transaction reaches through exchanges, in a partition after the first.
+/// The maximum queues that a transaction reaches through exchanges, in a partition other than 0.
 pub const PARTITION_FAN_OUT_MAX: u64 = 1000;
-/// Parcels that one command relays or trims.
+/// The maximum parcels that one command relays or trims.
 pub const RELAY_PARCELS_MAX: usize = 256;
-/// Bytes that one command relays, unless its first parcel is larger.
+/// The maximum bytes that one command relays, unless its first parcel is larger.
 pub const RELAY_BYTES: usize = 256 << 10;
 
-/// Messages in one `Append`. They need consecutive offsets, so the leader cannot split them.
+/// The maximum messages in one `Append`. They need consecutive offsets, so the leader cannot split them.
 pub const APPEND_MESSAGES_MAX: usize = 65_536;
 /// The limit on messages in one `Append` to a queue that touches rows for each message. It is
 /// librdkafka's default.
@@ -158,41 +153,37 @@ pub const FAILURES_RESERVE_BYTES: u64 = 1 << 20;
 /// The number of keys by which [`QuotaUse::Reserve`](crate::command::QuotaUse) may exceed the KV
 /// quota.
 pub const KV_RESERVE_KEYS: u64 = 16_384;
-/// The number of bytes by which it may exceed the KV quota.
+/// The number of bytes by which [`QuotaUse::Reserve`](crate::command::QuotaUse) may exceed the KV quota.
 pub const KV_RESERVE_BYTES: u64 = 4 << 20;
 /// The longest that compaction spares a record when its namespace is near its byte quota.
 pub const SPARED_NEAR_QUOTA_MS: u64 = 10_000;
-/// By how much the copies from compacted logs may exceed the byte quota, besides the replaced
-/// records.
+/// By how much forwarded copies of a compacted log's messages may exceed the byte quota, on top of the bytes that compaction is about to free.
 pub const COPIES_RESERVE_BYTES: u64 = 1 << 20;
 /// By how much a batch of tombstones for a compacted log may exceed the byte quota.
 pub const TOMBSTONES_RESERVE_BYTES: u64 = 1 << 20;
-/// By how much one queue may exceed the byte quota before relayed messages of fan-ins and events
-/// wait for it.
+/// By how much one queue may exceed the byte quota before it refuses relayed messages of fan-ins and events. Those then wait in their outboxes.
 pub const JOINS_RESERVE_BYTES: u64 = 1 << 20;
 /// For this long after a data loss, a new queue starts above all earlier offsets instead of at 0.
 pub const LOST_OFFSETS_MS: u64 = 24 * 3_600_000;
 /// How often to recheck a log whose next chunk has an event time in the future, or is spared by
 /// compaction.
 pub const RETAIN_RECHECK_MS: u64 = 60_000;
-/// The batches of a producer that a partition recognizes when they are repeated.
+/// How many of a producer's latest batches a partition remembers, to recognize retries.
 pub const APPENDER_BATCHES: usize = 5;
 /// A partition forgets a producer that has been idle for this long.
 pub const APPENDER_TTL_MS: u64 = 24 * 60 * 60 * 1000;
-/// The encoded settings of a log queue.
+/// The maximum size of a log queue's encoded settings.
 pub const LOG_SETTINGS_BYTES_MAX: usize = 4096;
 
 /// Messages without a key avoid a partition whose outbox has made no progress for this long.
 pub const STALLED_OUTBOX_MS: u64 = 1000;
 /// The maximum parcels in one query about where they were relayed next.
 pub const ONWARD_QUESTION_MAX: usize = 4096;
-/// The timer of a waiter for another partition is due this long after its timeout, which replaces
-/// it first.
+/// The extra delay on a waiter's timer if its message belongs to another partition. It lets the timeout replace the timer before the timer falls due.
 pub const JOIN_TIMER_MARGIN_MS: u64 = 5000;
-/// How long a timeout is postponed while a subscription has not scanned its timer.
+/// How long a waiter's timeout is postponed if a subscription has not scanned the waiter's timer yet.
 pub const JOIN_RETRY_MS: u64 = 20;
-/// Timers that one attempt to limit a queue withdraws, counted once for each subscription.
+/// The maximum waiters' timers that one attempt to set a queue's limits removes from the queue. A timer counts once for each subscription.
 pub const TIMERS_WITHDRAWN_MAX: usize = 256;
-/// A partition that learns of a `latest` subscription later than this starts it at the time of its
-/// creation.
+/// If a new `latest` subscription takes longer than this to reach a partition, it starts there at its creation time instead.
 pub const DEFINITION_LATE_MS: u64 = 1000;

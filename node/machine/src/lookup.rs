@@ -22,7 +22,7 @@ pub(crate) fn find_namespace(rows: &impl Read, name: Name<'_>) -> Result<Option<
     }
 }
 
-/// A queue, for a request that concerns its messages or consumers.
+/// Looks up a queue for a request that concerns its messages or consumers.
 pub(crate) fn queue(rows: &impl Read, namespace_name: &str, name: &str) -> Result<QueueId, Stop> {
     Ok(in_partition(
         whole_queue(rows, namespace_name, name)?,
@@ -47,7 +47,7 @@ pub(crate) fn in_partition(
     }
 }
 
-/// A queue and the number of its partitions, for a request that any partition can serve.
+/// Looks up a queue and its partition count, for a request that any partition can serve.
 pub(crate) fn whole_queue(
     rows: &impl Read,
     namespace_name: &str,
@@ -107,8 +107,7 @@ pub(crate) fn subs(rows: &impl Read, queue: QueueId) -> Result<Vec<(String, SubI
     Ok(found)
 }
 
-/// Refuses a start time in the future, allowing for clock skew. Messages published before such a
-/// time would be included anyway.
+/// Refuses a start time in the future, allowing for clock skew. Such a start could not be honoured: messages published between now and then would be included anyway.
 pub(crate) fn has_come(at_ms: u64, now_ms: u64) -> Result<(), Refusal> {
     if at_ms <= now_ms.saturating_add(START_AHEAD_MS_MAX) {
         return Ok(());

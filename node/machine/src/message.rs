@@ -39,7 +39,7 @@ pub struct Message {
     /// 0 to 127; the highest goes first.
     #[prost(uint32, tag = "10")]
     pub priority: u32,
-    /// Its partition, if its producer chose one. Since version 6.
+    /// The message's partition, if the producer chose one. Since version 6.
     #[prost(uint32, optional, tag = "11")]
     pub partition: Option<u32>,
 }
@@ -53,7 +53,7 @@ impl Message {
             .map(|header| &header.value)
     }
 
-    /// The exchange that it names; empty: its routing keys name queues.
+    /// The exchange named in the message's headers. If it is empty, the routing keys are queue names.
     pub fn exchange(&self) -> Cow<'_, str> {
         self.values(EXCHANGE_HEADER)
             .next()
@@ -61,7 +61,7 @@ impl Message {
             .unwrap_or_default()
     }
 
-    /// Its routing keys, at least one.
+    /// The message's routing keys, or its subject if it has none.
     pub fn routing_keys(&self) -> Vec<Cow<'_, str>> {
         let keys: Vec<_> = self
             .values(ROUTING_KEY_HEADER)
@@ -82,13 +82,13 @@ pub struct RecordFields {
     /// See [`Message::key`].
     #[prost(bytes = "bytes", tag = "2")]
     pub key: Bytes,
-    /// Its event time; absent: its publish time.
+    /// The record's event time. If absent, the publish time is used.
     #[prost(sint64, optional, tag = "100")]
     pub time_ms: Option<i64>,
-    /// Its key is empty, and not null.
+    /// The key is empty rather than null.
     #[prost(bool, tag = "101")]
     pub has_empty_key: bool,
-    /// Its body is null, and not empty. In a compacted log that deletes its key.
+    /// The body is null rather than empty. In a compacted log, such a record deletes its key.
     #[prost(bool, tag = "102")]
     pub has_null_body: bool,
     /// The indexes of the headers whose values are null.
@@ -102,14 +102,13 @@ impl RecordFields {
         prost::Message::decode(encoded).unwrap_or_default()
     }
 
-    /// Whether its key is not null.
+    /// Whether the record has a key, even an empty one.
     pub fn has_key(&self) -> bool {
         self.has_empty_key || !self.key.is_empty()
     }
 }
 
-/// A message without any content, with its empty body spelled out. Quotas and limits count encoded
-/// bytes, so they would not apply to one of zero bytes.
+/// The encoding of a message without content, with an explicit empty body. Quotas and limits count encoded bytes, so they would not apply to a message of zero bytes.
 pub const EMPTY_MESSAGE: &[u8] = &[5 << 3 | 2, 0];
 
 /// One header of a message.

@@ -18,7 +18,7 @@ use crate::tables::{Blocked, Key, QueueId, key};
 use crate::tx::Tx;
 use crate::versions::OUTBOXES;
 
-/// Whether earlier copies wait for the same target, so that these have to wait behind them.
+/// Whether an outbox exists for the same source and target, so that the copies in `of` must wait behind it.
 pub(crate) fn exists<S: Store>(tx: &Tx<'_, S>, of: &Unsent) -> Result<bool, StoreError> {
     Ok(tx.rows.get(&key::outbox(of))?.is_some())
 }
@@ -95,8 +95,7 @@ pub(crate) fn delete<S: Store>(tx: &mut Tx<'_, S>, place: &Key) -> Result<(), St
     tx.rows.delete(place)
 }
 
-/// Sets the next attempt. Waiting as long as the outbox has been blocked doubles the interval each
-/// time.
+/// Schedules an outbox's next attempt. The wait is as long as the outbox has been blocked so far, so the interval doubles each time.
 pub(crate) fn schedule<S: Store>(
     tx: &mut Tx<'_, S>,
     place: &Key,
@@ -151,8 +150,7 @@ pub(crate) fn remove<S: Store>(
     shared::unpin(tx, of.body())
 }
 
-/// Backpressure: refuses a client's publish to a queue with too many pending copies, and one that
-/// would overtake earlier publishes.
+/// Backpressure: refuses a client's publish if the queue has too many pending copies, or if the publish would overtake earlier ones that wait for space in the queue.
 pub(crate) fn check_pressure(queue: &Queue) -> Result<(), Refusal> {
     if queue.inbound == 0 && !is_full(queue) {
         return Ok(());

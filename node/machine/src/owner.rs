@@ -1,8 +1,7 @@
 //! Owners of forward rules, routes and topology. These act later on behalf of the user who set
-//! them, so the user's grants are checked again each time. Those set without users, or before
-//! version 2, have no owner.
+//! them, so the user's grants are checked again each time. Anything set up while the cluster had no users, or before version 2, has no owner.
 //!
-//! The topology of a deleted user passes to the user who deleted it. Its rules and routes stop.
+//! A deleted user's topology passes to the user who deleted the account (the heir). The deleted user's forward rules and routes stop working.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -22,7 +21,7 @@ use crate::versions::{OUTBOXES, OWNERS};
 /// no heir.
 const HEIRS_MAX: usize = 16;
 
-/// The owner of what the current command sets up in a namespace.
+/// The owner to record for a rule, route or topology that the current command creates in a namespace.
 pub(crate) fn current<S: Store>(tx: &Tx<'_, S>, namespace: &str) -> Option<Owner> {
     let namespace = if namespace.is_empty() {
         "default"
@@ -71,17 +70,17 @@ pub(crate) fn user(rows: &impl Read, id: u64) -> Result<Option<(String, row::Use
     Ok(row::get(rows, &key::user(valid))?.map(|user| (name, user)))
 }
 
-/// The grants of owners, each read once. By default a deleted user has none.
+/// Caches the grants of owners. By default a deleted user has none.
 #[derive(Default)]
 pub(crate) struct Owners {
-    /// Each of an owner's lists has to permit a request.
+    /// Lists of grants, by user id. A request must be permitted by every list of the user.
     known: BTreeMap<u64, Vec<Vec<Grant>>>,
-    /// Heirs stand in for deleted users, and bindings need a grant on their target.
+    /// If set, heirs stand in for deleted users, and bindings need a grant on their target.
     is_current_topology: bool,
 }
 
 impl Owners {
-    /// For bindings, dead-letter exchanges and alternate exchanges, in an entry of this version.
+    /// An empty cache for checking the owners of bindings, dead-letter exchanges and alternate exchanges, by the rules of `version`.
     pub(crate) fn of_topology(version: u32) -> Self {
         Self {
             known: BTreeMap::new(),
@@ -89,7 +88,7 @@ impl Owners {
         }
     }
 
-    /// Whether one of a binding's owners may read its source, and write to its target.
+    /// Whether one of a binding's owners may both read the binding's source and write to its target.
     pub(crate) fn may_bind(
         &mut self,
         rows: &impl Read,
@@ -155,8 +154,7 @@ impl Owners {
     }
 }
 
-/// A user's grants. With `inherits`, a deleted user has its last ones, limited by those of its
-/// living heir.
+/// A user's grants. With `inherits`, a deleted user keeps its last grants, limited to those of its first heir that still exists.
 fn grants_of(rows: &impl Read, id: u64, inherits: bool) -> Result<Vec<Vec<Grant>>, StoreError> {
     if let Some((_, row)) = user(rows, id)? {
         return Ok(vec![row.user.grants]);

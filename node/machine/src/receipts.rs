@@ -3,7 +3,7 @@
 //! A receipt is found by its sequence number, in whichever entry a retry arrives. Since version 3,
 //! short receipts of consecutive numbers share a page, which an entry reads and writes once. Other
 //! receipts have a row each. A leader may propose an entry of an older version after a newer one,
-//! so every version reads both.
+//! so every version reads both layouts.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -33,7 +33,7 @@ struct Session {
     /// Whether some receipt has a row of its own; `None` until that is looked up.
     has_singles: Option<bool>,
     pages: BTreeMap<u64, Page>,
-    /// Set once a receipt was added: those up to this number can be deleted.
+    /// The number up to which receipts are acknowledged, and so can be deleted. `None` until the entry adds a receipt.
     acked: Option<u64>,
 }
 
@@ -42,7 +42,7 @@ struct Page {
     row: ReceiptPage,
 }
 
-/// A receipt as the last entry left it.
+/// Reads a receipt from the store, as of the last applied entry.
 pub(crate) fn stored(
     store: &impl Read,
     producer: u64,

@@ -73,7 +73,7 @@ pub enum Refusal {
     Invalid {
         /// The field.
         field: &'static str,
-        /// What is wrong with it, with the range.
+        /// What is wrong with the field, including the allowed range.
         problem: Problem,
     },
     /// No such namespace.
@@ -124,7 +124,7 @@ pub enum Refusal {
          permission; restore the permission, or remove the binding or route"
     )]
     Stopped(String),
-    /// A request could overtake a step of a fan-in or an event that an outage holds up.
+    /// The request could overtake an earlier step of a fan-in or event that is delayed by an outage.
     #[error(
         "earlier steps of {name:?} may be waiting for shard {shard}, which is down; retry when it is back"
     )]
@@ -134,7 +134,7 @@ pub enum Refusal {
         /// The shard that is down.
         shard: u32,
     },
-    /// A message would overtake that of a relayed step, which is stuck.
+    /// The message would overtake the message of an earlier fan-in or event step that is stuck in transit.
     #[error(
         "an earlier fan-in or event for this queue and key waits for a partition which is down or full"
     )]
@@ -148,10 +148,10 @@ pub enum Refusal {
     /// A subscription of that name exists with other settings.
     #[error("subscription {0:?} already exists with different settings")]
     SubscriptionExists(String),
-    /// Either of those two, after a node has compared the settings.
+    /// Like `QueueExists` or `SubscriptionExists`, but also names the settings that differ.
     #[error("{} {name:?} already exists with different settings ({settings})", if *is_queue { "queue" } else { "subscription" })]
     SettingsDiffer {
-        /// Otherwise it is a subscription.
+        /// True for a queue, false for a subscription.
         is_queue: bool,
         /// Its name.
         name: String,
@@ -237,7 +237,7 @@ pub enum Refusal {
          `quorate queue show` says why"
     )]
     TransitFull {
-        /// Their target.
+        /// The partition that the messages wait for.
         partition: u32,
         /// The number of waiting messages.
         messages: u64,
@@ -252,7 +252,7 @@ pub enum Refusal {
         /// Its partition count.
         partitions: u32,
     },
-    /// The namespace has fewer partitions than a queue is to have.
+    /// The namespace has fewer partitions than were requested for a queue.
     #[error("the namespace has fewer than {0} partitions")]
     TooFewPartitions(u32),
     /// A transaction combines KV keys with a lease from a queue that partitions keys differently.

@@ -69,7 +69,7 @@ pub enum Reply {
         /// Why the partition accepts no more for now. `None` if it stopped only because the entry
         /// was full.
         blocked: Option<Box<Refusal>>,
-        /// Before version 7: what it has passed on to other partitions.
+        /// Before version 7: the relay numbers of the messages that the partition has passed on to others.
         onward: Option<Span>,
     },
     /// The reply to [`crate::command::Transact`].
@@ -138,7 +138,7 @@ pub struct ProducerOpened {
 /// `count` consecutive positions. The encoding is frozen, like that of every part of a receipt.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
 pub struct PositionRun {
-    /// The first of them; 0: they were relayed, and have their positions in other partitions.
+    /// The first position; 0 if the messages were relayed, and so get their positions in other partitions.
     #[prost(uint64, tag = "1")]
     pub first_position: u64,
     /// The number of positions.
@@ -167,7 +167,7 @@ pub struct Transacted {
     /// batch one per queue reached, in name order.
     #[prost(message, repeated, tag = "1")]
     pub published: Vec<Placed>,
-    /// The version of each key that it wrote, and then that of each join's record.
+    /// The new version of each key that the transaction wrote, followed by the version of each join's record.
     #[prost(uint64, repeated, tag = "2")]
     pub versions: Vec<u64>,
     /// An earlier attempt committed the transaction, so this one changed nothing.
@@ -179,11 +179,11 @@ pub struct Transacted {
     /// The messages that a queue rejected, by the same index.
     #[prost(uint32, repeated, tag = "5")]
     pub rejected: Vec<u32>,
-    /// Unless 0, later entries store the copies for the queues that `published` lacks: see
+    /// If nonzero, the id of an unfinished fan-out: later entries store the copies for the queues that `published` lacks. See
     /// [`crate::read::is_fanning_out`].
     #[prost(uint64, tag = "6")]
     pub fan_out: u64,
-    /// Its messages for other partitions: see [`crate::read::in_transit`].
+    /// The relay numbers of the messages for other partitions: see [`crate::read::in_transit`].
     #[prost(message, optional, tag = "7")]
     pub transit: Option<Span>,
     /// The result of each of its joins.
@@ -222,7 +222,7 @@ pub struct Placed {
     /// Their positions, in order.
     #[prost(message, repeated, tag = "2")]
     pub positions: Vec<PositionRun>,
-    /// Which of the transaction's batches it was, counted from 0. Its joins count after them.
+    /// The index of the batch in the transaction, from 0. The transaction's joins are numbered after its batches.
     #[prost(uint32, tag = "3")]
     pub nth: u32,
 }
@@ -238,7 +238,7 @@ pub struct Attached {
     pub resumed: bool,
     /// The subscription's settings.
     pub settings: Settings,
-    /// What the session held before this entry, in order of position. Leases assigned by the entry
+    /// The leases that the session held before this entry, in order of position. Leases assigned by the entry
     /// itself come as effects.
     pub leases: Vec<Lease>,
 }
@@ -305,18 +305,17 @@ pub struct NotSettled {
 /// What became of the batch of an [`Append`](crate::command::Append).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Appended {
-    /// It is stored, now or by an earlier attempt.
+    /// The batch was stored, now or by an earlier attempt.
     Stored {
         /// The offset of its first message.
         offset: u64,
         /// When it was stored.
         time_ms: u64,
     },
-    /// It does not follow its producer's last batch.
+    /// The batch's sequence number does not follow the producer's last batch.
     OutOfOrder,
-    /// Its producer has a higher epoch.
+    /// The producer has since moved to a higher epoch.
     Fenced,
-    /// It is transactional while its producer has no open transaction in the partition, or the
-    /// reverse.
+    /// The batch is transactional but the producer has no open transaction in the partition, or vice versa.
     NotInTransaction,
 }

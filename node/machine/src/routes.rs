@@ -113,12 +113,12 @@ pub(crate) fn remove<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<(), St
 pub(crate) struct Matched {
     /// Keyed by queue name.
     pub(crate) queues: BTreeMap<String, QueueId>,
-    /// The first by name whose route is stopped, because its owner lacks permission.
+    /// The first matching queue, in name order, whose route is stopped because the route's owner lacks permission.
     stopped: Option<String>,
 }
 
 impl Matched {
-    /// With `refuses`, a stopped route is an error instead of being skipped.
+    /// Returns the matching queues. With `refuses`, a stopped route is an error instead of being skipped.
     pub(crate) fn unless_stopped(
         self,
         refuses: bool,
@@ -173,7 +173,7 @@ pub(crate) fn find(
     Ok(found)
 }
 
-/// Refuses to add a queue under a first token that already has too many, since routing scans them
+/// Refuses to add a queue under a first token that already has too many queues, since routing scans them
 /// all.
 fn check_bucket<S: Store>(tx: &Tx<'_, S>, namespace: u32, token: u64) -> Result<(), Stop> {
     let all = key::routes_of_token(namespace, token);
@@ -210,7 +210,7 @@ fn first_token(text: &str) -> &str {
     text.split('.').next().unwrap_or_default()
 }
 
-/// A collision only costs an extra comparison, because the full patterns are matched.
+/// Hashes a route's first token. A collision only costs an extra comparison, because the full patterns are matched.
 fn hash(token: &str) -> u64 {
     XxHash3_64::oneshot(token.as_bytes())
 }

@@ -16,8 +16,7 @@ use crate::tables::row::{self, Ids, Link, Pin};
 use crate::tables::{QueueId, key};
 use crate::tx::Tx;
 
-/// Stores a row with one reference, which the caller has to [`release`]. The row refers to those in
-/// `holds`.
+/// Stores a row with one reference, which the caller has to [`release`]. The new row holds a reference to each shared row in `holds`.
 pub(crate) fn create<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -69,7 +68,7 @@ pub(crate) fn pin<S: Store>(
     )
 }
 
-/// Removes a reference. The last one deletes a body row that has no chunk.
+/// Removes a reference. Removing the last one deletes the body row, unless a chunk still owns it.
 pub(crate) fn unpin<S: Store>(
     tx: &mut Tx<'_, S>,
     (queue, first): (QueueId, u64),
@@ -104,7 +103,7 @@ pub(crate) fn release_body<S: Store>(
     chunk: u64,
 ) -> Result<(), StoreError> {
     let place = key::pin(queue, chunk);
-    // Not counted: entries of earlier versions must touch as many rows as they did.
+    // This read is not charged to the work budget, so that entries of earlier versions keep their cost.
     let pin = if tx.may_have_pending(queue) {
         row::get::<Pin>(tx.rows.uncounted(), &place)?
     } else {
@@ -147,7 +146,7 @@ pub(crate) fn link<S: Store>(
     pin(tx, (QueueId::shared(queue.namespace), link.shared))
 }
 
-/// The link of a chunk. Not counted, because entries of earlier versions did not look for one.
+/// A chunk's link to a shared body, if any. The read is not charged to the work budget, because entries of earlier versions did not make it.
 pub(crate) fn link_of<S: Store>(
     tx: &Tx<'_, S>,
     queue: QueueId,

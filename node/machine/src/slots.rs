@@ -87,7 +87,7 @@ struct Slot<T> {
     stored: Option<Bytes>,
     /// The current value.
     row: Option<T>,
-    /// Whether it is in [`Slots::undo`].
+    /// Whether the row's previous value is saved in [`Slots::undo`].
     is_noted: bool,
 }
 
@@ -108,7 +108,7 @@ impl<T: Header> Slots<T> {
         self.load_with(id, |key| rows.get(key))
     }
 
-    /// `read` is called if the row is not loaded yet.
+    /// Returns the cached row, and calls `read` first if it is not loaded yet.
     pub(crate) fn load_with(
         &mut self,
         id: T::Id,

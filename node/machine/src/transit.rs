@@ -1,7 +1,7 @@
-//! Stores what a partition has to relay to others, in order, in one outbox per queue and target.
+//! Stores the messages that a partition has to relay to other partitions, in order, in one outbox per queue and target.
 //!
 //! Parcels keep their messages in [shared rows](crate::shared), as pending copies do. The shard's
-//! leader sends them (`ops/relay.rs` takes them), and trims those that have arrived.
+//! leader sends them (`ops/relay.rs` receives them), and trims those that have arrived.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -24,17 +24,17 @@ use crate::versions::JOINS;
 /// How the messages of the current command get their partitions.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Placing {
-    /// By their partition, key or id. The others stay where they are.
+    /// Messages are placed by their partition, key or id. Those with none of these stay in this partition.
     #[default]
     Local,
-    /// Like `Local`, but the others are spread round-robin, by batch.
+    /// Like `Local`, but messages without a partition, key or id are spread round-robin, by batch.
     Rotating,
-    /// As `Rotating`, for messages that were accepted in another partition and can no longer be
+    /// Like `Rotating`, for messages that were accepted in another partition and can no longer be
     /// refused.
     Passing,
-    /// They have reached their partition.
+    /// The messages were relayed, and have reached their partition.
     Arrived,
-    /// Their producer has chosen this partition.
+    /// The producer has chosen this partition for the messages.
     Chosen,
 }
 
@@ -54,9 +54,9 @@ impl Placing {
 pub(crate) struct Sent {
     /// The relay numbers that the current command has used.
     pub(crate) span: Option<Span>,
-    /// The relayed parcel that the current command is taking.
+    /// The relayed parcel that the current command is receiving.
     pub(crate) via: Option<Via>,
-    /// That parcel is a step that [is behind](Parcel::is_behind).
+    /// Whether the parcel in `via` is a join step that [is behind](Parcel::is_behind) earlier messages.
     pub(crate) is_behind: bool,
     parcels: u64,
     /// How many of `parcels` were made before the current command.
@@ -71,12 +71,12 @@ impl Sent {
 }
 
 /// Whether the current messages go through an outbox even if they belong to this partition, so that
-/// a full partition does not hold up those for the others.
+/// a full partition does not hold up the messages for other partitions.
 pub(crate) fn is_passing<S: Store>(tx: &Tx<'_, S>) -> bool {
     tx.placing == Placing::Passing && tx.version >= JOINS
 }
 
-/// Backpressure: refuses more for an outbox that is full.
+/// Backpressure: refuses another parcel if its outbox is full, or if the entry has made too many parcels.
 pub(crate) fn check_capacity<S: Store>(
     tx: &Tx<'_, S>,
     namespace: u32,
@@ -90,11 +90,11 @@ pub(crate) fn check_capacity<S: Store>(
         }
         .into());
     }
-    // Only the state knows how many parcels a batch makes, so the leader cannot limit them.
+    // The number of parcels depends on the state, so the leader cannot limit it when it fills the entry.
     if tx.sent.parcels > ENTRY_PARCELS_MAX {
         return Err(Refusal::Postponed.into());
     }
-    // Their source keeps them until they have arrived, so its own outbox is the bound.
+    // Messages that are passed on need no limit here. Their source partition keeps them until they have arrived, so the source's outbox limits them.
     if is_passing(tx) {
         return Ok(());
     }
@@ -122,8 +122,7 @@ pub(crate) fn check_capacity<S: Store>(
     Ok(())
 }
 
-/// Appends a parcel to an outbox, and numbers it. Returns the shared row of its messages, which is
-/// new unless the parcel names one.
+/// Appends a parcel to an outbox, and numbers it. Returns the id of the shared row with its messages, which is created unless `stored` already names one.
 pub(crate) fn push<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,

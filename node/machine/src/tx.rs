@@ -54,8 +54,7 @@ pub(crate) struct Tx<'a, S: Store> {
     pub(crate) joining: Joining,
     pub(crate) sent: Sent,
     pub(crate) appending: crate::log::Appending,
-    /// By how much what is being stored may exceed the byte quota, because draining or compaction
-    /// needs it.
+    /// By how many bytes the current write may exceed the byte quota, so that draining or compaction can proceed.
     pub(crate) quota_allowance: u64,
     /// See [`Tx::has_unsent`].
     pub(crate) some_unsent: Option<bool>,
@@ -228,14 +227,13 @@ impl<'a, S: Store> Tx<'a, S> {
         self.budget.budget_for(self.rows.touched(), rows_each)
     }
 
-    /// How many messages of a subscription the remaining budget allows to process individually.
+    /// How many messages of a subscription can be processed individually within the remaining budget.
     pub(crate) fn message_budget(&mut self, sub: SubId) -> Result<u64, StoreError> {
         let keyed = self.sub(sub)?.is_keyed();
         Ok(self.budget_for(rows_per_message(keyed)))
     }
 
-    /// How many messages of a queue the remaining budget allows to process individually in every
-    /// subscription.
+    /// How many messages of a queue can be processed individually, in every subscription, within the remaining budget.
     pub(crate) fn queue_message_budget(&mut self, queue: QueueId) -> Result<u64, StoreError> {
         let mut rows = 0;
         for at in 0..self.queue(queue)?.subs.len() {
@@ -360,7 +358,7 @@ impl<'a, S: Store> Tx<'a, S> {
         std::mem::take(&mut self.dirty)
     }
 
-    /// The revision of a user by its id, as [`crate::read::revision_of`] has it.
+    /// The revision of the user with this id. Like [`crate::read::revision_of`], but cached.
     pub(crate) fn revision_of(&mut self, user: u64) -> Result<u64, StoreError> {
         if let Some((last, row)) = &self.last_caller
             && *last == user
@@ -434,7 +432,7 @@ impl<'a, S: Store> Tx<'a, S> {
     /// The lane of a key; a new one if it has none.
     pub(crate) fn lane(&mut self, id: LaneId) -> Result<&mut Lane, StoreError> {
         let read = |_: &Key| {
-            self.rows.work(1); // in every version, however the lane is stored
+            self.rows.work(1); // one row in every version, however the lane is stored
             self.lane_store.get(self.rows.uncounted(), id)
         };
         Ok(self.lanes.load_with(id, read)?.get_or_insert_default())

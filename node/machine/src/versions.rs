@@ -7,10 +7,7 @@
 //! its state diverge.
 //!
 //! The *active* version is a row of the state. A leader writes entries of that version or an
-//! earlier one. A command raises it once every member supports the next one
-//! ([`crate::command::RaiseVersion`]). Any addition to the commands belongs to a new version:
-//! `tests/golden/` lists the fields of each, and a new one may be proposed only when its version is
-//! active (`Replica::active_version`). An entry keeps the meaning of its own version, whichever is
+//! earlier one. A command raises it once every member supports the next version ([`crate::command::RaiseVersion`]). Any addition to the commands belongs to a new version. `tests/golden/` lists the fields of each version, and a new field may be proposed only when its version is active (`Replica::active_version`). An entry keeps the meaning of its own version, whichever is
 //! active when it is applied.
 
 use std::fmt;
@@ -24,11 +21,10 @@ use crate::command::{Batch, Bodies, Op};
 use crate::store::{Read, StoreError};
 use crate::tables::{key, row};
 
-/// The oldest version. A state that was never raised has it.
+/// The oldest version. It is active until the first `RaiseVersion`.
 pub const FIRST: u32 = 1;
 /// Adds owners of forward rules, routes and schedules, audit records of schedules, and user names
-/// of any printable characters. A copy keeps its publisher's `forwarded-…` headers, and only the
-/// history of a forwarded message counts as a loop.
+/// of any printable characters. A copy keeps its publisher's `forwarded-…` headers, and loop detection uses a message's history only if the message was really forwarded.
 pub const OWNERS: u32 = 2;
 
 /// The commands of an entry share rows: acknowledgements are applied as ranges, publishes to a
@@ -43,27 +39,26 @@ pub const PAGED_LANES: u32 = 4;
 /// flag that marks a redelivery.
 pub const EXCHANGES: u32 = 5;
 /// A copy that cannot be stored waits in an outbox at its source instead of being dropped. Bindings
-/// and dead-letter exchanges have several owners, and pass to the user who deletes one. A large
+/// and dead-letter exchanges have several owners, and a deleted owner is succeeded by the user who deleted it. A large
 /// fan-out takes several entries and stores a large body once. Exchanges and bindings count against
 /// the byte quota. Adds limits on ready messages, single active consumers, consumer priorities,
 /// delaying exchanges, quotas for keys, the catalogue of shards, partitioned queues, and
 /// compression.
 pub const OUTBOXES: u32 = 6;
 /// Fan-ins and events are parts of a transaction. Partition 0 passes relayed messages on without
-/// waiting for their targets, and remembers them beyond their queue's deletion. Messages without a
-/// key avoid partitions that are down or full. A publish that a stopped binding or route would miss
-/// is refused. Logs count compressed bytes and spare their newest records, and producers and
+/// waiting for their targets, and still recognizes their duplicates after their queue is deleted. Messages without a
+/// key avoid partitions that are down or full. A publish is refused if a stopped binding or route would keep it from a queue. Logs count compressed bytes, and compaction spares their newest records. Producers and
 /// failures count against the byte quota.
 pub const JOINS: u32 = 7;
 
 /// The versions of entries and rows that a build reads and writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Versions {
-    /// The oldest that it reads.
+    /// The oldest version that the build reads.
     pub reads_from: u32,
-    /// The newest that it reads.
+    /// The newest version that the build reads.
     pub reads_to: u32,
-    /// The newest that it writes.
+    /// The newest version that the build writes.
     pub writes: u32,
 }
 
@@ -75,7 +70,7 @@ impl Versions {
         writes: FORMAT_VERSION,
     };
 
-    /// Whether these versions include reading `version`.
+    /// Whether the build can read `version`.
     pub fn read(&self, version: u32) -> bool {
         (self.reads_from..=self.reads_to).contains(&version)
     }
@@ -85,7 +80,7 @@ impl Versions {
         self.writes.min(active)
     }
 
-    /// The versions that it reads, such as `1-5`.
+    /// The range of versions that the build reads, such as `1-5`.
     pub fn range(&self) -> String {
         format!("{}-{}", self.reads_from, self.reads_to)
     }
@@ -170,7 +165,7 @@ pub fn active(store: &impl Read) -> Result<u32, StoreError> {
 /// Reads an entry whole, and decompresses its messages.
 ///
 /// # Errors
-/// Why a program of these versions cannot.
+/// A build that supports `versions` cannot read the entry.
 pub fn read(versions: Versions, entry: &Bytes) -> Result<Batch, Unreadable> {
     let mut batch = read_stored(versions, entry)?;
     for part in batch
@@ -221,8 +216,7 @@ pub(crate) fn read_stored(versions: Versions, entry: &Bytes) -> Result<Batch, Un
             Some(_) => {}
         }
     }
-    // Fields that prost dropped show up as a shorter length, because entries are written by the
-    // same code, which has one encoding for a batch.
+    // If prost dropped unknown fields, the batch re-encodes shorter than the entry. The comparison is exact because this same code writes the entries, and has only one encoding for a batch.
     let bodies = if found >= BATCHED {
         Bodies::of(entry)?
     } else {

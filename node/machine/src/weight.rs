@@ -10,19 +10,19 @@ use crate::limits::ENTRY_ROWS;
 use crate::message::{EXPIRES, IDENTIFIED};
 use crate::work::rows_per_message;
 
-/// Header rows, names and a reply. Every operation has this on top of its own weight.
+/// The weight of header rows, names and a reply. Every operation has this on top of its own weight.
 pub(crate) const SMALL: u64 = 12;
-/// The operation does as much as the entry allows, and later entries continue.
+/// The weight of an operation that does as much as its entry allows, and continues in later entries.
 pub(crate) const INCREMENTAL: u64 = ENTRY_ROWS / 4;
-/// The operation visits every subscription of a queue.
+/// The weight of an operation that visits every subscription of a queue.
 pub(crate) const WHOLE_ENTRY: u64 = ENTRY_ROWS;
-/// A batch of messages: its chunk, its body, the receipts.
+/// The rows to store a batch of messages: its chunk, its body and its receipts.
 const BATCH_ROWS: u64 = 12;
 /// The rows to look up and store a message id.
 const ID_ROWS: u64 = 4;
-/// A key of the KV, with its deadline.
+/// The rows to write a KV key and its deadline.
 const PUT_ROWS: u64 = 8;
-/// A join reads and writes its record, and may cancel a timer and publish.
+/// The rows for a join, which reads and writes its record, and may cancel a timer and publish.
 const JOIN_ROWS: u64 = 2 * PUT_ROWS + SMALL + BATCH_ROWS;
 /// The rows to check a precondition.
 const REQUIRE_ROWS: u64 = 4;
@@ -58,7 +58,7 @@ pub(crate) fn transaction(command: &Transact) -> u64 {
         .map(|publish| batch(publish.lengths.len(), publish.attributes))
         .sum();
     let taken = (command.cancel.len() + command.take_parked.len()) as u64 * SMALL;
-    // Only the state knows how many queues an exchange reaches.
+    // Routing gets a flat weight, because the number of queues that it reaches depends on the state.
     let is_routed = command
         .publish
         .iter()
@@ -86,13 +86,13 @@ pub(crate) fn relay(command: &Relay) -> u64 {
         .iter()
         .map(|one| batch(one.lengths.len(), one.attributes))
         .sum();
-    // A definition touches the subscriptions that it lists, and each takes some bytes of it.
+    // A definition touches each subscription that it lists, so its encoded size approximates its cost.
     let definitions = command
         .parcels
         .iter()
         .map(|one| 4 * SMALL + one.messages.len() as u64)
         .sum();
-    // It stops when the entry is full.
+    // A relay stops when the entry is full, which caps its weight.
     WHOLE_ENTRY.min(match command.cargo() {
         Cargo::Definitions => definitions,
         Cargo::Joins => command.parcels.len() as u64 * JOIN_ROWS,

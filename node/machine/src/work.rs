@@ -40,7 +40,7 @@ pub enum Kind {
     /// tick before any deadline.
     Ended,
     /// The consumer `first` lost its leases from before a seek or purge up to the position `end`,
-    /// and migrated if none was left. Done by the seek or purge itself, or by a tick before any
+    /// and was migrated if no such lease was left. Done by the seek or purge itself, or by a tick before any
     /// deadline.
     Followed,
     /// Leases end.
@@ -55,7 +55,7 @@ pub enum Kind {
     Expiry,
     /// A redrive or discard job continues.
     Job,
-    /// Batches are too old to be retained.
+    /// Chunks exceed the retention's age limit, and are evicted.
     Retain,
     /// A key of the KV expires.
     Kv,
@@ -70,7 +70,7 @@ pub enum Kind {
     Refill,
     /// Compaction of a log queue takes a step, or a producer of `Append` may have expired.
     Log,
-    /// A fan-in, or a wait whose message cannot time out by itself, has reached its timeout. The
+    /// A timeout is due, for a fan-in or for a waiter whose message has no timer in its own partition. The
     /// following steps belong to its publish.
     Join,
     /// The parked messages in this range that match the selector were redriven or discarded, by a
@@ -92,21 +92,16 @@ pub enum Kind {
     /// release them.
     Leaving,
     /// A publish dropped a subscription's `end` oldest messages, and too many remain. `first` is
-    /// the queue's next position after that publish, which tells apart a transaction's publishes to
-    /// one queue.
+    /// the queue's next position after that publish; it distinguishes a transaction's publishes to the same queue.
     Dropped,
-    /// A subscription dropped `end` ready messages. If `first` is 0, that was at the start of an
-    /// entry, which records a step for each subscription that had a turn. Otherwise it is as in
-    /// [`Kind::Dropped`].
+    /// A subscription dropped `end` ready messages. If `first` is 0, this happened at the start of an entry, which records a step for each subscription that it visited. Otherwise `first` has the same meaning as in [`Kind::Dropped`].
     Trimmed,
     /// A subscription assigned `end` messages. `first` is 1 if it has more for its waiting
-    /// consumers. Recorded after an entry's commands for each subscription that is unfinished, or
-    /// was before. One that was unfinished and has no step assigned nothing.
+    /// consumers. Recorded after an entry's commands, for each subscription whose assignment this or an earlier entry left unfinished. An unfinished subscription without this step assigned nothing.
     Assigned,
     /// A publish left this range unscanned by the subscription.
     Unseen,
-    /// The `end` oldest waiting messages were forwarded, or failed to be, and the next `first` were
-    /// moved to their outbox without an attempt. Recorded after an entry's commands. The following
+    /// Forwarding was attempted for the `end` oldest waiting messages, and the next `first` messages were moved to their outbox without an attempt. Recorded after an entry's commands. The following
     /// steps belong to the publishes of the copies.
     Forwarded,
     /// `end` copies from the outbox `first` were retried, before [`Kind::Forwarded`]. The following
@@ -124,7 +119,7 @@ pub fn number_of_key(key: &[u8]) -> u64 {
     hash::lane_of(key)
 }
 
-/// The number of the one tenant of a subscription whose limits are not per header.
+/// The tenant number used when limits apply to the whole subscription instead of per header value.
 pub const WHOLE_SUBSCRIPTION: u64 = 1;
 
 /// The number that identifies a tenant in a [`Step`], from a header's name and value.

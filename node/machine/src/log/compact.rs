@@ -1,11 +1,6 @@
 //! Compacts a log queue in bounded steps, on a timer.
 //!
-//! One cursor indexes keys, and marks the message that each replaces as removed. A second one
-//! follows it and marks tombstones. A chunk of which half is marked is replaced by the stretches
-//! that remain, at their positions. Compaction waits for open transactions, and for every
-//! subscription's cursor. An unfinished message is only marked: its subscription still delivers it,
-//! and keeps its chunk. Retention waits until the chunks after a kept one are indexed; otherwise a
-//! replaced message could outlive its replacement.
+//! One cursor indexes messages by key, and marks the previous message of each key as removed. A second cursor follows it and marks tombstones as removed. Once half of a chunk is marked, the chunk is replaced by its remaining stretches, which keep their positions. Compaction waits for open transactions, and for every subscription's cursor. An unfinished message is only marked: its subscription still delivers it, and its chunk stays. While an older chunk is still stored, retention deletes a newer one only after it is indexed; otherwise a replaced message could outlive its replacement.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +25,7 @@ use crate::tables::{Key, QueueId, SubId, key};
 use crate::tx::Tx;
 use crate::versions::JOINS;
 
-/// Messages that one step indexes.
+/// The maximum messages that one step indexes.
 const STEP_MESSAGES: u64 = 256;
 /// How often compaction checks whether a subscription has finished with a chunk.
 const BLOCKED_RETRY_MS: u64 = 10_000;
@@ -123,8 +118,7 @@ fn index<S: Store>(
         .published_at_ms()
         .saturating_add(grace_period_ms(tx, id, &chunk, &info)?);
     if due_ms > tx.now_ms && !is_expired {
-        // The namespace may fill up meanwhile. All logs check at the same time, so they share an
-        // entry.
+        // Recheck early, because the grace period shrinks if the namespace fills up. All logs recheck at the same time, so that they share an entry.
         let recheck_ms =
             (tx.now_ms - tx.now_ms % RETAIN_RECHECK_MS).saturating_add(RETAIN_RECHECK_MS);
         return Ok(Progress::WaitsUntil(due_ms.min(recheck_ms)));
@@ -153,7 +147,7 @@ fn index<S: Store>(
     if is_expired && to == chunk.end() {
         chunks::collect(tx, id, &chunk)?;
     } else if log.size.is_some() && to == chunk.end() {
-        // Retention now counts it.
+        // The chunk is now indexed, so it counts towards the retention limit.
         sweep::after_publish(tx, id, &[])?;
     }
     Ok(Progress::Made)
@@ -169,8 +163,7 @@ fn is_unread<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, chunk: &Chunk) -> Result
     Ok(false)
 }
 
-/// Whether a chunk may still have to replace messages of an older one, so that it cannot be deleted
-/// yet.
+/// Whether a chunk must be indexed before it is deleted, because its messages may replace those of an older chunk.
 pub(crate) fn must_index<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -185,7 +178,7 @@ pub(crate) fn must_index<S: Store>(
         && chunk::from(&tx.rows, id, 0)?.is_some_and(|oldest| oldest.first < chunk.first))
 }
 
-/// Purges and rewrites a chunk that was skipped, once no subscription or pending copy needs it.
+/// Schedules the tombstone removal or rewrite that compaction skipped while a subscription or pending copy needed the chunk.
 pub(crate) fn resume<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -211,7 +204,7 @@ pub(crate) fn resume<S: Store>(
     Ok(())
 }
 
-/// [`resume`] for a chunk whose last pending copy has left. Reads nothing unless the queue is a
+/// Calls [`resume`] for a chunk that pending copies no longer refer to. Reads nothing unless the queue is a
 /// log.
 pub(crate) fn after_unpin<S: Store>(
     tx: &mut Tx<'_, S>,
@@ -224,8 +217,7 @@ pub(crate) fn after_unpin<S: Store>(
     chunk::at(&tx.rows, id, first)?.map_or(Ok(()), |chunk| resume(tx, id, &chunk))
 }
 
-/// By how much a copy from this queue may exceed the byte quota. It, and the copies behind it, keep
-/// compaction from freeing their chunks.
+/// By how much a copy from this queue may exceed the byte quota. A pending copy keeps compaction from freeing its source chunk, so a full quota must not block it or the copies behind it.
 pub(crate) fn copy_allowance<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -242,7 +234,7 @@ pub(crate) fn copy_allowance<S: Store>(
         .find_queue(id)?
         .as_ref()
         .and_then(|queue| queue.log?.size);
-    // The count leaves out chunks that retention has passed.
+    // `replaced_bytes` omits chunks that retention has passed, so measure this chunk too.
     let own = match chunk::at(&tx.rows, id, first)? {
         Some(chunk) => size::removed_bytes(&chunk, &info(&tx.rows, id, &chunk)?),
         None => 0,
@@ -256,7 +248,7 @@ fn is_sparse(chunk: &Chunk, info: &LogChunk, version: u32) -> bool {
             && 2 * size::removed_bytes(chunk, info) > chunk.bytes(chunk.first, chunk.end())
 }
 
-/// Replaced records must not use up the byte quota, nor keep out the largest batch.
+/// How long compaction leaves a new chunk alone. The period is shortened near the byte quota, so that replaced records neither use up the quota nor leave too little of it for the largest batch.
 fn grace_period_ms<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -276,7 +268,7 @@ fn grace_period_ms<S: Store>(
     })
 }
 
-/// The last chunk stays, as in Kafka. Many clients cannot pass a gap at the end of a log.
+/// Whether this is the log's last chunk. As in Kafka, it is kept, because many clients cannot read past a gap at the end of a log.
 fn is_last<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, chunk: &Chunk) -> Result<bool, StoreError> {
     Ok(tx.version >= JOINS && chunk.end() == tx.queue(id)?.next_position)
 }
@@ -430,7 +422,7 @@ fn rewrite<S: Store>(
         tx.version >= JOINS && !is_empty && tx.rows.get(&key::pin(id, chunk.first))?.is_some();
     let is_needed = chunks::is_needed(tx, id, &chunk)?;
     if is_pinned || is_needed && tx.version >= JOINS && !is_unread(tx, id, &chunk)? {
-        // It must not delay the others; see `resume`.
+        // Skip this chunk, so that it does not delay the others. `resume` schedules it again.
         tx.rows.delete(&Key::read(&place)?)?;
         return Ok(Progress::Made);
     }

@@ -54,7 +54,7 @@ pub(crate) struct Hidden {
 }
 
 impl Hidden {
-    /// Reads nothing unless the queue is a log.
+    /// Loads the hidden messages of a chunk. Reads nothing unless the queue is a log.
     pub(crate) fn of(
         rows: &impl Read,
         id: QueueId,

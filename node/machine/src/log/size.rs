@@ -28,7 +28,7 @@ pub(crate) fn configure<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<(),
     let settings = log_settings(&tx.rows, id)?.unwrap_or_default();
     let log = state(tx, id)?;
     if log.size.is_none() && log.indexed_to > 0 {
-        // Version 6 rewrote a chunk only by its number of replaced messages.
+        // Revisit the indexed chunks: version 6 chose chunks to rewrite only by the number of replaced messages, not by their size.
         tx.rows.put(&key::garbage_chunks(id), bytes::Bytes::new())?;
     }
     let uncounted_to = tx.queue(id)?.bytes_published;
@@ -40,8 +40,7 @@ pub(crate) fn configure<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<(),
     Ok(())
 }
 
-/// Schedules ticks to [`configure`] every log. An append does so too, but a full quota would refuse
-/// it.
+/// Schedules ticks to [`configure`] every log. An append also configures its log, but appends are refused while the quota is full.
 pub(crate) fn schedule_upgrade<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     let logs = key::all(Table::Log);
     if tx.rows.first(&logs, &logs.end())?.is_some() {
@@ -76,7 +75,7 @@ pub(crate) fn upgrade<S: Store>(
     Ok(false)
 }
 
-/// Adds a chunk from version 6 to [`LogSize::replaced_bytes`]. Returns whether that has changed
+/// Adds the replaced bytes of a chunk written by version 6 to [`LogSize::replaced_bytes`]. Returns whether that has changed
 /// `info`.
 pub(super) fn count_replaced(queue: &mut Queue, chunk: &Chunk, info: &mut LogChunk) -> bool {
     let is_measured = queue.log.is_some_and(|log| log.size.is_some());
@@ -126,7 +125,7 @@ fn update(queue: &mut Queue, chunk: &Chunk, info: &LogChunk, by: fn(u64, u64) ->
     }
 }
 
-/// The log record of a chunk, if its queue counts weights.
+/// Reads a chunk's log metadata, if its queue is a log whose size is measured.
 pub(crate) fn record_if_measured<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -139,8 +138,7 @@ pub(crate) fn record_if_measured<S: Store>(
         .transpose()
 }
 
-/// The bytes that retention counts after the oldest chunk. What compaction still spares does not
-/// count, because it would displace keys that fit once it is compacted.
+/// The bytes that retention counts after the oldest chunk. Chunks that are not compacted yet do not count, because they would push out keys that fit after compaction.
 pub(crate) fn retained_after(queue: &Queue, oldest: &Chunk, info: &LogChunk) -> u64 {
     let log = queue.log.unwrap_or_default();
     let size = log.size.unwrap_or_default();
@@ -155,7 +153,7 @@ pub(crate) fn retained_after(queue: &Queue, oldest: &Chunk, info: &LogChunk) -> 
             .saturating_sub(oldest.bytes_up_to(oldest.end()))
 }
 
-/// The age up to which compaction spares the first chunk that it has not indexed.
+/// The age that the first unindexed chunk must reach before it is compacted. 0 if a full segment of unindexed data follows it.
 pub(crate) fn spared_for_ms(queue: &Queue, chunk: &Chunk, info: &LogChunk) -> u64 {
     let size = queue.log.and_then(|log| log.size).unwrap_or_default();
     let [_, own, _] = weights(queue, chunk, info);

@@ -71,7 +71,7 @@ pub(super) fn split<S: Store>(
                 chunks::schedule_expiry(tx, id, time_ms, first, count)?;
             }
         }
-        // Its transaction has committed, or nothing would remain.
+        // The chunk's transaction has committed: an aborted chunk has no remaining messages.
         let info = LogChunk {
             removed: Vec::new(),
             transaction: 0,

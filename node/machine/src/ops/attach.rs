@@ -100,7 +100,7 @@ pub(crate) fn attach<S: Store>(tx: &mut Tx<'_, S>, command: Attach) -> Done {
     Ok(Reply::Attached(attached))
 }
 
-/// Ends the credit of the consumers that attached [once](Attach::once) in this entry and got
+/// Sets the credit to 0 for the consumers that attached [once](Attach::once) in this entry and got
 /// messages.
 pub(crate) fn end_credit_once<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     let mut attached = std::mem::take(&mut tx.attached_once);
@@ -116,7 +116,7 @@ pub(crate) fn end_credit_once<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreE
     Ok(())
 }
 
-/// An exclusive consumer shares its subscription with passive ones only.
+/// Refuses a role that conflicts with the other consumers. Only passive consumers may share a subscription with an exclusive one.
 fn check_role(sub: &Sub, before: Option<Role>, role: Role, queue: &str) -> Result<(), Refusal> {
     let own = u32::from(before.is_some_and(|before| before != Role::Passive));
     let what = match role {
@@ -166,8 +166,7 @@ pub(super) fn capped_credit(sub: &Sub, credit: u32) -> u32 {
     }
 }
 
-/// Adds a session without credit. `over` is an earlier consumer with the same session name, whose
-/// subscription was deleted; it is ended.
+/// Adds a session without credit. `over` is an earlier consumer with the same session name, whose subscription was deleted. That consumer is ended first.
 fn add_session<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,

@@ -15,7 +15,7 @@ pub(super) struct Bounds {
     /// Rows that the entry had touched before the transaction began.
     pub(super) begun: u64,
     rows_max: u64,
-    /// Subscriptions of the queues that it published to.
+    /// The total subscriptions of the queues that the transaction has published to.
     reached: u64,
     /// The queues whose copies are left to later entries.
     pub(super) deferred: BTreeSet<QueueId>,

@@ -1,4 +1,4 @@
-//! The messages that an exchange has routed, in the form in which each of their queues gets them.
+//! Holds the messages that an exchange has routed, and appends a copy of them to each target queue.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -23,20 +23,20 @@ use crate::{quotas, shared};
 pub(super) struct Copies {
     namespace: u32,
     all: Vec<RoutedMessage>,
-    /// The batch in the entry, if they come from one.
+    /// The batch's bytes in the log entry, if the messages come straight from an entry.
     batch: Bytes,
-    /// The lengths of its messages while it is compressed. `all` then has only their heads.
+    /// The message lengths, while `batch` is compressed. `all` then has the messages without bodies.
     compressed: Option<Vec<u32>>,
     producer: u64,
     is_dead_letter: bool,
-    /// They were accepted by an earlier command.
+    /// Whether an earlier command already accepted the messages.
     is_copy: bool,
-    /// The shared row that holds them; 0: none.
+    /// The shared row in which the messages are staged; 0: none.
     pub(super) staged: u64,
 }
 
 struct RoutedMessage {
-    /// Without its body, if that is shared.
+    /// The message, without its body if the body is shared.
     decoded: Message,
     stored: StagedMessage,
     /// The message's offset in the batch; `None` if it was modified.
@@ -95,7 +95,7 @@ impl Copies {
         }
     }
 
-    /// Call before a message is changed, or stored apart from the others.
+    /// Decompresses the batch. Call before changing a message, or storing it apart from the others.
     fn decompress<S: Store>(&mut self, tx: &Tx<'_, S>) -> Result<(), StoreError> {
         if let Some(lengths) = self.compressed.take() {
             let batch = Messages {
@@ -190,7 +190,7 @@ impl Copies {
         Ok(())
     }
 
-    /// Whether these can be appended in one call. A message with a shared body needs a chunk of its
+    /// Whether the messages with the indexes `some` can be appended in one call. A message with a shared body needs a chunk of its
     /// own.
     pub(super) fn can_share_chunk(&self, some: &[u32]) -> bool {
         some.len() == 1
@@ -222,7 +222,7 @@ impl Copies {
                 .zip(&adapted)
                 .all(|(one, adapted)| one.offset.is_some() && adapted.is_none());
         let (lengths, bytes) = match (&self.compressed, first.offset.filter(|_| is_slice)) {
-            // A slice of the entry stays in the log, however many queues get it.
+            // Prefer a slice of the entry: it is stored once, in the log, however many queues get it.
             (Some(lengths), _) => (lengths.clone(), self.batch.clone()),
             (None, Some(from)) => {
                 let lengths: Vec<u32> = each().map(|one| one.stored.encoded.len() as u32).collect();
@@ -269,7 +269,7 @@ impl Copies {
             .map_or_else(plain, |lengths| lengths[number as usize])
     }
 
-    /// What staging them adds to the namespace's bytes, roughly.
+    /// Roughly how many bytes staging the messages adds to the namespace's usage.
     pub(super) fn unshared_bytes(&self) -> u64 {
         let plain = || self.all.iter().map(|one| one.stored.encoded.len()).sum();
         self.compressed
@@ -277,7 +277,7 @@ impl Copies {
             .map_or_else(plain, crate::compression::total) as u64
     }
 
-    /// Stores them for later entries, unless they are stored already.
+    /// Stores the messages in a shared row for later entries, unless already stored. Returns its id.
     pub(super) fn stage<S: Store>(&mut self, tx: &mut Tx<'_, S>) -> Result<u64, StoreError> {
         if self.staged == 0 {
             self.decompress(tx)?;
@@ -294,7 +294,7 @@ impl Copies {
         Ok(self.staged)
     }
 
-    /// From now on, only queues and pending copies keep the shared rows.
+    /// Drops this batch's references to its shared rows, so that only queues and pending copies keep them alive.
     pub(super) fn release<S: Store>(self, tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
         let staged = Some(self.staged).filter(|id| *id != 0);
         self.bodies()
@@ -309,7 +309,7 @@ impl Copies {
     }
 }
 
-/// Moves a large body that several queues get into a shared row.
+/// Moves a message's body into a shared row, if the body is large and goes to several queues.
 fn share<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,

@@ -24,7 +24,7 @@ use crate::versions::OUTBOXES;
 
 const CYCLE: Sent = Sent::Dropped("it came from there");
 
-/// `permits` checks whether the owners may publish to a queue or exchange. `has_waited` is set if
+/// Routes one dead letter and stores its copies. `permits` checks whether the owners may publish to a queue or exchange. `has_waited` is set if
 /// the message has been pending for lack of a route.
 pub(super) fn publish<S: Store>(
     tx: &mut Tx<'_, S>,
@@ -130,8 +130,7 @@ fn unvisited(queues: impl IntoIterator<Item = String>, visited: &[String]) -> Ve
         .collect()
 }
 
-/// Whether dead letters of other classes might get through despite `why`. An exchange that leads
-/// nowhere blocks them all, so they stay in one outbox and keep their order.
+/// Whether dead letters of other classes might get through despite `why`. An exchange without bindings or an alternate blocks all classes, so the dead letters stay in one outbox and keep their order.
 fn others_may_pass<S: Store>(
     tx: &Tx<'_, S>,
     of: &Unsent,
@@ -155,7 +154,7 @@ fn start_fan_out<S: Store>(
     targets: &[Target],
     until: u64,
 ) -> Result<Sent, StoreError> {
-    // It must not overtake an earlier dead letter whose fan-out is not complete.
+    // This dead letter must not overtake an earlier one whose fan-out is not complete.
     let at_once = if outbox::exists(tx, of)? {
         0
     } else {
@@ -174,7 +173,7 @@ fn start_fan_out<S: Store>(
     Ok(result)
 }
 
-/// Entries before version 6 drop the copies that they cannot store.
+/// Stores a dead letter in each target queue, and drops the copies that cannot be stored. For entries before version 6, which have no outboxes.
 fn store_or_drop<S: Store>(
     tx: &mut Tx<'_, S>,
     copies: &mut Copies,
@@ -217,7 +216,7 @@ fn drops_unroutable<S: Store>(tx: &mut Tx<'_, S>, of: &Unsent) -> Result<bool, S
     ))
 }
 
-/// Returns the copy and the queues that it must not return to, or the reason to drop it.
+/// Builds the dead letter. Returns it with the queues that it must not re-enter, or else the reason to drop it.
 fn prepare<S: Store>(
     tx: &Tx<'_, S>,
     of: &Unsent,
@@ -226,7 +225,7 @@ fn prepare<S: Store>(
 ) -> Result<(Message, Vec<String>), &'static str> {
     let exchange = message.exchange();
     let keys = message.routing_keys();
-    // A message that was published straight to the queue has its name as the routing key.
+    // For a message that was published straight to the queue, the routing key is the queue's name.
     let routing_key = if exchange.is_empty() && message.values(ROUTING_KEY_HEADER).next().is_none()
     {
         &of.from_queue
@@ -235,10 +234,10 @@ fn prepare<S: Store>(
     };
     let queue = of.from_queue.as_str();
     let reason = of.on().as_word();
-    // A client that publishes a message again starts its history anew.
+    // Ignore the death history if a client has republished the message.
     let earlier = message.values(DEATH_HEADER).filter(|_| of.were_forwarded);
     let mut deaths: Vec<Death<'_>> = earlier.filter_map(|value| Death::parse(value)).collect();
-    // A forward rule does not look at this history, so it may have closed a cycle.
+    // Forward rules ignore the death history, so one may have sent the message back to this queue.
     let parked = ForwardOn::Parked.as_word();
     let is_rejected = reason == parked || message.values("forwarded-on").any(|on| on == parked);
     if !is_rejected && queues_since_rejection(&deaths).any(|visited| visited == queue) {
@@ -275,7 +274,7 @@ fn prepare<S: Store>(
         return Err("it came through too many queues");
     }
     let mut copy = copy(message, to, routing_key, &deaths);
-    // Exchanges refuse longer keys, so such a copy would block its outbox whatever is bound.
+    // Truncate long routing keys. Exchanges refuse them, so the copy would block its outbox whatever the bindings are.
     for header in copy
         .headers
         .iter_mut()

@@ -1,4 +1,4 @@
-//! Reads the definition of a partitioned queue, and makes a partition's queue match one.
+//! Reads the definition of a partitioned queue, and updates a partition's queue to match a definition.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ use crate::tables::{QueueId, key};
 use crate::tx::Tx;
 use crate::{lookup, routes};
 
-/// The definition of a queue, or that of a deleted one.
+/// Builds a queue's definition. A deleted queue has a definition with no partitions.
 pub(super) fn of<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -108,7 +108,7 @@ pub(super) fn set_defined<S: Store>(
     Ok(())
 }
 
-/// Creates, changes or deletes the queue of the partition `namespace`.
+/// Creates, changes or deletes the queue in the partition `namespace`, so that it matches `wanted`.
 pub(super) fn adopt<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: &str,
@@ -117,12 +117,11 @@ pub(super) fn adopt<S: Store>(
     let space = lookup::namespace(&tx.rows, namespace)?;
     let name = std::mem::take(&mut wanted.name);
     tx.namespace(space)?.key_partitions = wanted.key_partitions;
-    // Validation refuses definitions in a partition, so it gets the plain namespace.
+    // The commands below use the plain namespace, because validation refuses queue changes that name a partition.
     let (plain, own) = partitions::split(namespace);
     let is_wanted = own < Some(wanted.partitions);
     let mut found = lookup::find_queue(&tx.rows, space, Name::queue("name", &name)?)?;
-    // A restored partition can have an earlier queue or subscription of the same name. A difference
-    // in an immutable setting shows that it has since been deleted.
+    // A restored partition can have an earlier queue or subscription of the same name. If an immutable setting differs, that earlier one has since been deleted in partition 0.
     let routes = found
         .map(|id| routes::of(&tx.rows, id))
         .transpose()?
@@ -144,7 +143,7 @@ pub(super) fn adopt<S: Store>(
             )?;
             found = None;
         } else if differs {
-            // Keep the queue, because nobody has deleted these messages.
+            // Keep the queue and its retention, because no user has deleted its messages.
             wanted.queue.retain = row.settings.retain;
             wanted.log = super::log_settings(&tx.rows, id)?;
         }
@@ -184,7 +183,7 @@ pub(super) fn adopt<S: Store>(
         wanted.subs,
         wanted.queue.priorities,
     )?;
-    // Last, because a change of retention deletes what no subscription needs.
+    // Update the queue last, because a change of retention deletes what no subscription needs.
     let plain = plain.into();
     let queue = wanted.queue;
     apply_in_partition(

@@ -1,5 +1,5 @@
 //! Ends a consumer session. Its leased messages become ready again at their original positions,
-//! without counting an attempt. If the consumer died, each message records that.
+//! without counting an attempt. If the consumer died, each message counts a death.
 
 use super::credit::check_generation;
 use crate::command::Detach;

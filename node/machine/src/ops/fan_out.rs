@@ -1,8 +1,6 @@
 //! Continues a fan-out in later entries, when its queues exceed one entry's work budget.
 //!
-//! The messages are staged once, and an outbox lists the queues that lack them: that of the source
-//! queue for dead letters, and that of the namespace for publishes. A queue that cannot accept its
-//! copies gets an outbox of its own, so that it does not hold up the others.
+//! The messages are staged once, and an outbox lists the queues that have not got them yet. Dead letters use their source queue's outbox, and publishes use the namespace's. A queue that cannot accept its copies gets an outbox of its own, so that it does not hold up the others.
 
 use quorate_simpoint::{Bug, planted};
 
@@ -32,7 +30,7 @@ pub(super) fn publish_template(namespace: u32) -> Unsent {
     }
 }
 
-/// A template for the fan-out of one of these messages. It has their source, but no targets yet.
+/// A template for the fan-out of the message at index `number` in `of`. It has the same source, but no targets yet.
 pub(super) fn template_for(of: &Unsent, number: usize) -> Unsent {
     let Unsent {
         namespace,
@@ -75,7 +73,7 @@ pub(crate) fn backlog(rows: &impl Read, namespace: u32) -> Result<Option<(u64, u
     )))
 }
 
-/// Leaves these queues to later entries.
+/// Adds `targets` to the outbox, so that later entries store their copies.
 pub(super) fn defer<S: Store>(
     tx: &mut Tx<'_, S>,
     copies: &mut Copies,
@@ -111,13 +109,13 @@ pub(super) fn resume<S: Store>(
         match DeadRoutes::of(tx, of.namespace, copy) {
             Ok(routes) if routes.working.iter().any(|(queue, _)| *queue == of.only) => {}
             Ok(routes) if routes.stopped.contains(&of.only) => {
-                // Other bindings to the same queue may work.
+                // Set this copy aside, because dead letters with other routing keys may reach the same queue through working bindings.
                 return Ok(match of.class {
                     None => Sent::Aside(Blocked::NotPermitted, classes::by_keys(copy)),
                     Some(_) => Sent::Blocked(Blocked::NotPermitted),
                 });
             }
-            // The queues of the working bindings have the dead letter.
+            // No binding leads to this queue now. The queues of the working bindings already got the dead letter.
             Ok(_) | Err(Stop::Refused(Refusal::UnknownExchange(_))) => {
                 return Ok(Sent::Dropped("its binding was removed"));
             }
@@ -125,7 +123,7 @@ pub(super) fn resume<S: Store>(
             Err(Stop::Store(error)) => return Err(error),
         }
     }
-    // A new queue of the same name is not bound, so it gets no publishes. It does get dead letters.
+    // Look up the target by id for a publish, because a recreated queue has no bindings. Dead letters go by name, so a recreated queue does get them.
     let id = match of.is_published() {
         true => tx.find_queue(of.source())?.is_some().then(|| of.source()),
         false => find(&tx.rows, of.namespace, &of.only)?,
@@ -149,7 +147,7 @@ pub(super) fn first_attempt<S: Store>(
     let queue = match id {
         _ if !of.is_published() => of.queue,
         Some(id) => id.queue,
-        // Its deletion would have removed the copies as well.
+        // The queue was deleted, which would have removed these copies anyway.
         None => return Ok(Sent::HandedOn),
     };
     let mut own = Unsent {

@@ -47,7 +47,7 @@ pub(crate) fn forward<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     if copier.fresh.is_empty() && tx.due_outboxes.is_empty() && !tx.has_unsent()? {
         return Ok(());
     }
-    tx.some_unsent = Some(true); // keeps their bodies from being deleted
+    tx.some_unsent = Some(true); // keeps the originals' bodies from being deleted
     retry_copies::retry(tx, &mut copier)?;
     let until = tx.until_at_least(FORWARD_ROWS_MIN);
     let begun = tx.steps.len();
@@ -183,7 +183,7 @@ pub(super) struct Copier {
 }
 
 impl Copier {
-    /// Handles the first messages of a new event, within the budget. Returns how many.
+    /// Copies the first messages of a new event, within the budget. Returns how many it handled.
     fn send_new<S: Store>(
         &mut self,
         tx: &mut Tx<'_, S>,
@@ -198,7 +198,7 @@ impl Copier {
         }
         while sent < count && (is_first && sent == 0 || tx.rows.touched() < until) {
             match self.send(tx, of, sent, None, false)? {
-                // The next entry sets it aside.
+                // Add the copy to the outbox. The next entry moves it to the outbox of its class.
                 Sent::Aside(..) if !planted(Bug::BlockedCopyDropped) => {
                     return outbox::push(tx, of.clone().behind(sent), Blocked::Unspecified)
                         .map(|()| count);
@@ -215,8 +215,7 @@ impl Copier {
         Ok(sent)
     }
 
-    /// Tries to copy one message. The permissions of `successor` count if the rule's own owner
-    /// lacks them. `has_waited`: it has been pending for lack of a route.
+    /// Tries to copy one message. If the rule's recorded owner lacks permission, the permissions of `successor` are tried. `has_waited` is set if the message has been pending for lack of a route.
     pub(super) fn send<S: Store>(
         &mut self,
         tx: &mut Tx<'_, S>,
@@ -246,7 +245,7 @@ impl Copier {
             return Ok(Sent::Blocked(Blocked::NotPermitted));
         }
         let message = self.read(tx, of, number)?;
-        // Otherwise the copy would wait for compaction, which waits for the copy.
+        // Let the copy exceed the quota. Otherwise it would wait for compaction to free space, while compaction waits for the copy.
         tx.quota_allowance = crate::log::compact::copy_allowance(tx, of.source(), of.chunk)?;
         let sent = match &of.dead_letter {
             Some(to) => dead_letter::publish(tx, of, number, to, &message, has_waited, permits)?,
@@ -275,7 +274,7 @@ impl Copier {
                 };
                 let mut body = tx.rows.get(&key::body(queue, chunk))?.ok_or_else(missing)?;
                 let size = compression::plain_bytes(&body);
-                // Decompressing it counts like reading the plain row.
+                // Charge the decompression as if the uncompressed row were read.
                 tx.rows
                     .work((size.saturating_sub(body.len()) / crate::limits::LONG_ROW_BYTES) as u64);
                 if (size as u64) < of.bytes(1) {

@@ -63,7 +63,7 @@ fn append<S: Store>(
         copy.priority = 0;
     }
     let bytes = Bytes::from(copy.encode_to_vec());
-    let lengths = [bytes.len() as u32]; // no message is nearly that long
+    let lengths = [bytes.len() as u32]; // a message is far shorter than 4 GiB
     let forwarded = tx.version >= OWNERS;
     let messages = Messages {
         forwarded,
@@ -84,15 +84,14 @@ fn append<S: Store>(
     Ok(())
 }
 
-/// Builds the copy for another queue: due immediately, with its origin in headers. Refuses a
-/// message that came from that queue, or through too many queues.
+/// Builds the copy for another queue: due immediately, with its origin in headers. Refuses a message that has already passed through the target queue, or through too many queues.
 fn copy(of: &Unsent, position: u64, message: Message, version: u32) -> Result<Message, Refusal> {
     let name_of = |what: &str| format!("{FORWARD_HEADER_PREFIX}{what}");
     let through = message
         .headers
         .iter()
         .find(|header| header.name == name_of("through"));
-    // A client that publishes a message again starts its history anew.
+    // Ignore the forwarding history if a client has republished the message.
     let through = through.filter(|_| of.were_forwarded || version < OWNERS);
     let through = through.map_or_else(String::new, |header| {
         String::from_utf8_lossy(&header.value).into()

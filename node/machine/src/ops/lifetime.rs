@@ -54,7 +54,7 @@ pub(crate) fn declare_queue<S: Store>(tx: &mut Tx<'_, S>, command: &DeclareQueue
     Ok(Reply::Done)
 }
 
-/// Declaring a queue again with the same dead-letter exchange makes the caller one of its owners.
+/// Handles the declaration of an existing queue. Naming the same dead-letter exchange again makes the caller one of its owners.
 fn redeclare<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -93,8 +93,7 @@ fn redeclare<S: Store>(
     Ok(tx.put_message(&key::options(id), &row)?)
 }
 
-/// Stores a queue's options, and copies into its other rows what they need of them. Returns its
-/// `default` subscription, unless that was deleted.
+/// Stores a queue's options, and copies those that the queue and subscription rows need into these rows. Returns the `default` subscription, unless it was deleted.
 fn store_options<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -123,14 +122,13 @@ pub(crate) fn renew_queue<S: Store>(tx: &mut Tx<'_, S>, command: &RenewQueue) ->
     Ok(Reply::Done)
 }
 
-/// Call after a queue was renewed or its consumers changed. `had_consumer`: the session that
-/// changed was not passive before.
+/// Deletes an unused auto-delete queue, or updates the queue's expiry. Call after the queue was renewed or its consumers changed. `had_consumer` is set if the session that changed was not passive before.
 pub(super) fn update_lifetime<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
     had_consumer: bool,
 ) -> Result<(), StoreError> {
-    // Older entries must not read more rows than they did.
+    // Entries of older versions must not read more rows than older builds did.
     if tx.version < crate::versions::EXCHANGES {
         return Ok(());
     }
@@ -151,8 +149,7 @@ pub(super) fn update_lifetime<S: Store>(
     expire_after(tx, id, row, if is_consumed { 0 } else { expires_ms })
 }
 
-/// Deletes a queue automatically. Nobody requested that, so it is postponed until the queue's
-/// pending copies are delivered.
+/// Deletes an unused queue. Since no user asked for the deletion, it is postponed until the queue's pending copies are delivered.
 fn delete_unused<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -164,7 +161,7 @@ fn delete_unused<S: Store>(
     }
 }
 
-/// `after_ms` of 0 cancels the expiry.
+/// Schedules the queue to expire in `after_ms`; 0 cancels the expiry.
 fn expire_after<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,

@@ -1,4 +1,4 @@
-//! Appends batches whose producers number them, and begins and resolves their transactions
+//! Appends batches with producer sequence numbers, and begins and ends those producers' transactions
 //! (guarantee P15).
 
 use bytes::Bytes;
@@ -129,7 +129,7 @@ fn store<S: Store>(
         }
         .into());
     }
-    // These touch rows for each message, all in one entry.
+    // With these settings each message touches its own rows, all in one entry, so limit the batch.
     if settings.retain.latest_per_key
         || settings.on_full() == OnFull::DropOldest
         || queue.ready_limit.is_some()
@@ -242,7 +242,7 @@ fn resolve<S: Store>(
             tx.rows.put(&key::looking(sub), Bytes::new())?;
         }
     }
-    // Usually the timer is set already. It is not if compaction has stopped at this transaction.
+    // Wake compaction in case it stopped at this transaction. Usually its timer is already set.
     let log = *log::state(tx, id)?;
     match crate::tables::chunk::at_or_after(&tx.rows, id, first)?.zip(log.compaction) {
         Some((chunk, settings)) => compact::wake(

@@ -117,7 +117,7 @@ pub(crate) fn log_settings(
     row::get(rows, &key::log_rows(id, LogRow::Settings))
 }
 
-/// Applies settings to a log, or makes an empty queue one.
+/// Applies settings to a log, or turns an empty queue into a log.
 pub(super) fn configure<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -135,15 +135,14 @@ pub(super) fn configure<S: Store>(
         .compaction = settings.compaction;
     let before = std::mem::replace(&mut queue.settings.retain, settings.retain());
     log::size::configure(tx, id)?;
-    // Since version 7, the other settings decide which bytes count.
+    // Since version 7, the other settings also affect which bytes count towards retention.
     if before != settings.retain() || tx.version >= JOINS {
         sweep::apply_settings(tx, id)?;
     }
     compact::wake(tx, id, tx.now_ms)
 }
 
-/// Makes the offsets of a repaired partition jump like its positions, because groups still have the
-/// old ones.
+/// Makes the offsets of a repaired partition skip ahead as its positions do, because consumer groups still hold the old offsets.
 pub(super) fn replace_lost<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<(), StoreError> {
     log::state(tx, id)?.base = tx.queue(id)?.next_position;
     if tx.version >= JOINS {

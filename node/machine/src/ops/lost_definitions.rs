@@ -1,9 +1,7 @@
 //! Recovers the definitions that partition 0 has lost, from the partitions that still have them.
 //!
 //! After a restore, partition 0 sends outdated definitions. Adopting one could delete a newer
-//! subscription or shorten a retention. So a partition with a lost definition takes only what the
-//! change itself did, and returns the result. Partition 0 adopts the newest one, and sends it to
-//! all.
+//! subscription or shorten a retention. So a partition that has a lost definition applies only the user's latest change to it, and returns the result. Partition 0 adopts the newest definition that is returned, and sends it to all partitions.
 
 use quorate_simpoint::{Bug, planted};
 use quorate_terms::partitions::split;
@@ -34,13 +32,13 @@ pub(super) fn receive<S: Store>(
         None => None,
     };
     match known {
-        // After a later change, the partition answers again.
+        // Accept only an answer to the latest definition. After a later change, the other partition answers again.
         Some((id, row))
             if at == Some(0) && sent.answers == row.defined && sent.known > row.known =>
         {
             let own = definitions::of(tx, id, &name)?;
             let known = sent.known;
-            // The highest origin lets it replace a queue of another kind.
+            // The highest origin lets this definition replace a queue whose immutable settings differ.
             definitions::adopt(
                 tx,
                 namespace,
@@ -76,8 +74,7 @@ pub(super) fn receive<S: Store>(
         }
         _ => {
             if let Some((id, _)) = known.filter(|(_, row)| row.defined == sent.known) {
-                // Partition 0 has this queue's definition, so it is the same queue under another
-                // id.
+                // Partition 0 has the same definition, so its queue is this one under another id.
                 tx.queue(id)?
                     .partitioning
                     .iter_mut()
@@ -98,8 +95,7 @@ macro_rules! take_changed {
     )*};
 }
 
-/// A partition's own definition, with only what the user has just changed in partition 0. A change
-/// that does not fit the newer settings is dropped.
+/// Applies to a partition's own definition only the change that the user has just made in partition 0. A change that conflicts with the partition's newer settings is dropped.
 fn apply_change(mut own: Definition, mut sent: Definition) -> Definition {
     let Some(before) = sent.before.take() else {
         return Definition {
@@ -164,8 +160,7 @@ fn changed_sub(
     own
 }
 
-/// The newer definition, with the subscriptions that only the other has: they may hold messages
-/// too.
+/// Returns `newer` plus the subscriptions that only `other` has, since those may hold messages too.
 fn union(mut newer: Definition, other: &Definition) -> Definition {
     for sub in &other.subs {
         if newer.subs.len() < SUBSCRIPTIONS_MAX

@@ -22,16 +22,16 @@ use crate::tx::Tx;
 #[derive(Clone, Copy)]
 pub(super) struct Messages<'a> {
     pub(super) lengths: &'a [u32],
-    /// They may be [compressed](compression).
+    /// The encoded messages, which may be [compressed](compression).
     pub(super) bytes: &'a Bytes,
     pub(super) attributes: u32,
     /// The producer session; 0: none.
     pub(super) producer: u64,
-    /// A forward rule publishes them.
+    /// Whether the messages are forwarded copies or dead letters.
     pub(super) forwarded: bool,
-    /// They were accepted earlier, so backpressure does not apply to them.
+    /// Whether the messages were accepted earlier, so that backpressure does not apply to them.
     pub(super) is_copy: bool,
-    /// They are one message, whose shared body is missing from `lengths` and `bytes`.
+    /// Set if the batch is a single message whose shared body is missing from `lengths` and `bytes`.
     pub(super) link: Option<Link>,
 }
 
@@ -75,12 +75,12 @@ impl<'a> Messages<'a> {
         compression::is_compressed(self.bytes)
     }
 
-    /// Their plain size, without a shared body. Limits and quotas count this.
+    /// The batch's uncompressed size, without a shared body. Limits and quotas count this.
     pub(super) fn size(&self) -> u64 {
         compression::plain_bytes(self.bytes) as u64
     }
 
-    /// Their plain bytes, for a batch that has to be taken apart.
+    /// The uncompressed bytes, for a batch that has to be split.
     pub(super) fn plain<S: Store>(&self, tx: &Tx<'_, S>) -> Result<Bytes, StoreError> {
         if self.is_compressed() {
             tx.rows.work(self.size() / LONG_ROW_BYTES as u64);
@@ -93,7 +93,7 @@ impl<'a> Messages<'a> {
         compression::slice(self.lengths, self.bytes, some)
     }
 
-    /// The lengths, including a shared body.
+    /// The messages' lengths, including a shared body.
     pub(super) fn whole_lengths(&self) -> Cow<'a, [u32]> {
         match self.link {
             Some(link) => self
@@ -113,8 +113,7 @@ impl<'a> Messages<'a> {
         self.encoded_heads().map(size).collect()
     }
 
-    /// Refuses messages with priorities that the queue has not enabled, or without keys that it
-    /// requires.
+    /// Refuses messages that have a priority if the queue has not enabled priorities, and messages without a key if the queue requires keys.
     pub(super) fn check_attributes<S: Store>(
         &self,
         tx: &mut Tx<'_, S>,
@@ -129,7 +128,7 @@ impl<'a> Messages<'a> {
             .into());
         }
         let row = tx.queue(queue)?;
-        // Compaction leaves a copy without a key alone, which is better than blocking its outbox.
+        // A compacted log accepts a copy without a key. It is never compacted, but refusing it would block its outbox.
         let is_compacted = !self.is_copy && row.log.is_some_and(|log| log.compaction.is_some());
         let keys_only = row.settings.retain.latest_per_key || is_compacted;
         if keys_only && self.heads().any(|message| message.key.is_empty()) {
@@ -182,7 +181,7 @@ impl<'a> Messages<'a> {
             .map(|head| Message::decode(head.fields).unwrap_or_default())
     }
 
-    /// Whether each is a record with a null value.
+    /// Whether every message is a Kafka record with a null value.
     pub(super) fn are_tombstones(&self) -> bool {
         self.encoded_heads()
             .all(|head| RecordFields::of(head.fields).has_null_body)

@@ -56,7 +56,7 @@ pub(crate) fn partition_queue<S: Store>(tx: &mut Tx<'_, S>, command: &PartitionQ
     })
 }
 
-/// Gives a queue that had `before` partitions those of the command, and sends them its definition.
+/// Changes a queue's partition count from `before` to the count in the command, and sends the queue's definition to the partitions.
 pub(super) fn set_partition_count<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &PartitionQueue,
@@ -128,7 +128,7 @@ pub(super) fn apply<S: Store>(tx: &mut Tx<'_, S>, mut op: Op) -> Done {
     let name = name.to_owned();
     let mut start = start_of(&op)?;
     if tx.version >= JOINS && start.kind() == StartKind::Latest {
-        // For a partition that gets the definition late.
+        // Record the creation time, for a partition that gets the definition late.
         start.at = tx.now_ms;
     }
     if let Some(own) = op.relayed_namespace() {
@@ -136,7 +136,7 @@ pub(super) fn apply<S: Store>(tx: &mut Tx<'_, S>, mut op: Op) -> Done {
     }
     let reply = tx.atomically(|tx| {
         if !super::joins::withdraw_timers(tx, id, &name, &op)? {
-            // No error, so that the next attempt continues from here.
+            // An error would roll back the withdrawn timers, and the next attempt would start over.
             return Ok(None);
         }
         let mut before = definitions::of(tx, id, &name)?;
@@ -194,7 +194,7 @@ fn start_of(op: &Op) -> Result<Start, Refusal> {
     }
 }
 
-/// Refuses what cannot work across partitions.
+/// Refuses settings and consumers that cannot work across partitions.
 fn check<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, definition: &Definition) -> Result<(), Stop> {
     for sub in &definition.subs {
         if sub.settings.order() == Order::Total {
@@ -209,7 +209,7 @@ fn check<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, definition: &Definition) -> 
             return Err(unsupported("limits", what).into());
         }
     }
-    // The other options act where a message is published, which is partition 0.
+    // Options not listed here are allowed: they apply when a message is published, in partition 0.
     let QueueOptions {
         auto_delete,
         expires_ms,

@@ -151,8 +151,7 @@ fn check_session<S: Store>(
     Ok(known)
 }
 
-/// The positions of the first `known` messages of the batch, and those that were relayed, from the
-/// session's receipts.
+/// Reads the session's receipts for the first `known` messages of the batch. Returns their positions, and the relay numbers of any that were relayed.
 fn receipts<S: Store>(
     tx: &Tx<'_, S>,
     id: QueueId,

@@ -45,7 +45,7 @@ pub(super) fn put<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, put: &Put) -> Re
     write(tx, namespace, put, Writer::Client)
 }
 
-/// Writes or deletes a key. Returns the new version, which a deletion has too.
+/// Writes or deletes a key. Returns the new version; a deletion gets a version too.
 pub(super) fn write<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -87,8 +87,7 @@ pub(super) fn write<S: Store>(
             Writer::Node(_) => check_reserve(tx.namespace(namespace)?, &counts)?,
             Writer::Client | Writer::Join { needs_quota: true } => {
                 check_growth(tx.namespace(namespace)?, &counts)?;
-                // An open fan-in may exceed the quota when it ends, so it needs quota like a new
-                // key.
+                // A reopened fan-in is charged like a new key, because its final message may exceed the quota.
                 let reopens = |old: &&Value| tx.version >= JOINS && joins::reopens(put, &old.value);
                 let before = old
                     .as_ref()

@@ -2,8 +2,7 @@
 //!
 //! Only an empty namespace can be deleted. It leaves a tombstone, so that a later namespace of the
 //! same name does not reuse its positions, lease tokens or key versions (guarantees P2, P4). Beyond
-//! [`NAMESPACES_MAX`] tombstones, one is merged into a lower bound above which every new namespace
-//! starts, as `tombstone.rs` does for queues.
+//! [`NAMESPACES_MAX`] tombstones, one is merged into a common floor at which every name without a tombstone starts, as `tombstone.rs` does for queues.
 
 use bytes::Bytes;
 
@@ -95,7 +94,7 @@ pub(super) fn store_tombstone<S: Store>(
 ) -> Result<(), StoreError> {
     let floor = all.floor.unwrap_or_default();
     if ends.max(floor) != floor {
-        // Only a recovered shard 0 can have one already.
+        // The name can already have a tombstone only in a recovered shard 0.
         let former: Option<Ends> = row::get(&tx.rows, &key::namespace_tombstone(name))?;
         tx.put_message(
             &key::namespace_tombstone(name),
@@ -109,7 +108,7 @@ pub(super) fn store_tombstone<S: Store>(
     Ok(())
 }
 
-/// Returns the new namespace's id. Its numbers start at `floor` or above.
+/// Creates a namespace, and returns its id. Its positions, tokens and key versions start at `floor` or above.
 pub(super) fn create<S: Store>(
     tx: &mut Tx<'_, S>,
     name: Name<'_>,
@@ -191,7 +190,7 @@ pub(super) fn delete<S: Store>(tx: &mut Tx<'_, S>, id: u32, name: Name<'_>) -> R
     if row.tombstones > 0 || has_relayed {
         tx.rows.insert(&key::garbage_namespace(id), Bytes::new())?;
     }
-    // Keep the counters of what remains. Producer sessions expire and deleted queues are swept,
+    // Keep the counters of the sessions and bytes that remain. Producer sessions expire and deleted queues are swept,
     // after which the row is empty and is deleted.
     let Namespace {
         producers,

@@ -53,7 +53,7 @@ pub(crate) fn reschedule<S: Store>(tx: &mut Tx<'_, S>, command: &Reschedule) -> 
     Ok(Reply::Done)
 }
 
-/// Returns a message's position and its delayed runs. Refuses it unless it is delayed in every
+/// Returns a message's position and its delayed runs. Refuses the command unless the message is delayed in every
 /// subscription that has not finished it.
 pub(super) fn delayed_runs<S: Store>(
     tx: &mut Tx<'_, S>,

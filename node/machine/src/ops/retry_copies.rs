@@ -91,8 +91,7 @@ fn drain<S: Store>(
     Ok(blocked)
 }
 
-/// Whether the source has discarded the copies, by a purge or deletion, and who owns their rule
-/// now. A deleted user never returns, so its copies would wait forever without a successor.
+/// Returns whether a purge or deletion of the source has discarded the copies, and the current owner of their rule. That owner can stand in for a deleted one, whose copies would otherwise wait forever.
 fn source_status<S: Store>(
     tx: &mut Tx<'_, S>,
     of: &Unsent,
@@ -115,7 +114,7 @@ fn source_status<S: Store>(
         Err(Stop::Refused(_)) => return Ok((true, None)),
         Err(Stop::Store(error)) => return Err(error),
     };
-    // The owner of a rule with another target has not agreed to this one.
+    // If the rule now has another target, its owner has not authorized copies to the old target.
     Ok((
         is_purged,
         rule.filter(|rule| rule.rules.to(of.on()) == of.to)

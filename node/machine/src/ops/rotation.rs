@@ -20,8 +20,7 @@ pub(crate) fn avoid_partitions<S: Store>(tx: &mut Tx<'_, S>, command: AvoidParti
     Ok(Reply::Done)
 }
 
-/// The next partition in turn that is neither down nor stalled, nor this one if `is_own_full`. If
-/// there is none, this one: it can refuse the messages, whereas an outbox would hold them.
+/// Chooses the next partition in round-robin order that is neither down nor stalled, and skips the local one if `is_own_full`. Falls back to the local partition, which can refuse the messages, whereas an outbox would hold them.
 pub(super) fn choose<S: Store>(
     tx: &Tx<'_, S>,
     queue: QueueId,

@@ -30,7 +30,7 @@ type Routed<'t> = (&'t (String, QueueId), Vec<u32>);
 struct Batch {
     namespace: u32,
     copies: Copies,
-    /// Indexes of the messages that some queue has refused. `None`: a refusal ends the transaction.
+    /// Indexes of the messages that some queue has refused. `None` if any refusal fails the whole transaction.
     rejected: Option<BTreeSet<u32>>,
 }
 
@@ -129,8 +129,7 @@ fn message_count<'a>(batches: impl IntoIterator<Item = &'a PublishTo>) -> u32 {
         .sum()
 }
 
-/// In a partition after the first, the command has the routes. Each queue's copies go to partition
-/// 0 in an outbox of their own, so that a full queue delays no other.
+/// Relays a routed batch from a partition other than 0, using the routes in the command. Each queue's copies go to partition 0 in an outbox of their own, so that a full queue delays no other.
 fn relay_copies<S: Store>(
     tx: &mut Tx<'_, S>,
     from: split::Sender<'_>,
@@ -266,7 +265,7 @@ impl Batch {
         let mut positions = Vec::new();
         if self.copies.can_share_chunk(some) {
             match self.copies.append(tx, id, &adapter, some) {
-                // The queue may still accept some of them.
+                // The queue may still accept some of the messages, so try them one at a time.
                 Err(Stop::Refused(_)) if self.rejected.is_some() => {}
                 appended => return appended,
             }
@@ -285,7 +284,7 @@ impl Batch {
         Ok(positions)
     }
 
-    /// Leaves queues to later entries. One that has not accepted earlier copies yet refuses these.
+    /// Leaves the copies for these queues to later entries. A queue that is still blocking earlier copies refuses the new ones.
     fn defer<S: Store>(
         &mut self,
         tx: &mut Tx<'_, S>,

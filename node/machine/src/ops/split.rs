@@ -1,4 +1,4 @@
-//! Splits a publish among the partitions of its queue. What belongs to others goes [in
+//! Splits a publish among the partitions of its queue. Messages for other partitions go [in
 //! transit](transit).
 
 use std::collections::BTreeMap;
@@ -32,7 +32,7 @@ pub(super) struct Split {
     /// The messages that stay.
     pub(super) local: Parcel,
     foreign: Vec<(Transit, Parcel)>,
-    /// The partition of the messages that got theirs by rotation.
+    /// The partition chosen round-robin for the messages without a key, id or partition, if any.
     pub(super) rotated: Option<u32>,
 }
 
@@ -43,7 +43,7 @@ pub(super) struct Homes {
     rotated: Option<u32>,
 }
 
-/// The partitions of the messages, unless all stay. The entry has to have read the queue.
+/// Chooses each message's partition. Returns `None` if all messages stay in this one. The entry must already have read the queue.
 pub(super) fn homes<S: Store>(
     tx: &Tx<'_, S>,
     queue: QueueId,
@@ -129,7 +129,7 @@ pub(super) fn plan<S: Store>(
         foreign: Vec::new(),
         rotated,
     };
-    // Outboxes hold plain messages.
+    // Outboxes hold uncompressed messages.
     let stays_whole = numbers.keys().eq(&staying);
     let bytes = &if stays_whole {
         messages.bytes.clone()
@@ -167,7 +167,7 @@ pub(super) fn plan<S: Store>(
             ..Transit::default()
         };
         transit::check_capacity(tx, queue.namespace, &to)?;
-        // A message that can never fit would hold up its outbox.
+        // Refuse a message that can never fit in the queue, because it would hold up its outbox.
         let limit = tx.queue(queue)?.settings.max_bytes;
         let more = parcel.lengths.iter().max().map_or(0, |it| u64::from(*it));
         if limit != 0 && more > limit && tx.placing != Placing::Passing {
@@ -300,8 +300,7 @@ pub(super) fn relay_parcel<S: Store>(
     Ok(transit::push(tx, id, to, stored)?)
 }
 
-/// Passes a batch of a transaction to partition 0, if it runs in another that lacks the batch's
-/// queue.
+/// Relays a transaction's batch to partition 0, if the transaction runs in another partition that lacks the batch's queue.
 pub(super) fn relay_if_unknown<S: Store>(
     tx: &mut Tx<'_, S>,
     id: u32,
@@ -363,7 +362,7 @@ pub(super) fn relay_batch<S: Store>(
     }])
 }
 
-/// The queues of a subject, each with its id if this partition has it.
+/// The queues that a subject is routed to, each with its id if this partition has it.
 pub(super) fn routed_to<S: Store>(
     tx: &Tx<'_, S>,
     id: u32,

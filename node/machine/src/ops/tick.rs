@@ -75,8 +75,7 @@ fn advance_time<S: Store>(tx: &mut Tx<'_, S>) -> Done {
     Ok(Reply::Done)
 }
 
-/// Whether garbage collection must wait for the consumers of a deleted subscription to end. The
-/// active version counts too, because entries of the previous version may follow a raise.
+/// Whether garbage collection must wait for the consumers of a deleted subscription to end. Checks the active version as well as the entry's, because older entries may still follow a version raise.
 fn awaits_consumers<S: Store>(tx: &Tx<'_, S>) -> Result<bool, StoreError> {
     Ok(
         following::is_ending(tx)?
@@ -102,7 +101,7 @@ impl Part {
         }
     }
 
-    /// A part for something that has neither a queue nor positions.
+    /// A `Part` for work that has neither a queue nor positions.
     fn single(id: u64) -> Self {
         Self {
             queue: 0,
@@ -205,7 +204,7 @@ fn run_of<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<(SubId, Run
     Ok(Some((sub, run)))
 }
 
-/// The end of the part of a run that the work budget allows to process message by message.
+/// The position up to which the work budget allows processing a run message by message.
 fn end_of_part<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Result<u64, StoreError> {
     Ok(run.first + run.count.min(tx.message_budget(sub)?))
 }

@@ -5,12 +5,12 @@
 //! are served round-robin by id. Each gets at most its share of the available messages, rounded up,
 //! so that a consumer with a large credit cannot take all of a small backlog. Messages left over
 //! because some consumers had less credit than their share are distributed again in the same way.
-//! Only those of the highest priority among them take part in a round.
+//! A round includes only the waiting consumers with the highest priority.
 //!
 //! Order `key`: the same, using each key's next deliverable message. Before each round, a consumer
 //! that holds messages of a key gets more of that key.
 //!
-//! A suspect message, one that consumers died while holding, is delivered in isolation: to a
+//! A message is suspect if consumers died while holding it. It is delivered in isolation: to a
 //! consumer that holds nothing, and that gets nothing else until it settles the message. To
 //! guarantee such a consumer, the one that attached first gets only suspect messages while there
 //! are any.
@@ -259,7 +259,7 @@ fn assign_suspects<S: Store>(
 }
 
 /// The consumer that is reserved for suspect messages while there are any: the oldest one with
-/// credit. `None` if all of its credit is in use.
+/// credit. `None` if all of that consumer's credit is in use.
 fn reserved_for_suspects<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,

@@ -27,7 +27,7 @@ pub(crate) fn release<S: Store>(
 ) -> Result<(), StoreError> {
     let mut at = from;
     while at < to {
-        // It may be gone already.
+        // The chunk at this position may already be deleted.
         let Some(chunk) = chunk::at_or_after(&tx.rows, queue, at)?.filter(|chunk| chunk.first < to)
         else {
             break;
@@ -59,7 +59,7 @@ pub(crate) fn collect<S: Store>(
     }
 }
 
-/// Deletes an unneeded chunk, or leaves that to compaction if it has to index the chunk first.
+/// Deletes an unneeded chunk. If compaction has to index the chunk first, compaction deletes it instead.
 pub(crate) fn expire<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -124,7 +124,7 @@ pub(crate) fn delete<S: Store>(
     chunk: &Chunk,
 ) -> Result<(), StoreError> {
     let key = key::chunk(queue, chunk.first);
-    // Dropping its last needed message may have just deleted it.
+    // The chunk may just have been deleted, when its last unfinished message was dropped.
     let Some(row) = tx.rows.get(&key)? else {
         return Ok(());
     };
@@ -152,7 +152,7 @@ pub(crate) fn remove_timers_and_counts<S: Store>(
     chunk: &Chunk,
 ) -> Result<(), StoreError> {
     for (time_ms, first, _) in expiries(chunk) {
-        // Those that have fallen due are gone already.
+        // Timers that have fired are already deleted.
         tx.rows
             .delete(&key::deadline_expiry(time_ms, queue, first))?;
     }

@@ -137,7 +137,7 @@ pub(crate) fn record_completion<S: Store>(
     let row = tx.sub(sub)?;
     row.bytes_done += bytes;
     match why {
-        // Their callers trace these.
+        // The caller records any trace event for these outcomes.
         Why::Skipped | Why::Acknowledged | Why::Cancelled => return Ok(()),
         Why::Expired => row.counts.expired += run.count,
         Why::Discarded => row.counts.discarded += run.count,

@@ -55,7 +55,7 @@ fn expire_part<S: Store>(
     match run.state {
         State::Leased { .. } => Ok(()),
         _ if run.kept => Ok(()),
-        State::Parked | State::Blocked => Ok(()), // they are kept
+        State::Parked | State::Blocked => Ok(()), // parked messages never expire
         // A waiting message counts as parked if its key is parked.
         State::Waiting if keyed => expire_waiting(tx, sub, run, from, to),
         _ => {

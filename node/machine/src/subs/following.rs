@@ -1,8 +1,7 @@
 //! Updates a subscription's consumers after a seek, a purge or a deletion, a few per entry.
 //!
 //! A seek or a purge gives the subscription a new internal id at once, which voids its old leases.
-//! Its consumers are listed under a second, permanent id (the "seat"). Each one drops its old
-//! leases and then gets messages again; later ticks do what the entry's work budget leaves. The
+//! Its consumers are listed under a second, permanent id (the "seat"). Each consumer drops its old leases and then gets messages again. Later ticks migrate the consumers that exceed the entry's work budget. The
 //! consumers of a deleted subscription are ended the same way, and are unusable meanwhile.
 
 use bytes::Bytes;
@@ -78,8 +77,7 @@ pub(crate) fn resume<S: Store>(tx: &mut Tx<'_, S>) -> Result<bool, StoreError> {
     Ok(true)
 }
 
-/// Whether a deleted subscription still has consumers. A tick leaves some if a queue expires at its
-/// end.
+/// Whether a deleted subscription still has consumers. That can be so even after [`resume`] has finished, if an unused queue expires later in the same tick.
 pub(crate) fn is_ending<S: Store>(tx: &Tx<'_, S>) -> Result<bool, StoreError> {
     let all = key::all_ending();
     Ok(tx.rows.uncounted().first(&all, &all.end())?.is_some())
@@ -131,8 +129,7 @@ fn migrate_consumers<S: Store>(
     Ok(None)
 }
 
-/// Revokes a consumer's leases under the subscription's old id, within the work budget. Returns the
-/// first position that it still holds.
+/// Revokes a consumer's leases under the subscription's old id, within the work budget. Returns the first position that the consumer still holds.
 fn revoke_old_leases<S: Store>(
     tx: &mut Tx<'_, S>,
     consumer: u64,

@@ -6,9 +6,7 @@
 //! is leased or parked, none of its messages is offered. Waiting messages therefore cost only their
 //! own rows on disk.
 //!
-//! Since version 3, leasing the offered message leaves its lane unchanged if a key has one lease at
-//! a time: the lane offers nothing else either way. The lane lists the lease only when the
-//! difference matters.
+//! Since version 3, if a key allows only one lease at a time, leasing the offered message does not update the lane, which would offer nothing else anyway. The lease is added to the lane later, and only if an operation needs it there.
 //!
 //! Code that changes a lane must finish by calling [`advance`], which offers the next eligible
 //! message.
@@ -50,7 +48,7 @@ pub(crate) fn lane_at(rows: &impl Read, queue: QueueId, position: u64) -> Result
     Ok(chunk::at(rows, queue, position)?.map_or(0, |chunk| chunk.lane(position)))
 }
 
-/// Offers a message if its lane is empty, and returns whether it was. The caller must then place
+/// Offers a message if its lane is empty, and returns whether it did. The caller must then place
 /// its ready run.
 pub(crate) fn offer_if_empty<S: Store>(
     tx: &mut Tx<'_, S>,
@@ -160,7 +158,7 @@ pub(crate) fn end_backoff<S: Store>(
     advance(tx, id)
 }
 
-/// Records the lease of the offered message, or of the holder's next one.
+/// Records a lease in its lane. The message is either the offered one, or the next one for the consumer that already holds the key.
 pub(crate) fn record_lease<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,
@@ -264,7 +262,7 @@ fn withdraw_offer<S: Store>(
     )
 }
 
-/// Lists the offered message as leased if that is its `state`. Returns whether it is.
+/// If the offered message's `state` is leased, moves it to the lane's leases. Returns whether it did.
 pub(crate) fn list_lease(lane: &mut row::Lane, state: State) -> bool {
     let State::Leased { consumer, .. } = state else {
         return false;
@@ -306,7 +304,7 @@ fn lowest(rows: &impl Read, id: LaneId) -> Result<Option<u64>, StoreError> {
         .transpose()
 }
 
-/// The run of a queued message, if it waits.
+/// The run of a queued message, if its state is `Waiting`.
 fn waiting(rows: &impl Read, sub: SubId, position: u64) -> Result<Option<Run>, StoreError> {
     Ok(runs::at(rows, sub, position)?.filter(|run| run.state == State::Waiting))
 }

@@ -13,8 +13,7 @@ use crate::tx::Tx;
 use crate::work::WHOLE_SUBSCRIPTION;
 
 const NS_PER_MS: u64 = 1_000_000;
-/// An empty bucket waits this long if half of its burst allows it, so that a high rate needs few
-/// ticks.
+/// The minimum wait before an empty bucket is refilled, so that a high rate needs few ticks. The wait is shorter if half of the burst refills sooner.
 const REFILL_MS: u64 = 10;
 
 /// The limit that a tenant has reached.
@@ -24,7 +23,7 @@ pub(crate) enum Reached {
     Concurrency,
 }
 
-/// Why a tenant gets no message now.
+/// The limit that keeps a tenant from getting a message now, if any.
 pub(crate) fn reached(
     rows: &impl Read,
     id: SubId,
@@ -201,7 +200,7 @@ pub(super) fn refresh<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
         if next == tenant.next {
             continue;
         }
-        // Another tenant may have that place by now, if the header has changed.
+        // The old index row may belong to another tenant by now, if the `limit_per` header has changed.
         let old = key::unthrottled(id, &tenant.next);
         if !tenant.next.is_empty() && row::get_u64(&tx.rows, &old)? == Some(number) {
             tx.rows.delete(&old)?;

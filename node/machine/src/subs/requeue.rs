@@ -28,7 +28,7 @@ pub(crate) enum RetryTime {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Failed<'a> {
     pub(crate) again: RetryTime,
-    /// May be empty.
+    /// The failure reason; may be empty.
     pub(crate) reason: &'a str,
 }
 
@@ -65,8 +65,7 @@ pub(crate) fn fail<S: Store>(
             behind,
         );
     }
-    // Record the reason only if it can be seen later. For a discarded message, that takes a
-    // forwarded copy or a status.
+    // Record the reason only if it can be seen later. For a discarded message, it is visible only in a forwarded copy or a status.
     if failed.again == RetryTime::Expired
         && (settings.on_exhausted() != OnExhausted::Discard || is_reported)
     {
@@ -212,7 +211,7 @@ pub(crate) fn complete_leased<S: Store>(
     complete(tx, sub, part, why)
 }
 
-/// Removes leased messages that are about to complete from their lanes, and advances those.
+/// Removes leased messages that are about to complete from their lanes, and advances those lanes.
 fn unlease<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, part: &Run) -> Result<(), StoreError> {
     if !tx.sub(sub)?.is_keyed() {
         return Ok(());
@@ -225,8 +224,7 @@ fn unlease<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, part: &Run) -> Result<(), S
     Ok(())
 }
 
-/// Revokes the leases that `consumer` holds after requeued messages. That counts no attempt, except
-/// with `expiring` for leases that have also expired.
+/// Revokes the leases that `consumer` holds after requeued messages. A revoked lease counts no attempt, unless `expiring` is set and that lease has expired too.
 pub(crate) fn revoke_behind<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -312,8 +310,7 @@ fn handle_expired<S: Store>(
     match tx.find_consumer(consumer)?.map(|row| row.away()) {
         Some(Away::No) => fail(tx, sub, taken, EXPIRED, behind),
         Some(Away::Lost) => handle_death(tx, sub, taken, behind),
-        // Count nothing. The consumer's fate is unknown, or its session has ended, which was
-        // recorded only for the leases released so far.
+        // Count neither an attempt nor a death. Either it is unknown whether the consumer is alive, or its session has ended and this lease was not released yet.
         Some(Away::Unheard) | None => requeue_or_expire(tx, sub, taken, State::Ready, behind),
     }
 }

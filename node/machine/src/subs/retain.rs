@@ -17,8 +17,7 @@ use crate::tables::{QueueId, key};
 use crate::tx::Tx;
 use crate::versions::JOINS;
 
-/// Each superseded message may be in a chunk of its own, so a large entry leaves any further ones
-/// to ticks.
+/// How many superseded messages a large chunk or a full entry handles at once; ticks handle the rest. The limit is needed because each may be in a different chunk.
 const UNCOUNTED_AT_ONCE: usize = 256;
 const LARGE_CHUNK: u64 = 2048;
 
@@ -37,8 +36,7 @@ pub(crate) fn keeps<S: Store>(
     Ok(!retain.latest_per_key || tx.rows.get(&key::latest_in(queue, chunk.first))?.is_some())
 }
 
-/// Whether a chunk is outside the size or count limit, or outside the age limit at `time_ms`. If
-/// its [log record](size::counted) is given, it must be the oldest retained chunk.
+/// Whether a chunk is outside the size or count limit, or outside the age limit at `time_ms`. If its [log metadata](size::record_if_measured) is given, the chunk must be the oldest retained one.
 pub(crate) fn is_beyond(
     queue: &Queue,
     chunk: &Chunk,
@@ -60,7 +58,7 @@ pub(crate) fn is_beyond(
         || retain.for_ms != 0 && too_old_ms(queue, chunk, info) <= time_ms
 }
 
-/// When a chunk exceeds the age limit. As in Kafka, a later event time extends that.
+/// The time at which a chunk exceeds the age limit. As in Kafka, its age counts from its event time if that is later than its publish time.
 pub(crate) fn too_old_ms(queue: &Queue, chunk: &Chunk, info: Option<&LogChunk>) -> u64 {
     chunk
         .published_at_ms()
@@ -68,8 +66,7 @@ pub(crate) fn too_old_ms(queue: &Queue, chunk: &Chunk, info: Option<&LogChunk>) 
         .saturating_add(queue.settings.retain.for_ms)
 }
 
-/// Indexes the messages of a new chunk as the latest of their keys. Returns the superseded
-/// positions in ascending order, except those that it leaves to ticks.
+/// Updates the latest-per-key index, so that each key in a new chunk points to its newest message. Returns the positions of the superseded messages in ascending order. If there are too many, the rest are stored for [`uncount_superseded`] to handle in a later tick.
 pub(crate) fn index_latest<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -128,7 +125,7 @@ pub(crate) fn listed(list: &[u8]) -> impl Iterator<Item = u64> {
     list.as_chunks().0.iter().copied().map(u64::from_be_bytes)
 }
 
-/// Finishes what [`index_latest`] has deferred. Returns the positions that are still stored.
+/// Subtracts the superseded messages that [`index_latest`] deferred from their chunks' counts of latest messages. Returns the positions of those that are still stored.
 pub(crate) fn uncount_superseded<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

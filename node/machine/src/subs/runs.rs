@@ -21,20 +21,19 @@ use crate::tx::Tx;
 pub(crate) struct Run {
     pub(crate) first: u64,
     pub(crate) count: u64,
-    /// The attempt number of their current or next delivery.
+    /// The attempt number of the messages' current or next delivery.
     pub(crate) attempt: u32,
     pub(crate) state: State,
     pub(crate) priority: u8,
-    /// They are or were parked, and so no longer expire.
+    /// The messages are or were parked, and so no longer expire.
     pub(crate) kept: bool,
-    /// Some of them may have failures on record.
+    /// Some of the messages may have recorded failures.
     pub(crate) noted: bool,
-    /// How many consumers in a row died while holding them.
+    /// How many consumers in a row died while holding the messages.
     pub(crate) deaths: u32,
-    /// How often they were leased since version 5, up to 2.
+    /// How often the messages were leased, capped at 2. Counted since version 5.
     pub(crate) leases: u32,
-    /// Leased: they count for this tenant. Ready: they are throttled by its limit. Otherwise, or if
-    /// none: 0.
+    /// For a leased run, the tenant that it counts against. For a ready run, the tenant whose limit throttles it. 0 in other states, or if there is no such tenant.
     pub(crate) tenant: u64,
 }
 
@@ -57,7 +56,7 @@ pub(crate) enum State {
     Parked,
     /// Parked in place, so later messages wait.
     Blocked,
-    /// Order `key`: ready, and behind others of its key, or its key is parked.
+    /// In order `key`: ready, but behind other messages of the same key, or held because the key is parked.
     Waiting,
 }
 
@@ -84,7 +83,7 @@ impl Run {
     }
 
     /// Whether these messages are suspected of killing consumers. Each then goes to a consumer that
-    /// holds nothing else, which clears the innocent ones.
+    /// holds nothing else, so that a further death is blamed on the right message.
     pub(crate) fn goes_alone(&self) -> bool {
         self.deaths >= DEATHS_IN_COMPANY
     }
@@ -104,7 +103,7 @@ impl Run {
             }
     }
 
-    /// The part `from..to`, which must lie within.
+    /// The part `from..to`, which must lie within the run.
     pub(crate) fn part(&self, from: u64, to: u64) -> Run {
         let mut part = Run {
             first: from,
@@ -302,9 +301,7 @@ pub(crate) fn at_or_after(
     }
 }
 
-/// The next ready run: the lowest position with the highest priority. In order `total`, which has
-/// no priorities, it is the lowest unleased run in the order from `from` on, and may be retrying or
-/// blocked.
+/// The next ready run: the lowest position with the highest priority. Order `total` has no priorities: there it is the first unleased run from the position `from` on, and may be retrying or blocked.
 pub(crate) fn first_ready(
     rows: &impl Read,
     sub: SubId,

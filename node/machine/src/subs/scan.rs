@@ -53,7 +53,7 @@ pub(crate) fn scan_new_chunk<S: Store>(
         tx.touch(id);
         let sub = tx.sub(id)?;
         if is_undecided && sub.unseen_from == 0 {
-            // The end of the transaction schedules the scan.
+            // The chunk is in or behind an open Kafka transaction. Ending that transaction schedules the scan.
             sub.unseen_from = chunk.first;
         }
         if sub.unseen_from != 0 {
@@ -123,7 +123,7 @@ fn scan_range<S: Store>(
     let order = tx.sub(id)?.settings.order();
     let now_ms = tx.now_ms;
     if filter.is_some() {
-        tx.rows.work(to - from); // each is decoded
+        tx.rows.work(to - from); // the filter decodes each message
     }
     let classify = |position| -> Result<Classification, StoreError> {
         if let Some(filter) = &filter {
@@ -251,8 +251,7 @@ pub(crate) fn make_ready<S: Store>(
     place(tx, from, run.end())
 }
 
-/// Continues the scans of subscriptions that are behind, within the work budget and for at least
-/// one. They take turns, because one with a long backlog would otherwise stall deliveries for all
+/// Continues the scans of subscriptions that are behind, within the work budget. At least one scan advances. The subscriptions take turns, because one with a long backlog would otherwise stall deliveries for all
 /// after it.
 pub(crate) fn resume<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     let all = key::all_looking();
@@ -283,7 +282,7 @@ pub(crate) fn catch_up<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(u64, 
     tx.touch(id);
     let first = tx.sub(id)?.unseen_from;
     let mut from = first;
-    // Earlier versions have no logs, and count this read later.
+    // Entries before version 6 have no log queues, and must not be charged for this read yet.
     let stable = if tx.version >= OUTBOXES {
         tx.queue(id.queue)?.stable_end()
     } else {

@@ -1,6 +1,6 @@
 //! Keeps the outcome of each message with an id for a while, in subscriptions that ask for it.
 //!
-//! An unfinished message needs no row here: its id leads to its position, and that to its run.
+//! An unfinished message needs no row here: its id gives its position, and the position gives its run.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -21,7 +21,7 @@ use crate::tx::Tx;
 /// The approximate size of a status row and its timer, without the value.
 pub(crate) const OVERHEAD_BYTES: u64 = 80;
 
-/// Sets how long a subscription keeps statuses. Zero also discards those that it has.
+/// Sets how long a subscription keeps statuses. Zero also discards the existing statuses.
 pub(crate) fn set_retention<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -54,8 +54,7 @@ pub(crate) fn set_retention<S: Store>(
     Ok(())
 }
 
-/// Deletes the statuses for an id that a new message has reused, so that they are not mistaken for
-/// its own.
+/// Deletes the statuses for an id that a new message has reused, so that they are not mistaken for the new message's.
 pub(crate) fn supersede<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -160,7 +159,7 @@ pub(crate) fn set_result<S: Store>(
     )?)
 }
 
-/// Notes in the status of a cancelled timer, if one is kept, that its message is on its way.
+/// Records the relay number of a waiter's message in the status of its cancelled timer, if that status is kept.
 pub(crate) fn set_relayed<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -246,8 +245,7 @@ pub(crate) fn remove<S: Store>(tx: &mut Tx<'_, S>, place: &Key) -> Result<(), St
     tx.rows.remove(place, &value)
 }
 
-/// Adds a status to the byte counts, or subtracts it. Those of a deleted queue are no longer
-/// counted.
+/// Adds a status to the byte counts, or subtracts it. The statuses of a deleted queue are no longer counted.
 fn count<S: Store>(
     tx: &mut Tx<'_, S>,
     place: &Key,

@@ -2,7 +2,7 @@
 //!
 //! Messages are leased one at a time: the next consumer gets the first message in delivery order
 //! whose tenant is within its limits. A ready message of a tenant at its limit is *throttled*: it
-//! stays ready, but moves to the tenant's own index, so that it is not read again. A key has one
+//! stays ready, but moves to the tenant's own index, so that assignment does not examine it again. A key has one
 //! lease at a time, and a suspect message holds up the others until a consumer is idle.
 
 use bytes::Bytes;
@@ -136,7 +136,7 @@ fn load_run(rows: &impl Read, id: SubId, first: u64) -> Result<Run, StoreError> 
         .ok_or_else(|| StoreError(format!("missing record for the ready messages at {first}")))
 }
 
-/// Takes the front of what [`next`] returned.
+/// Removes and returns the messages below `end` from a run that [`next`] returned.
 fn take<S: Store>(tx: &mut Tx<'_, S>, id: SubId, run: &Run, end: u64) -> Result<Run, StoreError> {
     if run.first < tx.sub(id)?.cursor {
         return runs::take(tx, id, run, run.first, end);
@@ -189,9 +189,9 @@ fn next_consumer<S: Store>(
 /// Reads the tenants of messages.
 pub(crate) struct Tenants {
     id: SubId,
-    /// Empty if the limits apply to the whole subscription.
+    /// The header that names a message's tenant; empty if the limits apply to the whole subscription.
     pub(crate) header: String,
-    /// Consecutive messages mostly share a body.
+    /// The chunk and body that were read last: consecutive messages mostly share them.
     last: Option<(Chunk, Body)>,
 }
 
@@ -213,7 +213,7 @@ impl Tenants {
         Ok(number_of_tenant(&self.header, &value))
     }
 
-    /// Messages without the header share the empty value.
+    /// The value of a message's tenant header; empty if the message lacks that header.
     pub(crate) fn value_at(
         &mut self,
         rows: &impl Read,

@@ -16,7 +16,7 @@ use crate::tx::Tx;
 
 #[derive(Default)]
 pub(super) struct Acks {
-    /// The runs that were looked up, by their first positions, as they are stored.
+    /// The stored runs that were looked up, keyed by their first positions.
     runs: BTreeMap<(SubId, u64), Run>,
     /// The end of each acknowledged range, by its first position. Each lies within one of `runs`.
     acked: BTreeMap<(SubId, u64), u64>,
@@ -29,15 +29,14 @@ pub(super) struct Ack {
     end: u64,
 }
 
-/// Adds a range to the acknowledgements of a command, if one consumer holds all of it under the
-/// tokens that it names. Returns that consumer.
+/// Adds a range to a command's acknowledgements, if one consumer holds the whole range under the given tokens. Returns that consumer.
 pub(super) fn check<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     range: &Range,
     acks: &mut Vec<Ack>,
 ) -> Result<Option<u64>, StoreError> {
-    // A trace lists events in the order of their commands, each with its user.
+    // Traced queues cannot defer: a trace lists events in command order, each with its user.
     if range.outcome != Outcome::Ack || tx.queue(sub.queue)?.settings.trace_bytes > 0 {
         return Ok(None);
     }
@@ -104,7 +103,7 @@ pub(super) fn write<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
         acked.pop_last();
     }
     let mut acked = acked.into_iter().peekable();
-    // Completing a message changes no other leased run, so those that were looked up stay valid.
+    // Completing a message changes no other leased run, so the cached runs stay valid.
     for ((sub, _), mut run) in runs {
         let limit = (sub, run.end());
         while let Some(((_, from), mut to)) = acked.next_if(|(first, _)| *first < limit) {

@@ -1,8 +1,7 @@
 //! Deferred publishes. Each gets its positions in command order; those to one queue are written as
 //! one chunk. A compressed batch gets a chunk of its own.
 //!
-//! Only plain queues qualify, in which a publish has no effect but its own messages: they have no
-//! length limit, retention bound, filter, trace or pending copies.
+//! Only plain queues qualify: those in which a publish does nothing but add its own messages. They have no length limit, retention bound, filter, trace or pending copies.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +32,7 @@ pub(super) struct Appends {
     queues: BTreeMap<QueueId, Option<Target>>,
     /// The total size of the deferred messages.
     bytes: u64,
-    /// The most rows that writing them touches.
+    /// An upper bound on the rows touched by writing the deferred messages.
     rows: u64,
 }
 
@@ -205,8 +204,7 @@ pub(super) fn write<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// A slice of the entry if the parts are adjacent in it, or else a copy. The bytes are the same
-/// either way.
+/// Concatenates `parts`. The result is a slice of the entry if they are adjacent there, and otherwise a copy with the same bytes.
 fn concatenated(entry: &Bytes, parts: &[Bytes]) -> Bytes {
     let offset = |part: &Bytes| part.as_ptr().addr().checked_sub(entry.as_ptr().addr());
     let slice = parts.first().and_then(offset).and_then(|from| {

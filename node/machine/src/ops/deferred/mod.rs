@@ -46,7 +46,7 @@ impl Deferred {
     }
 }
 
-/// Applies a valid operation, deferring what can be.
+/// Applies a validated operation, and defers its writes if possible.
 pub(crate) fn apply<S: Store>(tx: &mut Tx<'_, S>, op: Op) -> Done {
     let deferred = match &op {
         _ if tx.version < BATCHED => return op.apply(tx),
@@ -66,10 +66,10 @@ pub(crate) fn apply<S: Store>(tx: &mut Tx<'_, S>, op: Op) -> Done {
     }
 }
 
-/// Writes everything that was deferred, and forgets what was looked up for it.
+/// Writes everything that was deferred, and clears the cached lookups.
 pub(crate) fn write<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     tx.deferred.names = names::Names::default();
-    // Acknowledgements first: a message that finds its key free needs fewer rows.
+    // Acknowledgements first: a new message needs fewer rows if no earlier one still holds its key.
     acks::write(tx)?;
     appends::write(tx)?;
     receipts::write(tx)

@@ -1,4 +1,4 @@
-//! Remembers the names that deferred commands resolved. Only other commands can change them.
+//! Caches the name lookups of deferred commands. Only commands that are not deferred can change a name, and they clear the cache.
 
 use crate::error::Stop;
 use crate::lookup;
@@ -16,7 +16,7 @@ pub(super) struct Names {
     subs: Known<QueueId, SubId>,
 }
 
-/// Parent, name and id.
+/// Cached lookups, each as (parent, name, id).
 type Known<P, T> = Vec<(P, String, T)>;
 
 fn find<P: PartialEq, T: Copy>(

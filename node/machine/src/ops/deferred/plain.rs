@@ -121,7 +121,7 @@ pub(super) fn transact<S: Store>(
     .map(Some)
 }
 
-/// The leases that a transaction acknowledges, and the versions of the keys that it has written.
+/// The leases that a transaction acknowledges, and the new versions of the keys that it wrote.
 type Checked = (Vec<acks::Ack>, Vec<u64>);
 
 /// Checks requirements and leases, then writes the keys, which is the last step that can be

@@ -1,11 +1,8 @@
-//! Decides between an event's signal and its waiter's timeout.
+//! Applies the waits and signals of events. A waiter gets either the signal or its timeout, whichever comes first.
 //!
-//! A waiter's timer is its message, delayed, with the event's key as its id. It therefore has a
-//! status, and can be cancelled or purged. The timer stays with the record. If the message belongs
-//! to another partition, a deadline replaces the timer shortly before it is due.
+//! A waiter's timer is a delayed copy of the waiter's message, with the event's key as its id. The timer therefore has a status, and can be cancelled or purged. It is stored in the same partition as the event's record. If the message belongs to another partition, the state machine cancels the timer shortly before it is due, and relays the message there.
 //!
-//! Such a timer must not use up this partition's limits or retention. With those, the record alone
-//! keeps the message, and stands in for it in statuses, cancels and purges.
+//! A timer for another partition must not use up this partition's limits or retention. If the queue has either, no timer is stored: the record holds the message, and stands in for the timer in statuses, cancels and purges.
 
 use quorate_terms::joins::{EVENT_HEADER, NO_EVENT, TIMEOUT_HEADER};
 
@@ -77,9 +74,9 @@ pub(super) fn wait<S: Store>(
 
 /// The timer that a waiter has in this partition.
 enum Timer {
-    /// Its message belongs here.
+    /// The waiter's message belongs to this partition.
     Own,
-    /// Its message belongs to another partition.
+    /// The waiter's message belongs to another partition.
     Foreign,
     None,
 }
@@ -109,7 +106,7 @@ fn set_timer<S: Store>(
     let is_elsewhere = homes.is_some_and(|homes| homes.each != [home.partition]);
     let would_displace = is_elsewhere
         && (tx.queue(queue)?.settings.retain.has_bounds() || capacity::is_limited(tx, queue)?);
-    // A signal waits until its timer is scanned, which may take until after its own transaction.
+    // Store no timer if it would displace other messages, or if this transaction also signals the event. That signal would need the timer to be scanned, which may happen only after the transaction.
     if would_displace || home.is_paired {
         Encoded::of(&message)
             .messages()
@@ -175,7 +172,7 @@ pub(super) fn signal<S: Store>(
             let message = with_header(decode(then.message()), EVENT_HEADER, &join.event);
             let outer = tx.placing;
             if !home.is_paired {
-                // The waiter was confirmed, so the queue's limits can no longer refuse it.
+                // The wait was confirmed to the client, so the queue's limits can no longer refuse its message.
                 home.is_accepted = true;
                 tx.placing = Placing::Passing;
             }
@@ -193,7 +190,7 @@ pub(super) fn signal<S: Store>(
     Ok(Decision { record, outcome })
 }
 
-/// Publishes a waiter's message. If it is relayed, the status of its former timer refers to it.
+/// Publishes a waiter's message. If the message is relayed, its relay number is recorded in the status of the cancelled timer.
 fn replace_timer<S: Store>(
     tx: &mut Tx<'_, S>,
     home: &mut Home,
@@ -229,7 +226,7 @@ pub(super) fn take_timer<S: Store>(
     };
     let position = match then.timer {
         Some(position) => chunk::at(&tx.rows, queue, position)?.map(|_| position),
-        // It never had a timer.
+        // This waiter has no timer.
         None if then.epoch.is_some() => None,
         None => ids::position_of(tx, queue, key)?,
     };
@@ -237,7 +234,7 @@ pub(super) fn take_timer<S: Store>(
         return Ok(None);
     };
     for sub in tx.queue(queue)?.subs.clone() {
-        // Ticks are about to scan it.
+        // The subscription has not scanned the timer yet. A tick will do that soon.
         if position >= tx.sub(SubId { queue, sub })?.seen_end(u64::MAX) {
             return Err(Refusal::Postponed.into());
         }
@@ -267,7 +264,7 @@ fn stored_message<S: Store>(
     Ok(decode(chunk.stretch(&body, position, position + 1)?))
 }
 
-/// Sends the message of a timer to its own partition. A later signal finds no timer, and is late.
+/// Times out a waiter: cancels its timer, and sends its message to the partition where the message belongs. A later signal finds no timer, and is late.
 pub(super) fn time_out<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -296,8 +293,7 @@ pub(super) fn time_out_without_timer<S: Store>(
     Ok(Record::Waiting(then.due_at(0)))
 }
 
-/// The record is about to be deleted. A waiter that depends on it becomes a delayed message in its
-/// own partition, and still times out.
+/// Detaches a waiter from its record, which is about to be deleted. If the waiter's timeout depends on the record, its message is published with a delay in the message's own partition, so that it still times out.
 pub(super) fn detach_waiter<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -341,8 +337,7 @@ fn kept_message<S: Store>(
     Ok(is_current.then(|| with_header(decode(then.message()), TIMEOUT_HEADER, NO_EVENT)))
 }
 
-/// Handles a relayed waiter whose name is already taken, so that it can only time out. It loses its
-/// id, which belongs to the first waiter.
+/// Handles a relayed waiter whose name is already taken, so that it can only time out. Its message gets no id, because the first waiter's message has that id.
 pub(super) fn time_out_surplus_waiter<S: Store>(
     tx: &mut Tx<'_, S>,
     home: &mut Home,
@@ -361,8 +356,7 @@ pub(super) fn time_out_surplus_waiter<S: Store>(
     )
 }
 
-/// If the message is a timer, moves the expiry and the deadline of its record. Returns when it is
-/// due.
+/// If the message is a waiter's timer, moves the expiry and the deadline of the waiter's record to match `due_ms`. Returns the message's new due time.
 pub(in crate::ops) fn reschedule_timer<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

@@ -49,7 +49,7 @@ pub(super) fn child<S: Store>(
     Ok(Decision { record, outcome })
 }
 
-/// Only the first timeout of a fan-in counts.
+/// Sets a fan-in's timeout. Only the first timeout counts; later ones are ignored.
 pub(super) fn set_timeout(
     now_ms: u64,
     home: &Home,

@@ -1,8 +1,7 @@
 //! Applies the steps of fan-ins and events. Since version 7.
 //!
 //! Every name has one record, in partition 0. Other partitions relay their steps there, atomically
-//! with the rest of their transaction. A record that an older client left in another partition is
-//! finished there.
+//! with the rest of their transaction. If an older client left a record in another partition, that fan-in or event is finished in that partition.
 
 mod events;
 mod fan_in;
@@ -82,7 +81,7 @@ pub(super) fn apply<S: Store>(
     Ok(())
 }
 
-/// Returns the outcome, and the new version of the record.
+/// Applies a step to its record. Returns the outcome, and the record's new version.
 fn decide<S: Store>(
     tx: &mut Tx<'_, S>,
     home: &mut Home,
@@ -90,8 +89,7 @@ fn decide<S: Store>(
     found: Found,
 ) -> Result<(JoinOutcome, u64), Stop> {
     let record = found.fitting(join)?;
-    // A join that has begun can always finish. A timeout is not needed for that, and stores its
-    // message.
+    // Steps on an existing record need no quota, so that a join that has begun can always finish. Setting a timeout is the exception: it is optional, and adds a message to the record.
     let grows = record.is_none() || join.kind() == JoinKind::Timeout;
     let writer = Writer::Join {
         needs_quota: grows && !home.is_accepted,
@@ -116,8 +114,7 @@ fn decide<S: Store>(
     ))
 }
 
-/// Writes a record. That of an incomplete fan-in never expires; any other expires `KEPT_MS` after
-/// `waits_ms`.
+/// Writes a record. The record of an incomplete fan-in never expires; any other expires after `waits_ms` plus `KEPT_MS`.
 fn write<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -140,8 +137,7 @@ fn write<S: Store>(
     put::write(tx, namespace, &put, writer)
 }
 
-/// Sends a step to its home. Returns the version of the record that notes this, or 0 in
-/// partition 0.
+/// Relays a step to the partition that has its record, and leaves a `Relayed` marker here. Returns the marker's version, or 0 in partition 0, which needs no marker.
 fn relay<S: Store>(tx: &mut Tx<'_, S>, here: &Home, join: &Join) -> Result<u64, Stop> {
     let to = Transit {
         target: join.home,
@@ -158,7 +154,7 @@ fn relay<S: Store>(tx: &mut Tx<'_, S>, here: &Home, join: &Join) -> Result<u64, 
     if here.partition == 0 {
         return Ok(0);
     }
-    // An older client would look for the record here, and start a second one.
+    // Leave a marker. Otherwise an older client would find no record here, and start a second one.
     write(
         tx,
         here.id,
@@ -187,7 +183,7 @@ fn send<S: Store>(
         messages: encoded.into(),
         ..Parcel::default()
     };
-    // A timeout's message has no place in the order of the steps.
+    // A timeout's message is not ordered with the other steps, so its key is not tagged.
     let key = if join.kind() == JoinKind::Timeout {
         Bytes::new()
     } else {
@@ -211,8 +207,7 @@ fn send<S: Store>(
     .map(drop)
 }
 
-/// A step's message without a key, id or partition stays in the step's partition, as its other
-/// messages do.
+/// Assigns a step's message to the current partition if it has no key, id or partition. The transaction's other such messages stay in this partition too.
 fn with_own_partition<S: Store>(tx: &Tx<'_, S>, here: &Home, join: &Join) -> Result<Join, Stop> {
     let mut message = Message::decode(join.message.clone()).unwrap_or_default();
     let is_placed = message.partition.is_some()
@@ -242,8 +237,7 @@ pub(super) fn take_relayed<S: Store>(
     if join.removes {
         return removal::apply_relayed(tx, namespace, join);
     }
-    // Its source has validated it, but the partition that it added may have made its message
-    // longer.
+    // The source partition has validated the step, but may then have added a partition number that takes the message over the size limit.
     let is_too_long = |refusal: &Refusal| {
         matches!(
             refusal,

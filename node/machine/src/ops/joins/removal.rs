@@ -1,4 +1,4 @@
-//! Deletes a name or cancels a waiter, also from a partition that does not have the record.
+//! Deletes a fan-in or event, or cancels a waiter, even from a partition that does not have the record.
 
 use quorate_terms::joins::{EVENT_PREFIX, FAN_IN_PREFIX};
 
@@ -23,8 +23,7 @@ pub(in crate::ops) fn may_delete_record(put: &Put) -> bool {
     put.delete && (put.key.starts_with(FAN_IN_PREFIX) || put.key.starts_with(EVENT_PREFIX))
 }
 
-/// Applies a client's write, and returns the key's version. Deleting a name in any partition frees
-/// it, as it does without partitions.
+/// Applies a client's write, and returns the key's version. Deleting the key of a fan-in or event in any partition frees that name, as it does without partitions.
 pub(in crate::ops) fn write_key<S: Store>(
     tx: &mut Tx<'_, S>,
     id: u32,
@@ -52,7 +51,7 @@ pub(in crate::ops) fn write_key<S: Store>(
     put::put(tx, id, put)
 }
 
-/// Cancels a waiter that has no timer here. Returns whether that is all there is to do. Only a
+/// Cancels a waiter that has no timer here. Returns true if the caller has nothing more to cancel. Only a
 /// cancel that cannot fail is relayed, because its transaction does not learn the result.
 pub(in crate::ops) fn cancel_waiter<S: Store>(
     tx: &mut Tx<'_, S>,
@@ -89,7 +88,7 @@ pub(super) fn apply_relayed<S: Store>(
 ) -> Result<(), Stop> {
     let key = join.key.clone();
     let id = lookup::namespace(&tx.rows, namespace)?;
-    // The name may be that of an ordinary key or message here.
+    // Ignore a name that has no record: here it may belong to an ordinary key or message.
     if !matches!(
         joins::read(&tx.rows, id, KvKey::of(&key)?)?,
         Found::Record(_)
