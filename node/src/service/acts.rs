@@ -29,8 +29,7 @@ impl Service {
     }
 
     /// Writes an audit record for an action that is not a command. The action has already happened,
-    /// so a failure here is only logged. A subject longer than any valid name is not recorded, just
-    /// as an invalid command is not.
+    /// so a failure here is only logged. Nothing is recorded if `subject` is longer than any valid name, because invalid commands are not audited either.
     pub(super) async fn record_audit(
         &self,
         context: &Context,

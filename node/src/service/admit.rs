@@ -11,17 +11,16 @@ use super::error::{AdmitError, Unavailable};
 use super::{Context, Service, or_default};
 use crate::shards::{FIRST, ShardId};
 
-/// What a request is for.
+/// The target of a request, which determines its shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Target {
     /// A namespace, in whichever shard it is.
     Namespace(String),
-    /// A namespace, in the shard that the client expects it in. A client that names none knows only
-    /// shard 0.
+    /// A namespace, and the shard in which the client expects it. A client that names no shard knows only shard 0.
     NamespaceIn(String, Option<ShardId>),
     /// A shard as a whole.
     Shard(ShardId),
-    /// Something that every node can answer.
+    /// The node itself: any node can answer the request.
     Node,
 }
 
@@ -198,7 +197,7 @@ impl Service {
         }
     }
 
-    /// Older nodes would refuse an entry that names a partition, while newer ones apply it.
+    /// Rejects a request that names a partition until the shard's format version supports partitions. Older nodes would refuse such an entry, while newer ones would apply it.
     async fn check_version(&self, context: &Context) -> Result<(), AdmitError> {
         let Some(served) = context
             .served()
@@ -213,7 +212,7 @@ impl Service {
         }
         match is_active() {
             true => Ok(()),
-            // A new data shard raises its version right after it has the catalogue.
+            // This error is retriable: a new data shard raises its version right after it receives the catalogue.
             false if served.shard.id() != FIRST => Err(Unavailable::NoQuorum.into()),
             false => Err(Unavailable::NoPartitions.into()),
         }
@@ -230,7 +229,7 @@ impl Service {
         }
     }
 
-    /// Whether a data shard may serve its namespaces.
+    /// Checks that a data shard may serve its namespaces.
     fn check_open(&self, id: ShardId) -> Result<(), Unavailable> {
         if self.0.directory.is_outdated() {
             return Err(Unavailable::CatalogueOutdated);

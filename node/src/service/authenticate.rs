@@ -23,8 +23,7 @@ use crate::shards::{FIRST, Shard};
 /// How often to check whether the user of an open stream has changed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// One check for all streams with the same user, revision and expiry, so that idle streams cost
-/// nothing.
+/// The periodic checks for changed users. All streams with the same user, revision and expiry share one check, so that idle streams cost nothing.
 #[derive(Default)]
 pub(super) struct Watches(Mutex<BTreeMap<WatchKey, Weak<CancellationToken>>>);
 
@@ -37,7 +36,7 @@ enum Lookup {
     /// Authenticated if the password matches.
     NeedsPassword(Option<UserInfo>, Secret),
     Rejected(Unauthenticated),
-    /// Not known until the JWT issuer's keys are fetched.
+    /// The token cannot be verified until the JWT issuer's keys are fetched.
     KeysPending,
 }
 
@@ -55,7 +54,7 @@ impl<R: Read> Users<'_, R> {
         })
     }
 
-    /// An invalid name is treated as an unknown user.
+    /// Looks up a user by name. An invalid name is treated as an unknown user.
     fn find(&self, name: &str) -> Result<Option<UserInfo>, ReadError> {
         match self {
             Self::State(state) => read::user(*state, name).or_else(|e| match e {
@@ -138,7 +137,7 @@ impl Service {
                 );
             }
         }
-        // A new leader may not have applied everything yet.
+        // Retry with a linearizable read, because a new leader may not have applied all entries yet.
         let again = shard
             .read(|state| self.look_up(Users::State(state), credentials, now_ms))
             .await?

@@ -63,8 +63,7 @@ impl Service {
         let stopping = self.0.stopping.clone();
         let sending = Box::pin(send(pieces.clone()));
         self.0.streams.spawn(async move {
-            // Reserve a slot for the error: a stream that ends without one means that the backup is
-            // complete.
+            // Reserve a channel slot for a possible error, because a stream that ends without an error means that the backup is complete.
             let Ok(error_slot) = pieces.try_reserve() else {
                 return;
             };
@@ -180,7 +179,7 @@ async fn send(
 }
 
 /// Returns when the node needs the disk space that a backup pins. A backup that started with little
-/// space continues until a write blocks, because the operator may need it to recover.
+/// space continues until a write blocks, because the operator may need the backup for recovery.
 async fn await_space_needed(shard: &Shard) {
     let log = shard.replica.log();
     let state = shard.state();

@@ -1,8 +1,6 @@
-//! Opens the snapshots of all shards as a consistent cut: none lacks a message that another has
-//! trimmed as relayed, and none has one that its source has not committed.
+//! Opens the snapshots of all shards as a consistent cut: no snapshot lacks a message that another shard has already relayed and trimmed, and no snapshot contains a relayed message that its source has not committed.
 //!
-//! Every leader pauses incoming relays. Then all open their snapshots, shard 0 last, and then all
-//! resume. A leader that lost its term or waited too long fails the cut.
+//! Every leader pauses incoming relays. Then the leaders open their snapshots, shard 0 last, and resume the relays. A leader that lost its term or waited too long fails the cut.
 
 use std::time::Duration;
 
@@ -34,7 +32,7 @@ const ATTEMPTS_MAX: u32 = 3;
 /// One shard's part of a backup, as the node that writes the backup sees it.
 pub(super) struct Part {
     pub(super) id: ShardId,
-    /// True asks for the next step; false only keeps the part alive.
+    /// Controls the shard's leader: `true` requests the next step, and `false` is only a keepalive.
     pub(super) steps: mpsc::Sender<bool>,
     pub(super) pieces: BoxStream<'static, Result<Bytes, String>>,
 }
@@ -58,8 +56,7 @@ impl Part {
 }
 
 impl Service {
-    /// The parts of all shards, with their snapshots open. Shard 0 comes last, so that its
-    /// catalogue knows every user and namespace of the others.
+    /// Opens a snapshot of every shard, and returns the backup's parts. Shard 0 comes last, so that its catalogue includes every user and namespace that the other snapshots refer to.
     pub(super) async fn open_consistent_cut(&self, first: &Shard) -> Result<Vec<Part>, QueryError> {
         let shards = || {
             let catalogue = self.0.directory.catalogue_with(first);
@@ -122,8 +119,7 @@ impl Service {
         }
     }
 
-    /// One shard's part of a backup. An empty piece confirms the pause, and each of the next two
-    /// steps; the third starts the data.
+    /// Streams one shard's part of a backup. It pauses relays at once. The first `true` in `steps` opens the snapshot, the second resumes relays, and the third starts the data. An empty chunk confirms the pause and each of the first two steps.
     ///
     /// # Errors
     /// As [`Self::backup`].
@@ -167,7 +163,7 @@ async fn open_paused(
     } else {
         Some(served.relays.gate.write().await)
     };
-    // This entry follows every relay that has passed the gate, here or at an earlier leader.
+    // Commit a no-op command as a barrier. It follows every relay that has passed the gate, on this node or under an earlier leader.
     let flushed = shard.proposer.propose(TrimRelayed::default().into()).await;
     drop(flushed.map_err(|e| shard.not_done(e))?);
     confirm_and_wait(pieces, steps).await?;
@@ -178,7 +174,7 @@ async fn open_paused(
         .await
         .map_err(|e| QueryError::Internal(e.to_string()))?;
     confirm_and_wait(pieces, steps).await?;
-    // Another leader would not have paused.
+    // Check that the term is unchanged: another leader would not have paused its relays.
     shard.read(|_| ()).await?;
     let now = shard.leadership.borrow().term;
     if now == term {

@@ -1,4 +1,4 @@
-//! Runs long work that cannot yield on a thread of its own.
+//! Runs long, blocking work on a dedicated thread.
 
 use quorate_storage::disk::DiskRunner;
 use tokio::sync::oneshot;
@@ -18,8 +18,7 @@ pub(super) async fn run<T: Send + 'static>(
 }
 
 impl Service {
-    /// Starts a thread for the work, so the caller has to limit how many run. `None` if the thread
-    /// fails.
+    /// Runs `work` on a new thread, so the caller has to limit concurrent calls. Returns `None` if the thread fails.
     pub async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,

@@ -16,7 +16,7 @@ use crate::cluster::directory::{hosts, peer_of};
 use crate::shards::proposal::first_version;
 use crate::shards::{FIRST, Shard, ShardId};
 
-/// A member that does not answer within this is listed as unreachable.
+/// A member that does not answer within this time is listed as unreachable.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// The cluster's membership.
@@ -33,26 +33,25 @@ pub struct Members {
 /// A member and the replica status that it reports.
 #[derive(Debug, Clone)]
 pub struct NodeStatus {
-    /// Its id.
+    /// The member's id.
     pub id: u64,
-    /// Its name.
+    /// The member's name.
     pub name: String,
     /// `host:port` of its client API.
     pub client_addr: String,
-    /// Whether it votes.
+    /// Whether the member is a voter.
     pub voter: bool,
-    /// Whether it has no replica of shard 0.
+    /// Whether the node is a data node, which has no replica of shard 0.
     pub is_data_node: bool,
-    /// A lower bound on how far its wall clock is ahead of replicated time, in milliseconds; 0 if
-    /// the difference is within the request's round trip. A node that has just started compares
-    /// with its own clock.
+    /// A lower bound on how far the member's wall clock is ahead of replicated time, in milliseconds; 0 if
+    /// the difference is within the request's round trip. If this node has just started, it compares with its own wall clock instead.
     pub clock_ahead_ms: i64,
-    /// Its replicas; `None` if it does not answer.
+    /// The status of the member's replicas; `None` if the member does not answer.
     pub replicas: Option<Vec<ReplicaStatus>>,
 }
 
 impl Service {
-    /// The members of a shard. Data nodes are listed with those of shard 0, without a vote.
+    /// The members of a shard. The list for shard 0 also includes the data nodes, as non-voters.
     ///
     /// # Errors
     /// See [`Unavailable`].
@@ -183,8 +182,7 @@ impl Service {
         futures::future::join_all(asked).await
     }
 
-    /// Removes a node. One with replicas of data shards is marked as leaving, and the call is
-    /// refused as busy until they have moved.
+    /// Removes a node. A node with replicas of data shards is marked as leaving, and the call is refused as busy until those replicas have moved.
     ///
     /// # Errors
     /// See [`RemoveMemberError`].
@@ -210,8 +208,7 @@ impl Service {
         done
     }
 
-    /// Moves a node's data shard replicas away. Returns true for a data node, which is then
-    /// removed.
+    /// Moves a node's data shard replicas away. If the node is a data node, also removes it from the cluster and returns true.
     async fn vacate(&self, context: &Context, name: &str) -> Result<bool, RemoveMemberError> {
         let directory = &self.0.directory;
         if directory.catalogue_with(self.shard(context)?).revision == 0 {
@@ -306,8 +303,7 @@ impl Service {
     }
 }
 
-/// How far a remote clock reading lies after the response's local time (positive) or before the
-/// request's (negative); 0 if it lies between them.
+/// The offset of a remote clock. It is positive if the remote reading is after the local time of the response, negative if it is before the local time of the request, and 0 in between.
 fn clock_offset_ms(reported_ms: u64, asked_ms: u64, answered_ms: u64) -> i64 {
     let difference =
         |one: u64, other: u64| i64::try_from(i128::from(one) - i128::from(other)).unwrap_or(0);

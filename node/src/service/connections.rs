@@ -10,12 +10,11 @@ use super::access::{Need, Principal};
 use super::error::{CommandError, Overload, QueryError, Unavailable};
 use super::{Context, Service};
 
-/// A client's connection: the name of its port, and its number there.
+/// A client's connection: the name of the listening port, and the connection's number on that port.
 pub type ConnectionId = (&'static str, u64);
 
 impl Service {
-    /// Checks that this node may count a gateway's connection. The returned future completes when
-    /// it no longer may.
+    /// Checks that this node may count a gateway's connection. The returned future completes when that ends: leadership is lost, the user changes, or the node stops.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -40,13 +39,13 @@ impl Service {
     /// dropped.
     ///
     /// # Errors
-    /// Either has reached its connection limit.
+    /// The namespace or the user has reached its connection limit.
     pub fn count_connection(
         &self,
         context: &Context,
         connection: ConnectionId,
     ) -> Result<Vec<Share>, CommandError> {
-        // The request itself is refused, and must not use up a stranger's quota meanwhile.
+        // A caller without access to the namespace is refused later, and must not use up that namespace's quota until then.
         if context.permit(Need::Something).is_err() {
             return Ok(Vec::new());
         }

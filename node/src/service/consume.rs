@@ -54,8 +54,7 @@ pub type Events<E> = Ready<Result<Event, ConsumerEnded<E>>>;
 
 /// A request that is queued for its response, in request order.
 enum QueuedRequest<E> {
-    /// A settle, with the client's request id and the time at which it was read. The sooner that
-    /// time is taken, the better the client can estimate this node's clock.
+    /// A settle, with the client's request id and the time at which the request was read. An early timestamp lets the client estimate this node's clock more accurately.
     Settle(u64, (u64, Instant), Vec<Pending>, Traced),
     /// An empty settle, which only asks for the time.
     Time(u64, u64),
@@ -131,8 +130,7 @@ impl Service {
         }
         let asked = Instant::now();
         let attached = self.propose(context, attach).await?;
-        // Only now: the request may have waited for this node to become leader, and only a leader
-        // knows the replicated time.
+        // Read the time only after the attach: the request may have waited for this node to become leader, and only a leader knows the replicated time.
         let now_ms = shard.time.not_passed_at(asked);
         if buggify("node/consume/lose_attached") {
             return Err(CommandError::Unknown);
@@ -185,9 +183,7 @@ impl<E> Session<E> {
             () = self.events.closed() => (Err(StreamEnd::ByClient), false),
             end = self.read(requests, ordered) => (Err(end), false),
         };
-        // The reader has been dropped, so the writer ends after the last response. The client
-        // resends unread settles to the next leader, but cannot learn there the outcome of those
-        // proposed here.
+        // The reader has been dropped, so the writer ends after the last response. Let it finish: the client resends its unanswered settles to the next leader, but that leader cannot report the outcome of settles that were proposed here.
         if is_leaving
             && matches!(
                 tokio::time::timeout(FINISH_TIMEOUT, write).await,
@@ -221,8 +217,7 @@ impl<E> Session<E> {
             if buggify("node/consume/stop_reading") {
                 return Unavailable::NoQuorum.into();
             }
-            // Reserved first, so that the writer has a detach before it hears that the session has
-            // ended.
+            // Reserve the queue slot before submitting, so that a detach is queued before the writer is notified that the session has ended.
             let Ok(place) = ordered.reserve().await else {
                 return std::future::pending().await;
             };
@@ -281,7 +276,7 @@ impl<E> Session<E> {
                     credit,
                     away: 0,
                 };
-                // No delivery waits for a credit of 0, and it precedes every later publish anyway.
+                // A credit of 0 is not urgent: no delivery waits for it, and it still precedes every later publish in the log.
                 let urgency = if credit == 0 {
                     Urgency::WithNext
                 } else {
@@ -325,7 +320,7 @@ impl<E> Session<E> {
         // Leases assigned from now on arrive as notifications; earlier ones are in the state.
         let held = self.held(self.consumer)?;
         if !held.is_session {
-            // It ended before the stream opened, so no notification will come.
+            // The session ended before the stream opened, so no notification will come.
             return Err(ConsumeError::SessionEnded.into());
         }
         for lease in &held.leases {
@@ -353,15 +348,14 @@ impl<E> Session<E> {
                 item = notifications.recv() => match item {
                     Some(Notification::Assigned(lease)) if lease.first_token < held.next_token => {}
                     Some(Notification::Assigned(lease)) => self.deliver(lease, settings.auto_ack, &revoked).await?,
-                    // Skip a revocation that happened before the state was read: `held` already
-                    // reflects it and what followed.
+                    // Skip a revocation that happened before the state was read: `held` already reflects the revocation and any later changes.
                     Some(Notification::Revoked(lease)) if !held.may_hold(lease.first_token) => {}
                     Some(Notification::Revoked(lease)) => {
                         revoked.forget(&lease);
                         self.send(Event::Revoked(lease)).await?;
                     }
                     Some(Notification::Ended) => {
-                        // If this stream sent the detach, respond to that first.
+                        // If a detach from this stream ended the session, send its response first.
                         while let Ok(item) = in_order.try_recv() {
                             if self.answer(item, &mut revoked).await? {
                                 return Ok(());
@@ -379,7 +373,7 @@ impl<E> Session<E> {
         Ok(read::held(&self.shard.state().read(), consumer)?)
     }
 
-    /// The hub dropped this stream: another attach, a new leader, or a consumer that does not read.
+    /// Determines why the hub dropped this stream: another stream attached, the leader changed, or the consumer stopped reading.
     fn hub_close_reason(&self) -> StreamEnd<E> {
         match self.shard.check_leader() {
             Err(why) => why.into(),
@@ -513,7 +507,7 @@ impl<E> Session<E> {
         Ok(refused)
     }
 
-    /// Answers a request. True if it ended the session.
+    /// Answers a request. Returns true if the request ended the session.
     async fn answer(
         &self,
         item: QueuedRequest<E>,

@@ -17,9 +17,9 @@ use crate::shards::{FIRST, ShardId};
 pub struct Context {
     principal: Principal,
     namespace: String,
-    /// `None` for a node-level request to a data node.
+    /// The local replica that serves the request; `None` for a node-level request to a data node.
     served: Option<Arc<Served>>,
-    /// The service has checked the permissions for the commands itself.
+    /// Whether commands skip the permission check, because the service has already authorized them.
     is_preauthorized: bool,
     /// Whether auditable commands are recorded in the audit log.
     is_audited: bool,
@@ -51,8 +51,7 @@ impl Context {
         }
     }
 
-    /// For commands on reserved keys, which no grant covers. They still fail if the user changes
-    /// first.
+    /// Returns a context whose commands skip the permission check, for example to write reserved keys, which no grant covers. A command still fails if the user changes before it is applied.
     pub(super) fn preauthorized(&self, is_audited: bool) -> Self {
         Self {
             is_preauthorized: true,
@@ -101,8 +100,7 @@ impl Context {
         }
     }
 
-    /// Whose share of the memory budgets the request uses: its namespace's, if the caller belongs
-    /// there.
+    /// The name of the memory budget share that the request uses: its namespace if the caller has a permission there, and otherwise the empty name.
     pub fn owner(&self) -> &str {
         if self.permit(Need::Something).is_ok() {
             partitions::split(&self.namespace).0

@@ -17,8 +17,7 @@ use super::error::{
 use super::reason::Reason;
 use crate::cluster::{RaiseError, RemoveError};
 
-/// The maximum length of an error message or detail. They are sent in size-limited headers, and may
-/// quote a name of any length.
+/// The maximum length of an error message or detail. Both are sent in size-limited headers, but may quote a name of any length.
 const TEXT_BYTES_MAX: usize = 1024;
 
 /// Structured error details, as name-value pairs.
@@ -218,7 +217,7 @@ impl Describe for Denied {
         } = self;
         let on = match (*resource, *permission) {
             _ if name.is_empty() => format!("the {resource}"),
-            // A grant on one queue, subject or key is enough.
+            // The message says "anything", because a grant on one queue, subject or key is enough.
             ("namespace", "publish" | "manage") => format!("anything in the namespace {name:?}"),
             _ => format!("the {resource} {name:?}"),
         };

@@ -15,7 +15,7 @@ const QUEUES_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A node's report.
 pub struct Diagnosis {
-    /// Its name.
+    /// The node's name.
     pub name: String,
     /// The program's version.
     pub program: &'static str,
@@ -23,7 +23,7 @@ pub struct Diagnosis {
     pub settings: String,
     /// See [`Process::log`].
     pub log: String,
-    /// Its metrics.
+    /// The node's metrics.
     pub samples: Samples,
 }
 

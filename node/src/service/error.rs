@@ -89,8 +89,7 @@ pub enum CommandError {
     Catalogue(CatalogueError),
     /// Leadership was lost after the command was proposed. It may or may not take effect.
     Unknown,
-    /// The command is committed, but its messages or definition have not reached another partition
-    /// yet, for this reason.
+    /// The command is committed, but its messages or definition have not reached another partition yet. The string says why.
     InTransit(String),
     /// An internal error.
     Internal(String),
@@ -127,7 +126,7 @@ pub enum ConsumeError {
 pub enum RemoveMemberError {
     /// The member is unknown, or removing it would lose quorum.
     Refused(RemoveError),
-    /// Its replicas have not moved yet.
+    /// The member's replicas have not moved to other nodes yet.
     Catalogue(CatalogueError),
     /// The caller lacks permission.
     Denied(Denied),
@@ -233,7 +232,7 @@ from! {
 impl From<Refusal> for CommandError {
     fn from(refusal: Refusal) -> Self {
         match refusal {
-            // The command itself is valid, and the user's updated permissions may allow it.
+            // Report this as retriable: the command itself is valid, and the user's updated permissions may allow it.
             Refusal::AccessChanged => Self::Unavailable(Unavailable::AccessChanged),
             refusal => Self::Refused(refusal),
         }

@@ -14,22 +14,22 @@ use super::search::Search;
 use super::send_budget::LEAST_BYTES;
 use super::{Context, Service};
 
-/// A call stops after the queue that brings it to this many subscriptions.
+/// One call adds whole queues to its search until it has at least this many subscriptions.
 const SUBSCRIPTIONS_MAX: usize = 20;
 /// The maximum number of matches from one scan of a subscription.
 const MATCHES_MAX: u32 = 20;
 const BODY_BYTES_MAX: usize = 200;
 
-/// What was found in one subscription.
+/// The matches in one subscription.
 #[derive(Debug, Clone)]
 pub struct Matches {
     /// The queue.
     pub queue: String,
     /// The subscription.
     pub subscription: String,
-    /// The status of the message that has the text as its id.
+    /// The status of the message whose id equals the search text.
     pub status: Option<Status>,
-    /// By position, with the start of their bodies.
+    /// The matching messages by position, with truncated bodies.
     pub messages: BTreeMap<u64, (Peeked, Message)>,
     /// False if older messages were left out.
     pub is_complete: bool,
@@ -65,7 +65,7 @@ impl Service {
         self.summaries(context, after, collect).await?;
         let mut found: Vec<Matches> = Vec::new();
         for (queue, subscription, has_parked) in sources {
-            // Many calls can wait here at once, each with its earlier matches.
+            // Charge the matches so far to the send budget: many calls can wait here at once, each holding its matches in memory.
             let held = found.iter().flat_map(|one| one.messages.values());
             let bytes: usize = held.map(|(_, message)| message.encoded_len()).sum();
             let reserve = || self.send_budget().try_acquire(context.owner(), bytes);
@@ -80,7 +80,7 @@ impl Service {
             match self.find_in(context, search, has_parked).await {
                 Ok(one) if one.is_complete && one.status.is_none() && one.messages.is_empty() => {}
                 Err(e @ QueryError::Refused(Refusal::PartitionRequired { .. })) => return Err(e),
-                // It was deleted meanwhile.
+                // The queue or subscription was deleted meanwhile.
                 Err(QueryError::Refused(_)) => {}
                 one => found.push(one?),
             }
@@ -118,7 +118,7 @@ impl Service {
             );
         }
         if found.next != 0 && has_parked {
-            // Parked messages are often older than the scan reaches.
+            // Search parked messages separately, because they are often too old for the first scan to reach.
             let parked = Search {
                 states: vec![State::Parked],
                 ..search.clone()

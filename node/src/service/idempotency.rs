@@ -30,8 +30,7 @@ use super::{Context, Service};
 
 /// The maximum length of an idempotency key.
 pub const KEY_BYTES_MAX: usize = 255;
-/// Before format version 6, records count as keys. They stop here, to leave room for the
-/// application's own.
+/// Before format version 6, idempotency records count towards a namespace's key limit. Once the namespace has this many keys, new records are refused, to leave capacity for the application's own keys.
 const NAMESPACE_KEYS_MAX: u64 = KV_KEYS_MAX / 10 * 9;
 
 /// Identifies a request across retries.
@@ -45,7 +44,7 @@ pub struct Idempotency {
     pub window_ms: u64,
 }
 
-/// The value of a record. The tags are frozen.
+/// The KV value of an idempotency record. The protobuf tags must never change.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Record {
     #[prost(bytes = "bytes", tag = "1")]
@@ -114,8 +113,7 @@ impl Service {
                 .await;
         }
         let mut done = match result {
-            // The first attempt may be the very reason for a refusal: it settled the lease, or
-            // filled the queue.
+            // Look for an earlier attempt's result, because that attempt may have caused this refusal by settling the lease or filling the queue.
             Err(
                 error @ (CommandError::Refused(_)
                 | CommandError::NoSpace(_)
@@ -178,8 +176,7 @@ impl Service {
             .await
     }
 
-    /// Receipts are never acknowledged, so a full session is left to expire and a new one is
-    /// opened.
+    /// Returns the namespace's producer session and its next sequence number. Receipts are never acknowledged, so a session fills up; it is then left to expire, and a new one is opened.
     async fn next_number(
         &self,
         context: &Context,
@@ -195,7 +192,7 @@ impl Service {
         let id = self.random_id();
         let open = OpenProducer {
             session: format!("idempotency-{}", hex(&id)),
-            // A receipt has to outlive its record.
+            // The session's receipts have to outlive the idempotency records that point to them.
             ttl_ms: ttl_ms.saturating_mul(2),
             holder: Bytes::copy_from_slice(&id),
             ..OpenProducer::default()
@@ -239,8 +236,7 @@ impl Service {
     }
 }
 
-/// The command is preauthorized because of its record, so the caller's own parts are authorized
-/// here.
+/// Validates a keyed transaction and authorizes the caller's parts of it. The command itself skips the permission check, because it also writes the reserved idempotency record.
 fn check(
     context: &Context,
     transaction: &Transaction,

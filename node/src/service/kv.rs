@@ -39,7 +39,7 @@ pub(super) fn check_key(key: &str) -> Result<(), Refusal> {
 }
 
 impl Service {
-    /// Returns those of the keys that exist, in request order.
+    /// Reads keys, and returns the entries that exist, in request order.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -82,8 +82,7 @@ impl Service {
         .await
     }
 
-    /// Deletes keys that begin with a prefix, in several transactions. Returns how many, and
-    /// whether there may be more. Reserved keys stay.
+    /// Deletes keys that begin with a prefix, in several transactions. Returns the number deleted, and whether more may remain. Reserved keys are not deleted.
     ///
     /// # Errors
     /// See [`CommandError`]. Some keys may have been deleted.
@@ -145,7 +144,7 @@ impl Service {
             let ((mut entries, more), index) = page.await?;
             after = entries.last().map_or(after, |last| last.key.clone());
             if after.starts_with(IDEMPOTENCY_PREFIX) {
-                // Records have hexadecimal names, so this skips all of them.
+                // Idempotency records have hexadecimal names, so this skips all of them.
                 after = format!("{IDEMPOTENCY_PREFIX}z");
             }
             entries.retain(|entry| !entry.key.starts_with(IDEMPOTENCY_PREFIX) && is_visible(entry));

@@ -29,31 +29,31 @@ pub struct Overview {
 /// A shard and its condition.
 #[derive(Debug, Clone)]
 pub struct ShardInfo {
-    /// Its nodes, and the move under way.
+    /// The shard's nodes, and the replica move in progress.
     pub entry: ShardEntry,
-    /// Empty if no reachable node leads.
+    /// The leader's name; empty if no reachable node leads.
     pub leader: String,
     /// The shard's namespaces in which the caller has a permission. Empty for shard 0.
     pub namespaces: Vec<String>,
-    /// Log entries that the target of the move lacks.
+    /// How many log entries the target node of the move lacks.
     pub lag_entries: u64,
     /// The size of the leader's state file.
     pub state_bytes: u64,
     /// How many more voters can fail; negative if too many have.
     pub tolerance: i32,
-    /// Why a replica that has to move cannot; empty if nothing is in the way.
+    /// Why a required replica move is blocked; empty if it is not.
     pub blocked: String,
-    /// The reachable nodes that have a replica, also one that was replaced.
+    /// The reachable nodes that have a replica of the shard, including replicas that were replaced.
     pub replicas: Vec<String>,
 }
 
 impl Service {
-    /// What the node knows of the cluster.
+    /// This node's view of the cluster.
     pub fn directory(&self) -> &Directory {
         &self.0.directory
     }
 
-    /// Asks every node for its replicas. Works without a leader.
+    /// Builds an overview of the cluster by asking every node for its replicas. Works without a leader.
     ///
     /// # Errors
     /// See [`Unavailable`].
@@ -116,7 +116,7 @@ impl Service {
     /// Starts moving a replica of a data shard.
     ///
     /// # Errors
-    /// See [`CommandError`], also for the following methods. They need the leader of shard 0.
+    /// See [`CommandError`]. This method and the following ones must run on the leader of shard 0.
     pub async fn move_shard(
         &self,
         context: &Context,
@@ -228,7 +228,7 @@ fn shard_info(entry: &ShardEntry, accounts: &[NodeStatus]) -> ShardInfo {
             replicas.iter().filter(|(node, _)| node.voter).count(),
             accounts.iter().filter(|it| it.voter).count(),
         ),
-        // The target of a move replaces a voter, or does not vote yet.
+        // The target of a move does not add to the voter count: it either replaces a voter or does not vote yet.
         _ => {
             let voters =
                 entry.nodes.len() - usize::from(entry.from.is_empty() && !entry.to.is_empty());
@@ -265,14 +265,14 @@ fn shard_info(entry: &ShardEntry, accounts: &[NodeStatus]) -> ShardInfo {
     }
 }
 
-/// What the planner would see, if no node counts as lost.
+/// Builds the planner's view of the cluster, assuming that no node is lost.
 fn planner_view(
     layout: &Layout,
     shards: &[ShardInfo],
     accounts: &[NodeStatus],
     directory: &Directory,
 ) -> View {
-    // A node without replicas has no status to estimate from.
+    // Prefer the sizes that the directory knows: a node without replicas has no status from which to estimate its free space.
     let sizes = directory.sizes();
     let node = |entry: &NodeEntry| {
         let replicas = accounts

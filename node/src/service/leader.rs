@@ -1,4 +1,4 @@
-//! Tells the edges which node leads a shard, so that they can forward requests to it.
+//! Tells the protocol front ends which node leads a shard, so that they can forward requests to it.
 
 use super::Service;
 pub use crate::cluster::directory::Host;
@@ -7,14 +7,14 @@ use crate::shards::ShardId;
 /// A node, identified across clusters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemberId {
-    /// Its cluster.
+    /// The cluster's id.
     pub cluster_id: [u8; 16],
-    /// Its id there.
+    /// The node's id in that cluster.
     pub node_id: u64,
 }
 
 impl Service {
-    /// This node, once it is a member.
+    /// This node's identity; `None` until it is a member.
     pub fn member_id(&self) -> Option<MemberId> {
         let me = self.me().ok()?;
         Some(MemberId {
@@ -35,8 +35,7 @@ impl Service {
         self.served(shard).is_some()
     }
 
-    /// The shard's leader, if it is another node. Waits briefly during an election. A node without
-    /// a replica falls back to a node that has one.
+    /// The shard's leader, if it is another node. Waits briefly during an election. If this node has no replica of the shard, the result may be another node that has one.
     pub async fn other_leader(&self, shard: ShardId) -> Option<Host> {
         if self.is_follower(shard) {
             self.0.directory.find_host(shard).await

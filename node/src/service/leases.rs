@@ -17,8 +17,7 @@ use super::transactions::Transaction;
 use super::{Context, Service, reply};
 use crate::shards::delivery::one_shot;
 
-/// The result for one lease. A message that was to be retried or released may have been parked
-/// instead, for example.
+/// The result of settling one lease. `Some` reports an outcome other than the requested one: for example, a retried or released message may have been parked instead.
 pub type LeaseResult = Result<Option<LeftHow>, Refusal>;
 
 impl Service {
@@ -53,7 +52,7 @@ impl Service {
             };
             leases.iter().map(holder).collect()
         };
-        // The command validates a lease that is found. Only "not found" needs a linearizable read.
+        // A local read is enough if it finds every lease, because the settle command validates them again. Only a missing lease needs a linearizable read.
         let found = lookup(&shard.state().read())
             .ok()
             .filter(|all| all.iter().all(Option::is_some));
@@ -93,8 +92,7 @@ impl Service {
         Ok(holders.iter().zip(&leases).map(result).collect())
     }
 
-    /// Only a transaction carries a result or progress, and it fails as a whole, so each such lease
-    /// gets one.
+    /// Settles leases one by one. Only a transaction can carry a result or progress, and a transaction fails as a whole, so each lease with either gets its own transaction.
     fn settle_singly<'a>(
         &'a self,
         context: &'a Context,
@@ -153,8 +151,7 @@ impl Service {
         leases.iter().filter_map(holder).collect()
     }
 
-    /// Ends one-shot sessions that hold nothing any more. The session timer would end them a second
-    /// later, but in order `total` the next receiver waits for that.
+    /// Ends one-shot sessions that no longer hold leases. The session timer would end them a second later, but with order `total` the next receiver would have to wait until then.
     pub(super) async fn end_finished(
         &self,
         context: &Context,
@@ -173,8 +170,7 @@ impl Service {
                     generation: session.generation,
                     died: false,
                 };
-                // The caller need not wait: its next command comes after this one in the log. But a
-                // command that nobody awaits is not proposed.
+                // The caller need not wait: its next command comes after this one in the log. But a command that nobody awaits is not proposed, so a background task awaits it.
                 if let Ok(pending) = self.submit(context, detach).await {
                     self.0.streams.spawn(
                         self.0
@@ -188,7 +184,7 @@ impl Service {
     }
 }
 
-/// Results are matched to leases by position.
+/// Checks the number of leases, and rejects duplicates, because results are matched to leases by position.
 fn check(leases: &[Range]) -> Result<(), Refusal> {
     at_most("leases", leases.len(), SETTLE_RANGES_MAX)?;
     let mut seen = BTreeSet::new();

@@ -104,8 +104,7 @@ pub use rate_limit::{RateLimiter, UserLimits};
 pub use relay::Purpose;
 pub use served::Chores;
 
-/// The maximum number of concurrent backups per node. Each one keeps pages and records from being
-/// reused.
+/// The maximum number of concurrent backups per node. Each backup pins state pages and records, so their disk space cannot be reused.
 const BACKUPS_MAX: usize = 2;
 /// A data node counts as connected for this long after a response from the leader of shard 0.
 const CONFIRMATION_TTL: std::time::Duration = std::time::Duration::from_secs(3);
@@ -116,7 +115,7 @@ const CONFIRMATION_TTL: std::time::Duration = std::time::Duration::from_secs(3);
 pub struct Service(Arc<ServiceState>);
 
 struct ServiceState {
-    /// The node has an identity, and has started the replicas that it had.
+    /// Whether the node has an identity and has started its existing replicas.
     is_member: AtomicBool,
     process: OnceLock<Arc<dyn process::Process>>,
     directory: Directory,
@@ -142,7 +141,7 @@ struct ServiceState {
 /// Why a response stream ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Ended<P, E> {
-    /// The service ended it.
+    /// The service ended the stream.
     Service(P),
     /// The request stream failed with this error.
     Requests(E),
@@ -242,7 +241,7 @@ impl Service {
         self.0.stopping.is_cancelled()
     }
 
-    /// A token that is cancelled when the node stops, or by its holder.
+    /// A token that is cancelled when the node stops. Its holder may also cancel it earlier.
     pub fn until_stopping(&self) -> CancellationToken {
         self.0.stopping.child_token()
     }
@@ -360,7 +359,7 @@ impl Service {
 
     /// Whether entries of a format version may be proposed.
     async fn is_active(&self, context: &Context, version: u32) -> Result<bool, QueryError> {
-        // After the read, a new cluster has applied the entry that sets its version.
+        // Read first, so that a new cluster has applied the entry that sets its version.
         self.query(context, [Need::Nothing], |_| Ok(())).await?;
         Ok(self.shard(context)?.replica.written_version() >= version)
     }

@@ -17,10 +17,10 @@ use crate::shards::{FIRST, ShardId};
 /// The maximum number of attempts when the namespace is changed concurrently.
 const ATTEMPTS_MAX: u32 = 8;
 
-/// New quotas. Older clients do not know the quotas on keys, so absent ones keep their values.
+/// New quotas. Older clients do not know the key quotas, so a key quota that is `None` keeps its current value.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NewQuotas {
-    /// Its quotas on keys are ignored.
+    /// All other quotas. The two key quotas in this value are ignored.
     pub others: Quotas,
     /// See [`Quotas::keys`].
     pub keys: Option<u64>,
@@ -31,17 +31,17 @@ pub struct NewQuotas {
 /// A namespace in a listing.
 #[derive(Debug, Clone)]
 pub struct Listed {
-    /// Its quotas, and what it holds.
+    /// The namespace's quotas and usage.
     pub info: NamespaceInfo,
-    /// The shard that holds it.
+    /// The shard that holds the namespace.
     pub shard: ShardId,
-    /// False if that shard did not answer, so that the counts are unknown.
+    /// False if the namespace's shard did not answer; the usage counts are then unknown.
     pub is_available: bool,
     /// The shard of each partition, from partition 0.
     pub partition_shards: Vec<ShardId>,
-    /// Messages and definitions that wait for other partitions.
+    /// The number of messages and queue definitions that wait to be relayed to other partitions.
     pub(super) in_transit: u64,
-    /// A queue that some of those are for; may be empty.
+    /// The target queue of some of the messages that wait to be relayed to partition 0; empty if there are none.
     pub(super) awaited_queue: String,
 }
 
@@ -127,8 +127,7 @@ impl Service {
     ) -> Result<u64, CommandError> {
         reject_partition_name(name)?;
         let result = self.put(context, name, Some(quotas), revision).await;
-        // The revision may have changed by an earlier attempt that ended before the other
-        // partitions.
+        // A revision conflict may come from an earlier attempt that stopped before it updated the other partitions. In that case, finish the update.
         let is_conflict = matches!(
             result,
             Err(CommandError::Refused(Refusal::RevisionChanged { .. }))
@@ -376,7 +375,7 @@ impl Service {
     }
 }
 
-/// Partitions are created, changed and deleted with their namespace.
+/// Rejects a partition name such as `shop@3`: partitions are created, changed and deleted only with their namespace.
 fn reject_partition_name(name: &str) -> Result<(), Refusal> {
     if name.contains('@') {
         quorate_machine::check_name("name", name)

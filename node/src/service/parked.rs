@@ -12,26 +12,26 @@ use super::error::{CommandError, QueryError};
 use super::search::{Search, last_reason};
 use super::{Context, Service, reply};
 
-/// The maximum number of groups that one call returns, and of commands that it proposes.
+/// The maximum number of groups that one call returns, and the maximum number of commands that one call proposes.
 const GROUPS_MAX: usize = 256;
 
 /// Parked messages with the same last failure reason.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Group {
-    /// How many there are.
+    /// The number of messages in the group.
     pub messages: u64,
-    /// The position of the first.
+    /// The position of the group's first message.
     pub first_position: u64,
-    /// When the latest of them failed; 0 if that is not recorded.
+    /// The time of the group's most recent failure; 0 if none is recorded.
     pub last_failed_ms: u64,
 }
 
 /// The parked messages of one scan.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Groups {
-    /// By their last failure reason.
+    /// The groups, keyed by their messages' last failure reason.
     pub by_reason: BTreeMap<String, Group>,
-    /// Messages that are parked only because their key is.
+    /// The number of messages that are parked only because their key is parked.
     pub with_key: u64,
     /// The position to continue from; 0 at the end.
     pub next: u64,
@@ -93,8 +93,7 @@ impl Service {
         context: &Context,
         search: Search,
     ) -> Result<(u64, u64), QueryError> {
-        // As in the state machine: positions and filters do not select what is parked only with its
-        // key.
+        // As in the state machine, position ranges and filters do not select messages that are parked only because their key is parked.
         let Selector {
             from_position,
             to_position,

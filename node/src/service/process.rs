@@ -2,8 +2,8 @@
 
 /// Information that only the host process has. None of it is secret.
 pub trait Process: Send + Sync {
-    /// The settings that it was started with.
+    /// The settings that the process was started with.
     fn settings(&self) -> String;
-    /// The last lines of its log.
+    /// The last lines of the process's log.
     fn log(&self) -> String;
 }

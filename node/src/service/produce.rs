@@ -48,7 +48,7 @@ pub struct Batch {
     pub queue: String,
     /// Sequence number of the first message.
     pub first_seq: u64,
-    /// The producer has the receipts up to this number.
+    /// The producer has received the receipts up to this sequence number.
     pub acked_seq: u64,
     /// Encoded messages: [`quorate_machine::message::Message`].
     pub messages: Vec<Bytes>,
@@ -59,9 +59,9 @@ pub struct Batch {
 /// The response to a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answer {
-    /// Sequence number of its first message.
+    /// Sequence number of the batch's first message.
     pub first_seq: u64,
-    /// How many messages it has.
+    /// The number of messages in the batch.
     pub count: u32,
     /// The messages' positions, or why the batch was rejected. The stream continues either way.
     pub outcome: Result<Vec<PositionRun>, CommandError>,
@@ -132,8 +132,7 @@ impl Service {
         .await
     }
 
-    /// Opens a producer session and publishes the incoming batches. The stream ends with the
-    /// batches, on loss of leadership, or when the node stops. An error in `batches` ends it after
+    /// Opens a producer session and publishes the incoming batches. The response stream ends when `batches` ends, on loss of leadership, or when the node stops. An error in `batches` ends the stream after
     /// the responses to earlier batches.
     ///
     /// # Errors
@@ -419,7 +418,7 @@ async fn answer_in_order<E>(
                 match answer {
                     Ok(Ok(Reply::Published { positions })) => Ok(positions),
                     Ok(Ok(Reply::Relaying { positions, transit })) => {
-                        // No later batch may be confirmed first, and the client resends this one.
+                        // Wait for the relay, because no later batch may be confirmed first. If the wait fails, the stream ends and the client resends this batch.
                         match service
                             .await_transit(context, Some(transit), STREAM_WAIT)
                             .await
@@ -428,7 +427,7 @@ async fn answer_in_order<E>(
                             Err(e) => return Some(e.into()),
                         }
                     }
-                    Ok(Ok(_)) => Ok(Vec::new()), // closed
+                    Ok(Ok(_)) => Ok(Vec::new()), // the session was closed
                     Ok(Err(refusal)) => match CommandError::from(refusal) {
                         // Later batches would be rejected too, so the client has to reconnect with
                         // its updated permissions.

@@ -19,18 +19,17 @@ use super::idempotency::Idempotency;
 use super::transactions::Transaction;
 use super::{Context, Service};
 
-/// Commands in flight for one lane: one is replicated while the replies to the other go out.
+/// The maximum number of commands in flight for one lane. With two, one command is replicated while the replies to the other are sent.
 const WRITERS_MAX: usize = 2;
-/// A larger message gains nothing from sharing a command.
+/// The maximum size of a message that shares a command with others. A larger message gains nothing from sharing.
 const GATHERED_BYTES_MAX: usize = 16 * 1024;
 const COMMAND_BYTES_MAX: usize = 512 * 1024;
-/// The limit across all lanes. Callers can disconnect and leave their messages behind, so the
-/// connection limit does not bound this.
+/// The maximum number of waiting messages across all lanes. Callers can disconnect and leave their messages behind, so the connection limit does not bound their number.
 const WAITING_MAX: usize = 8192;
 
 type Stored = Result<PositionRun, CommandError>;
 type Waiting = (Bytes, oneshot::Sender<Stored>);
-/// Namespace, queue, user and the user's revision: a command has one of each.
+/// Identifies a lane, whose messages can share a command: they have the same namespace, queue, user and user revision.
 type LaneKey = (String, String, u64, u64);
 
 #[derive(Default)]
@@ -49,7 +48,7 @@ struct Lane {
 }
 
 impl Lanes {
-    /// Returns whether the caller has to start a writer.
+    /// Queues a message in its lane. Returns whether the caller has to start a writer.
     fn add(&self, key: &LaneKey, message: Waiting) -> Result<bool, Overload> {
         let mut all = self.0.lock();
         if all.waiting >= WAITING_MAX {
@@ -63,7 +62,7 @@ impl Lanes {
         Ok(needs_writer)
     }
 
-    /// The next group for a writer. `None` retires the writer.
+    /// Takes the next group of messages for a writer. After `None`, the writer must stop.
     fn take(&self, key: &LaneKey) -> Option<Vec<Waiting>> {
         let all = &mut *self.0.lock();
         let lane = all.lanes.get_mut(key)?;
@@ -139,7 +138,7 @@ impl Service {
             .ok()
             .and_then(|served| served.lanes.take(&key))
         {
-            // The callers of a group that is cut short get an unknown outcome.
+            // If the node stops during the write, the group's callers get an unknown outcome.
             self.0
                 .stopping
                 .run_until_cancelled(Box::pin(self.write_group(&context, &key.1, group)))
@@ -161,8 +160,7 @@ impl Service {
         let (messages, replies): (Vec<_>, Vec<_>) = group.into_iter().unzip();
         let results: Vec<Stored> = match write(messages.clone()).await {
             Ok(positions) => positions.into_iter().map(Ok).collect(),
-            // One message may be the cause, or only some may fit: each gets the answer it would get
-            // alone.
+            // One message may have caused the refusal, or only some messages may fit. Retry them singly, so that each gets its own answer.
             Err(CommandError::Refused(_)) if messages.len() > 1 => {
                 let alone = async |message| {
                     write(vec![message])

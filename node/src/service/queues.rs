@@ -46,7 +46,7 @@ pub(super) struct DeliveryRules<'a> {
 }
 
 impl Service {
-    /// Creates a queue. Returns it, and whether it is new.
+    /// Creates a queue. Returns the queue, and whether it is new.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -107,7 +107,7 @@ impl Service {
     ) -> Result<((Vec<QueueInfo>, bool), u64), QueryError> {
         let limit = bounded("limit", limit, PAGE_MAX, PAGE_MAX)?;
         if context.permit(Need::Something).is_err() {
-            // The same answer whether or not the namespace exists.
+            // A caller without access gets the same answer whether or not the namespace exists.
             return self
                 .query(context, [Need::Nothing], |_| Ok((Vec::new(), false)))
                 .await;
@@ -154,8 +154,7 @@ impl Service {
         self.query(context, [Need::Any(name)], lookup).await
     }
 
-    /// Warnings about a queue's forward rules and routes, and the visible queues that forward to
-    /// it.
+    /// Warnings about a queue's forward rules and routes, and the queues that forward to it and are visible to the caller.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -197,7 +196,7 @@ impl Service {
         .await
     }
 
-    /// Changes a queue's settings. Returns their revision.
+    /// Changes a queue's settings. Returns the new revision of the settings.
     ///
     /// # Errors
     /// See [`CommandError`].

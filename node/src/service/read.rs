@@ -33,7 +33,7 @@ pub struct Wanted {
 /// The stream of pages. The last item may be the reason why it ended.
 pub type Parts = Ready<Result<Page, QueryError>>;
 
-/// A reader's first page, or its position if the send budget had no space for it.
+/// A reader's first page, or only the page's start position if the send budget was exhausted.
 enum First {
     Read(Page, Permit),
     At(u64),
@@ -89,7 +89,7 @@ impl Service {
         let shard = self.shard(context)?.clone();
         let namespace = context.namespace().into();
         let send_budget = self.send_budget().clone();
-        // Before the spawn: many readers can wait for their first turn, and each would hold a page.
+        // Reserve budget before spawning the task: many tasks can be waiting to start, and each would hold a page in memory.
         let first = match send_budget.try_acquire(context.namespace(), bytes(&first)) {
             Ok(permit) => First::Read(first, permit),
             Err(_) => First::At(first.from),
@@ -155,7 +155,7 @@ impl Reader {
         }
     }
 
-    /// Returns when the queue has a message at `position`, or another queue has its name.
+    /// Returns when the queue has a message at `position`, or has been replaced by another queue of the same name.
     async fn wait_for(&self, queue: u64, position: u64) -> Result<(), QueryError> {
         let watch = self
             .shard
@@ -164,7 +164,7 @@ impl Reader {
             .ok_or(Overload::Watches)?;
         tokio::time::sleep(POLL_INTERVAL).await;
         loop {
-            let changed = watch.changed(); // before the read, so that no change is missed
+            let changed = watch.changed(); // register before the read, so that no change is missed
             let now = self.read(position, 0)?;
             if now.end > position || now.queue != queue {
                 return Ok(());
@@ -173,7 +173,7 @@ impl Reader {
         }
     }
 
-    /// What this node has applied is committed, so this needs no barrier.
+    /// Reads a page from the local state. This needs no read barrier, because everything that this node has applied is committed.
     fn read(&self, from: u64, count: u64) -> Result<Page, QueryError> {
         let start = Start {
             kind: StartKind::Position.into(),

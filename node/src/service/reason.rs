@@ -63,7 +63,7 @@ reasons! {
     NamespaceInUse = "NAMESPACE_IN_USE", false, "delete its queues and keys first";
     /// No such exchange.
     UnknownExchange = "UNKNOWN_EXCHANGE", false, "create the exchange first";
-    /// Consumers, messages, bindings or exchanges are in the way.
+    /// The resource is still used by consumers, messages, bindings or exchanges.
     InUse = "IN_USE", false, "remove what is in the way, then retry";
     /// A quota of the namespace is reached.
     QuotaReached = "QUOTA_REACHED", false, "reduce usage, or ask an administrator to raise the quota: `quorate namespace update`";
@@ -129,17 +129,17 @@ reasons! {
     MemberUnfit = "MEMBER_UNFIT", true, "check `quorate cluster status`, then retry or choose another member";
     /// The namespace is in another shard.
     WrongShard = "WRONG_SHARD", false, "send the request again with that shard in the `quorate-shard` header";
-    /// The request names no shard, and needs one.
+    /// The request must name a shard, but does not.
     ClientTooOld = "CLIENT_TOO_OLD", false, "upgrade the client, or set the `quorate-shard` header";
     /// No such shard.
     UnknownShard = "UNKNOWN_SHARD", false, "check the ids with `quorate shard list`";
     /// A revocation is committed, but not in force in every shard yet.
     ShardsLagging = "SHARDS_LAGGING", false, "do not repeat it; those shards may accept the old credentials until they reach shard 0, so check `quorate shard list`";
-    /// The request would act on only one partition of a queue, and names none.
+    /// The request acts on only one partition of a queue, but does not name a partition.
     PartitionRequired = "PARTITION_REQUIRED", false, "name a partition, for example with --partition";
     /// The parts of a transaction do not share a partition.
     CrossPartition = "CROSS_PARTITION", false, "give the queues the same number of partitions: `quorate queue update --partitions P --remap-keys`";
-    /// The namespace has fewer partitions than a queue is to have.
+    /// The namespace has fewer partitions than were requested for a queue.
     TooFewPartitions = "TOO_FEW_PARTITIONS", false, "ask an administrator to add them: `quorate namespace update --partitions N`";
     /// The request is committed, but another partition has not taken it yet.
     InTransit = "IN_TRANSIT", true, "do not send it anew: it arrives when that partition takes it; `quorate queue show` lists what waits";

@@ -1,8 +1,7 @@
 //! One-shot receive: leases up to n messages to a caller that keeps no stream open.
 //!
 //! The call attaches a [one-shot session](one_shot) with a credit of n, waits for a lease, sets the
-//! credit to 0, and returns what the session holds then. If messages are ready, that takes only the
-//! attach's entry.
+//! credit to 0, and returns the messages that the session then holds. If messages are ready, the whole call needs only one log entry, the attach.
 
 use std::time::Duration;
 
@@ -26,7 +25,7 @@ use super::{Context, Service, bounded, check, cost, or_default};
 use crate::shards::Shard;
 use crate::shards::delivery::{Notification, one_shot};
 
-/// All messages of one call fit in one settle.
+/// The maximum number of messages per call, chosen so that they fit in one settle.
 pub const COUNT_MAX: u32 = SETTLE_MESSAGES_MAX as u32;
 
 /// What a caller wants to receive.
@@ -46,14 +45,14 @@ pub struct Receive {
     pub lease_ms: u64,
     /// The consumer's name in listings.
     pub name: String,
-    /// The caller has memory for the response. One that holds send budget must not wait for more.
+    /// Whether the caller has already reserved memory for the response. A caller that holds send budget must not wait for more.
     pub has_memory: bool,
 }
 
 /// The result of a receive.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Received {
-    /// In delivery order.
+    /// The messages, in delivery order.
     pub deliveries: Vec<Delivery>,
     /// The subscription acknowledges on delivery, so there are no leases to settle.
     pub is_acknowledged: bool,
@@ -78,9 +77,7 @@ struct Call {
 }
 
 impl Service {
-    /// Leases messages. The leases last until they are settled or expire, also under a new leader.
-    /// The response has its memory before anything is acknowledged, so it cannot be refused
-    /// afterwards.
+    /// Leases messages. The leases last until they are settled or expire, even across a leader change. Memory for the response is reserved before any message is acknowledged, so the response cannot be refused afterwards.
     ///
     /// # Errors
     /// See [`CommandError`]. Messages that a failed call has leased are delivered again.
@@ -106,7 +103,7 @@ impl Service {
         }
         let deadline = Instant::now() + Duration::from_millis(wanted.wait_ms);
         let source = (wanted.queue, or_default(wanted.subscription));
-        // One poll must not end an auto-delete queue.
+        // Attach as a passive consumer, so that a single poll does not delete an auto-delete queue.
         let version = self.shard(context)?.replica.written_version();
         let has_roles = version >= EXCHANGES;
         let attach = Attach {
@@ -141,7 +138,7 @@ impl Service {
         let service = self.clone();
         let context = context.clone();
         let (reply, received) = oneshot::channel();
-        // A task, so that the session is cleaned up if the caller goes away, even during the
+        // Run in a separate task, so that the session is cleaned up if the caller goes away, even during the
         // attach.
         self.0.streams.spawn(async move {
             match service
@@ -230,7 +227,7 @@ impl Call {
         {
             return nothing();
         }
-        // If messages were ready at the attach, it has already set the credit to 0.
+        // If messages were ready, the attach has already set the credit to 0.
         if read::consumer(&self.shard.state().read(), consumer)?
             .is_none_or(|session| session.credit > 0)
         {
@@ -241,7 +238,7 @@ impl Call {
                 away: 0,
             };
             match self.service.propose(&self.context, stop).await {
-                // For example, its queue was deleted. The next call reports that.
+                // The session has ended, for example because its queue was deleted. The next call reports the cause.
                 Err(CommandError::Refused(Refusal::UnknownConsumer)) => return nothing(),
                 done => done?,
             }
@@ -276,7 +273,7 @@ impl Call {
         Ok(read::held(&self.shard.state().read(), self.attached.consumer)?.leases)
     }
 
-    /// Returns the positions that the session no longer held.
+    /// Settles the leases with one outcome. Returns the positions that the session no longer held.
     async fn settle(
         &self,
         leases: &[Lease],

@@ -16,15 +16,15 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// A member, as a candidate to recover from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Survivor {
-    /// Its id.
+    /// The member's id.
     pub id: u64,
-    /// Its name.
+    /// The member's name.
     pub name: String,
     /// `host:port` of its peer API.
     pub peer_addr: String,
-    /// Whether it votes.
+    /// Whether the member is a voter.
     pub voter: bool,
-    /// Term and index of the last entry of its log; `None` if it does not answer.
+    /// Term and index of the member's last log entry; `None` if the member does not answer.
     pub tail: Option<(u64, u64)>,
 }
 
@@ -38,7 +38,7 @@ impl Service {
         let replica = &self.shard(context)?.replica;
         let me = replica.me();
         let membership = replica.membership();
-        // A majority that may not serve must not prevent a recovery.
+        // A group that missed the shard's last recovery may not serve, so its majority must not prevent a new recovery.
         let directory = &self.0.directory;
         let is_superseded = directory.lacks_recovery(replica)
             && !directory
@@ -74,7 +74,7 @@ impl Service {
     /// are lost. Returns before the recovery completes.
     ///
     /// # Errors
-    /// See [`LeadError`]: a majority is reachable, the member is not, or another member has a
+    /// See [`LeadError`]: a majority is reachable, the named member is unreachable, or another member has a
     /// longer log. Any member can forward the request.
     pub async fn recover(&self, context: &Context, name: &str) -> Result<(), LeadError> {
         let survivors = self.survivors(context).await?;
@@ -83,8 +83,7 @@ impl Service {
             .filter(|one| one.name == name)
             .max_by_key(|one| one.id);
         let chosen = chosen.ok_or_else(|| self.no_member(context, name))?;
-        // The node restarts for a recovery, so the caller may have missed the response and asked
-        // again.
+        // Succeed if the recovery is already done: the node restarts to recover, so the caller may have missed the response and asked again.
         let is_only_voter = survivors
             .iter()
             .all(|one| one.voter == (one.id == chosen.id));

@@ -16,7 +16,7 @@ use super::{Context, Service};
 const FAN_OUT_INTERVAL: Duration = Duration::from_millis(10);
 const FAN_OUT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The postponed transactions of a namespace take turns, so that each is proposed about twice.
+/// One lock per namespace, which its postponed transactions take in turn, so that each transaction is proposed only about twice.
 #[derive(Default)]
 pub(super) struct Turns(Mutex<BTreeMap<String, Weak<tokio::sync::Mutex<()>>>>);
 
@@ -34,7 +34,7 @@ impl Turns {
 }
 
 impl Service {
-    /// Proposes a postponed transaction until an entry takes it. `cost` is its size in memory.
+    /// Proposes a postponed transaction until it is no longer postponed. `cost` is the transaction's size in memory.
     pub(super) async fn propose_postponed(
         &self,
         context: &Context,
@@ -59,8 +59,7 @@ impl Service {
         }
     }
 
-    /// Waits until every queue with space has its copy, so that a read after the confirmation finds
-    /// it.
+    /// Waits until every target queue that is not full has its copy of the messages, so that a read after the confirmation finds them.
     pub(super) async fn await_fan_out(
         &self,
         context: &Context,
@@ -68,7 +67,7 @@ impl Service {
     ) -> Result<(), CommandError> {
         let shard = self.shard(context)?;
         let deadline = tokio::time::Instant::now() + FAN_OUT_TIMEOUT;
-        // The only possible refusal is that the namespace was deleted.
+        // The lookup is refused only if the namespace was deleted, which leaves nothing to wait for.
         while read::is_fanning_out(&shard.state().read(), context.namespace(), fan_out)
             .unwrap_or(false)
         {

@@ -15,7 +15,7 @@ use super::error::QueryError;
 use super::send_budget::LEAST_BYTES;
 use super::{Context, Service, bounded};
 
-/// Reads per call, each of at most 1000 messages and 4 MiB. Entries are applied between them.
+/// The maximum number of pages that one call reads, each of at most 1000 messages and 4 MiB. Log entries are applied between reads.
 const PAGES_MAX: usize = 20;
 const COUNT_DEFAULT: u32 = 20;
 
@@ -26,23 +26,23 @@ pub struct Search {
     pub queue: String,
     /// The subscription.
     pub subscription: String,
-    /// Empty: any state.
+    /// The message states to match; empty means any state.
     pub states: Vec<State>,
     /// Positions, key, subject and headers.
     pub selector: Selector,
     /// The last failure's reason; empty for a message without one.
     pub reason: Option<String>,
-    /// The [kind](kind_of) of that reason.
+    /// The [kind](kind_of) of the last failure's reason.
     pub kind: Option<String>,
     /// Text in the body. JSON strings also match without their escapes.
     pub contains: String,
     /// The message's id.
     pub id: Option<String>,
-    /// The id, the key, a header's value, or text in the body.
+    /// Text that equals the id, the key or a header's value, or occurs in the body.
     pub text: String,
     /// In the body, `text` matches only as a whole word.
     pub is_whole: bool,
-    /// Unless empty, one of these positions.
+    /// The positions to match; empty means any position.
     pub positions: Vec<u64>,
     /// Scans from the last position backwards.
     pub newest_first: bool,
@@ -53,7 +53,7 @@ pub struct Search {
 /// Messages that were found.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Found {
-    /// In the order of the scan. Each is decoded, and its encoded form is left empty.
+    /// The matches, in scan order. Each message is decoded, and the encoded form in its `Peeked` is left empty.
     pub messages: Vec<(Peeked, Message)>,
     /// The position to continue from; 0 at the end.
     pub next: u64,
@@ -119,7 +119,7 @@ fn has_word(body: &[u8], text: &str) -> bool {
     })
 }
 
-/// Decodes one JSON string at a time, because a whole parsed body can take many times its size.
+/// Whether the body contains `text`, literally or in an unescaped JSON string. Decodes one JSON string at a time, because a whole parsed body can take many times its size.
 fn contains(body: &[u8], text: &str) -> bool {
     if text.is_empty() || String::from_utf8_lossy(body).contains(text) {
         return true;
@@ -157,14 +157,14 @@ impl Service {
         let mut permit = Ok(None);
         let collect = |peeked, mut message: Message| {
             shorten(&mut message);
-            // A copy: a slice would keep its whole batch in memory.
+            // Copy the message, because a slice would keep its whole batch in memory.
             let encoded = Bytes::from(message.encode_to_vec());
             bytes += encoded.len();
             messages.push((peeked, Message::decode(encoded).unwrap_or_default()));
             let wants_more = messages.len() < count as usize && bytes < PEEK_BYTES_MAX;
-            // The matches stay in memory while the scan waits for its next page.
+            // Charge the matches to the send budget: they stay in memory while the scan waits for its next page.
             if wants_more && bytes > LEAST_BYTES {
-                permit = Ok(None); // the new one replaces it
+                permit = Ok(None); // release the old permit first
                 permit = self
                     .send_budget()
                     .try_acquire(context.owner(), bytes)
@@ -173,7 +173,7 @@ impl Service {
             wants_more && permit.is_ok()
         };
         let mut search = search.clone();
-        // An unfinished message is found by its id however long the queue is.
+        // Look up an unfinished message directly by its id, so that it is found however long the queue is.
         if let Some(id) = search
             .id
             .as_ref()
@@ -230,8 +230,7 @@ impl Service {
         Ok(from)
     }
 
-    /// Like `scan`, from the end. Each read covers a window of positions, which grows while it fits
-    /// in one page.
+    /// Like `scan`, but backwards from the last position. Each read covers a window of positions, which grows as long as its messages fit in one page.
     async fn scan_backwards(
         &self,
         context: &Context,

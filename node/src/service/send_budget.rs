@@ -25,16 +25,15 @@ use super::error::Overload;
 
 /// How long a client may read nothing while others are waiting for budget.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
-/// Stalled clients are disconnected well before this.
+/// The budget counts as stuck if no waiting response gets memory for this long. Stalled clients are disconnected well before that.
 const STUCK_AFTER: Duration = Duration::from_secs(90);
 /// How often waiting responses check for stalled clients.
 const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Larger responses have their own budget, so that a few of them cannot block small ones.
+/// The maximum size of a small response. Larger responses have their own budget, so that a few of them cannot block small ones.
 const SHORT_BYTES_MAX: usize = 512 * 1024;
 /// The budget for small responses, in bytes.
 const SHORT_BUDGET_BYTES: usize = 128 * 1024 * 1024;
-/// The budget for large responses, in bytes. What one namespace has to leave free fits the largest
-/// message.
+/// The budget for large responses, in bytes. The part that one namespace must leave for the others is enough for the largest message.
 const LONG_BUDGET_BYTES: usize = 96 * 1024 * 1024;
 /// The minimum charge for a response, because the transport buffers more data for a client that
 /// does not read.
@@ -51,7 +50,7 @@ struct BudgetState {
     /// When the last check for stalled clients ran.
     checked_ms: AtomicU64,
     clients: Mutex<Clients>,
-    /// The last period in which responses have waited, and none of them got memory.
+    /// The most recent period during which responses were waiting and none of them got memory.
     starved: Mutex<Option<Range<Instant>>>,
 }
 
@@ -140,7 +139,7 @@ impl SendBudget {
             .map(|it| it.start)
     }
 
-    /// Whether the responses that wait for memory have stopped moving.
+    /// Whether no waiting response has received memory for [`STUCK_AFTER`].
     pub(super) fn is_stuck(&self) -> bool {
         self.starved_since()
             .is_some_and(|since| since.elapsed() > STUCK_AFTER)
@@ -155,7 +154,7 @@ impl SendBudget {
     /// drops the response, waits for capacity and builds it again.
     ///
     /// # Errors
-    /// Those of `make`.
+    /// Any error from `make`.
     pub(super) async fn make<T, E>(
         &self,
         owner: &str,
@@ -208,8 +207,7 @@ impl SendBudget {
         self.0.began.elapsed().as_millis() as u64 + 1
     }
 
-    /// Disconnects stalled clients. This scans all calls, so it is rate-limited, however many
-    /// responses are waiting.
+    /// Disconnects stalled clients. The check scans all calls, so it runs at most once per interval, however many responses are waiting.
     fn disconnect_idle(&self) {
         let now_ms = self.now_ms();
         let checked_ms = self.0.checked_ms.load(Ordering::Relaxed);
@@ -271,8 +269,7 @@ impl Drop for Taker {
     }
 }
 
-/// A stream of buffered responses. Each one's budget is released when the client polls for the
-/// next.
+/// A stream of buffered responses. A response's budget is released when the client polls for the next response.
 pub struct Ready<T> {
     items: mpsc::Receiver<(T, Option<Permit>)>,
     last: Option<Permit>,

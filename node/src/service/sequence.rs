@@ -2,8 +2,7 @@
 //! entry.
 //!
 //! Opening a session starts a new epoch, so no other stream publishes under this stream's epoch.
-//! The session can therefore have stored at most what it had when the stream opened, plus what the
-//! stream has proposed since. Any leader would reject a batch that starts beyond that, whatever
+//! The session can therefore have stored at most the messages that it had when the stream opened, plus those that the stream has proposed since. Any leader would reject a batch that starts beyond that, whatever
 //! happens to earlier batches.
 
 use std::collections::VecDeque;
@@ -11,7 +10,7 @@ use std::collections::VecDeque;
 use parking_lot::Mutex;
 use quorate_machine::reply::{Refusal, Reply};
 
-/// Shared by the half of a stream that reads batches and the half that answers them.
+/// The sequence numbers of one producer stream, shared by the half of the stream that reads batches and the half that answers them.
 pub struct Sequence(Mutex<Inner>);
 
 struct Inner {
@@ -54,7 +53,7 @@ impl Sequence {
             .or_else(|| (first_seq > inner.expected_last.saturating_add(1)).then_some(gap))
     }
 
-    /// Records a proposed batch; one without messages ends the session.
+    /// Records a proposed batch. A batch without messages ends the session.
     pub fn proposed(&self, first_seq: u64, count: u64) {
         let mut inner = self.0.lock();
         let batch = if count == 0 {
@@ -97,7 +96,7 @@ impl Sequence {
     }
 }
 
-/// The last stored sequence number after a batch, assuming that only a gap can get it rejected.
+/// The last stored sequence number after a batch, assuming that the batch is rejected only for a sequence gap.
 fn last_after_batch(last: u64, (first, end): (u64, u64)) -> u64 {
     if first.saturating_sub(1) <= last {
         last.max(end)

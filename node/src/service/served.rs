@@ -1,5 +1,4 @@
-//! What the service keeps for each local replica. Nothing in it is shared, so a stalled shard holds
-//! up no other.
+//! The service's state for each local replica. Shards share none of this state, so a stalled shard does not delay the others.
 
 use std::fmt;
 use std::sync::Arc;
@@ -23,7 +22,7 @@ pub(super) struct Served {
     pub(super) relays: relay::Relays,
     pub(super) idempotency: idempotency::Sessions,
     pub(super) key_use: key_use::KeyUse,
-    /// Ends its background tasks.
+    /// Stops the replica's background tasks.
     pub(super) stop: CancellationToken,
 }
 
@@ -80,7 +79,7 @@ impl Service {
         }
     }
 
-    /// Stops serving a replica. Its streams end when it is shut down.
+    /// Stops serving a replica. Open streams end when the replica shuts down.
     pub fn stop_serving(&self, id: ShardId) {
         self.0.directory.remove(id);
         let served = self.0.served.write().remove(&id);

@@ -19,14 +19,14 @@ pub struct Range {
     pub first_position: u64,
     /// The number of messages.
     pub count: u32,
-    /// The first message's token; the others are consecutive.
+    /// The first message's token. The following messages have consecutive tokens.
     pub first_token: u64,
     /// The outcome. An unspecified one is rejected.
     pub outcome: Outcome,
     /// The delay with [`Outcome::Retry`], or the extension with [`Outcome::Extend`], in
     /// milliseconds; 0 means the subscription's setting.
     pub delay_ms: u64,
-    /// With [`Outcome::Retry`] and [`Outcome::Park`]: why, [joined](failure::join) with a stack
+    /// The failure reason for [`Outcome::Retry`] and [`Outcome::Park`], [joined](failure::join) with a stack
     /// trace.
     pub reason: String,
     /// In a transaction: the result with [`Outcome::Ack`], or the progress with
@@ -49,8 +49,7 @@ pub(super) fn settle(consumer: u64, ranges: Vec<Range>, mut reasons: Reasons) ->
 
 /// Splits a request into parts that each fit in one command, in the order in which to propose them.
 ///
-/// Returning a message can revoke the leases behind it. So those parts come last, from the last
-/// message back.
+/// Giving up a message (retry, release or park) can revoke the leases of later messages. So acks and extensions come first, and the other parts follow in descending position order.
 ///
 /// # Errors
 /// The request is too large.
@@ -99,7 +98,7 @@ fn parts(ranges: Vec<Range>) -> Vec<Vec<Range>> {
     parts
 }
 
-/// Checks the number of ranges in a settle. Edges call this before they decode the ranges.
+/// Checks the number of ranges in a settle. Protocol front ends call this before they decode the ranges.
 ///
 /// # Errors
 /// There are too many ranges.
@@ -139,7 +138,7 @@ pub(super) fn to_command_range(range: Range, reasons: &mut Reasons) -> command::
 pub(super) struct Reasons {
     numbers: BTreeMap<String, u32>,
     are_kept: bool,
-    /// Entries before format version 6 have no stack traces.
+    /// Whether reasons keep their stack traces. Entries before format version 6 cannot store them.
     pub(super) keeps_stacks: bool,
 }
 
@@ -167,7 +166,7 @@ impl Reasons {
         if reason.is_empty() || !self.are_kept {
             return 0;
         }
-        // There are never more reasons than ranges.
+        // The conversion cannot fail, because there are never more reasons than ranges.
         let next =
             u32::try_from(self.numbers.len() + 1).unwrap_or(command::SettleRange::REASON_TOO_LONG);
         *self.numbers.entry(reason).or_insert(next)

@@ -50,7 +50,7 @@ impl Service {
     /// Counts messages against the rate limit, and returns how long their publisher has to pause.
     ///
     /// # Errors
-    /// The namespace is too far ahead of its quota, so these may not be published.
+    /// The namespace is too far ahead of its quota, so the messages may not be published.
     pub fn charge_publish(
         &self,
         context: &Context,
@@ -67,7 +67,7 @@ impl Service {
         charged.map_err(|_| Overload::NamespaceRate)
     }
 
-    /// The limits on connections with producers or consumers: the namespace's and the user's.
+    /// The namespace's limit and the user's limit on connections with producers or consumers.
     pub(super) fn connections_max(&self, context: &Context) -> (u64, u64) {
         let quota = self.quotas(context).map_or(0, |quotas| quotas.connections);
         (
@@ -76,7 +76,7 @@ impl Service {
         )
     }
 
-    /// The namespace's quotas from the local state, if it is known there.
+    /// The namespace's quotas from the local state; `None` if the namespace is not found there.
     fn quotas(&self, context: &Context) -> Option<Quotas> {
         let state = self.shard(context).ok()?.state().read();
         Some(read::namespace(&state, context.namespace()).ok()?.quotas)

@@ -27,7 +27,7 @@ impl Service {
     }
 
     /// Creates the reason set for these ranges. Failure reasons can take kilobytes per message, so
-    /// they are kept only if there is disk space. Most settles have none, and skip the check.
+    /// they are kept only if there is disk space. Most settles have no reasons, and skip the disk space check.
     pub(super) fn reasons<'a>(
         &self,
         shard: &Shard,
@@ -41,7 +41,7 @@ impl Service {
         reasons
     }
 
-    /// [`Self::check_disk_space`] before creating a queue. An existing queue skips the check,
+    /// Calls [`Self::check_disk_space`] before a queue is created. An existing queue skips the check,
     /// because consumers may start by creating their queue.
     pub(super) fn check_disk_space_for_queue(
         &self,
@@ -55,7 +55,7 @@ impl Service {
         }
     }
 
-    /// [`Self::check_disk_space`] before creating a subscription.
+    /// Calls [`Self::check_disk_space`] before a subscription is created, unless it already exists.
     pub(super) fn check_disk_space_for_sub(
         &self,
         context: &Context,

@@ -13,13 +13,11 @@ use super::error::{Overload, QueryError, Unavailable};
 use super::kv::WAIT_MS_MAX;
 use super::{Context, Service};
 
-/// How often to poll. A purge, a deletion or a parked key affects any number of messages at once,
-/// so it wakes no watchers.
+/// How often a waiting call reads the status again. Polling is needed because a purge, a deletion or a parked key can affect any number of messages at once, and so wakes no watchers.
 const RECHECK: Duration = Duration::from_secs(1);
 
 impl Service {
-    /// The status of the latest message with an id, as soon as it is finished or parked, or after
-    /// `wait_ms`. `None` at once if the subscription does not know the id.
+    /// Returns the status of the latest message with this id, as soon as the message is finished or parked, or after `wait_ms`. Returns `None` at once if the subscription does not know the id.
     ///
     /// # Errors
     /// See [`QueryError`]. Waiting is refused if the subscription keeps no statuses.
@@ -64,7 +62,7 @@ impl Service {
             read::current_status(state, namespace, source, id)
         };
         loop {
-            // Before the read, so that no later change is missed.
+            // Register before the read, so that no later change is missed.
             let changed = watch.as_ref().map(|watch| watch.changed());
             let found = self
                 .query(

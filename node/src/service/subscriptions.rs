@@ -88,7 +88,7 @@ impl Service {
         self.query(context, [Need::Any(queue)], lookup).await
     }
 
-    /// Changes a subscription's settings. Returns their revision.
+    /// Changes a subscription's settings. Returns the new revision of the settings.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -172,7 +172,7 @@ impl Service {
             read::explain(state, context.namespace(), queue, subscription)
         });
         let ((mut obstacles, _), applied_index) = lookup.await?;
-        // Keys and header values are part of their messages.
+        // Keys and header values are message content, so hide them from callers who may not read messages.
         let may = |permission| {
             context
                 .permit(Need::To(permission, Subject::Queue(queue)))

@@ -8,12 +8,11 @@ use super::{Context, Service};
 use crate::shards::Shard;
 use crate::shards::proposal::UNSTAMPED_MS_MAX;
 
-/// Queues per read. Entries are applied between reads.
+/// The number of queues per read. Log entries are applied between reads.
 const PAGE_QUEUES: u32 = 128;
 
 impl Service {
-    /// Passes each queue that the caller may see to `each`, by name, until that returns false.
-    /// Every queue is at least as recent as the call, but they are not one snapshot.
+    /// Passes each queue that the caller may see to `each`, in name order, until `each` returns false. Every summary is at least as recent as the call, but the summaries do not form one snapshot.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -24,7 +23,7 @@ impl Service {
         mut each: impl FnMut(QueueSummary) -> bool,
     ) -> Result<(), QueryError> {
         self.query(context, [Need::Nothing], |_| Ok(())).await?;
-        // The same answer whether or not the namespace exists.
+        // A caller without access gets the same answer whether or not the namespace exists.
         if context.permit(Need::Something).is_err() {
             return Ok(());
         }
@@ -34,7 +33,7 @@ impl Service {
     }
 }
 
-/// Reads this node's state, without a read barrier.
+/// Passes the summaries of a namespace's queues to `each`. Reads this node's state without a read barrier.
 pub(super) async fn walk(
     shard: &Shard,
     namespace: &str,

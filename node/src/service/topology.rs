@@ -65,7 +65,7 @@ impl Service {
         .await
     }
 
-    /// Creates an exchange, or replaces the alternate and the labels of one.
+    /// Creates an exchange, or replaces the alternate exchange and the labels of an existing one.
     pub async fn declare_exchange(
         &self,
         context: &Context,
@@ -137,7 +137,7 @@ impl Service {
         Ok(())
     }
 
-    /// Adds or removes a binding. Repeating one works on full disks, since consumers bind first.
+    /// Adds or removes a binding. Adding an existing binding succeeds even on a full disk, because consumers bind before they consume.
     pub async fn bind(
         &self,
         context: &Context,
@@ -174,7 +174,7 @@ impl Service {
         .await
     }
 
-    /// A page of bindings, and the cursor of the next one.
+    /// A page of bindings, and the cursor of the next page.
     pub async fn bindings(
         &self,
         context: &Context,

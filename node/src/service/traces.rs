@@ -47,9 +47,9 @@ pub struct Span {
     pub namespace: String,
     /// The message's queue; empty if it was routed by subject.
     pub queue: String,
-    /// Its position; 0 if it was not stored.
+    /// The message's position; 0 if the message was not stored.
     pub position: u64,
-    /// How long it took.
+    /// The span's duration.
     pub took: Duration,
     /// The outcome, such as `ack` for a `settle` span.
     pub outcome: &'static str,

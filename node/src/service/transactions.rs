@@ -31,11 +31,11 @@ const BLOCKED_POLL: Duration = Duration::from_millis(10);
 /// Whether a response waits for the messages that are relayed to other partitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Arrival {
-    /// It waits, and fails with [`CommandError::InTransit`] if they take too long.
+    /// The response waits, and fails with [`CommandError::InTransit`] if the messages take too long.
     Required,
-    /// It waits while the relay works, and succeeds in any case.
+    /// The response waits for a limited time unless the relay is blocked, and succeeds even if the messages have not arrived.
     UnlessBlocked,
-    /// It does not wait.
+    /// The response does not wait.
     Skip,
 }
 
@@ -83,7 +83,7 @@ pub struct Counts {
     pub take_parked: usize,
     /// Batches of messages.
     pub publish: usize,
-    /// Messages in them.
+    /// Messages in all batches.
     pub messages: usize,
     /// Keys that are written.
     pub put: usize,
@@ -92,7 +92,7 @@ pub struct Counts {
 }
 
 impl Counts {
-    /// Checks the counts against their limits. Edges call this before they decode the parts, so
+    /// Checks the counts against their limits. Protocol front ends call this before they decode the parts, so
     /// that an oversized request costs no work.
     ///
     /// # Errors
@@ -142,8 +142,7 @@ impl Transaction {
         }
     }
 
-    /// The parts of its command that permissions depend on. Messages matter only if they are
-    /// routed.
+    /// Builds a command with only the parts that the permission check needs. Messages are included only if they are routed by subject or through exchanges.
     pub(super) fn outline(&self, namespace: &str) -> Transact {
         let lease = |(queue, ..): &(String, _, _)| SettleLease {
             queue: queue.clone(),
@@ -177,12 +176,12 @@ impl Transaction {
         }
     }
 
-    /// Its memory use while in flight, in bytes.
+    /// The transaction's memory use while in flight, in bytes.
     fn cost(&self) -> usize {
         self.bytes + self.counts().sum() * PART_BYTES
     }
 
-    /// Acks and deletes need no disk space, so they keep working when the disk is full.
+    /// Whether the transaction stores new data. Acks and deletes do not, so they keep working when the disk is full.
     fn needs_disk_space(&self) -> bool {
         !self.publish.is_empty() || !self.joins.is_empty() || self.put.iter().any(|put| !put.delete)
     }
@@ -199,7 +198,7 @@ impl Transaction {
                 value: range.report.clone()?,
             })
         });
-        // No subscription keeps statuses before version 6.
+        // Drop results and progress before format version 6, because no subscription keeps statuses then.
         let reports = reports
             .filter(|_| shard.replica.written_version() >= OUTBOXES)
             .collect();
@@ -292,7 +291,7 @@ impl Service {
         self.commit_with(context, transaction, arrival).await
     }
 
-    /// [`Service::transact`], also for keys that only the node writes.
+    /// Like [`Service::transact`], but may also write reserved keys.
     pub(super) async fn commit(
         &self,
         context: &Context,
@@ -302,7 +301,7 @@ impl Service {
             .await
     }
 
-    /// Checks a transaction's size and rate, and readies its messages and joins.
+    /// Checks a transaction's size and rate, and prepares its messages and joins.
     async fn prepare(
         &self,
         context: &Context,
@@ -428,7 +427,7 @@ impl Service {
         Ok(done)
     }
 
-    /// Returns the span if its messages may not have arrived.
+    /// Waits for relayed messages as `arrival` specifies. Returns the span if its messages may not have arrived yet.
     async fn await_arrival(
         &self,
         context: &Context,

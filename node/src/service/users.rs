@@ -38,7 +38,7 @@ pub struct Change {
 }
 
 impl Service {
-    /// Creates a user, with a first token if one is given by its name and hash.
+    /// Creates a user, optionally with a first token, given as its name and hash.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -89,8 +89,7 @@ impl Service {
             .await
     }
 
-    /// Changes the password or the grants of a user. A new password ends the sessions of the old
-    /// one.
+    /// Changes the password or the grants of a user. A new password ends the user's browser sessions.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -174,8 +173,7 @@ impl Service {
         Ok(found)
     }
 
-    /// Adds a token of a user, by its name and hash. At the limit, it replaces the oldest browser
-    /// session.
+    /// Adds a token, given as its name and hash, to a user. If the user is at the token limit, the new token replaces the oldest browser session.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -189,7 +187,7 @@ impl Service {
         context.permit(Need::Self_(user))?;
         let time = &self.shard(context)?.time;
         let changed = |user: &mut User| {
-            // The user was read, so this node leads and knows the time.
+            // This runs after a linearizable read of the user, so this node is the leader and knows the replicated time.
             let now_ms = time.now_ms();
             let expires_ms = if ttl_ms == 0 {
                 0
@@ -219,8 +217,7 @@ impl Service {
         .await
     }
 
-    /// A new token for a user, in the format that clients make. It is valid once its hash is
-    /// stored.
+    /// Generates a token for a user, in the same format as clients use. The token is valid once its hash is stored.
     pub fn draw_token(&self, user: &str) -> Secret {
         let secret = quorate_raft::hex(&[self.random_id(), self.random_id()].concat());
         Secret::new(format!("{TOKEN_PREFIX}{secret}_{user}"))
@@ -295,7 +292,7 @@ impl Service {
                 me.by.clone(),
             )));
         }
-        // Logins to data shards must work while shard 0 has no leader.
+        // Use this node's copy of the catalogue, because logins to data shards must work while shard 0 has no leader.
         let copy = self
             .0
             .directory
@@ -352,7 +349,7 @@ impl Service {
             .is_ok())
     }
 
-    /// One user, for administrators.
+    /// Returns one user. The caller must be an administrator.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -407,7 +404,7 @@ impl Service {
         }
     }
 
-    /// Waits until a change of a user has reached the nodes, and a revocation every data shard.
+    /// Waits until a change to a user has reached the other nodes. If the change revokes access, waits until every data shard has it.
     pub(super) async fn await_propagation(
         &self,
         context: &Context,
@@ -431,7 +428,7 @@ impl Service {
         done
     }
 
-    /// The hash of a new password; empty for none.
+    /// Validates and hashes a new password. Returns an empty string if there is no password.
     async fn password(&self, user: &str, password: Option<Secret>) -> Result<String, CommandError> {
         let Some(password) = password.filter(|password| !password.expose().is_empty()) else {
             return Ok(String::new());
@@ -464,7 +461,7 @@ fn is_same_resource(a: &Grant, b: &Grant) -> bool {
     (&a.namespace, a.resource, &a.pattern) == (&b.namespace, b.resource, &b.pattern)
 }
 
-/// Merging is quadratic. A caller may still give each permission of a grant separately.
+/// Limits the size of a change, because merging grants takes quadratic time. The limit is high enough for a caller to list each permission of a grant separately.
 fn check_size(change: &Change) -> Result<(), Refusal> {
     let count: usize = change
         .grant

@@ -20,7 +20,7 @@ use super::credentials::Secret;
 const SKEW_SECONDS: u64 = 60;
 /// The maximum number of cached tokens.
 const CACHED_TOKENS_MAX: usize = 4096;
-/// Asymmetric algorithms only: with a symmetric one, anyone who can verify could also sign.
+/// The accepted signature algorithms. All are asymmetric: with a symmetric one, anyone who can verify could also sign.
 const ALGORITHMS: [Algorithm; 9] = [
     Algorithm::ES256,
     Algorithm::ES384,
@@ -40,7 +40,7 @@ pub struct Issuer {
     pub name: String,
     /// The claim `aud`.
     pub audience: String,
-    /// Its public keys: a JWK set, RFC 7517.
+    /// The issuer's public keys, as a JWK set (RFC 7517).
     pub keys: Keys,
     /// The claim that holds the user name.
     pub user_claim: String,
@@ -66,9 +66,9 @@ pub struct Fetched {
 struct Fetches {
     /// How many fetches have started.
     begun: u64,
-    /// The number of the last one that succeeded.
+    /// The sequence number of the last successful fetch.
     succeeded: u64,
-    /// Hashes of tokens that no key verified, with `begun` at their first use.
+    /// Hashes of tokens that no key verified, each with the value of `begun` when the token was first used.
     waiting: BTreeMap<[u8; 32], u64>,
 }
 
@@ -82,12 +82,12 @@ pub enum Rejected {
 }
 
 impl Fetched {
-    /// Call this before each request to the issuer.
+    /// Records the start of a fetch. Call this before each request to the issuer.
     pub fn begin(&self) {
         self.fetches.lock().begun += 1;
     }
 
-    /// A token is invalid only if the keys were fetched after it was first used.
+    /// Decides how to reject a token that no key verifies. The token is invalid only if the keys were fetched after its first use; otherwise this requests a new fetch.
     fn classify_unverified(&self, token: [u8; 32]) -> Rejected {
         let mut fetches = self.fetches.lock();
         if fetches.waiting.len() >= CACHED_TOKENS_MAX && !fetches.waiting.contains_key(&token) {
@@ -123,7 +123,7 @@ impl Fetched {
     }
 }
 
-/// Skips keys of unknown kinds, as RFC 7517 section 5 asks.
+/// Parses a JWK set. Skips keys of unknown kinds, as RFC 7517 section 5 asks.
 fn parse(text: &[u8]) -> Result<JwkSet, String> {
     #[derive(Deserialize)]
     struct Unparsed {
@@ -173,7 +173,7 @@ pub struct Shown {
 
 #[derive(Deserialize)]
 struct Claims {
-    /// In seconds, perhaps with a fraction.
+    /// The expiry time in seconds since 1970, possibly with a fraction.
     exp: f64,
     #[serde(default)]
     nbf: f64,

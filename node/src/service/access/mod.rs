@@ -40,15 +40,15 @@ pub enum Principal {
 /// A snapshot of a user at the time of authentication.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identified {
-    /// Id and revision.
+    /// The user's id and revision.
     pub caller: Caller,
-    /// Its name.
+    /// The user's name.
     pub name: String,
-    /// How it authenticated.
+    /// How the user authenticated.
     pub by: Proof,
     /// When the authentication expires, in milliseconds since 1970; 0: never.
     pub until_ms: u64,
-    /// What it may do.
+    /// The user's grants.
     pub grants: Vec<Grant>,
 }
 
@@ -68,7 +68,7 @@ pub struct Proofs {
     /// Hashes and verifies passwords.
     pub passwords: Passwords,
     /// The hash of the bootstrap token. While there are no users, this token grants full access and
-    /// all other requests are rejected. With `None`, everyone has full access until then.
+    /// all other requests are rejected. With `None`, everyone has full access until the first user is created.
     pub first_token: Option<[u8; 32]>,
     /// Verifies JWTs from an external issuer.
     pub jwt: Option<Jwt>,
@@ -87,7 +87,7 @@ pub enum Unauthenticated {
 }
 
 impl Principal {
-    /// A stored user, authenticated until `until_ms`; 0: no expiry.
+    /// Builds the principal for a stored user, authenticated until `until_ms`; 0: no expiry.
     pub(super) fn user(info: read::UserInfo, by: Proof, until_ms: u64) -> Self {
         let read::UserInfo {
             id,

@@ -35,8 +35,7 @@ pub struct Passwords {
     random_bytes: Box<dyn Fn() -> [u8; 16] + Send + Sync>,
     running: Semaphore,
     waiting: Semaphore,
-    /// For each password that was once correct: its last result, and the hash that it was verified
-    /// against.
+    /// Caches each password that was once correct, with the stored hash that it was last verified against and the result.
     cache: Mutex<BTreeMap<CacheKey, (Option<String>, bool)>>,
     key: [u8; 16],
 }
@@ -46,7 +45,7 @@ pub struct Passwords {
 pub struct Busy;
 
 impl Passwords {
-    /// `runner` runs each hash on its own thread; `random_bytes` returns random bytes.
+    /// Creates the hasher. `runner` runs each hash on its own thread; `random_bytes` supplies the salts and the cache's private key.
     pub fn new(
         runner: Arc<dyn DiskRunner>,
         random_bytes: impl Fn() -> [u8; 16] + Send + Sync + 'static,
@@ -65,8 +64,7 @@ impl Passwords {
         }
     }
 
-    /// Whether `password` matches `hash`. `None` means that the user does not exist, which takes
-    /// just as long to report.
+    /// Whether `password` matches `hash`. A `hash` of `None` means that the user does not exist; the check then takes just as long.
     ///
     /// # Errors
     /// Too many password operations are pending.
@@ -101,7 +99,7 @@ impl Passwords {
         }
         let _waiting = waiting.try_acquire().map_err(|_| Busy)?;
         let _running = running.acquire().await.map_err(|_| Busy)?;
-        // When a user changes, all its connections authenticate again at once.
+        // Check the cache again: when a user changes, all its connections authenticate at once, and another one may have just verified this password.
         if let Some(is_right) = cached() {
             return Ok(is_right);
         }
@@ -119,7 +117,7 @@ impl Passwords {
             return Ok(false);
         };
         let mut cache = cache.lock();
-        // Caching any other wrong password would reveal through timing which users exist.
+        // Cache a wrong password only if it was once correct. Caching other wrong passwords would reveal through timing which users exist.
         if is_right || cache.contains_key(&cache_key) {
             if cache.len() >= CACHED_MAX {
                 cache.pop_first(); // evicts the oldest user, whose next login is hashed again

@@ -118,7 +118,7 @@ impl Principal {
             Access::Session => Ok(()),
             Access::ClusterAdmin => self.permit(namespace, Need::Admin),
         }?;
-        // A route gives the queue what others publish.
+        // A route copies other users' messages into the queue, so it needs `consume` on its subjects.
         let routes = |routes: &[String]| {
             routes.iter().try_for_each(|route| {
                 self.permit_on(namespace, Permission::Consume, Subject::Subjects(route))
@@ -185,7 +185,7 @@ impl Principal {
         let mut from = 0;
         for length in lengths {
             let end = from + *length as usize;
-            // A message that cannot be decoded has no subject, so it is rejected.
+            // A message that cannot be decoded is treated as having no subject, so it is rejected.
             let encoded = messages
                 .get(from..end)
                 .map(|_| messages.slice(from..end))
@@ -259,7 +259,7 @@ impl Principal {
                 self.permit_on(namespace, Permission::Publish, Subject::Queue(&join.queue))?;
             }
         }
-        // Using up a session's next number would make its holder's transaction look like a repeat.
+        // Using a producer session needs `publish`: taking the session's next sequence number would make its holder's next transaction look like a duplicate.
         match transaction.producer {
             0 => Ok(()),
             _ => self.permit_on(namespace, Permission::Publish, Subject::Some),
@@ -284,7 +284,7 @@ impl Identified {
             Need::To(_, Subject::Key(AMQP_POLICIES_KEY)) => {
                 here.any(|grant| grant.gives(Permission::Admin))
             }
-            // Others may only reply, and ask whether the owner still waits.
+            // On another user's reply queue, a non-administrator may only publish replies and check whether the owner is still waiting.
             Need::Any(queue) | Need::To(Permission::Publish, Subject::Queue(queue))
                 if self.is_foreign_reply_queue(queue) =>
             {

@@ -1,4 +1,4 @@
-//! Stores and finds the SCRAM verifiers of users. The Kafka gateway runs the exchange.
+//! Stores and finds the SCRAM verifiers of users. The Kafka gateway runs the SCRAM handshake.
 
 use quorate_machine::command::Scram;
 use quorate_machine::read;

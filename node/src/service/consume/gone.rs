@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use quorate_machine::effect::Lease;
 
 /// Leases that a settle response reported as revoked, kept until the revocation notification
-/// arrives. Their assignment notification may still be in flight, and must not cause a delivery
+/// arrives. A lease's assignment notification may still be in flight, and must not cause a delivery
 /// after that response.
 #[derive(Default)]
 pub(super) struct RevokedLeases {

@@ -17,8 +17,7 @@ pub enum Request {
         id: u64,
         /// The leases to settle; if empty, the request only asks for the time.
         ranges: Vec<Range>,
-        /// [`Urgency::AtOnce`] if the client waits for the response. An ordered subscription always
-        /// uses that, because other messages may be waiting for these.
+        /// [`Urgency::AtOnce`] if the client waits for the response. Settles of an ordered subscription are always urgent, because later messages may be waiting for them.
         urgency: Urgency,
     },
     /// Replaces the credit.
@@ -30,15 +29,15 @@ pub enum Request {
 /// A message that was leased to the consumer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Delivery {
-    /// Its position.
+    /// The message's position.
     pub position: u64,
     /// The lease token.
     pub token: u64,
-    /// Counted from 1.
+    /// The delivery attempt, counted from 1.
     pub attempt: u32,
-    /// It was leased before.
+    /// Whether the message was leased before.
     pub redelivered: bool,
-    /// When it was published, by replicated time in milliseconds.
+    /// When the message was published, by replicated time in milliseconds.
     pub published_at_ms: u64,
     /// How long the lease lasts, in milliseconds.
     pub lease_left_ms: u64,

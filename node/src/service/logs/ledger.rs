@@ -1,8 +1,6 @@
 //! Stores the state of Kafka's coordinators under reserved keys of a namespace's KV.
 //!
-//! The gateway checks the grants for groups and transactional ids itself. A write names the
-//! versions that it depends on, so the state machine refuses that of a replaced coordinator or an
-//! earlier generation.
+//! The gateway checks the grants for groups and transactional ids itself. A write names the key versions that it depends on, so the state machine refuses writes from a replaced coordinator or an earlier generation.
 
 use quorate_machine::command::{Condition, Put, QuotaUse, Require, RequireVersion, Transact};
 use quorate_machine::limits::PAGE_MAX;
@@ -18,9 +16,9 @@ use crate::shards::ShardId;
 /// A page of keys.
 #[derive(Debug, Clone, Default)]
 pub struct LedgerPage {
-    /// In order.
+    /// The entries, sorted by key.
     pub entries: Vec<KvEntry>,
-    /// Whether others follow.
+    /// Whether more entries follow.
     pub has_more: bool,
     /// The number of recoveries and restores of the shard, each of which may have lost data.
     pub data_loss_epoch: u64,
@@ -33,11 +31,11 @@ pub struct LedgerWrite {
     pub requires: Vec<(String, u64)>,
     /// Writes and deletions.
     pub puts: Vec<Put>,
-    /// It decides a transaction, so it has to be on one side of a backup's cut.
+    /// Whether the write commits or aborts a Kafka transaction. Such a write waits while a backup opens its snapshots, so that the snapshots are consistent.
     pub is_decision: bool,
-    /// It adds state, so it needs disk space.
+    /// Whether the write adds state, and so needs disk space.
     pub needs_space: bool,
-    /// Before format version 7, the quotas apply in any case.
+    /// How the namespace's quotas apply to the write. Before format version 7, they always apply in full.
     pub quota_use: QuotaUse,
 }
 
@@ -78,14 +76,14 @@ impl Service {
         Ok(first.into_iter().find(|entry| entry.key == key))
     }
 
-    /// Whether the records of refused topics are deleted with their namespace.
+    /// Whether deleting a namespace also deletes the keys in which the gateway records refused topic creations. That requires format version 7.
     pub fn deletes_refused_topics(&self, context: &Context) -> bool {
         context
             .served()
             .is_ok_and(|served| served.shard.replica.written_version() >= JOINS)
     }
 
-    /// Writes keys. Returns the new version of the first.
+    /// Writes keys. Returns the new version of the first key.
     ///
     /// # Errors
     /// See [`CommandError`]. A version mismatch is `PreconditionFailed`.
@@ -141,7 +139,7 @@ impl Service {
             .unwrap_or(0))
     }
 
-    /// The namespaces in a shard that have keys with a prefix; all of them for an empty one.
+    /// The namespaces in a shard that have keys with a prefix; all namespaces if the prefix is empty.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -170,8 +168,7 @@ impl Service {
         }
     }
 
-    /// The Raft term in which this node leads the context's shard. What a coordinator keeps in
-    /// memory holds for one term.
+    /// The Raft term in which this node leads the context's shard. A coordinator's in-memory state is valid for only one term.
     ///
     /// # Errors
     /// This node is not the leader.

@@ -1,6 +1,6 @@
 //! Serves queues as logs of records with offsets, for the Kafka gateway.
 //!
-//! `ledger` stores what the gateway's coordinators know, and `peers` connects the gateways of all
+//! `ledger` stores the state of the gateway's coordinators, and `peers` connects the gateways of all
 //! nodes.
 
 mod ledger;
@@ -46,15 +46,14 @@ impl Service {
             .in_namespace(namespace))
     }
 
-    /// An admitted request's context for a partition of its namespace, if that is in the same
-    /// shard.
+    /// Derives a context for one partition of the request's namespace; `None` if that partition is in another shard.
     pub fn in_partition(&self, context: &Context, partition: u32) -> Option<Context> {
         let namespace = bind(context.namespace(), partition);
         (self.0.directory.catalogue().shard_of(&namespace) == context.shard())
             .then(|| context.in_namespace(&namespace))
     }
 
-    /// Returns once this node has everything that the shard confirmed before the call.
+    /// Returns once this node has applied everything that the shard confirmed before the call.
     ///
     /// # Errors
     /// This node does not lead the shard.
@@ -64,7 +63,7 @@ impl Service {
             .map(drop)
     }
 
-    /// Reads what this node has applied. [`Self::catch_up`] before it makes that linearizable.
+    /// Reads this node's applied state. Calling [`Self::catch_up`] first makes the read linearizable.
     fn read_applied<T>(
         &self,
         context: &Context,
@@ -250,7 +249,7 @@ impl Service {
 
     /// Returns when the context's credentials may no longer be valid.
     pub async fn await_access_change(&self, context: &Context) {
-        // A data node knows the users from the catalogue.
+        // A data node gets its users from the catalogue, so it watches the catalogue for changes.
         let mut catalogue = self.0.directory.subscribe();
         tokio::select! {
             biased;
@@ -380,8 +379,7 @@ impl Service {
         .await
     }
 
-    /// Keeps waiting for a change of a queue that has not reached all its partitions, until a
-    /// deadline.
+    /// If `done` reports that a queue change is still in transit, waits until the change reaches all partitions or the deadline passes.
     ///
     /// # Errors
     /// The change's own error, or [`CommandError::InTransit`] after the deadline.
@@ -394,7 +392,7 @@ impl Service {
         while matches!(done, Err(CommandError::InTransit(_)))
             && tokio::time::Instant::now() < deadline
         {
-            // A blocked outbox is reported at once.
+            // Pause between attempts, because the wait fails at once for a blocked outbox.
             tokio::time::sleep(std::time::Duration::from_millis(50)).await;
             done = self.await_definitions(context, queue).await;
         }
@@ -413,7 +411,7 @@ impl Service {
         ))
     }
 
-    /// Replaces a log queue's settings if its revision is still that of `log`.
+    /// Replaces a log queue's settings if its revision still equals `log.revision`.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -436,7 +434,7 @@ impl Service {
         .await
     }
 
-    /// Deletes the records below an offset, or all. Returns the first offset.
+    /// Deletes the records below `offset`, or all records if it is `None`. Returns the log's new first offset.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -457,8 +455,7 @@ impl Service {
         .await
     }
 
-    /// Creates the subscription of a share group, for which `consume` is enough. Returns whether it
-    /// is new.
+    /// Creates the subscription of a share group. This needs only the `consume` permission. Returns whether the subscription is new.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -476,7 +473,7 @@ impl Service {
         };
         match self.propose(&context.preauthorized(true), create).await {
             Err(CommandError::Refused(Refusal::SubscriptionExists(_))) => Ok(false),
-            // It exists, and reaches the other partitions later.
+            // The subscription exists in this partition, and reaches the other partitions later.
             Err(CommandError::InTransit(_)) => Ok(true),
             done => done.map(|sub| sub.created),
         }

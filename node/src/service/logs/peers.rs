@@ -17,7 +17,7 @@ use crate::service::error::{CommandError, QueryError};
 use crate::service::{Context, FIRST, Service};
 use crate::shards::ShardId;
 
-/// A gateway, as the gateways of other nodes call it. The node does not interpret the bytes.
+/// The interface through which the service and other nodes call this node's gateway. The service does not interpret the bytes of a call.
 pub trait Gateway: Send + Sync {
     /// Answers a call.
     fn answer(self: Arc<Self>, call: Bytes) -> BoxFuture<'static, Bytes>;
@@ -46,9 +46,9 @@ pub trait Gateway: Send + Sync {
 /// A Kafka transaction that is not complete.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct OpenTransaction {
-    /// Its transactional id.
+    /// The transactional id.
     pub id: String,
-    /// Its state, by Kafka's name for it.
+    /// The transaction's state, as Kafka names it.
     pub state: String,
     /// How long it has been open.
     pub age_ms: u64,
@@ -58,7 +58,7 @@ pub struct OpenTransaction {
     pub topics: Vec<String>,
 }
 
-/// What a Kafka group has committed for a partition.
+/// A Kafka group's committed offset for a partition.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GroupOffset {
     /// The group.
@@ -78,7 +78,7 @@ pub struct GroupOffset {
 /// A node that may have a gateway.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GatewayNode {
-    /// Its id in the cluster.
+    /// The node's id in the cluster.
     pub id: u64,
     /// `host:port` for other nodes.
     pub peer_addr: String,
@@ -90,7 +90,7 @@ impl Service {
         *self.0.gateway.write() = Some(gateway);
     }
 
-    /// Runs a task that ends once the node is stopping. The node waits for it before it closes its
+    /// Runs a task that ends once the node is stopping. The node waits for the task before it closes its
     /// files.
     pub fn spawn_for_gateway(&self, task: impl Future<Output: Send + 'static> + Send + 'static) {
         self.0.streams.spawn(task);
@@ -105,7 +105,7 @@ impl Service {
             .await
     }
 
-    /// The offsets of a group, or of all that the caller may see, and whether there are more.
+    /// The offsets of one group, or of all groups that the caller may see, and whether there are more.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -148,8 +148,7 @@ impl Service {
         }
     }
 
-    /// Aborts the transaction of a transactional id as its timeout would. Returns whether one was
-    /// open.
+    /// Aborts the transaction of a transactional id, as if it had timed out. Returns whether a transaction was open.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -184,7 +183,7 @@ impl Service {
         .await;
     }
 
-    /// `None` if there is neither a gateway nor a transactional id.
+    /// Returns this node's gateway, after a linearizable read. Without a gateway, it fails if the namespace has transactional ids, and otherwise returns `None`.
     async fn current_gateway(
         &self,
         context: &Context,

@@ -90,12 +90,12 @@ impl Meters {
         self.unroutable.load(Ordering::Relaxed)
     }
 
-    /// A call was forwarded to the leader.
+    /// Counts a call that was forwarded to the leader.
     pub fn forwarded_call(&self) {
         self.forwarded.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// A schedule published a message.
+    /// Counts a message that a schedule published.
     pub fn scheduled(&self) {
         self.scheduled.fetch_add(1, Ordering::Relaxed);
     }
@@ -115,7 +115,7 @@ impl Meters {
         Duration::from_secs(self.backup_interval_s.load(Ordering::Relaxed))
     }
 
-    /// A scheduled backup has failed.
+    /// Counts a failed scheduled backup.
     pub fn failed_backup(&self) {
         self.failed_backups.fetch_add(1, Ordering::Relaxed);
     }
@@ -128,7 +128,7 @@ impl Meters {
         )
     }
 
-    /// Messages that schedules published.
+    /// The number of messages that schedules have published.
     pub(super) fn schedules(&self) -> u64 {
         self.scheduled.load(Ordering::Relaxed)
     }

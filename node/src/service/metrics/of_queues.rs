@@ -33,13 +33,13 @@ struct Totals {
     queues: u64,
     producers: u64,
     consumers: u64,
-    /// The longest subscriptions.
+    /// The subscriptions with the largest backlogs.
     longest: Vec<SubscriptionStats>,
     others: Others,
     namespaces: Vec<NamespaceInfo>,
 }
 
-/// The subscriptions without series of their own.
+/// Totals for the subscriptions that get no metric series of their own.
 #[derive(Default)]
 struct Others {
     count: u64,
@@ -99,7 +99,7 @@ impl Service {
                 .stored_namespaces(context, &after, PAGE_MAX as usize, true)
                 .await?;
             for namespace in &namespaces {
-                // One that was deleted since has no queues.
+                // Ignore errors: a namespace that was deleted meanwhile has no queues.
                 let _ = self
                     .gather_namespace(&context.in_namespace(&namespace.name), &mut found)
                     .await;
@@ -167,7 +167,7 @@ impl Service {
         loop {
             let ((queues, more), _) = self.queues(context, &after, 0).await?;
             for queue in &queues {
-                // It may have been deleted since.
+                // The queue may have been deleted meanwhile.
                 for (subscription, stat) in stats(shard, &bound, &queue.name).unwrap_or_default() {
                     let partition = if queue.partitions > 0 {
                         own.to_string()
@@ -285,7 +285,7 @@ impl Totals {
 fn stats(shard: &Shard, namespace: &str, queue: &str) -> Result<Vec<(String, Stat)>, ReadError> {
     let state = shard.replica.state().read();
     let subscriptions = read::subs(&state, namespace, queue)?.into_iter();
-    // Not capped as in a read: an alert on message age must also fire while no entries commit.
+    // Unlike in a client's read, the time since the last entry is not capped here: an alert on message age must also fire while no entries commit.
     let unstamped_ms = shard.time.now_ms().saturating_sub(read::now_ms(&state)?);
     Ok(subscriptions
         .map(|sub| (sub.name, sub.stat.older_by(unstamped_ms)))

@@ -65,7 +65,7 @@ impl Samples {
 
 /// The cache of queue metrics, and the settings for collecting metrics.
 pub struct Gathered {
-    /// The last result, with its time and caller. Concurrent scrapes wait on the lock during
+    /// The most recently collected queue metrics, with the collection time and the caller. Concurrent scrapes wait on the lock during
     /// collection.
     pub(super) last: Mutex<Option<(Instant, Principal, Samples)>>,
     pub(super) subscriptions_max: usize,
@@ -74,8 +74,7 @@ pub struct Gathered {
 }
 
 impl Gathered {
-    /// Only the `subscriptions_max` longest subscriptions get their own series. Without that limit,
-    /// monitoring many clusters would cost series for every queue of each.
+    /// Creates an empty cache. Only the `subscriptions_max` subscriptions with the largest backlogs get their own series. Without that limit, a monitoring system would store series for every queue of every cluster.
     pub fn new(subscriptions_max: usize) -> Self {
         Self {
             last: Mutex::default(),

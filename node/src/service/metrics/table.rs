@@ -45,7 +45,7 @@ impl Metric {
     }
 }
 
-/// This label is left out where it is empty.
+/// The name of the partition label, which is omitted from a sample if its value is empty.
 pub const PARTITION: &str = "partition";
 const OF_SHARD: &[&str] = &["shard"];
 const OF_MEMBER: &[&str] = &["shard", "member", "role"];
@@ -192,7 +192,7 @@ fn page() -> String {
 mod tests {
     use super::*;
 
-    /// `QUORATE_GOLDEN=write` writes the page.
+    /// Run with `QUORATE_GOLDEN=write` to regenerate docs/metrics.md.
     #[test]
     fn every_metric_is_documented() {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/metrics.md");

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use quorate_machine::read::Stat;
 
-/// A step of the history has only this many subscriptions: the busiest, then the longest.
+/// The maximum number of subscriptions in one step of the history. The busiest are kept first, then those with the largest backlogs.
 const SUBSCRIPTIONS_PER_STEP: usize = 200;
 /// Current rates are a moving average with this time constant.
 const SMOOTHING_MS: f64 = 4000.0;
@@ -46,11 +46,11 @@ pub struct Rates {
 pub struct Point {
     /// When the step ended, by replicated time.
     pub time_ms: u64,
-    /// The means over the step.
+    /// The average rates during the step.
     pub rates: Rates,
-    /// Messages that were not done at its end.
+    /// The number of unfinished messages at the end of the step.
     pub length: u64,
-    /// Those of them that were parked.
+    /// How many of the unfinished messages were parked.
     pub parked: u64,
     /// Some subscriptions are missing from this step, so the values may be too low.
     pub is_partial: bool,
@@ -73,7 +73,7 @@ impl Name {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Counters {
-    /// Published, acknowledged and failed.
+    /// The counts of published messages, acknowledged messages and failed attempts.
     totals: [u64; 3],
     length: u64,
     parked: u64,
@@ -133,7 +133,7 @@ impl Sample {
         let millis = time_ms - self.time_ms;
         let weight = millis as f64 / (millis as f64 + SMOOTHING_MS);
         let next = |(name, now): &(Arc<Name>, Counters)| match self.find(name.key()) {
-            // The earlier name is shared with the history.
+            // Reuse the earlier sample's name, which the history already shares.
             Some((name, before, old)) => {
                 let new = now.since(*before).per_second(millis);
                 (
@@ -155,7 +155,7 @@ impl Sample {
 pub(super) struct Step {
     time_ms: u64,
     millis: u64,
-    /// Sorted by name.
+    /// The change in each subscription's counters, sorted by name.
     changes: Vec<(Arc<Name>, Counters)>,
     is_partial: bool,
 }
@@ -188,7 +188,7 @@ impl Step {
         }
     }
 
-    /// The sum over some subscriptions. A queue's publishes count once.
+    /// Sums the step over the wanted subscriptions. A queue's publishes count once, however many subscriptions it has.
     pub(super) fn point(&self, is_wanted: impl Fn(&Name) -> bool) -> Point {
         let mut sum = Point {
             time_ms: self.time_ms,
@@ -212,7 +212,7 @@ impl Step {
 
 #[derive(Default)]
 struct Ring {
-    /// Where the next step begins.
+    /// The sample at which the next step begins.
     start: Option<Arc<Sample>>,
     steps: VecDeque<Arc<Step>>,
 }
@@ -233,7 +233,7 @@ impl History {
         self.rings[span as usize].steps.iter().cloned().collect()
     }
 
-    /// `counters` are sorted by name.
+    /// Adds a sample to the history. `counters` must be sorted by name.
     pub(super) fn add(&mut self, time_ms: u64, counters: &[(Arc<Name>, Counters)]) {
         if time_ms <= self.latest.time_ms {
             return;

@@ -19,7 +19,7 @@ use history::{Counters, History, Name, Sample};
 pub use history::{Point, Rates, Span};
 
 const INTERVAL: Duration = Duration::from_secs(2);
-/// With more subscriptions the interval grows, so that sampling takes about the same share of a
+/// The sampling interval grows by `INTERVAL` for every this many subscriptions, so that sampling takes about the same share of a
 /// core.
 const SUBSCRIPTIONS_PER_INTERVAL: usize = 2000;
 /// Subscriptions beyond this many have no rates.
@@ -54,7 +54,7 @@ impl Service {
         }
     }
 
-    /// The history of one subscription, or the sum over all that the caller may see. Oldest first.
+    /// The rate history of one subscription, or the sum over all subscriptions that the caller may see, oldest point first.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -79,7 +79,7 @@ impl Service {
     }
 }
 
-/// Samples whenever this node leads the shard.
+/// Samples message rates whenever this node leads the shard.
 pub(super) async fn sample_while_leader(served: Arc<Served>) {
     let shard = &served.shard;
     let mut leadership = served.shard.leadership.clone();
@@ -114,7 +114,7 @@ async fn sample_forever(rates: &RateHistory, shard: &Shard) {
     }
 }
 
-/// Sorted by name, as the state is.
+/// Reads the counters of all subscriptions. They are sorted by name, as in the state.
 async fn read_counters(shard: &Shard) -> Result<Vec<(Arc<Name>, Counters)>, ReadError> {
     let mut found = Vec::new();
     let mut after = String::new();
@@ -137,7 +137,7 @@ async fn read_counters(shard: &Shard) -> Result<Vec<(Arc<Name>, Counters)>, Read
                 found.len() < SUBSCRIPTIONS_MAX
             };
             match walk(shard, &namespace.name, "", add).await {
-                Err(ReadError::Refused(_)) | Ok(()) => {} // it may have been deleted meanwhile
+                Err(ReadError::Refused(_)) | Ok(()) => {} // the namespace may have been deleted meanwhile
                 Err(error) => return Err(error),
             }
             if found.len() >= SUBSCRIPTIONS_MAX {

@@ -1,6 +1,6 @@
 //! Records which partitions are down, so that messages without a key go to the others.
 //!
-//! Only partition 0 rotates such messages, so the leader of its shard watches the namespace's other
+//! Only partition 0 distributes such messages round-robin, so the leader of its shard monitors the namespace's other
 //! shards.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,11 +22,11 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// A shard that cannot serve a read in this time counts as down.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// By namespace: its partitions in other shards, with those shards.
+/// For each namespace, maps its partitions in other shards to those shards.
 type Remote = BTreeMap<String, BTreeMap<u32, ShardId>>;
 
 impl Service {
-    /// Never returns.
+    /// Monitors the partitions in other shards, and records which are down. Never returns.
     pub(super) async fn watch_partitions(&self, served: &Served) {
         let mut catalogues = self.0.directory.subscribe();
         loop {
@@ -41,7 +41,7 @@ impl Service {
     }
 
     async fn watch_remote(&self, served: &Served, remote: &Remote) {
-        // One partition per shard.
+        // Checking one partition per shard is enough.
         let mut shards = BTreeMap::new();
         for (namespace, partitions) in remote {
             shards.extend(
@@ -73,8 +73,7 @@ impl Service {
         }
     }
 
-    /// A leader that has lost its majority still calls itself leader, so this needs a linearizable
-    /// read.
+    /// Whether the partition's shard serves a linearizable read in time. A weaker check would not do: a leader that has lost its majority still calls itself leader.
     async fn is_up(&self, partition: &str) -> bool {
         let question = Relay {
             namespace: partition.into(),
@@ -92,10 +91,10 @@ impl Service {
     }
 }
 
-/// Returns whether the state now has the list of every namespace.
+/// Stores each namespace's list of partitions that are down. Returns whether all lists are now up to date.
 async fn record(served: &Served, remote: &Remote, down: &BTreeSet<ShardId>) -> bool {
     let shard = &served.shard;
-    // A new leader may not have applied its predecessor's lists yet.
+    // Wait for a read barrier, because a new leader may not have applied its predecessor's lists yet.
     if shard.read(|_| ()).await.is_err() {
         return false;
     }

@@ -1,9 +1,6 @@
-//! Holds the message of a relayed step in partition 0 until its source has relayed earlier
-//! messages.
+//! Holds back the message of a relayed fan-in or event step in partition 0, until the step's source partition has relayed its earlier messages.
 //!
-//! A held message also delays the rest of its outbox. It therefore waits only for messages whose
-//! obstacle would block that outbox too. It does not wait for a source that is down, nor for
-//! messages at the byte quota, from which it is exempt.
+//! A held message also delays the rest of its outbox. It therefore waits for earlier messages only if whatever blocks them would block that outbox too. It does not wait for a source that is down, or for messages that are blocked by the byte quota, because the held message is exempt from that quota.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -19,12 +16,11 @@ use crate::service::Service;
 use crate::service::error::CommandError;
 use crate::service::served::Served;
 
-/// In a question: the held message has no partition yet, so only unplaced messages count.
+/// A probe's `source` if the held message has no target partition yet. Only unplaced messages then count as earlier.
 const UNPLACED: u32 = u32::MAX;
 
 impl Served {
-    /// The outboxes of a partition's messages, each with the first parcel that its target has not
-    /// taken.
+    /// Lists a partition's message outboxes, each with the number of the first parcel that the target has not accepted. Skips outboxes that are blocked by a quota.
     fn oldest_unsent(&self, namespace: &str) -> Vec<(Outbound, u64)> {
         let state = self.shard.state().read();
         let mut outboxes = read::outboxes(&state, Some(namespace)).unwrap_or_default();
@@ -56,13 +52,12 @@ impl Served {
         }
     }
 
-    /// Returns in `next` the oldest parcel that this partition still has for a queue. The
-    /// question's `source` is the held message's target.
+    /// Answers a probe for this partition's oldest unsent parcel for a queue. The response's `next` is the parcel's number. The probe's `source` field carries the held message's target partition.
     pub(super) async fn answer_oldest(
         &self,
         question: &Relay,
     ) -> Result<RelayResponse, CommandError> {
-        // A new leader may not have applied the parcel yet.
+        // Wait for a read barrier, because a new leader may not have applied the parcel yet.
         self.shard.read(|_| ()).await?;
         let mut unsent = self.oldest_unsent(&question.namespace);
         unsent.retain(|(outbox, _)| {
@@ -78,7 +73,7 @@ impl Served {
 }
 
 impl Service {
-    /// Truncates a relay before its first held message. Fails with the reason if nothing is left.
+    /// Truncates a relay before its first held message. If no parcel is left to send, fails with the reason for the hold.
     pub(super) async fn hold_back(
         &self,
         served: &Served,

@@ -1,8 +1,6 @@
 //! Keeps a relayed step of a fan-in or an event in order with the other messages of its partition.
 //!
-//! Its message takes a detour through partition 0. So the step waits for earlier messages, and
-//! later steps with its queue and key wait for it. If earlier messages are stuck, the step goes
-//! ahead, because other names would stall behind it; see [`super::hold`].
+//! The step's message takes a detour through partition 0. So the step waits for earlier messages, and later transactions that publish with the same queue and key wait for the step. If the earlier messages are stuck, the step goes ahead, because other fan-ins and events would stall behind it; see [`super::hold`].
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -21,13 +19,13 @@ use crate::service::error::CommandError;
 use crate::service::served::Served;
 use crate::service::transactions::Transaction;
 
-/// Bounds the wait for a silent target, whose outbox is marked as blocked only later.
+/// A relay without progress for this long counts as stuck. This bounds the wait for an unresponsive target, whose outbox is marked as blocked only later.
 const STUCK_AFTER: Duration = Duration::from_secs(2);
-/// Short, because the other transactions on the same stream wait too.
+/// How long a transaction waits for earlier relayed steps. It is short because the other transactions on the same stream wait too.
 const JOIN_WAIT: Duration = Duration::from_millis(50);
 const AWAITED_MAX: usize = 4096;
 
-/// When a transaction was first postponed for a relayed step, by the step's number.
+/// For each relayed step, by number, the time at which it first caused a transaction to be postponed.
 #[derive(Default)]
 pub(super) struct Awaited(Mutex<BTreeMap<u64, Instant>>);
 
@@ -43,15 +41,14 @@ impl Awaited {
 }
 
 impl Served {
-    /// Waits for the messages with these numbers that the partition of `joins` sends to working
-    /// targets.
+    /// Waits until the partition that owns the outbox `joins` has relayed its messages in the range `numbers`. Ignores blocked outboxes, and gives up if nothing moves for [`STUCK_AFTER`].
     pub(super) async fn await_earlier(&self, joins: &Outbound, numbers: Range<u64>) {
         let namespace = bind(&joins.namespace, joins.source);
         let mut changes = self.shard.hub.transit_changes();
         let mut left = self.unsent(&namespace, &numbers);
         let mut moved_at = Instant::now();
         while !left.is_empty() && moved_at.elapsed() < STUCK_AFTER {
-            // An outbox becomes blocked without a change of the state.
+            // Also poll, because an outbox can become blocked without a state change.
             drop(timeout(RETRY_MIN, changes.changed()).await);
             if std::mem::replace(&mut left, self.unsent(&namespace, &numbers)) != left {
                 moved_at = Instant::now();
@@ -70,7 +67,7 @@ impl Served {
                     .lock()
                     .contains_key(&(outbox.key.clone(), outbox.target))
         });
-        // In partition 0, the step's message queues behind those that are passed on.
+        // Skip the parcels that partition 0 has already accepted: the step's message will queue behind them there.
         let each = |outbox: &Outbound| {
             let first = self.taken(outbox).max(numbers.start).min(numbers.end);
             read::parcel_numbers(&state, &outbox.key, first..numbers.end)
@@ -78,17 +75,15 @@ impl Served {
         outboxes.iter().flat_map(each).flatten().collect()
     }
 
-    /// Waits for the relayed steps that a transaction's messages would overtake. If they take long,
-    /// the client has to send it again. Once they are stuck, a worker sets it aside and goes on
-    /// with other keys.
+    /// Waits for the relayed steps that a transaction's messages would overtake. If the steps take too long, the client has to resend the transaction. Once they count as stuck, a different refusal tells a worker to set the transaction aside and continue with other keys.
     pub(super) async fn await_joins(
         &self,
         namespace: &str,
         all: &Transaction,
     ) -> Result<(), CommandError> {
-        // An unknown namespace is refused later.
+        // Ignore a failed lookup: an unknown namespace is refused later.
         let ahead = {
-            // The earlier message may be waiting for the capacity that this step frees.
+            // Skip queues in which this transaction settles a lease: the earlier message may be waiting for the capacity that the settle frees.
             let is_settled =
                 |queue: &String| all.settle.iter().any(|(settled, ..)| settled == queue);
             let keys = all

@@ -1,9 +1,7 @@
-//! Finds the partition that has the record of a fan-in or an event, and asks it whether a step
-//! fits.
+//! Finds the partition that has the record of a fan-in or an event, and asks that partition whether it would accept a step.
 //!
-//! That is partition 0, unless a client from before version 7 left the record in another. A shard
-//! that does not answer is skipped: the step then commits, and waits for partition 0. A signal
-//! fails instead if its waiter may be in that shard, because it would never reach it.
+//! The record is in partition 0, unless a client from before version 7 left it in another partition. A shard
+//! that does not answer is skipped: the step then commits, and waits for partition 0. A signal fails instead if its waiter may be in the skipped shard, because the signal would never reach the waiter.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +27,7 @@ use crate::service::{Context, Service};
 use crate::shards::{FIRST, Shard, ShardId};
 
 impl Service {
-    /// Checks the messages of a transaction's joins, and sets their homes.
+    /// Checks the messages of a transaction's joins, and sets each join's `home` to the partition that has its record.
     pub(in crate::service) async fn prepare_joins(
         &self,
         context: &Context,
@@ -52,8 +50,7 @@ impl Service {
             unassign_waiter(shard, context.namespace(), join);
         }
         if shard.replica.written_version() < JOINS {
-            // A data shard is about to raise its version to that of shard 0. Otherwise the proposal
-            // rejects the joins.
+            // If this is a data shard that is about to raise its version to match shard 0, the client should retry. Otherwise the joins are rejected when they are proposed.
             let is_raising =
                 shard.id() != FIRST && self.0.directory.catalogue().layout.version >= JOINS;
             return if is_raising {
@@ -70,7 +67,7 @@ impl Service {
                 join.keeps_open = keeps_open;
             }
         }
-        // The children of a batch differ only in their indexes.
+        // Probe only once for the children of a fan-in, which differ only in their indexes.
         let mut seen = BTreeSet::new();
         let mut distinct = Vec::from_iter(
             all.joins
@@ -117,7 +114,7 @@ impl Service {
         };
         let has_first_answered = first.is_some();
         let mut answer = first.unwrap_or_default();
-        // A waiter ran in the partition of its message, which was also that of an older signal.
+        // Search the other shards for an older client's record. A waiter needs no search: it runs in the partition of its message, which is also where an older signal was stored.
         if answer.home.is_none() && join.kind() != JoinKind::Wait {
             let shards = self.other_shards(namespace);
             let each = shards
@@ -141,8 +138,7 @@ impl Service {
                 return Err(Unavailable::ShardDown(shard).into());
             }
         }
-        // A new name also takes a key in this partition. Its bytes may be freed by the step's own
-        // ack.
+        // A new fan-in or event also uses a key in this partition, so check the key quota. The byte quota is not checked, because the step's own ack may free enough bytes.
         if has_first_answered
             && answer.home.is_none()
             && let Err(ReadError::Refused(refusal @ Refusal::QuotaReached { what: "keys", .. })) =
@@ -153,13 +149,13 @@ impl Service {
         join.home = answer.home.unwrap_or(0);
         let is_crowded = || read::is_crowded_with_joins(&served.shard.state().read(), namespace);
         match probe::check(&answer, &join.queue) {
-            // This step may be what drains that backlog.
+            // Accept the step despite a full relay backlog, because the step may be what drains it.
             Err(Refusal::TransitFull { .. }) if !is_crowded()? => Ok(()),
             checked => Ok(checked?),
         }
     }
 
-    /// A partition in each of the namespace's shards, except in that of partition 0.
+    /// Picks one partition in each of the namespace's shards, except for the shard that holds partition 0.
     pub(super) fn other_shards(&self, namespace: &str) -> BTreeMap<ShardId, u32> {
         let catalogue = self.0.directory.catalogue();
         let first = bind(namespace, 0);
@@ -239,8 +235,7 @@ impl Service {
     }
 }
 
-/// Clients assign a waiter without a key to its step's partition. If its queue lacks that
-/// partition, clears the assignment so that the waiter's id decides.
+/// Clears a waiter's partition assignment if the waiter's queue lacks that partition, so that the waiter's id selects one instead. Clients assign a waiter without a key to the partition of its step.
 fn unassign_waiter(shard: &Shard, namespace: &str, join: &mut Join) {
     let (JoinKind::Wait, own @ Some(1..)) = (join.kind(), split(namespace).1) else {
         return;

@@ -1,10 +1,7 @@
-//! Relays messages and definitions between partitions, and holds responses back until they have
-//! arrived.
+//! Relays messages and definitions between partitions, and delays a request's response until its messages have arrived.
 //!
-//! A shard's leader empties the outboxes of its partitions (`send`), and proposes what others send
-//! to them (`take`). All progress is in the state, so a new leader simply sends again. `probe`
-//! refuses a publish that partition 0 could not pass on. If it passes messages on, their source
-//! keeps them until they have arrived (`onward`).
+//! A shard's leader empties the outboxes of its partitions (`send`), and proposes the relays that other partitions send to them (`take`). All progress is in the state, so a new leader simply sends again. `probe`
+//! refuses a publish that partition 0 could not pass on. When partition 0 passes messages on, the source partition keeps them until they have arrived (`onward`).
 
 mod health;
 mod hold;
@@ -39,8 +36,7 @@ pub use take::Purpose;
 
 /// How long a call waits for its messages to reach other partitions.
 pub(super) const CALL_WAIT: Duration = Duration::from_secs(2);
-/// The same wait for a batch in a producer stream. It is longer because ending the stream costs
-/// more.
+/// How long a batch in a producer stream waits for its messages to reach other partitions. It is longer than [`CALL_WAIT`], because a timeout ends the whole stream.
 pub(super) const STREAM_WAIT: Duration = Duration::from_secs(5);
 /// An outbox that has been blocked for this long gets a warning.
 const WARN_AFTER: Duration = Duration::from_secs(1);
@@ -49,17 +45,17 @@ const WARNINGS_MAX: usize = 16;
 /// What a shard's leader knows about its relays.
 #[derive(Default)]
 pub(super) struct Relays {
-    /// Since when and why a target has accepted nothing, by outbox and target.
+    /// The blocked relays, by outbox and target partition: when each became blocked, and why.
     blocked: Mutex<BTreeMap<(Bytes, u32), (Instant, String)>>,
     /// The blocked outboxes whose target is at a quota.
     at_quota: Mutex<BTreeSet<Bytes>>,
-    /// Limits the relays in flight to each shard, so that a stalled one delays no other.
+    /// Limits the relays in flight to each shard, so that a stalled shard delays no other shard.
     turns: Mutex<BTreeMap<ShardId, Arc<Semaphore>>>,
-    /// By outbox: partition 0 has taken the parcels below this number, and passes them on.
+    /// For each outbox, the number below which partition 0 has accepted all parcels and is passing them on.
     taken: Mutex<BTreeMap<Bytes, u64>>,
     probed: probe::Cache,
     awaited: join_order::Awaited,
-    /// The shards that failed to answer a question about a join.
+    /// The shards that failed to answer a probe about a join.
     silent: silence::SilentShards,
     /// Incoming relays hold a read lock while they are proposed. A backup takes the write lock to
     /// pause them.
@@ -67,7 +63,7 @@ pub(super) struct Relays {
 }
 
 impl Served {
-    /// Returns when these messages of this shard have reached their partitions.
+    /// Waits up to `patience` for this shard's messages in `span` to reach their partitions.
     async fn arrived(&self, span: Span, patience: Duration) -> Result<(), CommandError> {
         let mut changes = self.shard.hub.transit_changes();
         let deadline = Instant::now() + patience;
@@ -94,7 +90,7 @@ impl Served {
         }
     }
 
-    /// Whether these messages wait in an outbox whose last relay was not taken.
+    /// Whether the messages in `span` wait in an outbox whose last relay was not accepted.
     pub(super) fn is_blocked(&self, span: Span) -> Result<bool, CommandError> {
         let Some(outbox) = read::in_transit(&self.shard.state().read(), span)? else {
             return Ok(false);
@@ -127,8 +123,7 @@ impl Served {
 }
 
 impl Service {
-    /// Waits until a request's messages have arrived, so that nothing published after its response
-    /// overtakes them.
+    /// Waits until a request's messages have arrived, so that nothing published after the request's response overtakes them.
     pub(super) async fn await_transit(
         &self,
         context: &Context,
@@ -143,13 +138,13 @@ impl Service {
         }
     }
 
-    /// Waits until every partition has the changes of a queue so far.
+    /// Waits until all changes to a queue's definition so far have reached every partition.
     pub(super) async fn await_definitions(
         &self,
         context: &Context,
         queue: &str,
     ) -> Result<(), CommandError> {
-        // The only possible refusal is that the namespace was deleted.
+        // The lookup is refused only if the namespace was deleted, which leaves nothing to wait for.
         let last = read::defining(
             &self.shard(context)?.state().read(),
             context.namespace(),
@@ -159,8 +154,7 @@ impl Service {
             .await
     }
 
-    /// Refuses to create a queue while a partition still has a deleted one of that name. What was
-    /// published there would be deleted with it.
+    /// Before a queue is created, waits until the deletion of an earlier queue of that name has reached every partition, and fails on timeout. Otherwise messages for the new queue could be deleted with the old one.
     pub(super) async fn await_deletion(
         &self,
         context: &Context,
@@ -200,9 +194,7 @@ impl Service {
             .sum())
     }
 
-    /// Warnings about blocked outboxes of the context's partition that affect a queue. Messages
-    /// that its steps and rules publish to other queues cannot be attributed to it, so a
-    /// partitioned queue shows all outboxes.
+    /// Warnings about blocked outboxes of the context's partition that affect a queue. A partitioned queue shows all outboxes, because the messages that its steps and forward rules publish to other queues cannot be attributed to it.
     pub(super) fn transit_warnings(
         &self,
         context: &Context,

@@ -1,7 +1,6 @@
 //! Relays parcels that the target may forward to further partitions.
 //!
-//! A publish is confirmed when its parcel is trimmed, so the source keeps a taken parcel until all
-//! its messages have arrived. It meanwhile sends later parcels, which may be for other partitions.
+//! A publish is confirmed when its parcel is trimmed, so the source keeps an accepted parcel until all its messages have arrived. Meanwhile the source sends later parcels, which may be for other partitions.
 
 use std::time::Duration;
 
@@ -22,7 +21,7 @@ const ONWARD_WAIT: Duration = Duration::from_millis(250);
 const FOLLOW_PAUSE_MIN: Duration = Duration::from_millis(50);
 
 impl Served {
-    /// The target has taken every parcel below this number.
+    /// Returns the number below which the outbox's target has accepted every parcel.
     pub(super) fn taken(&self, outbox: &Outbound) -> u64 {
         self.relays
             .taken
@@ -32,8 +31,7 @@ impl Served {
             .unwrap_or(0)
     }
 
-    /// Returns those of these parcels that are still on their way, once the unblocked ones have
-    /// arrived.
+    /// Waits briefly for the forwarded `parcels` to arrive, except blocked ones. Returns the parcels that are still in transit.
     pub(super) async fn await_onward(
         &self,
         outbox: &Relay,
@@ -49,12 +47,12 @@ impl Served {
             if !is_moving || Instant::now() >= deadline {
                 return Ok(onward.into_iter().map(|one| one.parcel).collect());
             }
-            // An outbox can become blocked without a state change.
+            // Also poll, because an outbox can become blocked without a state change.
             drop(timeout(RETRY_MIN, changes.changed()).await);
         }
     }
 
-    /// Returns whether the parcels are trimmed.
+    /// Removes relayed parcels from their outbox. Returns whether that succeeded.
     pub(super) async fn trim(&self, numbers: &[u64]) -> bool {
         for some in numbers.chunks(RELAY_PARCELS_MAX) {
             let command = TrimRelayed {
@@ -71,7 +69,7 @@ impl Served {
 }
 
 impl Service {
-    /// Returns when the outbox is empty.
+    /// Empties an outbox whose target may forward the parcels. Returns when the outbox is empty.
     pub(super) async fn drain_passed_on(&self, served: &Served, outbox: &Outbound) {
         tokio::select! {
             biased;
@@ -116,7 +114,7 @@ impl Service {
         }
     }
 
-    /// Asks about the taken parcels page by page, and trims those that have arrived. Never returns.
+    /// Asks the target about its accepted parcels page by page, and trims the parcels that have reached their final partitions. Never returns.
     async fn follow_taken(&self, served: &Served, outbox: &Outbound) {
         let mut first = 0;
         let mut end = 0;

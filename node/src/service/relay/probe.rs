@@ -1,9 +1,6 @@
-//! Only partition 0 has all queues, routes and exchanges, so transactions in other partitions ask
-//! it.
+//! Probes partition 0 about a transaction's messages before another partition commits them. Only partition 0 has all queues, routes and exchanges.
 //!
-//! Subjects and exchanges are resolved each time, and their messages then travel by queue: a full
-//! one delays no other. The question about a queue's name only catches misspellings. Without an
-//! answer to that, the transaction commits and its messages wait.
+//! Subjects and exchanges are resolved each time, and their messages are then relayed per queue, so that a full queue delays no other. The probe for a named queue only catches misspellings: if it gets no answer, the transaction commits and its messages wait.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,7 +27,7 @@ use crate::shards::Shard;
 
 pub(super) const TIMEOUT: Duration = Duration::from_millis(500);
 const CACHE_TTL: Duration = Duration::from_secs(10);
-/// The timeout for all probes about one name.
+/// The total timeout for the probes about one fan-in or event.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 const CONCURRENCY_MAX: usize = 16;
 const REMEMBERED_MAX: usize = 1024;
@@ -42,18 +39,18 @@ const NO_QUEUE: u64 = 1;
 const NO_EXCHANGE: u64 = 2;
 /// The binding or route of the queue in `blocked` is stopped.
 const STOPPED: u64 = 3;
-/// A join does not fit its record.
+/// A step does not match the stored record of its fan-in or event.
 const UNFIT_STEP: u64 = 4;
 const KEY_QUOTA: u64 = 5;
 const BYTE_QUOTA: u64 = 6;
 /// The queue's relay backlog is full. `pending` holds the target partition, message count and byte
 /// count.
 const BACKLOG: u64 = 7;
-/// Not a refusal: the shard is relaying a step or the removal of the name.
+/// Not a refusal: the shard is relaying a step or a removal of the fan-in or event.
 pub(super) const IN_TRANSIT: u64 = 8;
-/// Not a refusal: there is no record here, but one from before version 7 may be in any partition.
+/// Not a refusal: this partition has no record of the fan-in or event, but a record from before version 7 may be in any partition.
 pub(super) const MAY_BE_ELSEWHERE: u64 = 9;
-/// Not a refusal: a step could still complete the name.
+/// Not a refusal: a step could still complete the fan-in or event.
 pub(super) const AWAITS_STEP: u64 = 10;
 
 /// The routes of a transaction's subjects and exchanges.
@@ -64,8 +61,7 @@ pub(in crate::service) type Routes = (Vec<SubjectRoute>, Vec<ExchangeRoute>);
 pub(super) struct Cache(Mutex<BTreeMap<(String, String, Bytes), Instant>>);
 
 impl Service {
-    /// Refuses a transaction with messages that partition 0 could not pass on. Sets the delays that
-    /// exchanges give its messages.
+    /// Refuses a transaction with messages that partition 0 could not pass on. Otherwise applies the exchanges' delays to the messages, and returns their routes.
     pub(in crate::service) async fn probe(
         &self,
         context: &Context,
@@ -75,8 +71,7 @@ impl Service {
         let (_, Some(1..)) = split(context.namespace()) else {
             return Ok(Routes::default());
         };
-        // Other transactions are already in order: they follow a response that waited for the
-        // arrival.
+        // Only a transaction that both settles and publishes can overtake a relayed step. Other transactions follow a response that already waited for the step to arrive.
         if !all.settle.is_empty() && !all.publish.is_empty() {
             served.await_joins(context.namespace(), all).await?;
         }
@@ -93,7 +88,7 @@ impl Service {
             outlines
                 .extend(each.map(|one| ((queue.clone(), Bytes::from(one.encode_to_vec())), one)));
         }
-        // The cancel of a waiter is relayed too. Every queue takes a message with a key.
+        // The cancel of a waiter is relayed too, so probe its queue. The probe uses a message with a key, which every queue accepts.
         for cancel in all
             .cancel
             .iter()
@@ -242,7 +237,7 @@ impl Service {
     }
 }
 
-/// Decodes a message. An invalid one becomes empty here, and is rejected when its command is built.
+/// Decodes a message. An invalid message becomes empty here, and is rejected when its command is built.
 pub(super) fn decode(encoded: &Bytes) -> Message {
     let is_admitted = quorate_machine::admit(encoded, || u64::MAX).is_ok();
     is_admitted
@@ -251,7 +246,7 @@ pub(super) fn decode(encoded: &Bytes) -> Message {
         .unwrap_or_default()
 }
 
-/// The fields of a message that decide whether it has a target.
+/// Reduces a message to the fields that decide whether a target accepts it.
 fn outline(queue: &str, encoded: &Bytes) -> Message {
     let whole = decode(encoded);
     if queue.is_empty() {
@@ -269,7 +264,7 @@ fn outline(queue: &str, encoded: &Bytes) -> Message {
     }
 }
 
-/// Runs the checks of a transaction. It is postponed if one takes too long.
+/// Runs a transaction's checks concurrently. The transaction is postponed if a check takes too long.
 pub(super) async fn check_all(
     checks: Vec<impl Future<Output = Result<(), CommandError>>>,
 ) -> Result<(), CommandError> {
@@ -285,8 +280,7 @@ pub(super) async fn check_all(
         .await
 }
 
-/// Fails with the error, unless an earlier attempt has committed the transaction while it was still
-/// valid.
+/// Fails with `error`, unless an earlier attempt already committed the transaction before the error arose.
 pub(super) async fn unless_committed(
     shard: &Shard,
     all: &Transaction,

@@ -1,9 +1,6 @@
-//! Keeps the steps of a fan-in or an event in order with the removals of its name: deletions and
-//! cancels.
+//! Keeps the steps of a fan-in or an event in order with its removals (deletions and cancels).
 //!
-//! A request waits while another partition relays something of its name that it must not overtake.
-//! A shard that is down is skipped, except by the deletion of a name that one of its steps could
-//! complete.
+//! A request waits while another partition relays a step or removal of the same fan-in or event that the request must not overtake. A shard that is down is skipped, unless the request deletes a fan-in or event that a step from that shard could still complete.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -31,19 +28,19 @@ use crate::shards::ShardId;
 const WITH_STEPS: JoinKind = JoinKind::Wait;
 /// The `kind` of a probe that asks about signals and removals.
 const WITH_SIGNALS: JoinKind = JoinKind::Timeout;
-/// Well below [`probe::TIMEOUT`].
+/// How long the answer to a probe waits for steps in transit to arrive. It must be well below [`probe::TIMEOUT`].
 const ARRIVAL_WAIT: Duration = Duration::from_millis(200);
 const ARRIVAL_POLL: Duration = Duration::from_millis(5);
 
 impl Transaction {
-    /// The ids that it cancels and the keys that it deletes, if they may belong to joins.
+    /// The ids that the transaction cancels and the keys that it deletes, if they may name a fan-in or an event.
     pub(in crate::service) fn removed_names(&self) -> impl Iterator<Item = &String> {
         let deleted = self.put.iter().filter(|put| put.delete).map(|put| &put.key);
         let all = self.cancel.iter().map(|cancel| &cancel.id).chain(deleted);
         all.filter(|name| name.starts_with(EVENT_PREFIX) || name.starts_with(FAN_IN_PREFIX))
     }
 
-    /// Whether it deletes a removed name even if that is open, without cancelling its waiter.
+    /// Whether the transaction deletes the fan-in or event `key` even if it is still open, without cancelling its waiter.
     fn discards(&self, key: &str) -> bool {
         !Join::is_continued(&self.joins, key) && self.cancel.iter().all(|cancel| cancel.id != key)
     }
@@ -67,8 +64,7 @@ impl Service {
         probe::unless_committed(&context.served()?.shard, all, error).await
     }
 
-    /// Checks that no step of a name is in transit, before the name is removed or its waiter is
-    /// rescheduled.
+    /// Checks that no step of the fan-in or event `key` is in transit, before it is removed or its waiter is rescheduled.
     pub(in crate::service) async fn check_no_step(
         &self,
         context: &Context,
@@ -101,7 +97,7 @@ impl Service {
             question.home = split(namespace).1.unwrap_or(0);
         }
         if step.kind() == JoinKind::Signal {
-            // The first signal wins.
+            // The first signal wins, so a signal must not overtake an earlier signal either.
             question.set_kind(if is_down { WITH_SIGNALS } else { WITH_STEPS });
         }
         match self.check_outboxes(served, namespace, &question).await {
@@ -176,8 +172,7 @@ fn check_answers(
     }
 }
 
-/// Builds a probe about a name. The outbox of its `home` partition is ignored, because that keeps
-/// the order itself.
+/// Builds a probe about the fan-in or event `key`. The answer ignores the outbox of the probe's `home` partition, because a single outbox is already ordered.
 fn question(key: &str) -> Join {
     Join {
         key: key.into(),
@@ -187,13 +182,13 @@ fn question(key: &str) -> Join {
     }
 }
 
-/// No valid step looks like a [`question`].
+/// Whether `join` is a probe built by [`question`]. No valid step has this form.
 pub(super) fn is_question(join: &Join) -> bool {
     join.removes && join.queue.is_empty() && join.kind() != JoinKind::Signal
 }
 
 /// Answers another shard's probe. It waits only for the steps that are already in the outboxes,
-/// since a busy name always has newer ones.
+/// since a busy fan-in or event always has newer steps.
 pub(super) async fn answer(
     served: &Served,
     namespace: &str,
@@ -227,7 +222,7 @@ pub(super) async fn answer(
     })
 }
 
-/// A step that was taken stays in its outbox for as long as its message waits for a full queue.
+/// Finds the last step below `end` that matches the probe and that the target has not accepted. Accepted steps are skipped, because they stay in the outbox for as long as their messages wait for a full queue.
 fn last_untaken(
     served: &Served,
     outbox: &Outbound,

@@ -1,5 +1,4 @@
-//! Empties a shard's outboxes. Each target of an outbox has one relay in flight, which keeps their
-//! order.
+//! Empties a shard's outboxes. An outbox has at most one relay in flight to each target, which keeps its parcels in order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,18 +22,18 @@ use crate::service::Service;
 use crate::service::describe::Describe as _;
 use crate::service::served::Served;
 
-/// Relays in flight from one shard to another.
+/// The maximum number of relays in flight from one shard to another.
 const IN_FLIGHT_MAX: usize = 32;
-/// A blocked outbox waits as long as it has been blocked, within these bounds.
+/// The bounds on a blocked outbox's retry delay, which otherwise equals the time for which the outbox has been blocked.
 pub(super) const RETRY_MIN: Duration = Duration::from_millis(20);
 pub(super) const RETRY_MAX: Duration = Duration::from_secs(1);
 
 /// The result of one relay.
 pub(super) struct Sent {
     target: u32,
-    /// The target has everything below this number.
+    /// The target has accepted every parcel below this number.
     pub(super) next: u64,
-    /// The parcels among those whose messages it still has to pass on.
+    /// The accepted parcels whose messages the target still has to pass on.
     pub(super) pending: Vec<u64>,
 }
 
@@ -45,7 +44,7 @@ impl Served {
 }
 
 impl Service {
-    /// Relays whenever this node leads the shard.
+    /// Relays the shard's outboxes whenever this node leads the shard.
     pub(in crate::service) async fn keep_relaying(self, served: Arc<Served>) {
         let mut leadership = served.shard.leadership.clone();
         while leadership.wait_for(|now| now.mine).await.is_ok() {
@@ -66,7 +65,7 @@ impl Service {
         let mut draining = FuturesUnordered::new();
         let mut keys = BTreeSet::new();
         loop {
-            // A state that cannot be read ends its replica.
+            // A read error can be ignored here, because an unreadable state stops the replica.
             let all = read::outboxes(&served.shard.state().read(), None).unwrap_or_default();
             let new = all
                 .into_iter()
@@ -82,7 +81,7 @@ impl Service {
         }
     }
 
-    /// Returns the outbox's key once it is empty.
+    /// Relays an outbox until it is empty, then returns its key.
     async fn drain_outbox(&self, served: &Served, outbox: Outbound) -> Bytes {
         match outbox.cargo.is_passed_on() {
             true => self.drain_passed_on(served, &outbox).await,
@@ -98,7 +97,7 @@ impl Service {
         outbox.key
     }
 
-    /// Empties an outbox whose targets keep what they take.
+    /// Empties an outbox whose targets store the parcels instead of passing them on.
     async fn drain_placed(&self, served: &Served, outbox: &Outbound) {
         let mut changes = served.shard.hub.transit_changes();
         let mut next = BTreeMap::new();
@@ -124,7 +123,7 @@ impl Service {
             let mut sent = tokio::select! {
                 biased;
                 sent = sending.next() => sent,
-                // A target that is down must not keep later definitions from the others.
+                // Wake up for new definitions: a target that is down must not delay them for the other targets.
                 _ = changes.changed(), if outbox.cargo == Cargo::Definitions => None,
             };
             while let Some(Sent {
@@ -142,7 +141,7 @@ impl Service {
         }
     }
 
-    /// Sends the first of these parcels.
+    /// Sends one relay to `target`, with as many of the first parcels in `numbers` as fit.
     pub(super) async fn send(
         &self,
         served: &Served,
@@ -253,7 +252,7 @@ impl Service {
     }
 }
 
-/// The parcels that all their targets have, and those that each target lacks.
+/// Sorts the waiting parcels into those that have reached all their targets and, for each target, those that it still lacks.
 fn sort(waiting: &[Waiting], next: &BTreeMap<u32, u64>) -> (Vec<u64>, BTreeMap<u32, Vec<u64>>) {
     let mut arrived = Vec::new();
     let mut lacking = BTreeMap::<u32, Vec<u64>>::new();

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use crate::shards::ShardId;
 
-/// A shard that is down is not asked for this long, so that its outage does not slow every step.
+/// How long probes skip a shard that is down, so that its outage does not slow every step.
 const SKIPPED_FOR: Duration = Duration::from_secs(2);
 /// After this long, a silent shard counts as down even if a majority of its nodes is up.
 const TRANSIENT_MAX: Duration = Duration::from_secs(10);
@@ -16,7 +16,7 @@ const TRANSIENT_MAX: Duration = Duration::from_secs(10);
 /// Why a shard has not answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Silence {
-    /// It should answer again soon.
+    /// The shard should answer again soon.
     Transient,
     Down,
 }
@@ -32,7 +32,7 @@ struct Failures {
 pub(super) struct SilentShards(Mutex<BTreeMap<ShardId, Failures>>);
 
 impl SilentShards {
-    /// Whether it was down when it was last asked.
+    /// Whether the shard was down at its last probe.
     pub(super) fn is_down(&self, shard: ShardId) -> bool {
         self.0
             .lock()

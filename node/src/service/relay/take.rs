@@ -1,4 +1,4 @@
-//! Proposes what another partition relays to one in a shard that this node leads.
+//! Handles incoming relays for the partitions in shards that this node leads.
 
 use std::time::Duration;
 
@@ -19,16 +19,16 @@ use crate::shards::proposal::Urgency;
 
 /// Why a partition sends a [`Relay`] to another.
 pub enum Purpose {
-    /// The target is to store its parcels.
+    /// The target should store the relay's parcels.
     Store,
-    /// It only asks whether the first parcel would be taken, or for the oldest one that waits.
+    /// The source only asks whether the first parcel would be accepted, or which of the target's waiting parcels is the oldest.
     Probe,
-    /// It asks which of these taken parcels have not reached their last partition.
+    /// The source asks which of these accepted parcels have not reached their final partition.
     Follow(Vec<u64>),
 }
 
 impl Purpose {
-    /// From the fields of a peer's request.
+    /// Derives the purpose from the fields of a peer's request.
     pub fn of(is_probe: bool, taken: Vec<u64>) -> Self {
         match is_probe {
             _ if !taken.is_empty() => Self::Follow(taken),
@@ -42,7 +42,7 @@ impl Service {
     /// Serves another partition's relay.
     ///
     /// # Errors
-    /// See [`CommandError`]. The source sends it again.
+    /// See [`CommandError`]. The source then resends the relay.
     pub async fn answer_relay(
         &self,
         command: Relay,
@@ -87,7 +87,7 @@ impl Service {
         mut command: Relay,
     ) -> Result<RelayResponse, CommandError> {
         let shard = &served.shard;
-        // Deleting a queue has to work on a full disk.
+        // Definitions skip the disk space check, because deleting a queue has to work on a full disk.
         if command.cargo() != Cargo::Definitions {
             self.check_disk_space(shard)?;
         }
@@ -119,8 +119,7 @@ impl Service {
                 "unexpected reply type from the state machine".into(),
             ));
         };
-        // Before version 7, a source trims and confirms everything that is accepted, so it must
-        // have arrived first. For a named queue, `pending` shows that instead, because the span may
+        // Before version 7, a source trims and confirms all accepted parcels, so their messages must arrive before this responds. For a named queue, `pending` below checks the arrival instead, because the span may
         // include the source's own parcels.
         if let Some(span) = onward.filter(|_| outbox.queue.is_empty()) {
             // Waiting for a blocked outbox would hold up the source's other relays.

@@ -40,32 +40,32 @@ const ATTEMPTS_MAX: u32 = 8;
 /// A recurring publish of a message.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Schedule {
-    /// Unique in its namespace.
+    /// The schedule's name, unique in its namespace.
     pub name: String,
-    /// Minute, hour, day of month, month and day of week, optionally preceded by the second.
+    /// The cron expression: minute, hour, day of month, month and day of week, optionally preceded by the second.
     pub cron: String,
-    /// Such as `Europe/Berlin`; empty means UTC.
+    /// The time zone, such as `Europe/Berlin`; empty means UTC.
     pub time_zone: String,
-    /// Where it publishes.
+    /// The queue to publish to.
     pub queue: String,
     /// The message, encoded.
     pub message: Bytes,
     /// Skips missed occurrences instead of publishing them late.
     pub skip_missed: bool,
-    /// When it publishes next, by replicated time in milliseconds; 0: never again.
+    /// When the schedule publishes next, by replicated time in milliseconds; 0: never again.
     pub next_ms: u64,
-    /// The occurrence that it last published for; 0: none yet.
+    /// The time of the last occurrence that was published; 0: none yet.
     pub last_ms: u64,
-    /// Why it cannot publish; empty if no cause is known.
+    /// Why the schedule cannot publish; empty if no cause is known.
     pub problem: String,
-    /// It publishes nothing until it is resumed. Replacing it does not change that.
+    /// A paused schedule publishes nothing until it is resumed, even if it is replaced.
     pub paused: bool,
 }
 
-/// Why schedules failed, by namespace and name, with the due time that each missed.
+/// The failed schedules, by namespace and name, each with the due time that it missed and the cause.
 type Failures = BTreeMap<(String, String), (u64, String)>;
 
-/// What the API and the leader's task share.
+/// The state that the API shares with the leader's publishing task.
 #[derive(Default)]
 pub(super) struct SchedulerState {
     changed: Notify,
@@ -76,7 +76,7 @@ pub(super) struct SchedulerState {
 }
 
 impl Service {
-    /// Creates a schedule, or replaces the one of its name. Returns it with its next time.
+    /// Creates a schedule, or replaces one with the same name. Returns the schedule with its next due time.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -354,7 +354,7 @@ impl Service {
         Ok((Some(row), version))
     }
 
-    /// Fails if the schedule has changed since it was read.
+    /// Commits a change to a schedule, and wakes the publishing task. Fails if the schedule has changed since it was read.
     async fn write_schedule(
         &self,
         context: &Context,
@@ -370,7 +370,7 @@ impl Service {
     }
 }
 
-/// Whether schedules get owners and audit records.
+/// Whether the shard's format version supports owners and audit records for schedules.
 fn has_owners(shard: &Shard) -> bool {
     shard.replica.written_version() >= OWNERS
 }

@@ -29,7 +29,7 @@ const MISSED_AFTER_MS: u64 = 60_000;
 /// may advance faster than the local timer.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// The causes of at most this many failures are kept for listings, and logged.
+/// The maximum number of failures whose causes are logged and kept for listings.
 const FAILURES_MAX: usize = 10_000;
 
 /// A schedule that is due.
@@ -40,7 +40,7 @@ struct Due {
     row: Row,
 }
 
-/// Publishes what is due whenever this node leads the shard.
+/// Publishes the messages of due schedules whenever this node leads the shard.
 pub(in crate::service) async fn publish_while_leader(service: Service, served: Arc<Served>) {
     let shard = &served.shard;
     let mut leadership = served.shard.leadership.clone();
@@ -76,9 +76,7 @@ pub(in crate::service) async fn publish_while_leader(service: Service, served: A
 }
 
 impl Service {
-    /// Publishes what is due in a shard that this node leads, and returns when the next schedule is
-    /// due. It lets a test cluster stop at each occurrence while it skips time. Failing ones are
-    /// ignored.
+    /// Publishes the messages of due schedules in a shard that this node leads, and returns the next due time, ignoring schedules that fail. A test cluster uses this to stop at each occurrence while it skips time.
     ///
     /// # Errors
     /// The state cannot be read.
@@ -111,16 +109,16 @@ async fn sleep_until_ms(shard: &Shard, at_ms: Option<u64>) {
 /// The result of one pass over all schedules.
 #[derive(Default)]
 struct Round {
-    /// How many were due.
+    /// How many schedules were due.
     due: usize,
-    /// How many of those are to be tried again.
+    /// How many of the due schedules must be retried.
     failed: usize,
     failures: Failures,
-    /// When the first of the others is due.
+    /// The earliest due time of the schedules that were not due yet.
     next_ms: Option<u64>,
 }
 
-/// Publishes what is due. There is never more than a page of schedules in memory.
+/// Publishes the messages of all due schedules. It holds at most one page of schedules in memory.
 async fn publish_all_due(service: &Service, served: &Arc<Served>) -> Result<Round, ReadError> {
     let shard = &served.shard;
     let mut round = Round::default();
@@ -192,7 +190,7 @@ async fn publish_due_in(
     }
 }
 
-/// Publishes the message of a schedule and writes its next time. False if it is to be tried again.
+/// Publishes the message of a schedule and writes its next due time. Returns false if the schedule must be retried.
 async fn publish(
     service: &Service,
     served: &Arc<Served>,
@@ -207,7 +205,7 @@ async fn publish(
         row,
     } = due;
     let now_ms = shard.time.now_ms();
-    // It parsed when the schedule was stored, but another release may not know its time zone.
+    // The timetable was valid when the schedule was stored, but another release may not know its time zone.
     let timetable = Timetable::parse(&row.cron, &row.time_zone).ok();
     let due_ms = occurrence(timetable.as_ref(), &row, now_ms);
     let next_ms = timetable
@@ -280,8 +278,7 @@ async fn publish(
     false
 }
 
-/// The time to publish for. A schedule that skips missed times takes the latest one, if that is
-/// recent.
+/// The occurrence to publish for. A schedule that skips missed occurrences uses the latest one if it is recent, and otherwise none.
 fn occurrence(timetable: Option<&Timetable>, row: &Row, now_ms: u64) -> Option<u64> {
     if !row.skip_missed || now_ms - row.next_ms <= MISSED_AFTER_MS {
         return Some(row.next_ms);
@@ -294,7 +291,7 @@ fn occurrence(timetable: Option<&Timetable>, row: &Row, now_ms: u64) -> Option<u
 
 /// Adds headers with the schedule's name and due time.
 fn with_headers(message: &Bytes, name: &str, due_ms: u64) -> Bytes {
-    // Validated when the schedule was stored.
+    // The message was validated when the schedule was stored.
     let mut message = Message::decode(message.clone()).unwrap_or_default();
     let header = |name: &str, value: String| Header {
         name: name.into(),

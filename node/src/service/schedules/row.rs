@@ -12,7 +12,7 @@ use crate::service::transactions::Transaction;
 /// fields.
 const MESSAGE_BYTES_MAX: usize = 60 * 1024;
 
-/// The KV value that stores a schedule. The tags are frozen.
+/// The KV value that stores a schedule. The protobuf tags must never change.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct Row {
     #[prost(string, tag = "1")]
@@ -29,10 +29,10 @@ pub(super) struct Row {
     pub(super) next_ms: u64,
     #[prost(uint64, tag = "7")]
     pub(super) last_ms: u64,
-    /// Id of the user who set it; 0 without users, and before version 2.
+    /// The id of the user who set the schedule; 0 if there were no users, or before format version 2.
     #[prost(uint64, tag = "8")]
     pub(super) owner: u64,
-    /// While paused, `next_ms` is 0, so that older nodes do not publish either.
+    /// Whether the schedule is paused. `next_ms` is then 0, so that older nodes, which ignore this field, do not publish either.
     #[prost(bool, tag = "9")]
     pub(super) paused: bool,
 }
