@@ -15,8 +15,7 @@ use crate::tables::chunk::{self, Chunk};
 use crate::tables::row::{self, Queue};
 use crate::tables::{QueueId, SubId, Table, key};
 
-/// Checks that each row of the message id index points to the last message with that id, which is
-/// either stored or listed for sweeping.
+/// Checks that each row of the message id index points to the last message with that id, and that this message is either stored or scheduled for sweeping.
 fn check_id_index(store: &impl Read, id: QueueId) -> Result<(), String> {
     let mut last = BTreeMap::new();
     for (key, value) in scan(store, &key::of_queue(Table::Chunk, id))? {
@@ -155,7 +154,7 @@ fn check_needed(
         let run = runs::before(store, sub, end).map_err(failed)?;
         needed |= view.subs[&sub].cursor < end || run.is_some_and(|run| run.end() > chunk.first);
     }
-    // Compaction deletes it, at its timer or after the open transaction.
+    // Compaction will delete the chunk when its timer fires or the open transaction ends.
     needed |= queue
         .log
         .is_some_and(|log| log.has_yet_to_index(end) && (log.due_ms, log.undecided) != (0, 0));

@@ -27,8 +27,7 @@ use crate::tables::key::{Due, Fields};
 use crate::tables::{SubId, Table, key, row};
 use view::{View, ensure, failed, scan};
 
-/// Returns the first violated invariant, if any. Call it only between entries, when every message
-/// that could be leased has been.
+/// Returns the first violated invariant, if any. Call it only between entries, when all deliverable messages have been leased.
 pub fn check(store: &impl Read) -> Result<(), String> {
     let mut view = View::read(store)?;
     for (id, queue) in view.queues.clone() {

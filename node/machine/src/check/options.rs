@@ -46,8 +46,7 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
     Ok(())
 }
 
-/// The counters of tenants match their runs, and a tenant within its limits offers its first
-/// throttled run.
+/// Checks that each tenant's counters match its runs, and that a tenant within its limits offers its first throttled run for delivery.
 pub(super) fn check_tenants(
     store: &impl Read,
     view: &mut View,
@@ -93,7 +92,7 @@ pub(super) fn check_tenants(
     })
 }
 
-/// No consumer waits while the limits allow a delivery.
+/// Checks that no consumer is waiting while the limits allow a delivery.
 pub(super) fn check_deliveries(
     store: &impl Read,
     id: SubId,

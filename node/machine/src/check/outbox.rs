@@ -83,7 +83,7 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
     check_pins(store, pins)
 }
 
-/// Adds the references of links and staged messages, and checks the shared bodies.
+/// Adds the body references from links and staged messages to `pins`, and checks the shared bodies.
 fn count_shared(store: &impl Read, pins: &mut BTreeMap<(QueueId, u64), u64>) -> Result<(), String> {
     for (key, value) in scan(store, &key::all(Table::Link))? {
         let link: Link = row::decode(&key, value).map_err(failed)?;
@@ -159,7 +159,7 @@ fn check_pins(
     })
 }
 
-/// How many bodies of a queue's deleted chunks remain for pending copies.
+/// Counts the bodies of a queue's deleted chunks that are still stored because pending copies need them.
 pub(super) fn orphans(store: &impl Read, id: QueueId) -> Result<usize, String> {
     let mut count = 0;
     for (key, value) in scan(store, &key::of_queue(Table::Pin, id))? {

@@ -22,8 +22,7 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
             )
         })?;
     }
-    // These released versions may collect an expired queue's leases before its consumers, which are
-    // unusable.
+    // Format versions 5 and 6 may sweep an expired queue's leases before they end its consumers. Those consumers are already unusable.
     let sweeps_early =
         (EXCHANGES..JOINS).contains(&crate::read::active_version(store).map_err(failed)?);
     let mut waiting = 0;

@@ -109,7 +109,7 @@ fn check_disjoint(id: SubId, sub: &Sub, runs: &[Run]) -> Result<(), String> {
     Ok(())
 }
 
-/// The encoded size of all unfinished messages. Fails if one of them is not stored.
+/// The encoded size of all unfinished messages. Fails if any such message is not stored.
 fn backlog_bytes(
     store: &impl Read,
     id: SubId,
@@ -175,7 +175,7 @@ fn check_tokens(store: &impl Read, id: SubId, sub: &Sub, runs: &[Run]) -> Result
     })
 }
 
-/// Checks that every message that could be leased is, and that order `total` has a single holder
+/// Checks that every deliverable message has been leased, and that order `total` has a single holder
 /// (P3).
 fn check_assignment(
     store: &impl Read,

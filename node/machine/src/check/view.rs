@@ -12,7 +12,7 @@ use crate::tables::{Key, QueueId, SubId, Table, key};
 
 type Rows = Vec<(Bytes, Bytes)>;
 
-/// The queue and subscription rows, and the index rows that the checks so far expect to exist.
+/// The queue and subscription rows, and the index rows that the checks run so far expect to exist.
 pub(super) struct View {
     pub(super) queues: BTreeMap<QueueId, Queue>,
     pub(super) subs: BTreeMap<SubId, Sub>,

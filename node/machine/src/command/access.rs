@@ -13,13 +13,12 @@ pub enum Access<'a> {
     Namespace(Permission),
     /// Permission to publish to the queue, or to each subject of the messages.
     Messages(&'a Publish),
-    /// The permissions of all its parts.
+    /// The permissions for every part of the transaction.
     Transaction(&'a Transact),
-    /// To be the named user, or a cluster administrator.
+    /// The caller must be the named user or a cluster administrator.
     User(&'a str),
-    /// None: it names a session that only its stream knows, and that was authorized when it was
-    /// opened.
+    /// No permission. The operation names a session that was authorized when it was opened, and that only the session's own stream knows.
     Session,
-    /// To be a cluster administrator.
+    /// The caller must be a cluster administrator.
     ClusterAdmin,
 }

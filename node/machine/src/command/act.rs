@@ -18,10 +18,10 @@ pub struct RecordAudit {
     /// What was done.
     #[prost(enumeration = "Act", tag = "1")]
     pub act: i32,
-    /// What it was done to.
+    /// The name of the affected object.
     #[prost(string, tag = "2")]
     pub subject: String,
-    /// False: it was refused.
+    /// Whether the operation succeeded; false if it was refused.
     #[prost(bool, tag = "3")]
     pub done: bool,
 }
@@ -29,22 +29,22 @@ pub struct RecordAudit {
 /// An audit log record.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Recorded {
-    /// When, by replicated time.
+    /// When the operation happened, in replicated time.
     #[prost(uint64, tag = "1")]
     pub time_ms: u64,
-    /// By whom.
+    /// Who requested the operation.
     #[prost(message, required, tag = "2")]
     pub by: Actor,
     /// What was done.
     #[prost(enumeration = "Act", tag = "3")]
     pub act: i32,
-    /// The namespace; empty: it concerns the cluster.
+    /// The affected namespace; empty if the operation concerns the whole cluster.
     #[prost(string, tag = "4")]
     pub namespace: String,
     /// The name of the affected object. A subscription is written `queue/subscription`.
     #[prost(string, tag = "5")]
     pub subject: String,
-    /// False: it was refused, and changed nothing.
+    /// Whether the operation succeeded; false if it was refused and changed nothing.
     #[prost(bool, tag = "6")]
     pub done: bool,
 }
@@ -103,7 +103,7 @@ pub enum Act {
     BackUpCluster = 23,
     /// This cluster was restored from a backup.
     RestoreCluster = 24,
-    /// A schedule was created. This and the next two need version 2.
+    /// A schedule was created. All three schedule events need version 2.
     CreateSchedule = 25,
     /// A schedule was replaced.
     UpdateSchedule = 26,
@@ -117,12 +117,12 @@ pub enum Act {
     CreateBinding = 30,
     /// A binding was removed.
     DeleteBinding = 31,
-    /// A replica was told to move to another node. This and the next two need version 6.
+    /// A replica was told to move to another node. This event and the next two need version 6.
     MoveShard = 32,
     /// Balancing was paused or resumed, or a node's removal was cancelled.
     ChangeBalancing = 33,
     /// A shard without surviving replicas was recreated.
     RefoundShard = 34,
-    /// An operator aborted a Kafka transaction. It needs version 7.
+    /// An operator aborted a Kafka transaction. Since version 7.
     AbortTransaction = 35,
 }

@@ -1,7 +1,6 @@
 //! The optional last fields of an entry: the messages of its commands, grouped by queue.
 //!
-//! Publishes to one queue form one chunk. If their bytes are adjacent in the entry, the chunk's
-//! body is a slice of it and stays in the log; otherwise it is a copy. The layout never changes
+//! Publishes to one queue form one chunk. If their bytes are adjacent in the entry, the chunk's body is a slice of the entry and stays in the log. Otherwise the body is a copy. The layout never changes
 //! what an entry means.
 
 use std::collections::BTreeMap;
@@ -19,7 +18,7 @@ use crate::versions::Unreadable;
 const PLACES_TAG: u32 = 4;
 const BYTES_TAG: u32 = 5;
 
-/// Continues the fields of [`Batch`]. Since version 3.
+/// The grouped messages of an entry, encoded after the fields of [`Batch`]. Since version 3.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Bodies {
     /// For each publish of the entry, in order: 0 if its messages are in the command, or else their
@@ -32,14 +31,14 @@ pub(crate) struct Bodies {
 
 /// The messages that a command publishes to one queue.
 pub(crate) struct Part<'a> {
-    /// Namespace and name.
+    /// The queue's namespace and name.
     pub(crate) queue: (&'a str, &'a str),
     pub(crate) lengths: &'a [u32],
     pub(crate) messages: &'a mut Bytes,
 }
 
 impl Op {
-    /// The batches that it publishes.
+    /// The batches that this operation publishes.
     pub(crate) fn batches(&mut self) -> impl Iterator<Item = Part<'_>> {
         let (single, namespace, several) = match self {
             Op::Publish(Publish {
@@ -89,8 +88,7 @@ impl Part<'_> {
         self.lengths.iter().copied().map(u64::from).sum()
     }
 
-    /// Messages that do not match their lengths stay in the command, which is then rejected.
-    /// Compressed ones stay too, because they get their own chunk.
+    /// Whether these messages may be moved out of their command to share a chunk. Messages that do not match their lengths stay in the command, which is then rejected. Compressed messages stay too, because they get their own chunk.
     fn may_join(&self) -> bool {
         (1..=JOINED_BYTES_MAX / 2).contains(&self.messages.len())
             && self.len() == self.messages.len() as u64
@@ -98,7 +96,7 @@ impl Part<'_> {
     }
 }
 
-/// [`Bodies`] whose bytes are not joined yet, so that they are copied only into the entry.
+/// [`Bodies`] before its parts are concatenated. Keeping them separate means that they are copied only once, into the entry.
 #[derive(Default)]
 pub(super) struct GroupedBodies {
     places: Vec<u32>,

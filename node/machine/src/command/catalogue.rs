@@ -28,10 +28,10 @@ pub struct Layout {
     /// The highest shard id so far. Ids are not reused.
     #[prost(uint32, tag = "6")]
     pub last_shard: u32,
-    /// Replicas and leaders are not balanced. Lost and leaving nodes are still replaced.
+    /// Whether the balancing of replicas and leaders is paused. Lost and leaving nodes are still replaced.
     #[prost(bool, tag = "7")]
     pub is_paused: bool,
-    /// Where the numbers of shard 0 continued after its last recovery or restore. Since version 7.
+    /// The number at which shard 0 resumed issuing positions, tokens and ids after its last recovery or restore. Since version 7.
     #[prost(uint64, tag = "8")]
     pub numbers_from: u64,
 }
@@ -42,7 +42,7 @@ pub struct NodeEntry {
     /// Its name.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// The id that shard 0 gave it.
+    /// The node id, assigned by shard 0.
     #[prost(uint64, tag = "2")]
     pub id: u64,
     /// The id of its data directory.
@@ -57,10 +57,10 @@ pub struct NodeEntry {
     /// Its failure domain; empty if it has none.
     #[prost(string, tag = "6")]
     pub zone: String,
-    /// It has no replica of shard 0.
+    /// Whether this is a data node, which has no replica of shard 0.
     #[prost(bool, tag = "7")]
     pub is_data_node: bool,
-    /// Its replicas are moved to other nodes, so that it can be removed.
+    /// Whether the node's replicas are being moved to other nodes, so that it can be removed.
     #[prost(bool, tag = "8")]
     pub is_leaving: bool,
     /// The oldest format version that it reads.
@@ -77,29 +77,28 @@ pub struct NodeEntry {
 /// A data shard.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct ShardEntry {
-    /// From 1.
+    /// The shard's id. Ids start at 1.
     #[prost(uint32, tag = "1")]
     pub id: u32,
-    /// Identifies its Raft group. Empty until the first of `nodes` has founded one.
+    /// Identifies the shard's Raft group. Empty until the first node in `nodes` has created the group.
     #[prost(bytes = "bytes", tag = "2")]
     pub cluster_id: Bytes,
-    /// It has formed, and may serve requests.
+    /// Whether the shard's Raft group has formed and may serve requests.
     #[prost(bool, tag = "3")]
     pub is_active: bool,
-    /// The nodes that are to hold a replica. The shard's leader moves its membership towards them.
+    /// The nodes that should hold a replica. The shard's leader changes its Raft membership step by step to match this list.
     #[prost(string, repeated, tag = "4")]
     pub nodes: Vec<String>,
     /// The node that loses its replica in the move under way, if any.
     #[prost(string, tag = "5")]
     pub from: String,
-    /// The node that gains one, if any.
+    /// The node that gains a replica in the move under way, if any.
     #[prost(string, tag = "6")]
     pub to: String,
-    /// It once lost all its replicas, and was recreated at an operator's request.
+    /// Whether the shard once lost all its replicas and was recreated at an operator's request.
     #[prost(bool, tag = "7")]
     pub was_lost: bool,
-    /// Where its numbers continued after its last recovery. A history with a lower value lacks that
-    /// recovery. Since version 7.
+    /// The number at which the shard resumed issuing positions, tokens and ids after its last recovery. A replica whose history has a lower value missed that recovery. Since version 7.
     #[prost(uint64, tag = "8")]
     pub numbers_from: u64,
 }
@@ -119,16 +118,15 @@ pub struct Placement {
     /// The shard of each partition. Empty in [`SyncCatalogue`] if the namespace no longer exists.
     #[prost(uint32, repeated, tag = "4")]
     pub shards: Vec<u32>,
-    /// Its shard deletes it if it is empty. [`ClosePlacement`] records the result.
+    /// Whether the namespace is being deleted. Its shard deletes it only if it is empty. [`ClosePlacement`] records the result.
     #[prost(bool, tag = "5")]
     pub is_closing: bool,
-    /// Where an earlier namespace of this name ended.
+    /// The last numbers used by an earlier namespace of this name.
     #[prost(message, required, tag = "6")]
     pub floor: Floor,
 }
 
-/// The numbers at which a namespace continues, so that it reuses none of an earlier one with its
-/// name.
+/// The last numbers that a deleted namespace used. A new namespace of the same name continues above them, so that no number is reused.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Floor {
     /// The last position that was used.
@@ -154,18 +152,18 @@ pub struct UserCopy {
     /// Its revision.
     #[prost(uint64, tag = "3")]
     pub revision: u64,
-    /// Absent in [`SyncCatalogue`]: the user was deleted.
+    /// The user's record. Absent in [`SyncCatalogue`] if the user was deleted.
     #[prost(message, optional, tag = "4")]
     pub user: Option<User>,
 }
 
-/// Who took over the topology of a deleted user.
+/// Records which user inherited a deleted user's topology.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct HeirCopy {
     /// The deleted user.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// The user who deleted it.
+    /// The id of the heir: the user who performed the deletion.
     #[prost(uint64, tag = "2")]
     pub heir: u64,
     /// The deleted user's last grants.
@@ -173,10 +171,10 @@ pub struct HeirCopy {
     pub grants: Vec<Grant>,
 }
 
-/// Replaces the layout of shard 0. The first one starts the catalogue.
+/// Replaces the layout of shard 0. The first such command creates the catalogue.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct PutLayout {
-    /// Refused unless its revision is that of the current layout.
+    /// The new layout. The command is refused unless this has the same revision as the current layout.
     #[prost(message, required, tag = "1")]
     pub layout: Layout,
 }
@@ -190,7 +188,7 @@ pub struct PlaceNamespace {
     /// Its quotas.
     #[prost(message, required, tag = "2")]
     pub quotas: Quotas,
-    /// An active shard.
+    /// The shard that will store the namespace. It must be active.
     #[prost(uint32, tag = "3")]
     pub shard: u32,
 }
@@ -204,7 +202,7 @@ pub struct ClosePlacement {
     /// The revision of the placement that began the deletion.
     #[prost(uint64, tag = "2")]
     pub revision: u64,
-    /// Where the namespace ended. Absent: it was not empty, and stays.
+    /// The last numbers that the namespace used. Absent if the namespace was not empty and so is not deleted.
     #[prost(message, optional, tag = "3")]
     pub ended_at: Option<Floor>,
 }
@@ -212,36 +210,34 @@ pub struct ClosePlacement {
 /// One step that brings a copy of the catalogue closer to a newer revision.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct SyncCatalogue {
-    /// The shard that applies it. Shard 0 accepts it only during recovery.
+    /// The shard that applies this step. Shard 0 accepts the command only during recovery.
     #[prost(uint32, tag = "1")]
     pub shard: u32,
-    /// The target revision. Refused if the copy has already begun a newer one.
+    /// The target revision. Refused if the copy has already started syncing to a newer revision.
     #[prost(uint64, tag = "2")]
     pub revision: u64,
-    /// The number of steps that the copy has applied. Any other value is refused, since the changes
-    /// were computed for that state.
+    /// The number of steps that the copy has applied. Any other value is refused, since the changes were computed for the copy's state after exactly that many steps.
     #[prost(uint64, tag = "3")]
     pub step: u64,
-    /// The users that differ.
+    /// The users that are out of date in the copy.
     #[prost(message, repeated, tag = "4")]
     pub users: Vec<UserCopy>,
-    /// The heirs that differ.
+    /// The heirs that are out of date in the copy.
     #[prost(message, repeated, tag = "5")]
     pub heirs: Vec<HeirCopy>,
-    /// The placements that differ.
+    /// The placements that are out of date in the copy.
     #[prost(message, repeated, tag = "6")]
     pub placements: Vec<Placement>,
-    /// Present in the last step, which completes the copy.
+    /// The new layout. Present only in the last step, which completes the copy.
     #[prost(message, optional, tag = "7")]
     pub layout: Option<Layout>,
-    /// See [`Layout::numbers_from`]. New namespaces and sessions start there, because the lost
-    /// history may have had them too.
+    /// See [`Layout::numbers_from`]. New namespaces and sessions start their numbering here, because they may also have existed in the lost history.
     #[prost(uint64, tag = "8")]
     pub numbers_from: u64,
 }
 
 impl SyncCatalogue {
-    /// The number of records that it changes.
+    /// The number of records that this step changes.
     pub fn records(&self) -> usize {
         self.users.len() + self.heirs.len() + self.placements.len()
     }
@@ -263,7 +259,7 @@ impl Layout {
         self.shards.iter_mut().find(|shard| shard.id == id)
     }
 
-    /// Adds a node, or replaces the one of its name.
+    /// Adds a node, or replaces the node with the same name.
     pub fn put_node(&mut self, node: NodeEntry) {
         match self
             .nodes
@@ -276,12 +272,12 @@ impl Layout {
 }
 
 impl ShardEntry {
-    /// Whether the node is to hold a replica.
+    /// Whether the node should hold a replica.
     pub fn wants(&self, node: &str) -> bool {
         self.nodes.iter().any(|name| name == node)
     }
 
-    /// Whether the node is to hold a replica, or has not given its replica up yet.
+    /// Whether the node should hold a replica, or still holds one that is being moved away.
     pub fn uses(&self, node: &str) -> bool {
         self.wants(node) || self.from == node
     }
@@ -291,7 +287,7 @@ impl ShardEntry {
         !self.from.is_empty() || !self.to.is_empty()
     }
 
-    /// Whether it has ever been active. Such a shard is never deleted.
+    /// Whether the shard has ever been active. Such a shard is never deleted.
     pub fn has_served(&self) -> bool {
         self.is_active || self.was_lost
     }

@@ -32,14 +32,14 @@ pub struct Attach {
     /// A [`Role`](super::Role). Since version 5.
     #[prost(enumeration = "super::Role", tag = "9")]
     pub role: i32,
-    /// It gets messages only while no consumer of a higher priority has credit left. Since
+    /// The consumer's priority. It gets messages only while no consumer of a higher priority has credit left. Since
     /// version 6.
     #[prost(sint32, tag = "10")]
     pub priority: i32,
-    /// Messages that it parks are discarded, unless a forward rule applies. Since version 6.
+    /// If set, messages that the consumer parks are discarded, unless a forward rule applies. Since version 6.
     #[prost(bool, tag = "11")]
     pub discards: bool,
-    /// If this entry leases messages to the consumer, its credit then drops to 0. Since version 6.
+    /// If set, the consumer's credit drops to 0 if this log entry leases any messages to it. Since version 6.
     #[prost(bool, tag = "12")]
     pub once: bool,
 }
@@ -50,7 +50,7 @@ pub struct Credit {
     /// The consumer session, as returned in [`crate::reply::Attached`].
     #[prost(uint64, tag = "1")]
     pub consumer: u64,
-    /// Refused unless it is the session's generation.
+    /// The session's current generation. Any other value is refused.
     #[prost(uint64, tag = "2")]
     pub generation: u64,
     /// How many unsettled messages the consumer may hold from now on.
@@ -65,11 +65,11 @@ pub struct Credit {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum Away {
-    /// It has a stream, so an expiry counts as a failure.
+    /// The consumer is connected, so a lease expiry counts as a failure.
     No = 0,
-    /// The leader lost its stream, so an expiry counts as a consumer death.
+    /// The leader saw the consumer disconnect, so a lease expiry counts as a consumer death.
     Lost = 1,
-    /// It has not reconnected since the leader changed. Its fate is unknown, so nothing is counted.
+    /// The consumer has not reconnected since the leader changed. It may still be alive, so a lease expiry counts as neither a failure nor a death.
     Unheard = 2,
 }
 
@@ -79,8 +79,7 @@ pub struct Detach {
     /// The consumer session.
     #[prost(uint64, tag = "1")]
     pub consumer: u64,
-    /// Refused unless it is the session's generation: a session that was resumed meanwhile lives
-    /// on.
+    /// The session's current generation. Any other value is refused, so a session that was resumed in the meantime is not ended.
     #[prost(uint64, tag = "2")]
     pub generation: u64,
     /// The consumer did not detach itself: it disconnected and did not return in time.
@@ -97,8 +96,7 @@ pub struct Settle {
     /// The leases and their outcomes. Each message succeeds or fails independently.
     #[prost(message, repeated, tag = "2")]
     pub ranges: Vec<SettleRange>,
-    /// Failure reasons, which the ranges refer to by number. Since version 6, a stack trace may
-    /// follow each, as [`quorate_terms::failure`] describes.
+    /// Failure reasons, which the ranges refer to by number. Since version 6, each reason may be followed by a stack trace, as [`quorate_terms::failure`] describes.
     #[prost(string, repeated, tag = "3")]
     pub reasons: Vec<String>,
 }
@@ -118,7 +116,7 @@ pub struct SettleRange {
     /// An [`Outcome`].
     #[prost(enumeration = "Outcome", tag = "4")]
     pub outcome: i32,
-    /// Its meaning depends on the [`Outcome`].
+    /// A duration in milliseconds, whose meaning depends on the [`Outcome`].
     #[prost(uint64, tag = "5")]
     pub delay_ms: u64,
     /// For [`Outcome::Retry`] and [`Outcome::Park`]: number of the reason in [`Settle::reasons`],
@@ -128,7 +126,7 @@ pub struct SettleRange {
 }
 
 impl SettleRange {
-    /// Stands in for a reason that was too long to include. Only this range is refused.
+    /// The `reason` value for a reason that was too long to include. The range is then refused, but the rest of the command is applied.
     pub const REASON_TOO_LONG: u32 = u32::MAX;
 }
 
@@ -136,7 +134,7 @@ impl SettleRange {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum Outcome {
-    /// Refused.
+    /// Invalid: the range is refused.
     Unspecified = 0,
     /// Done.
     Ack = 1,

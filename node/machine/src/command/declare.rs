@@ -50,7 +50,7 @@ macro_rules! operations {
                 match self { $(Self::$name(_) => stringify!($name),)* }
             }
 
-            /// The permission that a user needs to propose it.
+            /// The permission that a user needs to propose this operation.
             pub fn access(&self) -> Access<'_> {
                 match self { $(Self::$name($c) => $access,)* }
             }
@@ -70,14 +70,13 @@ macro_rules! operations {
                 match self { $(Self::$name($c) => $validate,)* }
             }
 
-            /// An upper bound on the rows that applying it touches, as far as that is known without
+            /// An upper bound on the rows touched by applying this operation, as far as that is known without
             /// the state.
             pub fn weight(&self) -> u64 {
                 SMALL + match self { $(Self::$name($c) => $weight,)* }
             }
 
-            /// The refusal that this state would give, if that is known before the operation is
-            /// applied.
+            /// Returns the refusal that applying the operation to this state would produce, if it can be predicted.
             ///
             /// # Errors
             /// The store failed.
@@ -99,7 +98,7 @@ macro_rules! operations {
             /// The result when the operation took effect.
             type Reply;
 
-            /// Extracts the result; `None` for the reply of another operation.
+            /// Extracts the result; `None` if the reply belongs to another kind of operation.
             fn reply(reply: Reply) -> Option<Self::Reply>;
         }
 

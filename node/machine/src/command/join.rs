@@ -5,7 +5,7 @@ use bytes::Bytes;
 /// One step of a fan-in or an event, as a part of a transaction.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Join {
-    /// The KV key of its record: `fan-in/NAME` or `event/NAME`.
+    /// The KV key of the join's record: `fan-in/NAME` or `event/NAME`.
     #[prost(string, tag = "1")]
     pub key: String,
     /// A [`JoinKind`].
@@ -21,7 +21,7 @@ pub struct Join {
     /// step.
     #[prost(uint64, tag = "5")]
     pub timeout_ms: u64,
-    /// The queue of `message`. Empty for a signal.
+    /// The queue that `message` is published to. Empty for a signal.
     #[prost(string, tag = "6")]
     pub queue: String,
     /// The encoded message to publish when the join is decided.
@@ -30,12 +30,10 @@ pub struct Join {
     /// For a signal: the event's JSON.
     #[prost(string, tag = "8")]
     pub event: String,
-    /// The partition of its record: 0, unless the leader found one that an older client left in
-    /// another.
+    /// The partition that stores the join's record. This is 0, unless the leader found a record that an older client wrote in another partition.
     #[prost(uint32, tag = "9")]
     pub home: u32,
-    /// Only between partitions: instead of a step, it cancels the waiter in `queue`. Without a
-    /// queue, it deletes the record.
+    /// Makes this a removal instead of a step: it cancels the waiter in `queue`, or deletes the record if `queue` is empty. Used only between partitions.
     #[prost(bool, tag = "10")]
     pub removes: bool,
     /// With `removes`: keeps the record if it is still open. See [`Join::is_continued`].
@@ -44,8 +42,7 @@ pub struct Join {
 }
 
 impl Join {
-    /// Whether a transaction's first step with this key is a child or a signal. Deleting the key
-    /// then spares an open record, because puts come first and the step would lose it.
+    /// Whether a transaction's first step with this key is a child or a signal. If so, deleting the key in that transaction leaves an open record in place. Puts are applied before steps, so the step would otherwise find its record gone.
     pub fn is_continued(all: &[Self], key: &str) -> bool {
         all.iter()
             .find(|join| join.key == key)
@@ -57,11 +54,11 @@ impl Join {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum JoinKind {
-    /// Marks a child of a fan-in as done. The last one publishes its message.
+    /// Marks a child of a fan-in as done. The last child to finish publishes its message.
     Child = 0,
-    /// Ends a fan-in that is incomplete after the timeout, and publishes its own message then.
+    /// Sets a fan-in's timeout. If the fan-in is still incomplete by then, it ends and this step's message is published.
     Timeout = 1,
-    /// Publishes its message at the event's signal, or after the timeout.
+    /// Waits for an event. The step's message is published when the event is signalled or the timeout passes.
     Wait = 2,
     /// Signals an event.
     Signal = 3,
@@ -71,13 +68,13 @@ pub enum JoinKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum JoinOutcome {
-    /// It decided the join, whose message is published.
+    /// The step decided the join, and the join's message is published.
     Delivered = 0,
-    /// It is recorded, and the join is still open.
+    /// The step is recorded, and the join is still open.
     Kept = 1,
     /// The join had timed out, or its waiter was cancelled.
     Late = 2,
-    /// It repeats an earlier step, and has no effect.
+    /// The step repeats an earlier one, and has no effect.
     Duplicate = 3,
     /// The record is in another partition, which applies the step exactly once.
     Relayed = 4,

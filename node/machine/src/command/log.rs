@@ -1,6 +1,6 @@
 //! Commands for log queues, which Kafka clients see as topics. Since version 6.
 //!
-//! They number messages by *offset*, which starts at 0 in each queue, even if an earlier queue had
+//! These commands number messages by *offset*, which starts at 0 in each queue, even if an earlier queue had
 //! the same name.
 
 use bytes::Bytes;
@@ -18,7 +18,7 @@ const SEGMENT_BYTES: u64 = 1 << 30;
 /// The settings of a log queue.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct LogSettings {
-    /// Older batches are deleted; 0: no limit.
+    /// Batches older than this are deleted; 0: no limit.
     #[prost(uint64, tag = "1")]
     pub retention_ms: u64,
     /// A batch is deleted once this many bytes follow it; 0: no limit.
@@ -39,7 +39,7 @@ pub struct Compaction {
     /// A message replaces the earlier ones of its key once it is this old.
     #[prost(uint64, tag = "1")]
     pub lag_ms: u64,
-    /// A tombstone is deleted this long after that.
+    /// A tombstone is deleted this long after it has replaced the earlier messages of its key.
     #[prost(uint64, tag = "2")]
     pub tombstone_ms: u64,
 }
@@ -47,7 +47,7 @@ pub struct Compaction {
 /// One entry of [`LogSettings::configs`].
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct LogConfig {
-    /// Such as `cleanup.policy`.
+    /// The setting's Kafka name, such as `cleanup.policy`.
     #[prost(string, tag = "1")]
     pub name: String,
     /// Its value.
@@ -56,8 +56,7 @@ pub struct LogConfig {
 }
 
 impl LogSettings {
-    /// The age and size of Kafka's active segment, which compaction spares. They come from
-    /// `configs`, because topics from before version 7 have them only there.
+    /// The maximum age and size of Kafka's active segment, which is not compacted. Both are read from `configs`, because topics from before version 7 store them nowhere else.
     pub(crate) fn segment(&self) -> (u64, u64) {
         if self.configs.is_empty() {
             return (0, 0);
@@ -73,8 +72,7 @@ impl LogSettings {
         (age_ms, number("segment.bytes", SEGMENT_BYTES))
     }
 
-    /// The equivalent retention settings. A log needs no subscription, so it always has a limit.
-    /// Any subscription that it has still gets every message.
+    /// The equivalent retention settings. A log must keep its messages even without a subscription, so the result always sets a limit. Any subscriptions of the log still get every message.
     pub(crate) fn retain(&self) -> Retain {
         let for_ms = if self.retention_ms > TTL_MS_MAX {
             0
@@ -125,7 +123,7 @@ pub struct UpdateLog {
     /// The complete new settings.
     #[prost(message, required, tag = "3")]
     pub settings: LogSettings,
-    /// Refused unless it is the queue's revision; 0 replaces any.
+    /// The queue's current revision. Any other value is refused, except 0, which skips the check.
     #[prost(uint64, tag = "4")]
     pub revision: u64,
 }
@@ -146,10 +144,10 @@ pub struct Append {
     /// As in [`super::Publish`], with the fields of [`crate::message::RecordFields`].
     #[prost(bytes = "bytes", tag = "4")]
     pub messages: Bytes,
-    /// Some message has a key that is not empty.
+    /// Whether any message has a non-empty key.
     #[prost(bool, tag = "5")]
     pub has_keys: bool,
-    /// Some message has a null key.
+    /// Whether any message has a null key.
     #[prost(bool, tag = "6")]
     pub lacks_keys: bool,
     /// The latest event time of its messages; absent if they have none.
@@ -158,13 +156,13 @@ pub struct Append {
     /// If set, a repeated batch is stored once.
     #[prost(message, optional, tag = "8")]
     pub sequence: Option<Sequence>,
-    /// The batch's size as the producer sent it. Retention counts no more than that. Since
+    /// The batch's size as the producer sent it. Retention counts at most this many bytes for the batch. Since
     /// version 7.
     #[prost(uint32, optional, tag = "9")]
     pub sent_bytes: Option<u32>,
 }
 
-/// A batch's place among those of its producer in one partition.
+/// Identifies a batch within the sequence that its producer sends to one partition.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Sequence {
     /// The producer id, chosen by the caller.
@@ -176,10 +174,10 @@ pub struct Sequence {
     /// The sequence number of the first message. It wraps at 2³¹.
     #[prost(uint32, tag = "3")]
     pub first: u32,
-    /// It belongs to the producer's open transaction.
+    /// Whether the batch belongs to the producer's open transaction.
     #[prost(bool, tag = "4")]
     pub is_transactional: bool,
-    /// An earlier batch may have failed, so this one must not be the first that the partition sees.
+    /// Set if an earlier batch may have failed. This batch must then not be the first that the partition sees from the producer.
     #[prost(bool, tag = "5")]
     pub follows: bool,
     /// Who may use the producer id. The same id with another owner is a different producer, so no
@@ -188,7 +186,7 @@ pub struct Sequence {
     pub owner: u64,
 }
 
-/// Begins or resolves a producer's transaction in one partition of a log queue. It can be repeated.
+/// Begins or resolves a producer's transaction in one partition of a log queue. The command is idempotent.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Mark {
     /// The partition, as `namespace@partition`.
@@ -203,8 +201,7 @@ pub struct Mark {
     /// See [`Sequence::epoch`].
     #[prost(uint32, tag = "4")]
     pub epoch: u32,
-    /// Grows with each transaction of the producer, so a late command changes nothing. 0: the open
-    /// one.
+    /// The transaction's serial number; 0 means the open transaction. It grows with each transaction of the producer, so a late command changes nothing.
     #[prost(uint64, tag = "5")]
     pub serial: u64,
     /// A [`Marker`].
@@ -227,8 +224,7 @@ pub enum Marker {
     Abort = 2,
 }
 
-/// Deletes the messages below an offset of a log queue. Subscriptions still get those that are in
-/// their backlog.
+/// Deletes the messages below an offset of a log queue. Subscriptions still get any such messages that are in their backlog.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct TrimLog {
     /// The partition, as `namespace@partition`.

@@ -16,7 +16,7 @@ pub struct Reschedule {
     /// Position of the message; 0 if it is named by its id.
     #[prost(uint64, tag = "3")]
     pub position: u64,
-    /// When it is due, in milliseconds since 1970; 0 cancels it.
+    /// The message's new due time, in milliseconds since 1970; 0 cancels the message.
     #[prost(uint64, tag = "4")]
     pub deliver_at_ms: u64,
     /// Id of the message; empty if it is named by its position.
@@ -45,15 +45,15 @@ pub struct Selector {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum Action {
-    /// Refused.
+    /// Invalid: the command is refused.
     Unspecified = 0,
-    /// They return to their place in the order, as if they had never failed.
+    /// The messages return to their place in the order, as if they had never failed.
     Redrive = 1,
-    /// They are done.
+    /// The messages are marked as done.
     Discard = 2,
 }
 
-/// Redrives or discards messages that are parked when it is applied.
+/// Redrives or discards the messages that are parked at the time this command is applied.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Unpark {
     /// Namespace of the queue.

@@ -1,8 +1,7 @@
 //! The contents of a log entry: a batch of commands, stamped with the leader's time.
 //!
 //! The encoding is protobuf, written by prost from the types below: fields are found by their tags,
-//! and byte fields of a decoded batch are slices of the entry. Tags are frozen. Prost skips unknown
-//! ones, so what is added belongs to a new version: see [`crate::versions`].
+//! and byte fields of a decoded batch are slices of the entry. Tags are frozen. Prost skips unknown tags, so any new field needs a new format version: see [`crate::versions`].
 
 use bytes::Bytes;
 
@@ -72,14 +71,14 @@ pub use user::{ApiToken, Caller, Grant, Permission, PutUser, Resource, Scram, Su
 /// after the commands.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Batch {
-    /// The format version needed to read it. This must always be the first field: see
+    /// The format version needed to read the entry. This must always be the first field: see
     /// [`crate::versions::of_entry`].
     #[prost(uint32, tag = "1")]
     pub format_version: u32,
     /// The leader's clock when it proposed the entry, in milliseconds since 1970.
     #[prost(uint64, tag = "2")]
     pub time_ms: u64,
-    /// Applied in this order, each atomically.
+    /// The commands, applied in order. Each one is atomic.
     #[prost(message, repeated, tag = "3")]
     pub commands: Vec<Command>,
 }
@@ -119,7 +118,7 @@ pub struct Tick {}
 /// See [`Op::GiveNodeIds`].
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct GiveNodeIds {
-    /// The highest id among the members. The founding members got theirs before the log existed.
+    /// The highest id among the members. The founding members got their ids before the log existed.
     #[prost(uint64, tag = "1")]
     pub above: u64,
     /// How many ids to allocate; 0 only records `above`.
@@ -130,8 +129,7 @@ pub struct GiveNodeIds {
 /// See [`Op::BeginEpoch`].
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct BeginEpoch {
-    /// The new minimum for positions, tokens, key versions and session ids. It is above any that
-    /// the lost history may have issued.
+    /// The new minimum for positions, tokens, key versions and session ids. It is above any number that the lost history may have issued.
     #[prost(uint64, tag = "1")]
     pub numbers_from: u64,
 }

@@ -2,11 +2,11 @@
 
 use crate::limits::{IDEMPOTENCY_KEYS_DEFAULT, KV_BYTES_MAX, KV_BYTES_PER_KEY, KV_KEYS_MAX};
 
-/// Starts the KV keys that record idempotency keys. Its first character is a Unicode noncharacter,
+/// The prefix of the KV keys that record idempotency keys. Its first character is a Unicode noncharacter,
 /// which applications do not use and which sorts after all their keys.
 pub const IDEMPOTENCY_PREFIX: &str = "\u{10FFFF}once/";
 
-/// Keys that only record a refused Kafka topic. Since version 7, they are deleted with their
+/// The prefix of the KV keys that only record that a Kafka topic was refused. Since version 7, these keys are deleted with their
 /// namespace.
 pub const REFUSED_TOPIC_PREFIX: &str = "$kafka/refused/";
 
@@ -16,7 +16,7 @@ pub struct PutNamespace {
     /// Its name.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// Refused unless it is the namespace's revision; 0: there is no such namespace yet.
+    /// The namespace's current revision, or 0 if it does not exist yet. Any other value is refused.
     #[prost(uint64, tag = "2")]
     pub revision: u64,
     /// The new quotas; `None` deletes the namespace.
@@ -54,7 +54,7 @@ pub struct Quotas {
 }
 
 impl Quotas {
-    /// The limit on keys in the KV that is in force.
+    /// The effective limit on keys in the KV.
     pub fn keys_max(&self) -> u64 {
         if self.keys == 0 {
             KV_KEYS_MAX
@@ -68,7 +68,7 @@ impl Quotas {
         self.keys.saturating_mul(KV_BYTES_PER_KEY).max(KV_BYTES_MAX)
     }
 
-    /// The limit on idempotency keys that is in force.
+    /// The effective limit on idempotency keys.
     pub fn idempotency_keys_max(&self) -> u64 {
         if self.idempotency_keys == 0 {
             IDEMPOTENCY_KEYS_DEFAULT

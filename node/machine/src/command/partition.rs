@@ -9,41 +9,39 @@ use crate::reply::Refusal;
 /// Creates a partitioned queue, or raises the number of a queue's partitions.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct PartitionQueue {
-    /// The queue. With `raises`, only its namespace and name count.
+    /// The queue. With `raises`, only its namespace and name are used.
     #[prost(message, required, tag = "1")]
     pub create: CreateQueue,
-    /// How many partitions it is to have.
+    /// The queue's new number of partitions.
     #[prost(uint32, tag = "2")]
     pub partitions: u32,
-    /// The queue exists.
+    /// If set, the command raises the partition count of an existing queue instead of creating one.
     #[prost(bool, tag = "3")]
     pub raises: bool,
     /// The caller accepts that keys move to other partitions.
     #[prost(bool, tag = "4")]
     pub remaps_keys: bool,
-    /// The leader found that the namespace has too few partitions. The command is then only
-    /// checked, and refused.
+    /// Set by the leader if the namespace has too few partitions. The command is then checked for other errors, but always refused.
     #[prost(bool, tag = "5")]
     pub lacks_partitions: bool,
-    /// A queue that already has this number does not take over the local keys. Since version 7.
+    /// If set, a queue that already has this many partitions does not take over the namespace's local KV keys. Since version 7.
     #[prost(bool, tag = "6")]
     pub is_idempotent: bool,
 }
 
-/// Delivers the oldest parcels of one outbox to their target partition, which skips any that it
-/// already has.
+/// Delivers the oldest parcels of one outbox to their target partition, which skips any parcels that it already has.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Relay {
     /// The target, as `namespace@partition`.
     #[prost(string, tag = "1")]
     pub namespace: String,
-    /// The partition that sends them.
+    /// The partition that sends the parcels.
     #[prost(uint32, tag = "2")]
     pub source: u32,
     /// A [`Cargo`].
     #[prost(enumeration = "Cargo", tag = "3")]
     pub cargo: i32,
-    /// Empty for definitions and joins, and for messages that are routed by subject.
+    /// The queue that the parcels are for. Empty for definitions and joins, and for messages that are routed by subject.
     #[prost(string, tag = "4")]
     pub queue: String,
     /// In ascending order.
@@ -71,9 +69,9 @@ pub struct AvoidPartitions {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum Cargo {
-    /// Messages that belong in the target.
+    /// Messages that belong in the target partition.
     Placed = 0,
-    /// Messages for a queue that the source does not have. Partition 0 passes them on.
+    /// Messages for a queue that the source partition does not have. Partition 0 passes them on.
     Unplaced = 1,
     /// Each parcel is one encoded [`Definition`].
     Definitions = 2,
@@ -82,8 +80,7 @@ pub enum Cargo {
 }
 
 impl Cargo {
-    /// Whether its target may pass messages on. The source then keeps a parcel until those have
-    /// arrived too.
+    /// Whether the target partition may pass messages on to further partitions. The source then keeps each parcel until those messages have arrived there too.
     pub fn is_passed_on(self) -> bool {
         matches!(self, Self::Unplaced | Self::Joins)
     }
@@ -105,82 +102,79 @@ pub struct Parcel {
     /// As in [`super::Publish`].
     #[prost(uint32, tag = "4")]
     pub attributes: u32,
-    /// They are dead letters or forwarded copies.
+    /// Whether the messages are dead letters or forwarded copies.
     #[prost(bool, tag = "5")]
     pub is_forwarded: bool,
-    /// An exchange chose their queue. They are fitted to it, and discarded if it has been deleted.
+    /// Whether an exchange chose the messages' queue. If so, they are adapted to that queue's options, and discarded if the queue has been deleted.
     #[prost(bool, tag = "6")]
     pub is_routed: bool,
     /// For placed and routed messages: the id of their queue in partition 0.
     #[prost(uint64, tag = "7")]
     pub origin: u64,
-    /// For placed messages: the number of the source's latest definition of their queue. They wait
-    /// until the target has it too.
+    /// For placed messages: the number of the source's latest definition of their queue. The messages wait until the target partition has that definition too.
     #[prost(uint64, tag = "8")]
     pub defined: u64,
-    /// It is the message of a fan-in or an event. Since version 7.
+    /// Whether the parcel holds the message of a fan-in or an event. Since version 7.
     #[prost(bool, tag = "9")]
     pub is_join: bool,
-    /// On a step: its source still has earlier messages for its queue. On that step's stored
-    /// message: it is not relayed until those have left. Since version 7.
+    /// Set on a join step if its source partition still holds earlier messages for the step's queue. Also set on the stored parcel with that step's message, which is not relayed until the earlier messages have left. Since version 7.
     #[prost(bool, tag = "10")]
     pub is_behind: bool,
 }
 
-/// The queues that a subject is routed to, as partition 0 told the leader of another.
+/// The queues that a subject is routed to, as reported by partition 0 to another partition's leader.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct SubjectRoute {
     /// The subject.
     #[prost(string, tag = "1")]
     pub subject: String,
-    /// Their names.
+    /// The names of the queues.
     #[prost(string, repeated, tag = "2")]
     pub queues: Vec<String>,
 }
 
-/// A queue that exchanges route messages to, as partition 0 told the leader of another.
+/// A queue that messages reach through exchanges, as reported by partition 0 to another partition's leader.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct ExchangeRoute {
     /// Its name.
     #[prost(string, tag = "1")]
     pub queue: String,
-    /// Ascending indexes among all messages that the transaction publishes through exchanges.
+    /// The indexes of the queue's messages, in ascending order, among all messages that the transaction publishes through exchanges.
     #[prost(uint32, repeated, tag = "2")]
     pub numbers: Vec<u32>,
-    /// Its id in partition 0. A later queue of its name gets none of them.
+    /// The queue's id in partition 0. A later queue with the same name gets none of these messages.
     #[prost(uint64, tag = "3")]
     pub id: u64,
 }
 
 impl Parcel {
-    /// The number after that of its last message.
+    /// One past the number of the parcel's last message.
     pub fn end(&self) -> u64 {
         self.number.saturating_add(self.lengths.len() as u64)
     }
 }
 
-/// Deletes parcels that all their targets have.
+/// Deletes parcels that all their target partitions have received.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct TrimRelayed {
-    /// Their first numbers. Those that are gone are skipped.
+    /// The first number of each parcel. Parcels that were already deleted are skipped.
     #[prost(uint64, repeated, tag = "1")]
     pub numbers: Vec<u64>,
 }
 
-/// All settings of a partitioned queue after a change. A partition adopts them, unless it has newer
-/// ones.
+/// All settings of a partitioned queue after a change. A partition adopts these settings unless it has newer ones.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Definition {
     /// The queue.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// The partitions from this one on do not have it; 0: it was deleted.
+    /// The queue's partition count: partitions from this number on do not have the queue. 0 means that the queue was deleted.
     #[prost(uint32, tag = "2")]
     pub partitions: u32,
     /// The number of partitions by which the namespace's local KV keys are placed.
     #[prost(uint32, tag = "3")]
     pub key_partitions: u32,
-    /// Its own settings.
+    /// The settings of the queue itself.
     #[prost(message, required, tag = "4")]
     pub queue: QueueSettings,
     /// Sorted by name.
@@ -190,7 +184,7 @@ pub struct Definition {
     /// name.
     #[prost(uint64, tag = "6")]
     pub origin: u64,
-    /// The number of the last definition from before a data loss that the sender has.
+    /// The number of the sender's last definition from before a data loss.
     #[prost(uint64, tag = "7")]
     pub known: u64,
     /// Partition 0 has lost the definitions between `known` and this number, if there were any.
@@ -199,17 +193,17 @@ pub struct Definition {
     /// The subscriptions that this change created, updated or deleted.
     #[prost(string, repeated, tag = "9")]
     pub changed_subs: Vec<String>,
-    /// The definition before this change, with only those subscriptions. Absent if nothing has
+    /// The definition before this change, with only the subscriptions in `changed_subs`. Absent if nothing has
     /// changed.
     #[prost(message, optional, boxed, tag = "10")]
     pub before: Option<Box<Definition>>,
-    /// If it is returned to partition 0: the number of the outdated definition that it answers.
+    /// In a definition that a partition sends back to partition 0: the number of the outdated definition that prompted it.
     #[prost(uint64, tag = "11")]
     pub answers: u64,
-    /// Set if it is a log queue.
+    /// The log settings, if the queue is a log queue.
     #[prost(message, optional, tag = "12")]
     pub log: Option<super::LogSettings>,
-    /// How many partitions of a log queue may have given out offsets before. Since version 7.
+    /// How many partitions of a log queue may already have issued offsets. Since version 7.
     #[prost(uint32, tag = "13")]
     pub used_partitions: u32,
 }
@@ -238,13 +232,13 @@ pub struct SubDefinition {
     /// Whether it is paused.
     #[prost(bool, tag = "7")]
     pub is_paused: bool,
-    /// Where it starts in a partition that does not have it yet.
+    /// Where the subscription starts in a partition that does not have it yet.
     #[prost(message, required, tag = "8")]
     pub start: Start,
 }
 
 impl Op {
-    /// The namespace and the queue or exchange, if the operation changes a definition.
+    /// The namespace and name of the queue or exchange whose definition this operation changes, if any.
     pub fn defines(&self) -> Option<(&str, &str)> {
         let (namespace, name) = match self {
             Op::CreateQueue(one) => (&one.namespace, &one.name),
@@ -269,7 +263,7 @@ impl Op {
         Some((namespace, name))
     }
 
-    /// The namespace of a change that is relayed if its queue is partitioned.
+    /// The operation's namespace, if this kind of change is relayed to the other partitions of a partitioned queue.
     pub(crate) fn relayed_namespace(&mut self) -> Option<&mut String> {
         Some(match self {
             Op::DeclareQueue(one) => &mut one.create.namespace,

@@ -17,8 +17,7 @@ pub struct OpenProducer {
     /// Identifies the client that opens it: 16 random bytes.
     #[prost(bytes = "bytes", tag = "4")]
     pub holder: Bytes,
-    /// The session to resume, as returned in [`crate::reply::ProducerOpened`]. Refused if it has
-    /// ended or has another holder by now. 0 takes the session over, or creates it.
+    /// The session to resume, as returned in [`crate::reply::ProducerOpened`]. Refused if that session has ended or now has another holder. A value of 0 takes the session over, or creates it.
     #[prost(uint64, tag = "5")]
     pub resume: u64,
 }
@@ -69,8 +68,7 @@ pub struct Publish {
 }
 
 impl Publish {
-    /// Packs encoded messages for [`Publish::lengths`] and [`Publish::messages`]. They should have
-    /// passed [`crate::admit`], which rejects any length that would saturate a `u32` here.
+    /// Packs encoded messages for [`Publish::lengths`] and [`Publish::messages`]. The messages should have passed [`crate::admit`], which rejects any length that would saturate a `u32` here.
     pub fn pack(messages: &[impl AsRef<[u8]>]) -> (Vec<u32>, Bytes) {
         let mut packed = BytesMut::with_capacity(messages.iter().map(|m| m.as_ref().len()).sum());
         let mut lengths = Vec::with_capacity(messages.len());

@@ -15,7 +15,7 @@ pub struct QueueSettings {
     /// Maximum encoded bytes of messages in any one subscription.
     #[prost(uint64, tag = "4")]
     pub max_bytes: u64,
-    /// An [`OnFull`]; only with one of the limits.
+    /// An [`OnFull`]; requires `max_length` or `max_bytes`.
     #[prost(enumeration = "OnFull", tag = "5")]
     pub on_full: i32,
     /// The retention policy.
@@ -24,15 +24,14 @@ pub struct QueueSettings {
     /// The size limit of its trace, in bytes.
     #[prost(uint64, tag = "7")]
     pub trace_bytes: u64,
-    /// A [`Compression`]. A command that leaves it unspecified keeps that of an existing queue.
+    /// A [`Compression`]. If a command leaves it unspecified, an existing queue keeps its current compression.
     /// Since version 6.
     #[prost(enumeration = "Compression", tag = "8")]
     pub compression: i32,
 }
 
 impl QueueSettings {
-    /// These settings, keeping the existing queue's compression unless they ask for a different
-    /// one.
+    /// Returns these settings, but with the existing queue's compression unless they specify a different one.
     pub(crate) fn for_existing(self, existing: &Self) -> Self {
         let keeps = match (self.compression(), existing.compression()) {
             (Compression::Unspecified, _) | (Compression::Lz4, Compression::Unspecified) => {
@@ -57,7 +56,7 @@ pub enum Compression {
     None = 1,
     /// Fast.
     Lz4 = 2,
-    /// Smaller, for more CPU time.
+    /// Compresses better than LZ4, but uses more CPU time.
     Zstd = 3,
 }
 
@@ -79,7 +78,7 @@ pub struct Retain {
     /// Keeps a batch until this many messages follow it; 0: no limit.
     #[prost(uint64, tag = "4")]
     pub count: u64,
-    /// Keeps the latest message of each key. Every message needs one. Fixed when the queue is
+    /// Keeps the latest message of each key. Every message then needs a key. Fixed when the queue is
     /// created.
     #[prost(bool, tag = "5")]
     pub latest_per_key: bool,
@@ -125,13 +124,13 @@ pub struct Settings {
     /// How many messages of one key may be leased at once; only with [`Order::Key`].
     #[prost(uint32, tag = "8")]
     pub per_key_inflight: u32,
-    /// Messages are acknowledged before they are sent: at most once.
+    /// If set, messages are acknowledged before they are sent, so each is delivered at most once.
     #[prost(bool, tag = "9")]
     pub auto_ack: bool,
     /// The maximum backlog, in messages; 0: no limit.
     #[prost(uint64, tag = "10")]
     pub max_lag: u64,
-    /// An [`OnFull`]: what happens to a publish that would make it lag further; only with
+    /// An [`OnFull`]: what happens to a publish that would grow the backlog beyond `max_lag`; only with
     /// `max_lag`.
     #[prost(enumeration = "OnFull", tag = "11")]
     pub on_lag: i32,
@@ -148,7 +147,7 @@ pub enum Order {
     Unspecified = 0,
     /// Competing consumers; a returned message keeps its position.
     None = 1,
-    /// One active consumer; nothing overtakes.
+    /// One active consumer; no message overtakes an earlier one.
     Total = 2,
     /// Strict order within each key; different keys run in parallel.
     Key = 3,
@@ -160,13 +159,13 @@ pub enum Order {
 pub enum OnExhausted {
     /// The default: [`OnExhausted::Park`].
     Unspecified = 0,
-    /// It is parked, and blocks no other message.
+    /// The message is parked, and blocks no other message.
     Park = 1,
-    /// It is parked, together with the later messages of its key; only with [`Order::Key`].
+    /// The message is parked, together with the later messages of its key; only with [`Order::Key`].
     ParkKey = 2,
-    /// It is parked in place, and blocks the messages ordered after it. Not with [`Order::None`].
+    /// The message is parked in place, and blocks the messages ordered after it. Not with [`Order::None`].
     Block = 3,
-    /// It is done.
+    /// The message is discarded and counts as done.
     Discard = 4,
 }
 
@@ -176,7 +175,7 @@ pub enum OnExhausted {
 pub enum OnFull {
     /// The default: [`OnFull::Reject`].
     Unspecified = 0,
-    /// It is refused.
+    /// The publish is refused.
     Reject = 1,
     /// The oldest messages are dropped, even if they are leased.
     DropOldest = 2,

@@ -13,8 +13,7 @@ use crate::versions::BATCHED;
 
 /// Tag of [`Batch::commands`].
 const COMMANDS_TAG: u32 = 3;
-/// Grouping its messages may make an entry slightly longer, so one near the size limit is left as
-/// it is.
+/// The largest entry whose messages are grouped. Grouping may make an entry slightly longer, so an entry near the size limit is left as it is.
 const GROUPED_BYTES_MAX: usize = COMMAND_BYTES_MAX / 4;
 
 /// A command with its encoded length and its weight, which are computed once.
@@ -29,7 +28,7 @@ impl Measured {
     /// Measures a command, with or without a caller.
     ///
     /// # Errors
-    /// It exceeds the size limit for commands.
+    /// The command exceeds the size limit for commands.
     pub fn of(command: impl Into<Command>) -> Result<Self, Refusal> {
         let command = command.into();
         let weight = command.op.as_ref().map_or(0, Op::weight);
@@ -42,19 +41,17 @@ impl Measured {
         })
     }
 
-    /// Its size in an entry, in bytes.
+    /// The command's size in an entry, in bytes.
     pub fn bytes(&self) -> usize {
         1 + encoded_len_varint(self.bytes as u64) + self.bytes
     }
 
-    /// Rows that it may touch: see [`Op::weight`].
+    /// The number of rows that the command may touch: see [`Op::weight`].
     pub fn weight(&self) -> u64 {
         self.weight
     }
 
-    /// Compresses the batches that it publishes. `setting` gets the namespace and queue of each,
-    /// with its lengths and bytes. Only the entries of [version 6](crate::versions::OUTBOXES) may
-    /// hold the result.
+    /// Compresses the batches that the command publishes. `setting` is called with each batch's namespace and queue, lengths and bytes, and returns the compression to use. The result may be written only in entries of [version 6](crate::versions::OUTBOXES) or later.
     pub fn compress(
         &mut self,
         policy: Policy,
@@ -91,8 +88,7 @@ impl Measured {
 }
 
 impl Batch {
-    /// Encodes an entry with these commands. [`crate::versions::read`] decodes it to the same batch
-    /// as the output of [`Batch::encode`].
+    /// Encodes an entry with these commands. [`crate::versions::read`] decodes this entry and the output of [`Batch::encode`] to the same batch.
     pub fn pack(format_version: u32, time_ms: u64, mut commands: Vec<Measured>) -> Bytes {
         let head = Batch {
             format_version,

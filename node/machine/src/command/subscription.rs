@@ -66,7 +66,7 @@ pub struct CreateSub {
     /// Its forward rules.
     #[prost(message, required, tag = "7")]
     pub forward: Forward,
-    /// Its consumers are Kafka clients, which use no local keys. Since version 7.
+    /// Whether the subscription is a Kafka share group. Its consumers then use no local KV keys. Since version 7.
     #[prost(bool, tag = "8")]
     pub is_share_group: bool,
 }
@@ -90,7 +90,7 @@ pub struct UpdateSub {
     /// The new filter; `None` matches every message.
     #[prost(message, optional, tag = "5")]
     pub filter: Option<Filter>,
-    /// Refused unless it is the settings' revision; 0 replaces any.
+    /// The current revision of the settings. Any other value is refused, except 0, which skips the check.
     #[prost(uint64, tag = "6")]
     pub revision: u64,
     /// The new forward rules.
@@ -125,7 +125,7 @@ pub struct Pause {
     /// Name of the subscription; empty means `default`.
     #[prost(string, tag = "3")]
     pub name: String,
-    /// False resumes.
+    /// True pauses the subscription, and false resumes it.
     #[prost(bool, tag = "4")]
     pub paused: bool,
 }
@@ -143,7 +143,7 @@ pub struct Seek {
     /// Name of the subscription; empty means `default`.
     #[prost(string, tag = "3")]
     pub name: String,
-    /// Where it continues.
+    /// Where the subscription continues.
     #[prost(message, required, tag = "4")]
     pub to: Start,
 }
@@ -157,24 +157,22 @@ pub struct SubOptions {
     /// Maximum deliveries per `rate_period_ms`.
     #[prost(uint32, tag = "2")]
     pub rate: u32,
-    /// Only with `rate`; by default a second.
+    /// The period of the rate limit. Requires `rate`, and defaults to one second.
     #[prost(uint64, tag = "3")]
     pub rate_period_ms: u64,
-    /// Maximum deliveries at once after an idle period. Only with `rate`; by default 100 ms worth,
-    /// and at least one.
+    /// Maximum deliveries at once after an idle period. Requires `rate`. Defaults to the deliveries allowed in 100 ms, and at least one.
     #[prost(uint32, tag = "4")]
     pub burst: u32,
     /// Maximum messages leased at the same time.
     #[prost(uint32, tag = "5")]
     pub max_concurrency: u32,
-    /// The limits apply to each value of this header, a *tenant*, instead of the whole
-    /// subscription.
+    /// A header name. If set, the limits apply separately to each value of this header (a *tenant*) instead of to the whole subscription.
     #[prost(string, tag = "6")]
     pub limit_per: String,
 }
 
 impl SubOptions {
-    /// With the defaults filled in.
+    /// Returns these options with the defaults filled in.
     #[must_use]
     pub fn resolved(mut self) -> Self {
         if self.rate != 0 && self.rate_period_ms == 0 {

@@ -4,10 +4,8 @@
 //! In a row, `c` is the operation's message:
 //! - `reply`: the typed result for [`Ask`]; absent if no client proposes the operation.
 //! - `validate`: checks that need no state.
-//! - `precheck`: refusals that the leader can find without an entry. `Ok(())` for operations that
-//!   clients repeat until they are done, whose reply depends on the log order, and for small ones
-//!   that rarely fail.
-//! - `weight`: rows that it may touch; see [`crate::weight`].
+//! - `precheck`: refusals that the leader can find without an entry. It is `Ok(())` for operations that clients repeat until they are done, since their reply depends on the log order, and for small operations that rarely fail.
+//! - `weight`: the number of rows that the operation may touch; see [`crate::weight`].
 //! - `audit`: the audit event, its namespace and its subject.
 //!
 //! Tags are frozen. A new row needs a new format version: see [`crate::versions`].
@@ -326,8 +324,7 @@ operations! {
         audit: acts::on_queue(Act::CreateExchange, &c.namespace, &c.name),
         access: Access::Queue(Manage, &c.name),
     }
-    /// Deletes an exchange. The reply is false if bindings are left, and the command has to be
-    /// repeated.
+    /// Deletes an exchange. The reply is false if bindings remain, in which case the command must be repeated.
     31 RemoveExchange {
         reply: bool = Reply::ExchangeRemoved { is_gone } => is_gone,
         validate: validate::queue(&c.namespace, "name", &c.name),
@@ -466,7 +463,7 @@ operations! {
         audit: None,
         access: Access::Queue(Manage, &c.queue),
     }
-    /// Deletes the start of a log queue. The reply is its first offset.
+    /// Deletes the start of a log queue. The reply is the log's new first offset.
     45 TrimLog {
         reply: u64 = Reply::Sought { position } => position,
         validate: validate::queue(&c.namespace, "queue", &c.queue),
@@ -476,7 +473,7 @@ operations! {
         audit: acts::on_queue(Act::PurgeQueue, &c.namespace, &c.queue),
         access: Access::Queue(Manage, &c.queue),
     }
-    /// Sets the partitions that messages without a key avoid.
+    /// Sets the partitions that are skipped when a message has no key.
     46 AvoidPartitions {
         validate: validate::avoid_partitions(c),
         precheck: Ok(()),

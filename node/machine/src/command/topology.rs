@@ -29,20 +29,19 @@ pub struct QueueOptions {
     /// Exchanges cap priorities at this value; 0: no limit.
     #[prost(uint32, tag = "4")]
     pub max_priority: u32,
-    /// Exchanges give a message without a key the value of this header; if empty, its routing key.
+    /// The header whose value becomes the key of a message that arrives through an exchange without one. If the header name is empty, the routing key is used.
     #[prost(string, optional, tag = "5")]
     pub key_header: Option<String>,
     /// Where the `default` subscription sends the messages that it gives up on.
     #[prost(message, optional, tag = "6")]
     pub dead_letter: Option<DeadLetter>,
-    /// Exchanges give a message without an id the value of this header.
+    /// The header whose value becomes the id of a message that arrives through an exchange without one.
     #[prost(string, optional, tag = "7")]
     pub id_header: Option<String>,
     /// The queue's length limits apply to ready messages only. Since version 6.
     #[prost(message, optional, tag = "8")]
     pub ready_limit: Option<ReadyLimit>,
-    /// Of the `default` subscription's consumers that are not passive, only the oldest gets
-    /// messages. Fixed when the queue is created. Since version 6.
+    /// If set, only the oldest non-passive consumer of the `default` subscription gets messages. Fixed when the queue is created. Since version 6.
     #[prost(bool, tag = "9")]
     pub single_active: bool,
     /// Exchanges reset priorities at or below this value to 0. Since version 6.
@@ -57,7 +56,7 @@ pub struct ReadyLimit {
     /// A `max_length` of 1 stands for 0, which the settings cannot express.
     #[prost(bool, tag = "1")]
     pub zero_length: bool,
-    /// The same for `max_bytes`.
+    /// A `max_bytes` of 1 stands for 0, which the settings cannot express.
     #[prost(bool, tag = "2")]
     pub zero_bytes: bool,
 }
@@ -65,7 +64,7 @@ pub struct ReadyLimit {
 /// A dead-letter exchange.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct DeadLetter {
-    /// Its name; empty: the routing key names a queue.
+    /// The exchange's name. If it is empty, the routing key names a queue.
     #[prost(string, tag = "1")]
     pub exchange: String,
     /// Replaces the message's routing keys.
@@ -82,12 +81,12 @@ pub struct DeclareQueue {
     /// Its options.
     #[prost(message, required, tag = "2")]
     pub options: QueueOptions,
-    /// Replaces the options of an existing queue, and creates none. Since version 6.
+    /// If set, the command replaces the options of an existing queue, and never creates a queue. Since version 6.
     #[prost(bool, tag = "3")]
     pub replace: bool,
 }
 
-/// Restarts the time after which an unused queue expires.
+/// Restarts the timer after which an unused queue expires.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RenewQueue {
     /// The namespace.
@@ -98,7 +97,7 @@ pub struct RenewQueue {
     pub name: String,
 }
 
-/// Deletes a queue under conditions.
+/// Deletes a queue, optionally only if it is unused or empty.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RemoveQueue {
     /// The namespace.
@@ -107,10 +106,10 @@ pub struct RemoveQueue {
     /// The queue.
     #[prost(string, tag = "2")]
     pub name: String,
-    /// Refused if it has consumers.
+    /// If set, the deletion is refused if the queue has consumers.
     #[prost(bool, tag = "3")]
     pub if_unused: bool,
-    /// Refused if it has messages that are neither leased nor parked.
+    /// If set, the deletion is refused if the queue has messages that are neither leased nor parked.
     #[prost(bool, tag = "4")]
     pub if_empty: bool,
 }
@@ -119,13 +118,13 @@ pub struct RemoveQueue {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum ExchangeKind {
-    /// Those whose key equals a routing key.
+    /// The bindings whose key equals one of the message's routing keys.
     Direct = 0,
-    /// All.
+    /// All bindings.
     Fanout = 1,
-    /// Those whose pattern matches a routing key: `*` is one word, and `#` any number of words.
+    /// The bindings whose pattern matches a routing key: `*` is one word, and `#` any number of words.
     Topic = 2,
-    /// Those whose headers it has.
+    /// The bindings whose header rules the message satisfies.
     Headers = 3,
 }
 
@@ -135,10 +134,10 @@ pub struct Exchange {
     /// An [`ExchangeKind`].
     #[prost(enumeration = "ExchangeKind", tag = "1")]
     pub kind: i32,
-    /// It is deleted with its last binding.
+    /// Whether the exchange is deleted when its last binding is removed.
     #[prost(bool, tag = "2")]
     pub auto_delete: bool,
-    /// Clients cannot publish to it.
+    /// If set, clients cannot publish to the exchange.
     #[prost(bool, tag = "3")]
     pub internal: bool,
     /// The exchange for messages that match no binding; empty: none.
@@ -147,7 +146,7 @@ pub struct Exchange {
     /// Metadata for users and gateways.
     #[prost(message, repeated, tag = "5")]
     pub labels: Vec<Label>,
-    /// Messages that are published to it are delayed by their `x-delay` header. Since version 6.
+    /// If set, messages published to the exchange are delayed by their `x-delay` header. Since version 6.
     #[prost(bool, tag = "6")]
     pub delays: bool,
 }
@@ -164,13 +163,13 @@ pub struct DeclareExchange {
     /// Its settings.
     #[prost(message, required, tag = "3")]
     pub exchange: Exchange,
-    /// Replaces the alternate exchange and the labels of an existing one, and creates none. Since
+    /// If set, the command replaces an existing exchange's alternate exchange and labels, and never creates an exchange. Since
     /// version 6.
     #[prost(bool, tag = "4")]
     pub replace: bool,
 }
 
-/// Deletes an exchange and its bindings. If they are many, it takes several commands.
+/// Deletes an exchange and its bindings. An exchange with many bindings takes several commands to delete.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RemoveExchange {
     /// The namespace.
@@ -179,7 +178,7 @@ pub struct RemoveExchange {
     /// The exchange.
     #[prost(string, tag = "2")]
     pub name: String,
-    /// Refused if it is the source of a binding.
+    /// If set, the deletion is refused if the exchange is the source of a binding.
     #[prost(bool, tag = "3")]
     pub if_unused: bool,
 }
@@ -202,7 +201,7 @@ pub struct Binding {
     /// What a headers exchange compares.
     #[prost(message, repeated, tag = "5")]
     pub headers: Vec<HeaderRule>,
-    /// One matching header is enough.
+    /// If set, one matching header is enough. Otherwise all must match.
     #[prost(bool, tag = "6")]
     pub match_any: bool,
     /// Labels distinguish bindings that route the same way. Since version 6.
@@ -216,7 +215,7 @@ pub struct HeaderRule {
     /// Its name.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// Its value; none: any.
+    /// The required value; `None` accepts any value.
     #[prost(string, optional, tag = "2")]
     pub value: Option<String>,
 }
@@ -230,20 +229,20 @@ pub struct Bind {
     /// The binding.
     #[prost(message, required, tag = "2")]
     pub binding: Binding,
-    /// Removes it, if it exists.
+    /// If set, the command removes the binding, if it exists, instead of adding it.
     #[prost(bool, tag = "3")]
     pub remove: bool,
 }
 
-/// Which failed publishes to exchanges a transaction skips and reports, instead of being refused.
+/// Which failures a transaction tolerates when it publishes to exchanges. A tolerated publish is skipped and reported, and the transaction is not refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum Tolerance {
-    /// None.
+    /// No failure is tolerated.
     None = 0,
-    /// Those that reach no queue.
+    /// Tolerates messages that reach no queue.
     Unroutable = 1,
-    /// Also those that a queue rejects. Other queues still get them.
+    /// Also tolerates messages that a queue rejects. Other queues still get them.
     Rejected = 2,
 }
 
@@ -255,7 +254,6 @@ pub enum Role {
     Shared = 0,
     /// The subscription's only consumer.
     Exclusive = 1,
-    /// It polls, or finishes its leases: it counts neither for the queue's lifetime nor for
-    /// exclusivity.
+    /// A consumer that only polls or finishes its leases. It does not keep the queue alive, and is ignored when exclusivity is checked.
     Passive = 2,
 }

@@ -4,21 +4,21 @@ use bytes::Bytes;
 
 use super::SettleRange;
 
-/// Keys that begin with this hold schedules. Only the leader writes them.
+/// The prefix of the KV keys that hold schedules. Only the leader writes them.
 pub const SCHEDULE_PREFIX: &str = "$schedule/";
 
 /// Atomically settles leases, cancels messages, removes parked messages, publishes and writes keys.
 /// Nothing happens unless every part succeeds and every requirement holds.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Transact {
-    /// Namespace of everything in it.
+    /// The namespace of everything in the transaction.
     #[prost(string, tag = "1")]
     pub namespace: String,
-    /// The producer session that deduplicates it, as returned in [`crate::reply::ProducerOpened`];
+    /// The producer session that deduplicates the transaction, as returned in [`crate::reply::ProducerOpened`];
     /// 0: none.
     #[prost(uint64, tag = "2")]
     pub producer: u64,
-    /// Refused unless it is the session's epoch.
+    /// The session's current epoch. Any other value is refused.
     #[prost(uint64, tag = "3")]
     pub epoch: u64,
     /// The transaction's unique number in the session, at least 1. These numbers are independent of
@@ -43,7 +43,7 @@ pub struct Transact {
     /// Failure reasons, which the ranges of `settle` refer to by number.
     #[prost(string, repeated, tag = "10")]
     pub reasons: Vec<String>,
-    /// Messages that are not due yet, to cancel after the leases are settled.
+    /// Delayed messages to cancel after the leases are settled.
     #[prost(message, repeated, tag = "11")]
     pub cancel: Vec<Cancel>,
     /// Parked messages to remove from their subscriptions, after the cancels.
@@ -52,20 +52,20 @@ pub struct Transact {
     /// A [`Tolerance`](super::Tolerance). Since version 5.
     #[prost(enumeration = "super::Tolerance", tag = "13")]
     pub tolerance: i32,
-    /// Progress and results for some of `settle`. Since version 6.
+    /// Progress and results for some of the leases in `settle`. Since version 6.
     #[prost(message, repeated, tag = "14")]
     pub reports: Vec<Report>,
-    /// The routes of its subjects, for a partition other than 0, which stores no routes. Since
+    /// The queues that the transaction's subjects are routed to. Needed in partitions other than 0, because only partition 0 stores routes. Since
     /// version 6.
     #[prost(message, repeated, tag = "15")]
     pub routes: Vec<super::SubjectRoute>,
-    /// Likewise, the queues that its exchanges route to. Since version 6.
+    /// The queues that the transaction's messages reach through exchanges. Needed in partitions other than 0. Since version 6.
     #[prost(message, repeated, tag = "16")]
     pub exchange_routes: Vec<super::ExchangeRoute>,
     /// Steps of fan-ins and events, applied after all other parts. Since version 7.
     #[prost(message, repeated, tag = "17")]
     pub joins: Vec<super::Join>,
-    /// A [`QuotaUse`], for its keys. Only the node sets it. Since version 7.
+    /// A [`QuotaUse`] for the keys that the transaction writes. Only the node sets it. Since version 7.
     #[prost(enumeration = "QuotaUse", tag = "18")]
     pub quota_use: i32,
 }
@@ -76,10 +76,9 @@ pub struct Transact {
 pub enum QuotaUse {
     /// The keys must fit within the quotas.
     Normal = 0,
-    /// The keys help to drain the namespace, so its messages are not counted and its KV gets a
-    /// reserve.
+    /// The keys help to drain the namespace, so stored messages do not count against the quota, and the KV may exceed its quota by a fixed reserve.
     Reserve = 1,
-    /// The keys finish work that has begun, and barely grow.
+    /// The quotas do not apply, because the keys finish work that has already begun and add little data.
     Exempt = 2,
 }
 
@@ -87,10 +86,10 @@ pub enum QuotaUse {
 /// is ignored if the message has no id, or its subscription keeps no status.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Report {
-    /// Index in [`Transact::settle`]. That range has one message.
+    /// The index of the lease in [`Transact::settle`]. Its range must have exactly one message.
     #[prost(uint32, tag = "1")]
     pub nth: u32,
-    /// Any bytes.
+    /// The result or progress, as opaque bytes.
     #[prost(bytes = "bytes", tag = "2")]
     pub value: Bytes,
 }
@@ -116,8 +115,7 @@ pub struct Cancel {
     pub in_any_state: bool,
 }
 
-/// A parked message that a transaction removes from a subscription. It is done there, and the
-/// messages that it blocked continue, including those parked with its key.
+/// A parked message that a transaction removes from a subscription. The message counts as done in that subscription. The messages that it blocked become deliverable again, including any that were parked with its key.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct TakeParked {
     /// The queue.
@@ -134,7 +132,7 @@ pub struct TakeParked {
 /// A requirement of a transaction.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Require {
-    /// The transaction is refused if this is missing or unknown.
+    /// The condition. The transaction is refused if it is missing or unknown.
     #[prost(oneof = "Condition", tags = "1, 2, 3, 4")]
     pub condition: Option<Condition>,
 }
@@ -142,16 +140,16 @@ pub struct Require {
 /// See [`Require`].
 #[derive(Clone, PartialEq, Eq, Hash, prost::Oneof)]
 pub enum Condition {
-    /// A key of the KV has a version.
+    /// A KV key is at the given version.
     #[prost(message, tag = "1")]
     Version(RequireVersion),
-    /// A queue ends at a position.
+    /// A queue's last message is at the given position.
     #[prost(message, tag = "2")]
     Tail(RequireTail),
     /// A subscription's backlog is below a given length.
     #[prost(message, tag = "3")]
     LengthBelow(RequireLengthBelow),
-    /// Leases are current.
+    /// The given leases are still held.
     #[prost(message, tag = "4")]
     Held(LeaseRange),
 }
@@ -173,7 +171,7 @@ pub struct RequireTail {
     /// The queue.
     #[prost(string, tag = "1")]
     pub queue: String,
-    /// Position of the last message that was published to it; 0: none ever was.
+    /// Position of the last message that was published to the queue; 0 if nothing was ever published.
     #[prost(uint64, tag = "2")]
     pub position: u64,
 }

@@ -11,7 +11,7 @@ pub struct PutUser {
     /// Name of the user.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// Refused unless it is the user's revision; 0: there is no such user yet.
+    /// The user's current revision, or 0 if the user does not exist yet. Any other value is refused.
     #[prost(uint64, tag = "2")]
     pub revision: u64,
     /// The complete user record; `None` deletes the user.
@@ -32,7 +32,7 @@ pub struct User {
     /// Everything that the user may do.
     #[prost(message, repeated, tag = "3")]
     pub grants: Vec<Grant>,
-    /// For Kafka's SASL/SCRAM, at most one for each hash. Since version 6.
+    /// Credentials for Kafka's SASL/SCRAM, at most one for each hash function. Since version 6.
     #[prost(message, repeated, tag = "4")]
     pub scram: Vec<Scram>,
 }
@@ -132,7 +132,7 @@ pub enum Permission {
     Admin = 6,
 }
 
-/// The user that a command was proposed for, and the revision of that user that authorized it.
+/// The user that a command was proposed for, and the revision of the user record against which the command was authorized.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
 pub struct Caller {
     /// Id of the user; 0: anonymous, while the cluster has no users.
@@ -154,25 +154,25 @@ pub enum Subject<'a> {
     Subjects(&'a str),
     /// A key of the KV.
     Key(&'a str),
-    /// Every key that begins with this.
+    /// Every key with this prefix.
     Keys(&'a str),
     /// Anything in the namespace.
     Some,
 }
 
 impl Grant {
-    /// Whether it permits an action in a namespace.
+    /// Whether this grant permits an action in a namespace.
     pub fn permits(&self, namespace: &str, permission: Permission, subject: Subject<'_>) -> bool {
         self.applies_in(namespace)
             && (self.gives(Permission::Admin) || self.gives(permission) && self.covers(subject))
     }
 
-    /// Whether it is for this namespace, or for the namespace of this partition.
+    /// Whether this grant applies to `namespace`, ignoring any partition suffix in the name.
     pub fn applies_in(&self, namespace: &str) -> bool {
         self.namespace == "*" || self.namespace == quorate_terms::partitions::split(namespace).0
     }
 
-    /// Whether its pattern matches, whatever it permits.
+    /// Whether this grant's pattern matches `subject`, regardless of its permissions.
     pub fn covers(&self, subject: Subject<'_>) -> bool {
         let is = |resource: Resource| self.resource == resource as i32;
         let begins = |name: &str| {
@@ -194,7 +194,7 @@ impl Grant {
         }
     }
 
-    /// Whether it gives this permission.
+    /// Whether this grant includes the permission.
     pub fn gives(&self, permission: Permission) -> bool {
         self.permissions.contains(&permission.into())
     }

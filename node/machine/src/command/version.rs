@@ -11,8 +11,7 @@ use crate::limits::{NAME_BYTES_MAX, REASON_BYTES_MAX};
 use crate::reply::Refusal;
 
 impl Op {
-    /// Refuses what the versions before [`EXCHANGES`](crate::versions::EXCHANGES) refuse, or cannot
-    /// read.
+    /// Refuses an operation that versions before [`EXCHANGES`](crate::versions::EXCHANGES) would refuse or could not read.
     ///
     /// # Errors
     /// [`Refusal::Invalid`], which says to finalize the upgrade.
@@ -47,7 +46,7 @@ impl Op {
         }
     }
 
-    /// Refuses what the versions before [`OUTBOXES`](crate::versions::OUTBOXES) cannot read.
+    /// Refuses an operation that versions before [`OUTBOXES`](crate::versions::OUTBOXES) cannot read.
     ///
     /// # Errors
     /// [`Refusal::Invalid`], which says to finalize the upgrade.
@@ -120,7 +119,7 @@ impl Op {
         })
     }
 
-    /// Refuses what the versions before [`JOINS`](crate::versions::JOINS) cannot read.
+    /// Refuses an operation that versions before [`JOINS`](crate::versions::JOINS) cannot read.
     ///
     /// # Errors
     /// [`Refusal::Invalid`], which says to finalize the upgrade.

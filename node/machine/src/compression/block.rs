@@ -5,8 +5,7 @@
 //! 24 heads | data
 //! ```
 //!
-//! The data is an LZ4 block or a Zstandard frame of the encoded messages, and the checksum is that
-//! of the result. The heads repeat what the state machine needs of each message, uncompressed: the
+//! The data is an LZ4 block or a Zstandard frame of the encoded messages, and the checksum covers the decompressed bytes. The heads repeat what the state machine needs of each message, uncompressed: the
 //! length of its body (varint), then the length (varint) and bytes of its fields other than the
 //! body and the content type.
 
@@ -18,18 +17,18 @@ use crate::command::Compression;
 use crate::limits::PUBLISH_BYTES_MAX;
 use crate::store::StoreError;
 
-/// No encoded message begins with 0, which is not a valid protobuf tag.
+/// Marks a compressed block. No encoded message can begin with these bytes, because 0 is not a valid protobuf tag.
 pub(super) const MAGIC: [u8; 3] = *b"\0QZ";
 const HEADER_BYTES: usize = 24;
 const BODY_TAG: u32 = 5;
 const CONTENT_TYPE_TAG: u32 = 6;
-/// Higher levels cost the leader much more time than they save space.
+/// The Zstandard level. Higher levels cost the leader much more time, and save little space.
 const ZSTD_LEVEL: i32 = 1;
 
 /// A block whose header is valid. Its contents are checked when they are read.
 #[derive(Clone, Copy)]
 pub(super) struct Block<'a> {
-    /// All of it, with the header.
+    /// The whole block, including the header.
     pub(super) stored: &'a [u8],
     pub(super) plain_bytes: usize,
     pub(super) heads: &'a [u8],
@@ -62,7 +61,7 @@ impl<'a> Block<'a> {
         })
     }
 
-    /// Appends the messages to `out`. It never writes more than the header states.
+    /// Decompresses the block and appends its messages to `out`. Never writes more bytes than the header states.
     pub(super) fn decompress(&self, out: &mut Vec<u8>) -> Result<(), StoreError> {
         let from = out.len();
         out.resize(from + self.plain_bytes, 0);
@@ -82,12 +81,12 @@ pub(super) fn damaged() -> StoreError {
     StoreError("a compressed message block is damaged".into())
 }
 
-/// What the state machine needs of a message.
+/// The part of a message that the state machine needs to read.
 #[derive(Clone, Default)]
 pub(crate) struct Head {
     /// The encoded message. It may lack its body and content type.
     pub(crate) fields: Bytes,
-    /// The length of its body, if `fields` lacks it.
+    /// The length of the message's body, if the body is omitted from `fields`.
     pub(crate) body_bytes: Option<u32>,
 }
 
@@ -112,7 +111,7 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    /// `None` if the setting asks for no compression.
+    /// Creates a writer, or returns `None` if the setting asks for no compression.
     pub(super) fn new(setting: Compression) -> Option<Self> {
         let zstd = match setting {
             Compression::None => return None,
@@ -130,7 +129,7 @@ impl Writer {
     /// Compresses messages for the next [`Writer::finish`], and returns their size without the
     /// heads.
     pub(super) fn compress(&mut self, plain: &[u8]) -> Option<usize> {
-        // Enough for either codec.
+        // This capacity is enough for either codec.
         let capacity = lz4_flex::block::get_maximum_output_size(plain.len()) + 128;
         self.data.resize(capacity.max(self.data.len()), 0);
         match &mut self.zstd {
@@ -139,7 +138,7 @@ impl Writer {
         }
     }
 
-    /// Appends the block of the messages that were compressed last. `None` if one is malformed.
+    /// Appends a block with the most recently compressed messages to `out`. Returns `None` if a message is malformed.
     pub(super) fn finish(
         &mut self,
         lengths: &[u32],

@@ -13,7 +13,7 @@ use crate::store::{Read, StoreError};
 #[derive(Clone, Default)]
 pub(crate) struct Body {
     stored: Bytes,
-    /// The block that was last read in part, with its plain offset. Readers go message by message.
+    /// Caches the last partially read block, decompressed, with its plain offset. This helps because readers fetch one message at a time.
     last: RefCell<Option<(usize, Bytes)>>,
     heads: OnceCell<Vec<Head>>,
 }
@@ -42,7 +42,7 @@ impl Body {
         heads.get(index).map(|head| head.fields.clone())
     }
 
-    /// A range of the plain bytes: a slice of a plain row, or else a buffer of its own.
+    /// Returns a range of the uncompressed bytes. This is a slice of the row if the row is plain, and a new buffer otherwise.
     pub(crate) fn plain(&self, range: Range<usize>) -> Result<Bytes, StoreError> {
         self.read(range, |offset, block| {
             let mut last = self.last.borrow_mut();
@@ -64,7 +64,7 @@ impl Body {
         })
     }
 
-    /// `load` decompresses the blocks that the range covers only in part.
+    /// Reads a range of the uncompressed bytes. `load` decompresses the blocks that the range covers only in part.
     fn read(
         &self,
         range: Range<usize>,

@@ -1,7 +1,7 @@
 //! Compressed batches (`docs/adr/025-compression.md`).
 //!
 //! The messages of a command, and the body row of a chunk, are either plain or a sequence of
-//! [blocks](block). Their first bytes show which. Lengths and offsets always count plain bytes.
+//! [blocks](block). The first bytes tell the two forms apart. Lengths and offsets always count plain bytes.
 //! Only the leader compresses, before it proposes an entry, so replicas need not agree on a
 //! compressor.
 
@@ -25,17 +25,17 @@ pub(crate) use body::Body;
 /// Which batches are compressed, and how they are divided.
 #[derive(Clone, Copy, Debug)]
 pub struct Policy {
-    /// A smaller batch stays plain.
+    /// Batches smaller than this are not compressed.
     pub batch_bytes_min: usize,
     /// The plain size of a block, unless one message is larger. Reading a message decompresses its
     /// block.
     pub block_bytes: usize,
-    /// Whether a batch stays plain unless it shrinks by an eighth.
+    /// If set, a batch is stored compressed only if that shrinks it by at least an eighth.
     pub must_shrink: bool,
 }
 
 impl Policy {
-    /// What a leader uses.
+    /// The policy that a leader uses.
     pub const DEFAULT: Self = Self {
         batch_bytes_min: 4096,
         block_bytes: 64 * 1024,
@@ -52,7 +52,7 @@ impl Policy {
 /// How much of a large batch is compressed first, to find out cheaply whether it is incompressible.
 const SAMPLE_BYTES: usize = 16 * 1024;
 
-/// Compresses plain messages. `None` if they are to stay as they are.
+/// Compresses plain messages. Returns `None` if they should stay uncompressed.
 pub fn compress(
     setting: Compression,
     policy: Policy,
@@ -84,7 +84,7 @@ pub fn compress(
     (!policy.must_shrink || out.len() <= plain.len() - plain.len() / 8).then(|| out.into())
 }
 
-/// How many of the messages the next block holds. Empty ones never begin a block.
+/// How many of these messages go into the next block. Empty messages never begin a block.
 fn block_messages(lengths: &[u32], block_bytes: usize) -> usize {
     let mut bytes = 0;
     let fits = |length: &&u32| {
@@ -116,7 +116,7 @@ fn blocks(mut stored: &[u8]) -> impl Iterator<Item = (usize, Block<'_>)> {
     })
 }
 
-/// The plain size of messages, as their headers state it.
+/// The uncompressed size of stored messages. For compressed messages, it is read from the block headers.
 pub(crate) fn plain_bytes(stored: &[u8]) -> usize {
     if is_compressed(stored) {
         blocks(stored).map(|(_, block)| block.plain_bytes).sum()
@@ -166,7 +166,7 @@ pub(crate) fn heads(stored: &Bytes) -> impl Iterator<Item = Head> {
     })
 }
 
-/// All messages, plain.
+/// Returns all messages, uncompressed.
 ///
 /// # Errors
 /// A block is damaged.

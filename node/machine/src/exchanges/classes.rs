@@ -1,10 +1,7 @@
 //! Sorts waiting dead letters into classes, so that an unroutable one blocks only others of its
 //! class.
 //!
-//! A class is a hash of the routing keys and of the headers that bindings match on. A new binding
-//! can name another header. The source queue then appends that name to its list, and each class
-//! splits into finer ones as its outbox is retried. Until then later dead letters wait in the
-//! coarser class, which keeps the order.
+//! A class is a hash of the routing keys and of the headers that bindings match on. A new binding can match on an additional header. The source queue then appends that header to its `class_headers`, and each class splits into finer classes when its outbox is retried. Until the split, later dead letters wait in the coarser class, which preserves their order.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +15,7 @@ use crate::tables::key;
 use crate::tables::row::{Class, Unsent};
 use crate::tx::Tx;
 
-/// The classes of a message by each prefix of `names`, coarsest first.
+/// Computes a message's class for each prefix of the header list `names`, coarsest first.
 fn classes(message: &Message, names: &[String]) -> Vec<Class> {
     let keys = message.routing_keys();
     let mut hash = 0;
@@ -51,7 +48,7 @@ pub(crate) fn by_keys(message: &Message) -> Class {
     classes(message, &[]).swap_remove(0)
 }
 
-/// The class, finer than `of.class`, in which earlier dead letters like this one are waiting.
+/// Finds a class of this message that is finer than `of.class` and already has dead letters waiting in it.
 pub(crate) fn waiting<S: Store>(
     tx: &mut Tx<'_, S>,
     of: &Unsent,
@@ -80,8 +77,7 @@ pub(crate) fn waiting<S: Store>(
     Ok(None)
 }
 
-/// The class for a dead letter that has to wait. `named` lists the headers that the bindings on its
-/// path match on.
+/// The class for a dead letter that has to wait. `named` lists the headers that are matched by the bindings on the dead letter's path.
 pub(crate) fn finest<S: Store>(
     tx: &mut Tx<'_, S>,
     of: &Unsent,

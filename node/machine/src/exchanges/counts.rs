@@ -1,5 +1,4 @@
-//! Counts the bindings under a prefix. A prefix with many gets a counter, so that adding one does
-//! not read them all.
+//! Counts the bindings under a key prefix. A prefix with many bindings gets a counter row, so that adding a binding does not have to read them all.
 
 use super::rows_under;
 use crate::limits::BINDINGS_MAX;
@@ -8,11 +7,10 @@ use crate::tables::{Key, key, row};
 use crate::tx::Tx;
 use crate::versions::OUTBOXES;
 
-/// A prefix gets its counter when it has this many rows, and keeps it until it has none.
+/// A prefix gets its counter when it has this many rows, and keeps the counter until its last row is removed.
 const COUNTED_FROM: u64 = 32;
 
-/// Reads the counter without charging the work budget, because entries of earlier versions did not
-/// read it.
+/// Reads the counter without charging the work budget, because entries of earlier versions did not read it and must use the same budget when replayed.
 fn counter<S: Store>(tx: &Tx<'_, S>, prefix: &Key) -> Result<Option<u64>, StoreError> {
     row::get_u64(tx.rows.uncounted(), &key::binding_count(prefix))
 }
@@ -24,7 +22,7 @@ pub(crate) fn of<S: Store>(tx: &Tx<'_, S>, prefix: &Key) -> Result<u64, StoreErr
     )
 }
 
-/// Updates the counter after a row was added to `before` existing ones.
+/// Updates the counter after a row was added. `before` is the previous number of rows.
 pub(crate) fn added<S: Store>(
     tx: &mut Tx<'_, S>,
     prefix: &Key,

@@ -14,7 +14,7 @@ pub(crate) struct DeadRoutes {
     pub working: Targets,
     /// The queues that only stopped bindings lead to, in the order of their names.
     pub stopped: Vec<String>,
-    /// The headers that the bindings on its path match on.
+    /// The headers that are matched by the bindings on the dead letter's path.
     pub headers: BTreeSet<String>,
     pub delay_ms: u64,
 }

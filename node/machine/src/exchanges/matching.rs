@@ -8,7 +8,7 @@ use quorate_terms::routing::{DEATH_HEADER, Death, MORE_HEADERS_HEADER, unpack_he
 use crate::command::{Binding, ExchangeKind, HeaderRule};
 use crate::message::Message;
 
-/// Leading words of a pattern that count for its lookup key.
+/// The maximum number of a pattern's leading words that go into its lookup key.
 const PREFIX_WORDS: usize = 4;
 
 /// The lookup key of a binding: its key, or the words before a pattern's first wildcard.
@@ -45,13 +45,12 @@ fn prefix(key: &str, words: usize) -> &str {
         .map_or(key, |(end, _)| &key[..end])
 }
 
-/// The headers of a message that bindings see, by name. A value that is too long to compare is
-/// missing.
+/// The headers of a message that bindings see, by name. Values that are too long to compare are omitted.
 #[derive(Default)]
 pub(super) struct Headers<'m>(BTreeMap<&'m [u8], BTreeSet<&'m [u8]>>);
 
 impl<'m> Headers<'m> {
-    /// `with_derived` adds the packed headers, and those that AMQP consumers get for a dead letter.
+    /// Collects a message's headers. `with_derived` adds the packed headers, and the headers that AMQP consumers get for a dead letter.
     pub(super) fn of(message: &'m Message, with_derived: bool) -> Self {
         let mut all = Self::default();
         for header in &message.headers {
@@ -114,12 +113,12 @@ pub(super) fn matches(
     }
 }
 
-/// An empty key has no words.
+/// Splits a key or pattern into its dot-separated words. An empty key has no words.
 fn words(text: &str) -> impl Iterator<Item = &str> + Clone {
     text.split('.').skip(text.is_empty().into())
 }
 
-/// Backtracks only to the last `#`, so that no pattern takes exponential time.
+/// Whether a routing key matches a topic pattern. Backtracks only to the last `#`, so that no pattern takes exponential time.
 fn matches_topic(pattern: &str, key: &str) -> bool {
     let mut pattern = words(pattern);
     let mut key = words(key);

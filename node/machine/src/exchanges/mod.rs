@@ -21,7 +21,7 @@ use crate::tables::row::{self, OwnedExchange};
 use crate::tables::{Key, key};
 use crate::versions::OUTBOXES;
 
-/// Every namespace has these.
+/// The built-in exchanges, which exist in every namespace.
 pub(crate) const BUILT_IN: [(&str, ExchangeKind); 5] = [
     ("amq.direct", ExchangeKind::Direct),
     ("amq.fanout", ExchangeKind::Fanout),
@@ -54,7 +54,7 @@ pub(crate) fn get(rows: &impl Read, namespace: u32, name: &str) -> Result<OwnedE
     find(rows, namespace, name)?.ok_or_else(|| Refusal::UnknownExchange(name.into()).into())
 }
 
-/// A limit on bindings, in an entry of this version.
+/// The limit on bindings for an entry of this version: `limit` since version 6, and `BINDINGS_MAX` before.
 pub(crate) fn limit_in(version: u32, limit: u64) -> u64 {
     if version >= OUTBOXES {
         limit

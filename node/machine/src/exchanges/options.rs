@@ -1,4 +1,4 @@
-//! The options of a queue, and what they change in a message from an exchange.
+//! The options of a queue, and how they modify a message that arrives through an exchange.
 
 use bytes::Bytes;
 
@@ -27,7 +27,7 @@ pub(crate) fn remove<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<(), St
     tx.rows.delete(&key::options(id))
 }
 
-/// Fits messages to a queue, since their publisher does not know where they end up.
+/// Adapts a message's priority, time to live, key and id to a queue. A client that publishes to an exchange cannot do that, because it does not know the queue.
 pub(crate) struct Adapter(QueueSettings, QueueOptions);
 
 impl Adapter {
@@ -38,7 +38,7 @@ impl Adapter {
         ))
     }
 
-    /// `None` if the message fits as it is.
+    /// Returns the adapted message, or `None` if it needs no change.
     pub(crate) fn adapt(&self, message: &Message) -> Option<Message> {
         let Self(settings, options) = self;
         let priority = message.priority.min(match options.max_priority {

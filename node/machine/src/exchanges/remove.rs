@@ -1,4 +1,4 @@
-//! Removes bindings, and the auto-delete exchanges that lose their last one.
+//! Removes bindings, and any auto-delete exchange that loses its last binding.
 
 use bytes::Bytes;
 
@@ -54,7 +54,7 @@ pub(crate) fn bindings<S: Store>(
     Ok(())
 }
 
-/// Removes one binding and nothing else. Returns its source.
+/// Removes one binding and nothing else. Returns the name of its source exchange.
 pub(crate) fn binding<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -88,7 +88,7 @@ pub(crate) fn exchange<S: Store>(
     namespace: u32,
     name: &str,
 ) -> Result<(), StoreError> {
-    // Not charged to the work budget, because entries of earlier versions must touch the same
+    // This read is not charged to the work budget, because entries of earlier versions must touch the same
     // number of rows as before.
     let charged_bytes =
         find(tx.rows.uncounted(), namespace, name)?.map_or(0, |row| row.charged_bytes);

@@ -25,7 +25,7 @@ use crate::tables::{QueueId, key};
 use crate::tx::Tx;
 use crate::versions::OUTBOXES;
 
-/// Queues in the order of their names.
+/// The queues that a message is routed to, sorted by name.
 pub(crate) type Targets = Rc<[(String, QueueId)]>;
 
 /// Routes the messages of one command, with a bound on the work for all of them.
@@ -36,10 +36,10 @@ pub(crate) struct Walk<'m> {
     ignores_owners: bool,
     has_met_stopped: bool,
     is_dead_letter: bool,
-    /// For a dead letter: the headers that the bindings on its path match on.
+    /// For a dead letter: the headers that are matched by the bindings on its path.
     headers: BTreeSet<String>,
     bindings: BTreeMap<Vec<u8>, Vec<OwnedBinding>>,
-    /// Results that did not depend on headers, by exchange and routing keys.
+    /// Cached routing results, by exchange and routing keys. Results that depend on headers are not cached.
     known: BTreeMap<(Cow<'m, str>, Vec<Cow<'m, str>>), Targets>,
     /// The exchanges seen so far that delay messages.
     delaying: BTreeSet<String>,
@@ -61,7 +61,7 @@ impl<'m> Walk<'m> {
         }
     }
 
-    /// Permits an internal exchange, and more queues, because outboxes spread the work.
+    /// Creates a walk for routing a dead letter. Unlike a publish, a dead letter may start at an internal exchange. Since version 6 it may also exceed the limit on queues per message, because outboxes spread the work over several entries.
     pub(super) fn of_dead_letter<S: Store>(tx: &Tx<'_, S>, namespace: u32) -> Self {
         Self {
             is_dead_letter: true,
@@ -69,7 +69,7 @@ impl<'m> Walk<'m> {
         }
     }
 
-    /// Also follows bindings that are stopped because their owners lack permission.
+    /// Makes the walk also follow bindings that are stopped because their owners lack permission.
     pub(super) fn ignoring_owners(self) -> Self {
         Self {
             ignores_owners: true,
@@ -81,8 +81,7 @@ impl<'m> Walk<'m> {
         self.has_met_stopped
     }
 
-    /// The headers that decide where a dead letter goes, once its [targets](Self::targets) are
-    /// known.
+    /// The headers that decide where a dead letter goes. Call this after [`targets`](Self::targets).
     pub(super) fn into_headers(self) -> BTreeSet<String> {
         self.headers
     }
@@ -147,7 +146,7 @@ impl<'m> Walk<'m> {
         Ok(targets)
     }
 
-    /// The delay that its exchange gives a message, once its [targets](Self::targets) are known.
+    /// The delay for a message that was published to a delaying exchange, if any. Call this after [`targets`](Self::targets).
     pub(crate) fn delay_ms(&self, message: &Message) -> Option<u64> {
         if self.delaying.is_empty()
             || message.deliver_at_ms != 0
@@ -166,7 +165,7 @@ impl<'m> Walk<'m> {
         Some(delay_ms.min(DELAY_MS_MAX)).filter(|delay_ms| *delay_ms > 0)
     }
 
-    /// The names of the queues, and whether a headers exchange was on the way.
+    /// Follows the bindings from the exchange `first`. Returns the names of the queues reached, and whether the path included a headers exchange.
     fn follow<S: Store>(
         &mut self,
         tx: &Tx<'_, S>,
@@ -240,7 +239,7 @@ impl<'m> Walk<'m> {
         Ok((queues, by_headers))
     }
 
-    /// The bindings under a lookup key whose owners still have the permissions for them.
+    /// The bindings under a lookup key that are still permitted by their owners' grants.
     fn permitted_bindings<S: Store>(
         &mut self,
         tx: &Tx<'_, S>,

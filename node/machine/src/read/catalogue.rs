@@ -18,7 +18,7 @@ pub fn catalogue_progress(store: &impl Read) -> Result<Progress, StoreError> {
     Ok(row::get(store, &key::catalogue())?.unwrap_or_default())
 }
 
-/// The nodes and shards; empty before the catalogue was started.
+/// The nodes and shards; empty until the catalogue is created.
 pub fn layout(store: &impl Read) -> Result<Layout, StoreError> {
     Ok(row::get(store, &key::layout())?.unwrap_or_default())
 }
@@ -31,7 +31,7 @@ pub fn placement(store: &impl Read, name: &str) -> Result<Option<Placement>, Rea
     )?)
 }
 
-/// The shards of a namespace's partitions after the first, by partition.
+/// Maps each partition of a namespace, except partition 0, to its shard.
 pub fn partition_shards(store: &impl Read, name: &str) -> Result<BTreeMap<u32, u32>, ReadError> {
     let plain = Name::or_default("name", partitions::split(name).0)?;
     let mut found = BTreeMap::new();
@@ -57,7 +57,7 @@ pub fn partition_shards(store: &impl Read, name: &str) -> Result<BTreeMap<u32, u
     Ok(found)
 }
 
-/// Where the last namespace of this name in this shard ended.
+/// The last numbers used by this shard's previous namespace of this name.
 pub fn namespace_floor(store: &impl Read, name: &str) -> Result<Floor, ReadError> {
     let former: Option<Ends> = row::get(
         store,
@@ -67,7 +67,7 @@ pub fn namespace_floor(store: &impl Read, name: &str) -> Result<Floor, ReadError
     Ok(former.or(all.floor).unwrap_or_default().into())
 }
 
-/// All records. They mix two revisions unless [`Progress::is_whole`].
+/// Reads the whole catalogue. Its records are a mix of two revisions unless [`Progress::is_whole`] is true.
 pub fn catalogue(store: &impl Read) -> Result<Catalogue, StoreError> {
     let user = |key: &[u8], row::User { id, revision, user }| {
         Ok(UserCopy {

@@ -27,13 +27,13 @@ pub struct ConsumerInfo {
     pub session_timeout_ms: u64,
     /// How many unsettled messages it may hold.
     pub credit: u32,
-    /// How many it holds.
+    /// How many unsettled messages the consumer holds.
     pub outstanding: u64,
     /// Deliveries pause while it holds this many bytes.
     pub credit_bytes: u64,
     /// Bytes of the messages that it holds.
     pub outstanding_bytes: u64,
-    /// It has no stream. Its leases and session expire unless it reconnects.
+    /// Whether the consumer is disconnected. Its leases and session expire unless it reconnects.
     pub is_away: bool,
     /// A label for display.
     pub label: String,
@@ -65,8 +65,7 @@ pub fn consumer(store: &impl Read, consumer: u64) -> Result<Option<ConsumerInfo>
     Ok(rows::current_sub(store, &row)?.map(|sub| info(consumer, sub, row)))
 }
 
-/// The consumers of a subscription, in the order in which they were first attached: in order
-/// `total` the first gets all messages. Refused if there is no such subscription.
+/// The consumers of a subscription, sorted by when they first attached. With order `total`, the first consumer gets all messages. Refused if there is no such subscription.
 pub fn consumers_of(
     store: &impl Read,
     namespace: &str,

@@ -15,7 +15,7 @@ macro_rules! differing {
     };
 }
 
-/// The names of the differing settings. The queue's own are compared only if they are given.
+/// The names of the differing settings. The settings of the queue itself are compared only if `own` is given.
 pub fn differences(
     store: &impl Read,
     namespace: &str,

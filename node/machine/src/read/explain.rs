@@ -23,20 +23,20 @@ pub enum Obstacle {
     FanIn {
         /// Its name.
         name: String,
-        /// The children that are done.
+        /// How many children are done.
         done: u32,
-        /// All its children.
+        /// The total number of children.
         of: u32,
-        /// The first that are not done.
+        /// The indexes of the first few children that are not done.
         missing: Vec<u32>,
         /// When it times out; 0: never.
         until_ms: u64,
     },
-    /// Steps of fan-ins or events from other partitions did not fit their records.
+    /// Steps of fan-ins or events relayed from other partitions were rejected because they did not match their records.
     StepRejected {
-        /// The key of the last one's record.
+        /// The KV key of the last rejected step's record.
         name: String,
-        /// Why that one did not fit.
+        /// Why the last rejected step did not match.
         reason: String,
         /// How many of the recent rejections concern this queue.
         steps: u64,
@@ -95,9 +95,9 @@ pub enum Obstacle {
     },
     /// All messages are done.
     Empty,
-    /// The subscription has not scanned some messages yet, because it is new or was moved.
+    /// The subscription is new or was moved by a seek, and has not scanned all messages yet.
     Looking {
-        /// How many positions.
+        /// How many positions are left to scan.
         positions: u64,
     },
     /// Messages are not due yet.
@@ -105,10 +105,9 @@ pub enum Obstacle {
         /// How many.
         messages: u64,
     },
-    /// Consumers died while holding these messages, so each must go alone to an idle consumer, and
-    /// none is idle.
+    /// Consumers died while holding these messages. Each message must now be delivered alone to an idle consumer, and no consumer is idle.
     Alone {
-        /// The first of them.
+        /// The position of the first such message.
         position: u64,
         /// How many.
         messages: u64,
@@ -140,11 +139,11 @@ pub enum Obstacle {
         /// How many messages are parked with it.
         messages: u64,
     },
-    /// A key waits for a consumer that holds earlier messages of it.
+    /// Messages of a key are waiting because a consumer holds earlier messages of the same key.
     Held {
         /// The key.
         key: Bytes,
-        /// The lowest message that is held.
+        /// The position of the first held message.
         position: u64,
         /// The consumer's name.
         consumer: String,
@@ -158,7 +157,7 @@ pub enum Obstacle {
         /// How many.
         messages: u64,
     },
-    /// Messages are parked, and nothing waits for them.
+    /// Messages are parked, but block no other messages.
     Parked {
         /// How many.
         messages: u64,
@@ -169,7 +168,7 @@ pub enum Obstacle {
         messages: u64,
         /// One of the consumers.
         consumer: String,
-        /// Its first message.
+        /// The position of the first message that this consumer holds.
         position: u64,
         /// When that message's lease ends.
         until_ms: u64,
@@ -177,7 +176,7 @@ pub enum Obstacle {
 }
 
 /// A subscription's obstacles, most serious first, and its statistics. Examines at most 100 keys
-/// and consumers. The list is empty only while later entries still have deliveries to assign.
+/// and consumers. The list is empty only while deliveries are waiting for a later log entry to assign them.
 /// Refused if there is no such subscription.
 pub fn explain(
     store: &impl Read,
@@ -272,7 +271,7 @@ fn add_consumer_obstacles(
     Ok(())
 }
 
-/// Adds the retrying, parked and leased messages that block no others.
+/// Adds obstacles for the retrying, parked and leased messages that block no other messages.
 fn add_nonblocking_obstacles(
     store: &impl Read,
     id: SubId,

@@ -1,5 +1,4 @@
-//! Reads the records of fan-ins and events: where they are, whether a step fits, and which are
-//! stalled.
+//! Reads the records of fan-ins and events: where they are, whether a step would be accepted, and which fan-ins are stalled.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -69,9 +68,7 @@ pub fn step_outboxes(store: &impl Read, namespace: &str) -> Result<Vec<Outbound>
     Ok(found)
 }
 
-/// Refuses a step that this partition would refuse if the step's transaction ran here. A full queue
-/// is no reason, because a relayed step's message can wait for it. Of that message, only the
-/// outline is needed. With `removes`, the transaction first deletes the name.
+/// Refuses a step that this partition would refuse if the step's transaction ran here. A full queue does not cause a refusal, because a relayed step's message can wait for space. The message needs only the fields that decide whether its queue accepts it. If `removes` is set, the check assumes that the transaction deletes the join's record first.
 pub fn check_join(store: &impl Read, namespace: &str, join: &Join) -> Result<(), ReadError> {
     crate::validate::join(&Join {
         removes: false,
@@ -96,8 +93,7 @@ pub fn check_join(store: &impl Read, namespace: &str, join: &Join) -> Result<(),
         }
     }
     if record.is_none() || join.kind() == JoinKind::Timeout {
-        // Messages in transit may be waiting for this step's acknowledgement. Their sources limit
-        // them.
+        // Do not count pinned bytes: messages in transit may be waiting for this step's acknowledgement, and their source partitions already limit them.
         let holds = Namespace {
             pinned_bytes: 0,
             ..quotas::holds(store, id)?
@@ -106,7 +102,7 @@ pub fn check_join(store: &impl Read, namespace: &str, join: &Join) -> Result<(),
     }
     let publishes = match (join.kind(), record.as_ref()) {
         (JoinKind::Signal, _) => false,
-        // Another child may be in transit, and make this one the last.
+        // Any child may turn out to be the last and publish, because other children may be in transit.
         (JoinKind::Child, record) => {
             record.is_none_or(|it| it.open_children().is_some())
                 || lookup::whole_queue(store, namespace, &join.queue).is_ok()
@@ -126,8 +122,7 @@ pub fn check_join(store: &impl Read, namespace: &str, join: &Join) -> Result<(),
     Ok(())
 }
 
-/// Refuses a step if its queue's backlog exceeds its share. A step's source keeps it until its
-/// message has arrived, in one outbox for all queues, which a single full queue must not fill.
+/// Refuses a step if too many messages for its queue are waiting to be relayed. The source partition keeps each step until the step's message has arrived. All queues share one outbox for steps, so a single full queue must not be able to fill it.
 fn check_backlog(store: &impl Read, namespace: &str, queue: &str) -> Result<(), ReadError> {
     for outbox in outboxes(store, Some(namespace))?
         .into_iter()
@@ -163,15 +158,14 @@ fn joins_outbox(store: &impl Read, namespace: &str) -> Result<Key, ReadError> {
     ))
 }
 
-/// Whether a partition is relaying so many steps that it must refuse those for a queue with a
+/// Whether a partition is relaying so many steps that it must refuse new steps for any queue with a
 /// backlog.
 pub fn is_crowded_with_joins(store: &impl Read, namespace: &str) -> Result<bool, ReadError> {
     let outbox: Transit = row::get(store, &joins_outbox(store, namespace)?)?.unwrap_or_default();
     Ok(exceeds_share(outbox.messages, outbox.bytes))
 }
 
-/// For each of these queues and keys, the last step with such a message that a partition is
-/// relaying. The iterator is used only if there are any steps.
+/// For each given queue and message key, finds the last step that this partition is still relaying whose message has that queue and key. `messages` is consumed only if the partition is relaying any steps.
 pub fn joins_ahead<'a>(
     store: &impl Read,
     namespace: &str,
@@ -199,19 +193,18 @@ pub fn has_partitioned_queues(store: &impl Read, namespace: &str) -> Result<bool
     Ok(quotas::holds(store, lookup::namespace(store, namespace)?)?.partitioned_queues > 0)
 }
 
-/// The steps of a name that a request must not overtake.
+/// Which earlier steps for the same join a request must not overtake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Earlier {
-    /// Only its removals.
+    /// Only removals.
     Removals,
-    /// Also its signals.
+    /// Removals and signals.
     Signals,
-    /// All.
+    /// Removals and all steps.
     Steps,
 }
 
-/// The number of the outbox's last parcel in `numbers` that is a step for `key` of the kind
-/// `earlier`.
+/// Finds the outbox's last parcel within `numbers` that is for the join `key` and of a kind that `earlier` selects. Returns the parcel's number.
 pub fn last_of_name(
     store: &impl Read,
     outbox: &[u8],
@@ -245,7 +238,7 @@ fn last_tagged(
     last.map(|(place, _)| key::last_u64(&place)).transpose()
 }
 
-/// Whether a step could still complete the name: it lacks a child, its signal or its waiter.
+/// Whether a step could still complete the join under `key`, because the join lacks a child, its signal or its waiter.
 pub fn awaits_step(store: &impl Read, namespace: &str, key: &str) -> Result<bool, ReadError> {
     let id = lookup::namespace(store, namespace)?;
     let Ok(key) = KvKey::of(key) else {
@@ -256,7 +249,7 @@ pub fn awaits_step(store: &impl Read, namespace: &str, key: &str) -> Result<bool
         Found::Record(record) => return Ok(record.is_open()),
         _ => return Ok(false),
     };
-    // The record does not change when its timer fires or is cancelled.
+    // Check the timer's message too, because the record does not change when the timer fires or is cancelled.
     let Some(timer) = then.timer else {
         return Ok(false);
     };
@@ -273,15 +266,14 @@ pub fn awaits_step(store: &impl Read, namespace: &str, key: &str) -> Result<bool
     Ok(false)
 }
 
-/// Whether the namespace had partitioned queues before version 7, and so may have records in any
+/// Whether the namespace had partitioned queues before version 7, and so may have join records in any
 /// partition.
 pub fn may_have_old_joins(store: &impl Read, namespace: &str) -> Result<bool, ReadError> {
     let row = quotas::holds(store, lookup::namespace(store, namespace)?)?;
     Ok(row.partitioned_queues > 0 && !row.is_partitioned_since_joins)
 }
 
-/// The first incomplete fan-ins that a queue waits for, and the last relayed step for it that was
-/// rejected.
+/// A queue's obstacles from joins: the first few incomplete fan-ins that it waits for, and the last rejected step that was relayed for it.
 pub(super) fn obstacles(
     store: &impl Read,
     namespace: u32,

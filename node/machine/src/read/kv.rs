@@ -104,7 +104,7 @@ pub fn kept_keys(store: &impl Read, info: &NamespaceInfo) -> Result<u64, ReadErr
     Ok(info.keys.saturating_sub(disposable.len() as u64))
 }
 
-/// The first keys with the [`REFUSED_TOPIC_PREFIX`].
+/// Lists up to one page of the keys that start with [`REFUSED_TOPIC_PREFIX`].
 pub(crate) fn disposable_keys(
     store: &impl Read,
     namespace: u32,

@@ -28,11 +28,11 @@ pub use crate::tables::row::LogBounds;
 pub struct LogInfo {
     /// Its name.
     pub name: String,
-    /// Distinguishes it from earlier and later queues of the same name. Equal in all partitions.
+    /// An id that distinguishes this queue from earlier and later queues of the same name. It is the same in all partitions.
     pub origin: u64,
     /// The number of partitions, at least 1.
     pub partitions: u32,
-    /// Absent for an ordinary queue.
+    /// The log settings; `None` for an ordinary queue.
     pub settings: Option<LogSettings>,
     /// The revision of its settings.
     pub revision: u64,
@@ -40,13 +40,13 @@ pub struct LogInfo {
     pub bounds: LogBounds,
     /// Its id, as in [`Applied::queues`](crate::Applied::queues).
     pub queue: u64,
-    /// The latest event time that a log queue has had.
+    /// The latest event time of any message appended to a log queue.
     pub latest_ms: u64,
     /// The ranges of offsets that were skipped after a data loss.
     pub skipped: Vec<std::ops::Range<u64>>,
     /// When it was created in this partition.
     pub created_at_ms: u64,
-    /// It was created soon after a loss of data.
+    /// Whether the queue was created soon after a data loss, and so may replace a lost queue.
     pub may_replace_lost: bool,
 }
 
@@ -61,7 +61,7 @@ pub struct Wanted {
     pub needs_one: bool,
     /// Stops at open transactions, and skips aborted ones.
     pub is_committed: bool,
-    /// Batches whose event times are all before this may be skipped.
+    /// Batches whose event times are all before this time may be skipped.
     pub from_time_ms: u64,
 }
 
@@ -81,9 +81,9 @@ pub struct Stretch {
 /// A part of a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Records {
-    /// In order.
+    /// The messages that were read, in offset order.
     pub stretches: Vec<Stretch>,
-    /// Where the next read starts. Nothing below it is left to read.
+    /// The offset at which the next read starts. No earlier offset is left to read.
     pub next: u64,
 }
 
@@ -115,7 +115,7 @@ pub fn log(store: &impl Read, namespace: &str, queue: &str) -> Result<LogInfo, R
     )?)
 }
 
-/// A page of a namespace's queues, as [`super::queues`] gives them.
+/// A page of a namespace's queues, described as logs. Paging works as in [`super::queues`].
 pub fn logs(
     store: &impl Read,
     namespace: &str,
@@ -171,7 +171,7 @@ fn bounds(store: &impl Read, id: QueueId, row: &Queue) -> Result<LogBounds, Stor
     })
 }
 
-/// The size of a log queue from its start on. Compacted and aborted messages still count.
+/// The size of a log queue, counted from its first readable offset. Compacted and aborted messages still count.
 pub(super) fn size(store: &impl Read, id: QueueId, row: &Queue) -> Result<Stat, StoreError> {
     let LogBounds { base, start, .. } = row.log_bounds(0);
     let last_position = row.next_position - 1;
@@ -193,7 +193,7 @@ pub(super) fn size(store: &impl Read, id: QueueId, row: &Queue) -> Result<Stat, 
     Ok(stat)
 }
 
-/// The size of a partition as Kafka would have it.
+/// The size of a partition as Kafka would measure it.
 pub fn log_bytes(store: &impl Read, namespace: &str, queue: &str) -> Result<u64, ReadError> {
     let id = lookup::queue(store, namespace, queue)?;
     let row = queue_row(store, id)?;
@@ -206,8 +206,7 @@ pub fn log_bytes(store: &impl Read, namespace: &str, queue: &str) -> Result<u64,
         + size.map_or(0, |size| size.kept / log::size::BYTE))
 }
 
-/// A subscription's settings, and two numbers that distinguish it from all others that have had its
-/// name.
+/// A subscription's settings, and two numbers that distinguish it from all other subscriptions that have had the same name.
 pub fn sub_identity(
     store: &impl Read,
     namespace: &str,
@@ -340,7 +339,7 @@ impl RecordsBuilder {
     }
 }
 
-/// An offset below which all event times are before `time_ms`. Ordinary queues use the publish
+/// Returns an offset such that all earlier messages have event times before `time_ms`. Ordinary queues use the publish
 /// time.
 pub fn offset_at(
     store: &impl Read,
@@ -368,7 +367,7 @@ pub fn offset_at(
     Ok(low - base)
 }
 
-/// A partition's producers after an id and its owner, at most [`PAGE_MAX`].
+/// Lists up to [`PAGE_MAX`] of a partition's producers, starting after the producer id and owner in `after`.
 pub fn appenders(
     store: &impl Read,
     namespace: &str,

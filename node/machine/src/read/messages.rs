@@ -37,7 +37,7 @@ pub struct Stored {
 pub struct Page {
     /// The queue's id, as in [`Applied::queues`](crate::Applied::queues).
     pub queue: u64,
-    /// In order of position. A queue that retains the latest message of each key shows only those.
+    /// The messages, in order of position. If the queue retains the latest message of each key, superseded messages are omitted.
     pub messages: Vec<Stored>,
     /// The ranges of positions between `from` and `next` that are no longer stored, ascending and
     /// half-open. Superseded messages are not listed, as far as they can be distinguished from
@@ -89,7 +89,7 @@ pub fn messages(
         }
     };
     if from > end && from <= numbers_from(store)? {
-        // The reader had read messages that were then lost, and nothing follows its position yet.
+        // The reader is past the end because messages that it had read were later lost. Return an empty page until new messages arrive.
         return Ok(Page {
             queue: id.queue,
             messages: Vec::new(),
@@ -177,7 +177,7 @@ impl PageBuilder {
         self.page.next = self.page.next.max(position);
     }
 
-    /// Adds what is left of a chunk. False if not all of it fits.
+    /// Adds the remaining messages of a chunk to the page. Returns false if they do not all fit.
     fn add(
         &mut self,
         store: &impl Read,

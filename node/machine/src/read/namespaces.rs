@@ -31,7 +31,7 @@ pub struct NamespaceInfo {
     pub producers: u64,
     /// Keys in its KV.
     pub keys: u64,
-    /// Size of those keys and their values.
+    /// The size of the KV's keys and values.
     pub kv_bytes: u64,
     /// Idempotency keys that it remembers.
     pub idempotency_keys: u64,

@@ -13,8 +13,7 @@ use crate::store::{Read, StoreError};
 use crate::tables::row::{self, Relayed, StoredParcel, Via};
 use crate::tables::{Key, key};
 
-/// At the source: the first numbers of an outbox's parcels in a range, as many as fit in one
-/// [`onward`] query.
+/// Lists the first number of each of an outbox's parcels in a range, up to as many as fit in one [`onward`] query. Runs in the source partition.
 pub fn parcel_numbers(
     store: &impl Read,
     outbox: &[u8],
@@ -33,7 +32,7 @@ pub fn parcel_numbers(
     Ok(found)
 }
 
-/// The number of an outbox's first parcel from this number on.
+/// The number of the outbox's first parcel at or after `from`.
 pub fn first_parcel(
     store: &impl Read,
     outbox: &[u8],
@@ -47,7 +46,7 @@ pub fn first_parcel(
     first.map(|(order, _)| key::last_u64(&order)).transpose()
 }
 
-/// The source and number of the relayed parcel that this one came from.
+/// The source partition and number of the relayed parcel from which the parcel `number` was created.
 pub fn made_of(store: &impl Read, number: u64) -> Result<Option<(u32, u64)>, StoreError> {
     let stored = row::get::<StoredParcel>(store, &key::parcel(number))?;
     Ok(stored
@@ -58,13 +57,13 @@ pub fn made_of(store: &impl Read, number: u64) -> Result<Option<(u32, u64)>, Sto
 /// A relayed parcel with messages that have not reached their last partition yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Onward {
-    /// Its first number at its source.
+    /// The parcel's first number in its source partition.
     pub parcel: u64,
-    /// This shard's numbers for some of those messages.
+    /// This shard's numbers for some of the parcel's messages that are still in transit.
     pub span: Span,
 }
 
-/// At the target: which of these parcels of the command's outbox are still on their way.
+/// Finds which of the given parcels from `outbox` have messages that are still in transit to further partitions. Runs in the target partition.
 pub fn onward(
     store: &impl Read,
     outbox: &Relay,
@@ -92,7 +91,7 @@ pub fn onward(
     Ok(found)
 }
 
-/// The outbox's marker from before version 7, while what it passed on is in transit.
+/// The outbox's progress marker from before version 7, if messages that were passed on from that outbox are still in transit.
 fn legacy_marker(
     store: &impl Read,
     namespace: u32,
@@ -109,8 +108,7 @@ fn legacy_marker(
     let Some(span) = marker.and_then(|marker| marker.onward) else {
         return Ok(None);
     };
-    // If the source is in this shard too, the span may include its own parcels, which wait for this
-    // answer.
+    // If the source is in this shard too, the span may include the source's own parcels. Those are waiting for this answer, so ignore them.
     for placed in outboxes(store, Some(&outbox.namespace))?
         .iter()
         .filter(|it| it.queue == outbox.queue)
@@ -126,7 +124,7 @@ fn legacy_marker(
     Ok(None)
 }
 
-/// The partitions of a namespace that messages without a key avoid.
+/// The partitions of a namespace that are skipped when a message has no key.
 pub fn avoided(store: &impl Read, namespace: &str) -> Result<Vec<u32>, ReadError> {
     let place = key::avoided(lookup::namespace(store, namespace)?);
     Ok(row::get::<AvoidPartitions>(store, &place)?

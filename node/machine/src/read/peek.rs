@@ -39,9 +39,9 @@ pub struct Peeked {
     pub position: u64,
     /// Its state.
     pub state: State,
-    /// It is parked only because an earlier message of its key is.
+    /// Whether the message is parked only because an earlier message of its key is parked.
     pub with_key: bool,
-    /// Failures so far, plus one; 0 if it is done, since that is not kept.
+    /// Failures so far, plus one; 0 if the message is done, since the count is then no longer stored.
     pub attempt: u32,
     /// When it was published, by replicated time.
     pub published_at_ms: u64,
@@ -49,9 +49,9 @@ pub struct Peeked {
     pub token: u64,
     /// The label of the consumer that holds it.
     pub consumer: String,
-    /// When its lease ends, it is due, or it is ready again, by replicated time; 0 if none of them.
+    /// When the message's lease, delay or backoff ends, in replicated time; 0 in any other state.
     pub due_at_ms: u64,
-    /// Its last failures that left a reason, oldest first.
+    /// The most recent failures for which a reason was given, oldest first.
     pub failures: Vec<Failure>,
     /// The encoded [`crate::message::Message`].
     pub message: Bytes,
@@ -65,7 +65,7 @@ struct Stretch {
     state: State,
 }
 
-/// Reads messages from position `from` (0: the oldest) that are in `state`, or else not done.
+/// Reads messages from position `from` (0: the oldest) that are in `state`, or all unfinished messages if `state` is `None`.
 /// Returns at most `count` (0 means 20, more than 1000 mean 1000), and the position to continue
 /// from, which is 0 at the end of the queue. A call reads at most [`PEEK_ROWS_MAX`] rows and
 /// [`PEEK_BYTES_MAX`] bytes, so a page may be short. Refused if there is no such subscription.
@@ -122,7 +122,7 @@ pub fn peek_where(
     Ok((page.found, 0))
 }
 
-/// One message without its bytes, unless the subscription is done with it.
+/// Describes one message, without its bytes. Returns `None` if the subscription is done with it.
 pub(super) fn unfinished(
     store: &impl Read,
     id: SubId,
@@ -149,7 +149,7 @@ pub(super) fn unfinished(
         .transpose()
 }
 
-/// The longest stretch of one state that begins at `at`, which is below `tail`.
+/// The longest range of messages that starts at `at` and shares one state. `at` must be below `tail`.
 fn stretch_at(
     store: &impl Read,
     id: SubId,
@@ -247,7 +247,7 @@ impl Page {
         Ok(None)
     }
 
-    /// Makes the chunk of a position the current one; false if it is gone.
+    /// Loads the chunk that holds `position` into `self.chunk`. Returns false if the chunk was deleted.
     fn load(&mut self, store: &impl Read, position: u64) -> Result<bool, StoreError> {
         if self
             .chunk

@@ -14,7 +14,7 @@ use crate::tables::{Key, key};
 pub struct ProducerInfo {
     /// Its name.
     pub name: String,
-    /// Counts how often it was opened.
+    /// How many times the session has been opened.
     pub epoch: u64,
     /// The last sequence number that it has published; 0 if none.
     pub last_seq: u64,
@@ -79,7 +79,7 @@ pub fn producers(
     Ok((found, false))
 }
 
-/// The result of a session's transaction, while the session keeps it. Fails only if the store does.
+/// The result of a session's transaction, if its receipt is still stored. Fails only if the store does.
 pub fn receipt(
     store: &impl Read,
     producer: u64,

@@ -23,16 +23,15 @@ pub struct QueueInfo {
     pub settings: Option<(Settings, Option<Filter>, Forward)>,
     /// When it was created, by replicated time.
     pub created_at_ms: u64,
-    /// Its own settings.
+    /// The settings of the queue itself.
     pub queue: QueueSettings,
-    /// Grows with every change of them.
+    /// Grows with every change of the queue's settings.
     pub revision: u64,
     /// Patterns of the subjects that are routed to it.
     pub routes: Vec<String>,
-    /// Statistics of its `default` subscription, unless that was deleted. A log without one reports
-    /// its own size.
+    /// Statistics of its `default` subscription, unless that was deleted. A log queue without that subscription reports its own size.
     pub stat: Option<Stat>,
-    /// The number of its partitions; 0 if it has none. `stat` then needs a request that names one.
+    /// The number of partitions; 0 if the queue is not partitioned. For a partitioned queue, `stat` is set only if the request names a partition.
     pub partitions: u32,
     /// Whether it is a log queue.
     pub is_log: bool,
@@ -73,7 +72,7 @@ pub fn queues(
     })
 }
 
-/// A page of a namespace's queues, each as `read` describes it.
+/// A page of a namespace's queues, each converted by `read`.
 pub(super) fn page<T>(
     store: &impl Read,
     namespace: &str,
@@ -107,7 +106,7 @@ pub(super) fn page<T>(
     Ok((found, false))
 }
 
-/// The names of a lease's namespace and queue, unless they are deleted. It searches all of them.
+/// Looks up the names of a lease's namespace and queue by their ids; `None` if the queue was deleted. This scans all the names.
 pub fn queue_names(
     store: &impl Read,
     namespace: u32,

@@ -21,9 +21,9 @@ use crate::work::Budget;
 /// Where messages go.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Routing {
-    /// In the order of the queues' names.
+    /// The target queues with their messages, sorted by queue name.
     pub routes: Vec<ExchangeRoute>,
-    /// For each message, the delay that its exchange gives it; 0: none.
+    /// For each message, the delay that its exchange adds; 0 if there is none.
     pub delays_ms: Vec<u64>,
 }
 
@@ -106,8 +106,7 @@ pub fn routing(
     })
 }
 
-/// Discards writes, so that a query can reuse the routing code of apply, whose only write is the
-/// time.
+/// A store wrapper that discards writes, so that a query can reuse the routing code that applies entries. The only write in that code is the replicated time.
 struct ReadOnly<'a, R>(&'a R);
 
 impl<R: Read> Read for ReadOnly<'_, R> {

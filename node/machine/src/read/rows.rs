@@ -10,7 +10,7 @@ use crate::tables::key::last_u64;
 use crate::tables::row::{self, Consumer, Queue, Sub};
 use crate::tables::{Key, QueueId, SubId, key};
 
-/// A subscription by its names, with its queue's row and its own.
+/// Looks up a subscription by name. Returns its id, its queue's row and its own row.
 pub(super) fn find(
     store: &impl Read,
     namespace: &str,
@@ -30,8 +30,7 @@ pub(super) fn sub_row(store: &impl Read, id: SubId) -> Result<Sub, StoreError> {
     row::get(store, &key::sub(id))?.ok_or_else(|| StoreError(format!("{id:?} has no record")))
 }
 
-/// The current id of a consumer's subscription; `None` if it was deleted, so the consumer is about
-/// to end.
+/// The current id of a consumer's subscription; `None` if the subscription was deleted, in which case the consumer is about to end.
 pub(super) fn current_sub(
     store: &impl Read,
     consumer: &Consumer,
@@ -47,7 +46,7 @@ pub(super) fn current_sub(
         .map(|sub| SubId { sub, ..seat }))
 }
 
-/// The key at which a listing continues after the name `after`, or its start if that is empty.
+/// The key at which a listing continues after the name `after`, or the first key of the listing if `after` is empty.
 pub(super) fn key_after(all: &Key, after: &str, bytes_max: usize) -> Result<Key, Refusal> {
     let problem = || Problem::Over {
         found: after.len() as u64,

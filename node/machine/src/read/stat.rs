@@ -18,15 +18,15 @@ use crate::tables::{SubId, chunk};
 pub struct Stat {
     /// Messages that are not done.
     pub length: u64,
-    /// Those that could be leased now.
+    /// Messages that could be leased now.
     pub ready: u64,
-    /// Those that a consumer holds.
+    /// Messages that a consumer holds.
     pub leased: u64,
-    /// Those that are not due yet.
+    /// Messages that are not due yet.
     pub delayed: u64,
-    /// Those that wait for their backoff.
+    /// Messages that are waiting for their retry backoff.
     pub retrying: u64,
-    /// Those that are parked.
+    /// Messages that are parked.
     pub parked: u64,
     /// Encoded size of the messages that are not done, in bytes.
     pub bytes: u64,
@@ -47,8 +47,7 @@ pub struct Stat {
     /// Positions that a new or moved subscription has not scanned yet. Not included in the counts
     /// above.
     pub unseen: u64,
-    /// Copies that wait for their targets, of all subscriptions of the queue: not in the figures
-    /// above.
+    /// Copies that are waiting for their target queues, summed over all subscriptions of the queue. Not included in the counts above.
     pub pending_copies: u64,
 }
 
@@ -63,13 +62,13 @@ impl Stat {
     }
 }
 
-/// Counts a subscription; an empty name means `default`. Refused if it does not exist.
+/// Computes a subscription's statistics; an empty name means `default`. Refused if it does not exist.
 pub fn stat(store: &impl Read, namespace: &str, queue: &str, sub: &str) -> Result<Stat, ReadError> {
     let (id, queue, sub) = find(store, namespace, queue, sub)?;
     Ok(count(store, id, &queue, &sub)?)
 }
 
-/// Counts a subscription whose rows are known.
+/// Computes a subscription's statistics from rows that were already read.
 pub(super) fn count(
     store: &impl Read,
     id: SubId,
@@ -121,9 +120,7 @@ pub(super) fn count(
     })
 }
 
-/// The bytes that compression saves out of `bytes`, which lie between position `first` in `chunk`
-/// and the end of the queue. It uses the average ratio of that range, so it is an estimate if there
-/// are gaps.
+/// How many of `bytes` compression saves, for messages between position `first` in `chunk` and the end of the queue. The result uses the average compression ratio of that range, so it is an estimate if the messages have gaps.
 pub(super) fn saved_bytes(queue: &Queue, chunk: &Chunk, first: u64, bytes: u64) -> u64 {
     let all = queue
         .bytes_published

@@ -1,5 +1,4 @@
-//! Reads the status of a message by its id, in a number of rows that does not depend on the queue's
-//! length.
+//! Reads the status of a message by its id, at a cost that does not depend on the queue's length.
 
 use bytes::Bytes;
 
@@ -17,9 +16,9 @@ use crate::tables::{EventKind, Failures, SubId, key, row, time};
 pub struct Status {
     /// Its state and failures, without its bytes.
     pub message: Peeked,
-    /// What a consumer reported last.
+    /// The progress that a consumer last reported.
     pub progress: Bytes,
-    /// Set if its state is [`State::Done`].
+    /// How the message finished. Set if its state is [`State::Done`].
     pub finished: Option<Finished>,
 }
 
@@ -30,7 +29,7 @@ pub struct Finished {
     pub outcome: EventKind,
     /// When, by replicated time.
     pub at_ms: u64,
-    /// What came with the acknowledgement.
+    /// The result that was reported with the acknowledgement.
     pub result: Bytes,
 }
 
@@ -46,7 +45,7 @@ pub fn sub_options(
     Ok(row::get(store, &key::sub_options(id))?.unwrap_or_default())
 }
 
-/// `None` if no unfinished message has the id, and no status is kept for it. Refused if there is no
+/// The status of the latest message with this id. `None` if no unfinished message has the id and no status is kept for it. Refused if there is no
 /// such subscription.
 pub fn status(
     store: &impl Read,
@@ -113,9 +112,7 @@ fn of_row(kept: row::Status) -> Status {
     }
 }
 
-/// [`status`] as a client is to see it. A waiter whose message has left for another partition is
-/// not cancelled: it stays delayed until it arrives, and is then unknown here. One without a timer
-/// has position 0.
+/// Like [`status`], but adjusted for clients if the message waits for an event. A waiter whose message is in transit to another partition is reported as delayed instead of cancelled. Once that message arrives, the waiter is unknown in this partition. A waiter without a timer is reported at position 0.
 pub fn current_status(
     store: &impl Read,
     namespace: &str,

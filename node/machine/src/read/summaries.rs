@@ -15,7 +15,7 @@ pub struct QueueSummary {
     pub name: String,
     /// Sorted by name.
     pub subs: Vec<SubSummary>,
-    /// The number of its partitions; 0 if it has none. The statistics are those of one.
+    /// The number of partitions; 0 if the queue is not partitioned. The statistics cover only one partition.
     pub partitions: u32,
 }
 
@@ -32,7 +32,7 @@ pub struct SubSummary {
     pub stat: Stat,
 }
 
-/// Pages like [`super::queues()`].
+/// Lists a page of queue summaries. Paging works as in [`super::queues()`].
 pub fn summaries(
     store: &impl Read,
     namespace: &str,

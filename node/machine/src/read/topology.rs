@@ -27,9 +27,9 @@ pub struct Declared {
 /// Which bindings to list.
 #[derive(Clone, Copy, Debug)]
 pub enum Bindings<'a> {
-    /// Those of an exchange.
+    /// The bindings from an exchange.
     From(&'a str),
-    /// Those to a queue.
+    /// The bindings to a queue.
     ToQueue(&'a str),
 }
 
@@ -80,8 +80,7 @@ pub fn exchanges(
     Ok((found.into_iter().take(PAGE_MAX as usize).collect(), more))
 }
 
-/// A page of bindings in no particular order, and the cursor of the next page; empty: there is
-/// none.
+/// A page of bindings in no particular order, and the cursor of the next page, which is empty after the last page.
 pub fn bindings(
     store: &impl Read,
     namespace: &str,
@@ -91,8 +90,7 @@ pub fn bindings(
     page(store, namespace, which, cursor, |_| Ok(true))
 }
 
-/// Like [`bindings`], but only those that are stopped because no owner has the permissions for
-/// them. A page may be empty.
+/// Like [`bindings`], but lists only the bindings that are stopped because none of their owners has the required permissions. A page may be empty.
 pub fn stopped_bindings(
     store: &impl Read,
     namespace: &str,
@@ -105,8 +103,7 @@ pub fn stopped_bindings(
     })
 }
 
-/// Whether a queue still lacks its copies of a publish, by
-/// [`Transacted::fan_out`](crate::reply::Transacted). Copies that wait for space in their queue do
+/// Whether any queue has yet to get its copies of the publish identified by [`Transacted::fan_out`](crate::reply::Transacted). Copies that wait for space in their queue do
 /// not count.
 pub fn is_fanning_out(store: &impl Read, namespace: &str, fan_out: u64) -> Result<bool, ReadError> {
     let backlog = ops::backlog(store, lookup::namespace(store, namespace)?)?;

@@ -28,7 +28,7 @@ pub struct TraceEvent {
     pub time_ms: u64,
     /// What happened.
     pub kind: EventKind,
-    /// The subscription in which it happened. Empty if that was deleted, or for a publish or a
+    /// The subscription in which the event happened. Empty if that subscription was deleted, or for a publish or a
     /// purge, which affect all subscriptions.
     pub subscription: String,
     /// The consumer that holds or held it; 0 if the event involves no lease.
@@ -39,9 +39,9 @@ pub struct TraceEvent {
     pub attempt: u32,
     /// The consumer's label, or the name of the producer session that published the message.
     pub name: String,
-    /// The user whose command caused it; empty if there are no users, or a timer caused it.
+    /// The user whose command caused the event; empty if there are no users or a timer caused it.
     pub user: String,
-    /// Why it failed or was parked, if a reason was given.
+    /// Why the message failed or was parked, if a reason was given.
     pub reason: String,
 }
 

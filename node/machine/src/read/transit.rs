@@ -1,4 +1,4 @@
-//! Reads what waits to be relayed to other partitions.
+//! Reads the parcels that are waiting to be relayed to other partitions.
 
 use std::ops::Range;
 
@@ -20,15 +20,15 @@ use crate::{lookup, routes, shared};
 /// An outbox to other partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outbound {
-    /// Identifies it in the shard.
+    /// The outbox's row key, which identifies it within the shard.
     pub key: Bytes,
     /// The namespace, without a partition.
     pub namespace: String,
-    /// The partition that has it.
+    /// The partition that owns the outbox.
     pub source: u32,
     /// The partition that its messages are for.
     pub target: u32,
-    /// What it holds.
+    /// The kind of parcels in the outbox.
     pub cargo: Cargo,
     /// As in [`Relay`].
     pub queue: String,
@@ -41,7 +41,7 @@ pub struct Outbound {
 pub struct Waiting {
     /// The numbers of its messages.
     pub numbers: Range<u64>,
-    /// The partitions that are to get it; none if its queue was deleted.
+    /// The partitions that must receive the parcel; empty if its queue was deleted.
     pub targets: Range<u32>,
     /// For a definition: its queue.
     pub queue: String,
@@ -150,8 +150,7 @@ fn stored_parcel(store: &impl Read, number: u64) -> Result<StoredParcel, StoreEr
         .ok_or_else(|| StoreError(format!("the parcel {number} is missing")))
 }
 
-/// Builds the command that delivers as many of these parcels as fit to a partition. Trimmed ones
-/// are skipped.
+/// Builds the command that delivers these parcels to the partition `target`, with as many of them as fit. Parcels that were already trimmed are skipped.
 pub fn relay(
     store: &impl Read,
     outbox: &Outbound,
@@ -217,7 +216,7 @@ fn oldest_parcel(store: &impl Read) -> Result<u64, StoreError> {
         .map_or(Ok(0), |(place, _)| key::last_u64(&place))
 }
 
-/// Whether some of these messages have not arrived yet. Returns the outbox of the first.
+/// Finds the first parcel in `span` that is still in transit, and returns the key of its outbox. `None` if all have arrived.
 pub fn in_transit(store: &impl Read, span: Span) -> Result<Option<Bytes>, StoreError> {
     let found = store.first(&key::parcel(span.first), &key::parcel(span.last).next())?;
     found
@@ -225,7 +224,7 @@ pub fn in_transit(store: &impl Read, span: Span) -> Result<Option<Bytes>, StoreE
         .transpose()
 }
 
-/// The last definition of a queue that some partition does not have yet.
+/// The number of a queue's latest definition that has not reached all partitions yet, if any.
 pub fn defining(
     store: &impl Read,
     namespace: &str,
@@ -269,8 +268,7 @@ pub fn routed_to(
         .collect())
 }
 
-/// Refuses a message whose queue is not in this partition, or does not accept it.
-/// `attributes` are those of its batch.
+/// Refuses a message if its queue is not in this partition or does not accept the message. `attributes` are the attributes of the message's batch.
 pub fn check_target(
     store: &impl Read,
     (namespace, queue): (&str, &str),

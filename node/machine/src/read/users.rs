@@ -12,7 +12,7 @@ use crate::tables::{Key, Table, key};
 /// A user with its name.
 #[derive(Clone, Debug, PartialEq)]
 pub struct UserInfo {
-    /// The user's id. It differs if a user is recreated under the same name.
+    /// The user's id. A user that is recreated under the same name gets a new id.
     pub id: u64,
     /// Grows with every change.
     pub revision: u64,

@@ -17,7 +17,7 @@ use crate::{lookup, routes, versions};
 /// The maximum number of outboxes examined for one queue's warnings.
 const OUTBOXES_MAX: usize = 100;
 
-/// A forward rule, by its subscription and target queue, or a route, and what is wrong with it.
+/// A problem with a queue's forward rules, routes, topology or pending copies. A forward rule is identified by its subscription and target queue.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Warning {
     /// The target does not exist.
@@ -28,11 +28,11 @@ pub enum Warning {
     Cycle(String, String),
     /// The route's owner was deleted, or may not consume all its subjects.
     RouteStopped(String),
-    /// No owner of a binding from this exchange to the queue has the permissions for it.
+    /// A binding from this exchange to the queue is stopped, because none of its owners has the required permissions.
     BindingStopped(String),
-    /// No owner of this dead-letter exchange has the permissions for it.
+    /// Dead-lettering to this exchange is stopped, because none of the rule's owners has the required permissions.
     DeadLetterStopped(String),
-    /// This many copies wait for a target.
+    /// Copies are blocked. The fields are their target, their number and the reason.
     CopiesBlocked(String, u64, Blocked),
     /// A queue with a dead-letter exchange has dropped this many copies.
     CopiesDropped(u64),
@@ -52,7 +52,7 @@ pub fn warnings(
         for to in rule.rules.queues().collect::<BTreeSet<_>>() {
             let names = (rule.subscription.clone(), to.to_owned());
             if find(store, id.namespace, to)?.is_none() {
-                // Other partitions leave such copies to partition 0.
+                // Only partition 0 warns about a missing target, because the other partitions relay such copies to it.
                 if matches!(
                     quorate_terms::partitions::split(namespace).1,
                     None | Some(0)
@@ -127,7 +127,7 @@ fn topology_warnings(
     }
     let Options { options, owner, .. } = row::get(store, &key::options(id))?.unwrap_or_default();
     if let Some(DeadLetter { exchange, routing_key }) = options.dead_letter
-        // If neither is set, each message names its own queue.
+        // Without an exchange or a routing key, each message names its own queue.
         && let Some(to) = Some(exchange.clone()).filter(|name| !name.is_empty()).or(routing_key)
         && !Owners::of_topology(versions::active(store)?).may_forward(store, owner.as_ref(), queue, &to)?
     {

@@ -1,5 +1,4 @@
-//! The rows of [`Table::BodySizes`]. They hold running totals, so the size of any range takes two
-//! rows.
+//! The rows of [`Table::BodySizes`]. They hold running totals, so computing the size of any range reads at most two rows.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 
@@ -9,7 +8,7 @@ use crate::store::{Read, StoreError};
 const HEAD_BYTES: usize = 8;
 const TOTAL_BYTES: usize = 4;
 
-/// The row for a chunk with bodies of these sizes. `before`: the total of the queue's earlier rows.
+/// Encodes the row for a chunk whose message bodies have these sizes. `before` is the total of the queue's earlier rows.
 pub(crate) fn encode(before: u64, sizes: &[u32]) -> Bytes {
     let mut row = before.to_be_bytes().to_vec();
     let mut total = 0u32;
@@ -43,7 +42,7 @@ impl Sizes {
         self.first + ((self.row.len() - HEAD_BYTES) / TOTAL_BYTES) as u64
     }
 
-    /// The queue's total before a position.
+    /// The total size of the queue's message bodies before a position.
     fn before(&self, position: u64) -> u64 {
         let own = match (position.clamp(self.first, self.end()) - self.first) as usize {
             0 => 0,
@@ -53,8 +52,7 @@ impl Sizes {
     }
 }
 
-/// Size of the bodies of the stored messages `from..to`. Those from before the queue had its limit
-/// count 0.
+/// Size of the bodies of the stored messages `from..to`. Messages published before the queue had a limit on ready messages count as 0.
 pub(crate) fn total(
     rows: &impl Read,
     queue: QueueId,

@@ -4,7 +4,7 @@
 //! Layout: flags (1 byte: the bits of [`crate::message::attributes`], [`SAME_EXPIRY`],
 //! [`KEY_HASHES`] and [`FORWARDED`]), publish time (u64, ms), xxh3-128 of the body row, and encoded
 //! bytes published to the queue before this chunk (u64, with the bits [`SAVED`] and
-//! [`COMPRESSED`]). These follow if flagged: the shared expiry time (u64, ms), the bytes that
+//! [`COMPRESSED`]). The following fields are present only if flagged: the shared expiry time (u64, ms), the bytes that
 //! compression saved before this chunk (u64), and the length of the compressed body row (u32). Then
 //! comes each message's end offset (u32) in the plain body. Storing end offsets makes the size of
 //! any range one subtraction.
@@ -26,19 +26,18 @@ const HEAD_BYTES: usize = 1 + 8 + 16 + 8;
 const END_BYTES: usize = 4;
 const TIME_BYTES: usize = 8;
 const HASH_BYTES: usize = 16;
-/// A shorter message is copied for a caller that keeps it, since a slice would pin the whole entry
-/// of up to 17 MiB.
+/// Messages below this size are copied for callers that keep them, because a slice would pin the whole log entry of up to 17 MiB.
 const COPY_BELOW_BYTES: usize = 4 * 1024 * 1024;
 
-/// All messages expire at the same time, which is stored once.
+/// Flag: all messages expire at the same time, which is stored once.
 const SAME_EXPIRY: u8 = 1 << 4;
-/// The row has full key hashes, because the queue retains the latest message of each key.
+/// Flag: the row has full key hashes, because the queue retains the latest message of each key.
 const KEY_HASHES: u8 = 1 << 6;
-/// A forward rule published the messages. Since version 2.
+/// Flag: a forward rule published the messages. Since version 2.
 const FORWARDED: u8 = 1 << 7;
-/// The body row is compressed. The flags have no bit left for this. Since version 6.
+/// Set if the body row is compressed. This bit is in the `bytes_before` field, because the flags byte is full. Since version 6.
 const COMPRESSED: u64 = 1 << 63;
-/// Compression has saved bytes in earlier chunks of the queue. Since version 6.
+/// Set in the `bytes_before` field if compression has saved bytes in earlier chunks of the queue. Since version 6.
 const SAVED: u64 = 1 << 62;
 const BYTES_BEFORE_AT: usize = 25;
 
@@ -51,11 +50,11 @@ pub(crate) struct Columns {
     pub(crate) expires_ms: Vec<u64>,
     pub(crate) priorities: Vec<u8>,
     pub(crate) ids: Vec<u128>,
-    /// If not 0, when all of them expire; then `expires_ms` is empty.
+    /// The expiry time shared by all messages, or 0 if there is none. If it is set, `expires_ms` is empty.
     pub(crate) all_expire_ms: u64,
     pub(crate) key_hashes: Vec<u128>,
     pub(crate) forwarded: bool,
-    /// What compression has saved in all earlier chunks of the queue.
+    /// The bytes that compression has saved in all earlier chunks of the queue.
     pub(crate) saved_before: u64,
 }
 
@@ -88,7 +87,7 @@ fn columns_width(flags: u8) -> usize {
         .sum()
 }
 
-/// Length of what precedes the end offsets. `None` if the row is too short to tell.
+/// The length of the row's header, which precedes the end offsets. `None` if the row is too short to tell.
 fn head_bytes(row: &[u8]) -> Option<usize> {
     let bits = u64::from_be_bytes(*row.get(BYTES_BEFORE_AT..)?.first_chunk()?);
     let optional = [
@@ -205,7 +204,7 @@ impl Chunk {
         (u32::from(self.row[0]) | same) & attributes != 0
     }
 
-    /// Whether its body row lacks the shared body of its one message.
+    /// Whether the chunk has a single message whose body is shared, and so is omitted from the body row.
     pub(crate) fn is_linked(&self, body: &[u8]) -> bool {
         self.count == 1 && self.compressed_bytes().is_none() && body.len() < self.offset(self.end())
     }
@@ -252,7 +251,7 @@ impl Chunk {
         before + own * self.bytes(self.first, position) / size.max(1)
     }
 
-    /// The length of its body row, if that is compressed.
+    /// The length of the chunk's body row, or `None` if that row is not compressed.
     pub(crate) fn compressed_bytes(&self) -> Option<u64> {
         (self.u64_at(BYTES_BEFORE_AT) & COMPRESSED != 0)
             .then(|| self.u32_at(self.ends_at - END_BYTES).into())
@@ -364,8 +363,7 @@ impl Chunk {
         row.freeze()
     }
 
-    /// Where the message at `position` begins in the body row, or where the last one before it
-    /// ends.
+    /// The offset of the message at `position` in the uncompressed body. For a position past the chunk, this is the end of the last message.
     pub(crate) fn offset(&self, position: u64) -> usize {
         let index = position.saturating_sub(self.first).min(self.count()) as usize;
         if index == 0 {
@@ -400,8 +398,7 @@ impl Chunk {
         body.plain(self.offset(from)..self.offset(to))
     }
 
-    /// A message that the caller may keep, such as in a client's send queue, without pinning much
-    /// other memory.
+    /// Returns a message that does not pin much other memory, so that the caller can keep it, for example in a client's send queue.
     pub(crate) fn kept_message(&self, body: &Body, position: u64) -> Result<Bytes, StoreError> {
         Ok(copy_if_short(
             body,
@@ -461,7 +458,7 @@ pub(crate) fn at(
         return Ok(None);
     };
     let chunk = Chunk::decode(&key, row.clone())?;
-    // No other chunk begins within this one.
+    // Cache the lookup for all of this chunk's positions, since no other chunk begins within it.
     rows.remember(&key, &row, &key::chunk(id, chunk.end()));
     Ok((chunk.end() > position).then_some(chunk))
 }
@@ -497,7 +494,7 @@ pub(crate) fn bytes_of(
     Ok(last.bytes_up_to(to).saturating_sub(first.bytes_up_to(from)))
 }
 
-/// How many messages from `first` it takes to reach `bytes`: at least one, and at most `count`.
+/// The number of messages, starting at `first`, that are needed to add up to `bytes`: at least one, and at most `count`.
 pub(crate) fn count_until(
     rows: &impl Read,
     queue: QueueId,

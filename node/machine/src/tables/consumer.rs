@@ -15,8 +15,7 @@ pub(crate) struct Consumer {
     pub namespace: u32,
     #[prost(uint64, tag = "2")]
     pub queue: u64,
-    /// The subscription id under which it holds leases. If the subscription has another id by now,
-    /// the consumer has not moved to it yet.
+    /// The subscription id under which the consumer holds its leases. After the subscription gets a new id, this is the old id until the consumer is moved.
     #[prost(uint32, tag = "3")]
     pub sub: u32,
     #[prost(bytes = "bytes", tag = "4")]
@@ -25,7 +24,7 @@ pub(crate) struct Consumer {
     pub generation: u64,
     #[prost(uint32, tag = "6")]
     pub credit: u32,
-    /// The number of messages it holds. May exceed the credit if that was lowered.
+    /// The number of messages it holds. This may exceed the credit after the credit was lowered.
     #[prost(uint64, tag = "7")]
     pub outstanding: u64,
     #[prost(uint64, tag = "8")]
@@ -41,20 +40,20 @@ pub(crate) struct Consumer {
     /// Bytes of the messages that it holds.
     #[prost(uint64, tag = "12")]
     pub outstanding_bytes: u64,
-    /// It holds a suspected poison message, and gets no others meanwhile.
+    /// Whether the consumer holds a suspected poison message. It gets no other messages meanwhile.
     #[prost(bool, tag = "13")]
     pub alone: bool,
     /// Whether and how it lost its stream.
     #[prost(enumeration = "Away", tag = "14")]
     pub away: i32,
-    /// Since version 5.
+    /// The consumer's role. Since version 5.
     #[prost(enumeration = "crate::command::Role", tag = "15")]
     pub role: i32,
     #[prost(sint32, tag = "16")]
     pub priority: i32,
     #[prost(bool, tag = "17")]
     pub discards: bool,
-    /// Another consumer is the single active one.
+    /// Whether the consumer is on standby, because another consumer is the single active one.
     #[prost(bool, tag = "18")]
     pub standby: bool,
 }
@@ -93,7 +92,7 @@ impl Consumer {
         self.credit_bytes.saturating_sub(self.outstanding_bytes)
     }
 
-    /// Moves it to another subscription id, under which it holds nothing yet.
+    /// Moves the consumer to another subscription id, under which it holds nothing yet.
     pub(crate) fn begin_in(&mut self, sub: u32) {
         self.sub = sub;
         self.outstanding = 0;

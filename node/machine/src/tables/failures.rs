@@ -8,12 +8,12 @@ pub(crate) struct Failures {
     pub failures: Vec<Failure>,
     #[prost(bytes = "bytes", tag = "2")]
     pub progress: bytes::Bytes,
-    /// What it adds to its namespace's `failure_bytes`; 0 before version 7.
+    /// The bytes that this row adds to its namespace's `failure_bytes`; 0 before version 7.
     #[prost(uint64, tag = "3")]
     pub counted_bytes: u64,
 }
 
-/// Why a message failed once.
+/// One failed attempt to process a message.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Failure {
     /// When, by replicated time.
@@ -25,7 +25,7 @@ pub struct Failure {
     /// The reason that the consumer gave.
     #[prost(string, tag = "3")]
     pub reason: String,
-    /// Only the latest stack trace of a message is kept.
+    /// The stack trace. Only the latest stack trace of a message is kept.
     #[prost(string, tag = "4")]
     pub stack: String,
 }

@@ -18,8 +18,7 @@ pub(crate) struct Forwarding {
     pub owner: Option<Owner>,
 }
 
-/// Copies that are to be published: of messages at consecutive positions of one chunk, or of staged
-/// messages. See [`super::Table::Garbage`] and [`super::Table::Pending`].
+/// Copies that are waiting to be published. The originals are either staged messages or messages at consecutive positions of one chunk. See [`super::Table::Garbage`] and [`super::Table::Pending`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Unsent {
     #[prost(uint32, tag = "1")]
@@ -35,11 +34,10 @@ pub(crate) struct Unsent {
     /// The length of each message, in bytes.
     #[prost(uint32, repeated, tag = "6")]
     pub lengths: Vec<u32>,
-    /// Position of the first message of their chunk, by which its body is found. The chunk may be
-    /// deleted.
+    /// The first position of the originals' chunk, which locates the body row. The chunk row itself may already be deleted.
     #[prost(uint64, tag = "7")]
     pub chunk: u64,
-    /// Where the first of them begins in the body.
+    /// The offset of the first message in the body row.
     #[prost(uint32, tag = "8")]
     pub offset: u32,
     #[prost(uint32, tag = "9")]
@@ -48,45 +46,45 @@ pub(crate) struct Unsent {
     pub deaths: u32,
     #[prost(string, tag = "11")]
     pub reason: String,
-    /// The source names, for the headers of copies.
+    /// The names of the source queue and subscription, for the headers of copies.
     #[prost(string, tag = "12")]
     pub from_queue: String,
     #[prost(string, tag = "13")]
     pub from_subscription: String,
-    /// Name of the queue that gets them.
+    /// The name of the queue that gets the copies.
     #[prost(string, tag = "14")]
     pub to: String,
     /// The owner of the forward rule.
     #[prost(message, optional, tag = "15")]
     pub owner: Option<Owner>,
-    /// The messages were forwarded to their queue, not published by a client.
+    /// Whether the originals were themselves forwarded, instead of published by a client.
     #[prost(bool, tag = "16")]
     pub were_forwarded: bool,
-    /// They go to this exchange instead of a queue.
+    /// If set, the copies go to this exchange instead of a queue.
     #[prost(message, optional, tag = "17")]
     pub dead_letter: Option<crate::command::DeadLetter>,
     /// The queue that could not accept these staged messages at the first attempt.
     #[prost(string, tag = "18")]
     pub only: String,
-    /// The source's number of purges when they entered their outbox.
+    /// The source queue's purge count when the copies entered their outbox.
     #[prost(uint64, tag = "19")]
     pub purges: u64,
-    /// Unless 0, an exchange has routed the messages already, and this shared body holds them.
+    /// The id of the shared body that holds the messages, if an exchange has already routed them; otherwise 0.
     #[prost(uint64, tag = "20")]
     pub staged: u64,
     /// The staged messages that each queue still lacks. Each target counts as one copy.
     #[prost(message, repeated, tag = "21")]
     pub targets: Vec<Target>,
-    /// They were set aside, in an outbox for this class.
+    /// If set, the copies were moved to the separate outbox for this class.
     #[prost(message, optional, tag = "22")]
     pub class: Option<Class>,
-    /// Only stopped bindings led to the targets, so each attempt has to route the dead letter
+    /// Set if only stopped bindings led to the targets, so each attempt has to route the dead letter
     /// again.
     #[prost(bool, tag = "23")]
     pub stopped: bool,
 }
 
-/// Copies that are blocked because of their own content. Each class has its own outbox, so that it
+/// A group of copies that are blocked because of their own content. Each class has its own outbox, so that it
 /// does not hold up the others. The default class is for copies that a queue rejects as unsuitable.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Class {
@@ -100,7 +98,7 @@ pub(crate) struct Class {
 /// Staged messages for one queue.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Target {
-    /// Empty in a row that has [`Unsent::only`].
+    /// The queue's name. Empty in a row that has [`Unsent::only`].
     #[prost(string, tag = "1")]
     pub queue: String,
     /// Indexes of the messages, ascending.
@@ -124,12 +122,12 @@ impl Unsent {
         }
     }
 
-    /// Whether a client published them, so that they have no source queue.
+    /// Whether a client published the messages, in which case they have no source queue.
     pub(crate) fn is_published(&self) -> bool {
         self.staged != 0 && self.dead_letter.is_none()
     }
 
-    /// Whether they wait for space in the queue that they were published to.
+    /// Whether the messages are waiting for space in the queue that they were published to.
     pub(crate) fn is_inbound(&self) -> bool {
         self.is_published() && !self.only.is_empty() && self.class.is_none()
     }
@@ -158,7 +156,7 @@ impl Unsent {
         }
     }
 
-    /// Size of the originals of the first `count`. A fan-out has none: it stores its messages once.
+    /// The size of the originals of the first `count` copies. This is 0 for a fan-out, which stores its messages only once.
     pub(crate) fn bytes(&self, count: usize) -> u64 {
         self.lengths
             .iter()
@@ -180,7 +178,7 @@ impl Unsent {
         }
     }
 
-    /// The copy with index `number` alone, assigned to a class.
+    /// Returns a row with only the copy at index `number`, assigned to `class`.
     pub(crate) fn set_aside(&self, number: usize, class: Class) -> Self {
         let mut one = self.clone().behind(number);
         one.lengths.truncate(1);

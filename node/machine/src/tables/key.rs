@@ -59,11 +59,11 @@ pub struct SubId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct LaneId {
     pub(crate) sub: SubId,
-    /// [`super::hash::lane_of`] its key.
+    /// The hash of the message key, from [`super::hash::lane_of`].
     pub(crate) lane: u64,
 }
 
-/// A key, on the stack: the hot path builds many.
+/// A row key. It is stored on the stack, because the hot path builds many keys.
 #[derive(Clone)]
 pub struct Key {
     len: usize,
@@ -78,7 +78,7 @@ impl Deref for Key {
     }
 }
 
-// These take the key by value, so they are inlined: a real call would copy the whole buffer.
+// These builder methods take the key by value. They are inlined because a real call would copy the whole buffer.
 impl Key {
     #[inline(always)]
     fn table(table: Table) -> Self {
@@ -315,7 +315,7 @@ pub(crate) fn lane(id: SubId, lane: u64) -> Key {
     Key::table(Table::Lane).sub(id).u64(lane)
 }
 
-/// Sorts after every [`lane`] of the subscription.
+/// The key of a page of lanes. It sorts after every [`lane`] key of the subscription.
 pub(crate) fn lane_page(id: SubId, bound: u64) -> Key {
     lane(id, u64::MAX).u64(bound)
 }
@@ -348,7 +348,7 @@ pub(crate) fn looking(id: SubId) -> Key {
     Key::table(Table::Garbage).u8(0).sub(id)
 }
 
-/// Which [`looking`] the next tick begins with.
+/// The row that records which [`looking`] subscription the next tick scans first.
 pub(crate) fn looking_turn() -> Key {
     Key::table(Table::Meta).u8(7)
 }
@@ -362,7 +362,7 @@ pub(crate) fn job(job: u64) -> Key {
     Key::table(Table::Job).u64(job)
 }
 
-/// `hash` is the hash of the message's key.
+/// The index row for the latest message whose key has this `hash`.
 pub(crate) fn latest(id: QueueId, hash: u128) -> Key {
     Key::table(Table::Latest).queue(id).u128(hash)
 }
@@ -484,8 +484,7 @@ pub(crate) fn all_leaving() -> Key {
     Key::table(Table::Garbage).u8(7)
 }
 
-/// Marks a subscription with deliverable messages and consumers that could take them. With
-/// `reached` it has had a turn, and sorts after those that have not.
+/// Marks a subscription with deliverable messages and consumers that could take them. `reached` means that the subscription has already had a turn, so it sorts after subscriptions that have not.
 pub(crate) fn unassigned(reached: bool, id: SubId) -> Key {
     Key::table(Table::Garbage).u8(8).u8(reached.into()).sub(id)
 }

@@ -5,8 +5,7 @@ use bytes::BufMut as _;
 
 use crate::store::StoreError;
 
-/// A longer page is split. LMDB stores a value of this size without an overflow page. Part of the
-/// format.
+/// The maximum size of a page; longer pages are split. LMDB stores a value of this size without an overflow page. The limit is part of the stored format.
 pub(crate) const BYTES_MAX: usize = 1920;
 const HEAD_BYTES: usize = 10;
 
@@ -87,8 +86,7 @@ pub(crate) fn edited(
     Ok(edited)
 }
 
-/// Takes a half-full page off the front of one that is too long. Returns its last hash and its
-/// records.
+/// Splits a half-full page off the front of a page that is too long. Returns the new page's last hash and its records.
 pub(crate) fn split_off<'a>(page: &mut &'a [u8]) -> Result<Option<(u64, &'a [u8])>, StoreError> {
     let whole = *page;
     let mut rest = *page;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-/// The limits in the form in which deliveries need them. A zero means none.
+/// A subscription's limits, precomputed for use during delivery. A zero means no limit.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub(crate) struct Limits {
     /// The interval between deliveries at the limited rate, in nanoseconds.
@@ -21,7 +21,7 @@ pub(crate) struct Tenant {
     pub leased: u64,
     #[prost(uint64, tag = "2")]
     pub throttled: u64,
-    /// The end of its key in [`super::Table::Unthrottled`]; empty if it has none.
+    /// The key suffix of the tenant's row in [`super::Table::Unthrottled`]; empty if it has no such row.
     #[prost(bytes = "bytes", tag = "3")]
     pub next: Bytes,
 }
@@ -31,14 +31,14 @@ pub(crate) struct Tenant {
 pub(crate) struct Bucket {
     #[prost(uint64, tag = "1")]
     pub full_at_ns: u64,
-    /// Only its timer clears this, so that deliveries do not depend on which entry reads the bucket
+    /// Whether the bucket is out of tokens. Only the bucket's timer clears this flag, so that deliveries do not depend on which entry reads the bucket
     /// first.
     #[prost(bool, tag = "2")]
     pub is_empty: bool,
     /// The time of its row in [`super::Table::Deadline`].
     #[prost(uint64, tag = "3")]
     pub due_ms: u64,
-    /// It counts as full if the subscription's limits have another revision by now.
+    /// The revision of the subscription's limits when the bucket was written. If the limits have changed since, the bucket counts as full.
     #[prost(uint64, tag = "4")]
     pub revision: u64,
 }

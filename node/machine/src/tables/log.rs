@@ -34,11 +34,10 @@ impl Queue {
             .chain(self.skipped.iter().map(|it| it.from..it.to))
     }
 
-    /// Its offsets, if nothing below the position `first` can be read.
+    /// The queue's offset bounds, given that `first` is its lowest readable position.
     pub(crate) fn log_bounds(&self, first: u64) -> LogBounds {
         let base = self.base();
-        // Offsets jump only with the first record, or Kafka Streams would take an empty log for a
-        // backlog.
+        // Report all offsets as 0 until the first record is appended. Otherwise Kafka Streams would mistake a jump in an empty log's offsets for a backlog.
         if self.published_from(self.former_last + 1) == 0 {
             return LogBounds {
                 base,
@@ -80,7 +79,7 @@ pub(crate) struct Log {
     /// The position of offset 0.
     #[prost(uint64, tag = "1")]
     pub base: u64,
-    /// Everything below it was trimmed.
+    /// All messages below this position were trimmed.
     #[prost(uint64, tag = "2")]
     pub start: u64,
     /// The first message of the oldest open transaction; 0: there is none.
@@ -91,22 +90,22 @@ pub(crate) struct Log {
     pub latest_ms: u64,
     #[prost(message, optional, tag = "5")]
     pub compaction: Option<Compaction>,
-    /// The keys of the messages below it are in the index.
+    /// The keys of all messages below this position are in the compaction index.
     #[prost(uint64, tag = "6")]
     pub indexed_to: u64,
-    /// The tombstones below it are deleted, except in chunks that a subscription still needs.
+    /// The tombstones below this position are deleted, except in chunks that a subscription still needs.
     #[prost(uint64, tag = "7")]
     pub purged_to: u64,
     /// The time of its compaction timer; 0: it has none.
     #[prost(uint64, tag = "8")]
     pub due_ms: u64,
-    /// Absent until it is appended to or configured in version 7.
+    /// The log's size counters. Absent until the log is appended to or configured in version 7.
     #[prost(message, optional, tag = "9")]
     pub size: Option<LogSize>,
 }
 
 impl Log {
-    /// Whether it is compacted, and has keys below this position that are not in the index.
+    /// Whether the log is compacted and has keys below `end` that are not indexed yet.
     pub(crate) fn has_yet_to_index(&self, end: u64) -> bool {
         self.compaction.is_some() && self.indexed_to < end
     }
@@ -118,18 +117,18 @@ pub(crate) struct LogSize {
     /// The queue's published bytes when counting began.
     #[prost(uint64, tag = "1")]
     pub uncounted_to: u64,
-    /// The weight of the chunks that retention has not passed.
+    /// The total weight of the chunks that are still within the retention limits.
     #[prost(uint64, tag = "2")]
     pub kept: u64,
-    /// The part of that which compaction has not indexed.
+    /// The part of `kept` that compaction has not indexed yet.
     #[prost(uint64, tag = "3")]
     pub dirty: u64,
-    /// Compaction spares a chunk until it is this old, or this many bytes follow it.
+    /// Compaction skips a chunk until it is this old or `segment_bytes` bytes follow it.
     #[prost(uint64, tag = "4")]
     pub segment_ms: u64,
     #[prost(uint64, tag = "5")]
     pub segment_bytes: u64,
-    /// The bytes that compaction has marked in counted chunks, and will free when it rewrites them.
+    /// The size of the messages that compaction has marked as deleted in counted chunks. These bytes are freed when the chunks are rewritten.
     #[prost(uint64, tag = "6")]
     pub replaced_bytes: u64,
 }
@@ -137,7 +136,7 @@ pub(crate) struct LogSize {
 /// What a log queue knows about a chunk.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct LogChunk {
-    /// None of its messages has a later event time.
+    /// An upper bound on the event times of the chunk's messages.
     #[prost(uint64, tag = "1")]
     pub time_ms: u64,
     /// The maximum `time_ms` of this and all earlier chunks, so it never decreases.
@@ -149,15 +148,15 @@ pub(crate) struct LogChunk {
     /// A bit for each message that compaction has deleted.
     #[prost(bytes = "vec", tag = "4")]
     pub removed: Vec<u8>,
-    /// When compaction last indexed some of it; 0: never.
+    /// When compaction last indexed part of the chunk; 0: never.
     #[prost(uint64, tag = "5")]
     pub indexed_at_ms: u64,
     #[prost(bool, tag = "6")]
     pub has_tombstones: bool,
-    /// The weight of each of its bytes; 0 before version 7.
+    /// The fixed-point weight with which each of the chunk's bytes counts towards the log's size; 0 before version 7.
     #[prost(uint64, tag = "7")]
     pub byte_weight: u64,
-    /// Whether [`LogSize::replaced_bytes`] counts it although it has no weight.
+    /// Whether [`LogSize::replaced_bytes`] includes this chunk although its `byte_weight` is 0.
     #[prost(bool, tag = "8")]
     pub counts_replaced: bool,
 }
@@ -191,7 +190,7 @@ pub(crate) struct Appender {
     /// Its last batches in this epoch, oldest first.
     #[prost(message, repeated, tag = "2")]
     pub batches: Vec<AppendedBatch>,
-    /// Its epoch was raised, so its sequence starts at 0.
+    /// Whether the producer's epoch was raised, so that its sequence must start at 0.
     #[prost(bool, tag = "3")]
     pub restarts: bool,
     /// The serial number of its last transaction.
@@ -199,7 +198,7 @@ pub(crate) struct Appender {
     pub serial: u64,
     #[prost(bool, tag = "5")]
     pub is_open: bool,
-    /// The first position of its open transaction; 0: that has no message yet.
+    /// The first position of its open transaction; 0 if the transaction has no message yet.
     #[prost(uint64, tag = "6")]
     pub transaction: u64,
     #[prost(uint64, tag = "7")]
@@ -207,12 +206,12 @@ pub(crate) struct Appender {
     /// The time of its expiry timer.
     #[prost(uint64, tag = "8")]
     pub due_ms: u64,
-    /// What it adds to its namespace's `appender_bytes`; 0 before version 7.
+    /// The bytes that this row adds to its namespace's `appender_bytes`; 0 before version 7.
     #[prost(uint64, tag = "9")]
     pub counted_bytes: u64,
 }
 
-/// A batch that its producer may repeat.
+/// A recently appended batch, remembered because its producer may send it again.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub(crate) struct AppendedBatch {
     #[prost(uint32, tag = "1")]

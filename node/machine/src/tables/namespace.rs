@@ -26,7 +26,7 @@ pub(crate) struct Namespace {
     /// The number of the most recent queue tombstone.
     #[prost(uint64, tag = "7")]
     pub last_former: u64,
-    /// Names without a row in [`super::Table::Tombstone`] begin with this position; 0 means 1.
+    /// The first position of a new queue whose name has no row in [`super::Table::Tombstone`]; 0 means 1.
     #[prost(uint64, tag = "8")]
     pub floor_position: u64,
     /// The same for tokens.
@@ -37,8 +37,7 @@ pub(crate) struct Namespace {
     pub subscriptions: u64,
     #[prost(uint64, tag = "11")]
     pub consumers: u64,
-    /// Encoded size of the messages that are stored, those of deleted queues included until they
-    /// are swept.
+    /// The encoded size of all stored messages. Messages of deleted queues count until they are swept.
     #[prost(uint64, tag = "12")]
     pub bytes: u64,
     /// The revision of the quotas. 0 means 1, for `default` before its first change. A deleted
@@ -56,7 +55,7 @@ pub(crate) struct Namespace {
     /// Exchanges that are not built in.
     #[prost(uint64, tag = "17")]
     pub exchanges: u64,
-    /// Bindings to auto-delete exchanges. Their limit bounds the work of a chain of deletions.
+    /// Bindings to auto-delete exchanges. Their number is limited, to bound the work of a cascading deletion.
     #[prost(uint64, tag = "18")]
     pub cascading: u64,
     /// Size of the bodies that are shared, or stored only for pending copies.
@@ -68,32 +67,32 @@ pub(crate) struct Namespace {
     /// The sum of `inbound` over its queues, deleted ones included.
     #[prost(uint64, tag = "21")]
     pub inbound: u64,
-    /// Records of idempotency keys. They are in the KV, but not among `kv_keys`.
+    /// The number of idempotency key records. They are stored in the KV, but not counted in `kv_keys`.
     #[prost(uint64, tag = "22")]
     pub records: u64,
-    /// Their size.
+    /// The size of the idempotency key records.
     #[prost(uint64, tag = "23")]
     pub record_bytes: u64,
     /// The sum of `status_bytes` over its queues.
     #[prost(uint64, tag = "24")]
     pub status_bytes: u64,
-    /// Those of its queues that are partitioned.
+    /// The number of partitioned queues.
     #[prost(uint64, tag = "25")]
     pub partitioned_queues: u64,
-    /// Transactions may use its KV beside the leases of queues with this many partitions.
+    /// A transaction may combine local KV keys with a queue's leases only if the queue has this many partitions.
     #[prost(uint32, tag = "26")]
     pub key_partitions: u32,
-    /// None of its partitioned queues is older than version 7.
+    /// Whether all of the namespace's partitioned queues date from version 7 or later.
     #[prost(bool, tag = "27")]
     pub is_partitioned_since_joins: bool,
-    /// Only topics without workers have `key_partitions`, so another queue may take over. Since
+    /// Set if `key_partitions` comes only from Kafka topics without subscriptions, so another queue may take over the local keys. Since
     /// version 7.
     #[prost(bool, tag = "28")]
     pub has_unclaimed_keys: bool,
     /// The sum of `counted_bytes` over the producers of `Append`. Since version 7.
     #[prost(uint64, tag = "29")]
     pub appender_bytes: u64,
-    /// The same over the rows in [`super::Table::Failures`].
+    /// The sum of `counted_bytes` over the rows in [`super::Table::Failures`].
     #[prost(uint64, tag = "30")]
     pub failure_bytes: u64,
 }
@@ -103,7 +102,7 @@ impl Namespace {
         self.quotas.unwrap_or_default()
     }
 
-    /// What counts against its byte quota.
+    /// The bytes that count against the namespace's byte quota.
     pub(crate) fn stored_bytes(&self) -> u64 {
         [
             self.kv_bytes,
@@ -117,7 +116,7 @@ impl Namespace {
         .fold(self.bytes, u64::saturating_add)
     }
 
-    /// The counters of keys and bytes, for records of idempotency keys or for the rest of the KV.
+    /// The key and byte counters for idempotency key records if `of_records` is set, and otherwise for the rest of the KV.
     pub(crate) fn kv_counters(&mut self, of_records: bool) -> (&mut u64, &mut u64) {
         match of_records {
             true => (&mut self.records, &mut self.record_bytes),
@@ -144,7 +143,7 @@ pub(crate) struct Namespaces {
     /// Rows in [`super::Table::NamespaceTombstone`].
     #[prost(uint64, tag = "2")]
     pub tombstones: u64,
-    /// Where names without such a row begin.
+    /// Where numbering starts for a new namespace whose name has no tombstone.
     #[prost(message, optional, tag = "3")]
     pub floor: Option<Ends>,
     /// Rows in [`super::Table::Placement`].
@@ -168,7 +167,7 @@ pub(crate) struct Ends {
 }
 
 impl Ends {
-    /// The higher of each.
+    /// The field-wise maximum.
     pub(crate) fn max(self, other: Self) -> Self {
         Self {
             position: self.position.max(other.position),

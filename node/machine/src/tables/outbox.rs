@@ -24,7 +24,7 @@ pub(crate) struct Outbox {
     /// The time of its row in [`super::Table::Deadline`].
     #[prost(uint64, tag = "7")]
     pub due_ms: u64,
-    /// Its rows below this number have waited for an exchange, and so are never dropped as
+    /// The outbox's pending rows below this number have waited for an exchange, and so are never dropped as
     /// unroutable.
     #[prost(uint64, tag = "8")]
     pub waited_below: u64,
@@ -36,10 +36,10 @@ pub(crate) struct Pin {
     /// Rows of pending copies, links and other pins that refer to the body.
     #[prost(uint64, tag = "1")]
     pub rows: u64,
-    /// The body's length, if it has no chunk. The last reference then deletes the body.
+    /// The body's length, if it has no chunk. Such a body is deleted when its last reference is removed.
     #[prost(uint64, optional, tag = "2")]
     pub orphan_bytes: Option<u64>,
-    /// For a shared body: its xxh3-64, through which the state's digest covers it.
+    /// For a shared body: its xxh3-64 hash. The state's digest covers the body through this hash.
     #[prost(fixed64, tag = "3")]
     pub hash: u64,
     /// For staged messages: the shared bodies that they refer to.
@@ -64,7 +64,7 @@ impl Link {
     }
 }
 
-/// The messages of a fan-out that not every queue has got yet.
+/// The messages of a fan-out that have not reached all their queues yet.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Staged {
     #[prost(message, repeated, tag = "1")]
@@ -73,7 +73,7 @@ pub(crate) struct Staged {
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct StagedMessage {
-    /// Without its body, if that is shared.
+    /// The encoded message. Its body is omitted if the body is shared.
     #[prost(bytes = "bytes", tag = "1")]
     pub encoded: Bytes,
     #[prost(message, optional, tag = "2")]
@@ -86,7 +86,7 @@ pub(crate) struct StagedMessage {
 pub enum Blocked {
     /// It was not tried yet.
     Unspecified = 0,
-    /// No owner of the rule has the permissions for it.
+    /// None of the rule's owners has the required permissions.
     NotPermitted = 1,
     /// The target queue does not exist.
     NoQueue = 2,
@@ -99,7 +99,7 @@ pub enum Blocked {
 }
 
 impl Blocked {
-    /// The reason in a trace. Traces are stored, so these words are frozen.
+    /// The reason as it is written to a trace. Traces are stored, so these words are frozen.
     pub fn as_reason(self) -> &'static str {
         match self {
             Self::Unspecified => "",

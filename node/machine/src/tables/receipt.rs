@@ -6,7 +6,7 @@ use prost::Message;
 /// See [`super::Table::Receipt`].
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct ReceiptPage {
-    /// In the order in which they were committed.
+    /// The receipts, in commit order.
     #[prost(message, repeated, tag = "1")]
     pub receipts: Vec<Receipt>,
 }

@@ -67,7 +67,7 @@ pub(crate) struct Tombstone {
     /// Above every token ever used under this name, in any subscription.
     #[prost(uint64, tag = "2")]
     pub next_token: u64,
-    /// Its row in [`super::Table::TombstoneOrder`].
+    /// The number of its row in [`super::Table::TombstoneOrder`].
     #[prost(uint64, tag = "3")]
     pub number: u64,
 }
@@ -79,14 +79,13 @@ pub(crate) struct Value {
     pub version: u64,
     #[prost(bytes = "bytes", tag = "2")]
     pub value: Bytes,
-    /// 0: never.
+    /// When the key expires; 0: never.
     #[prost(uint64, tag = "3")]
     pub expires_ms: u64,
-    /// It records an idempotency key, and counts against their quota instead of that of the KV.
+    /// Whether the value records an idempotency key. It then counts against the idempotency key quota instead of the KV quota.
     #[prost(bool, tag = "4")]
     pub is_record: bool,
-    /// The state machine wrote it for a join. Only such a record has index rows, and can publish by
-    /// itself.
+    /// Whether the state machine wrote this value as a join's record. Only such records have index rows and can publish a message on their own.
     #[prost(bool, tag = "5")]
     pub is_join: bool,
 }
@@ -114,18 +113,16 @@ pub(crate) struct Queue {
     #[prost(uint64, tag = "7")]
     pub revision: u64,
     /// The first position that may be within the retention limits on age, size and count. Earlier
-    /// chunks are stored only while they are still needed. It only grows while the limits are
-    /// unchanged.
+    /// chunks are stored only while they are still needed. This position never decreases unless the limits change.
     #[prost(uint64, tag = "8")]
     pub kept_from: u64,
-    /// The time of its row in [`super::Table::Deadline`], no later than when the oldest retained
-    /// batch expires; 0: it has none.
+    /// The time of the queue's retention timer in [`super::Table::Deadline`]; 0 if it has none. The timer fires no later than when the oldest retained batch expires.
     #[prost(uint64, tag = "9")]
     pub retain_due_ms: u64,
-    /// The highest that `kept_from` ever was.
+    /// The highest value that `kept_from` has ever had.
     #[prost(uint64, tag = "10")]
     pub passed_to: u64,
-    /// The first token of a new subscription. It is above all that deleted subscriptions issued, in
+    /// The first token of a new subscription. It is above all tokens that deleted subscriptions issued, in
     /// this queue or an earlier one of the same name.
     #[prost(uint64, tag = "11")]
     pub first_token: u64,
@@ -135,13 +132,13 @@ pub(crate) struct Queue {
     /// Number of the last row of its trace.
     #[prost(uint64, tag = "13")]
     pub traced_last: u64,
-    /// Bytes of the values of its trace.
+    /// The total size of the values in the queue's trace rows.
     #[prost(uint64, tag = "14")]
     pub traced_bytes: u64,
     /// Ranges of positions that were never used, ascending: one for each data loss.
     #[prost(message, repeated, tag = "15")]
     pub skipped: Vec<Skipped>,
-    /// The positions up to this one belong to deleted queues; 0: there are none.
+    /// The positions up to this one belong to deleted queues of the same name; 0: there are none.
     #[prost(uint64, tag = "16")]
     pub former_last: u64,
     /// It has a row in [`super::Table::Options`].
@@ -150,19 +147,19 @@ pub(crate) struct Queue {
     /// Copies in its outboxes.
     #[prost(uint64, tag = "18")]
     pub pending: u64,
-    /// Encoded size of their originals.
+    /// The encoded size of the originals of the pending copies.
     #[prost(uint64, tag = "19")]
     pub pending_bytes: u64,
-    /// How often it was purged while copies were pending.
+    /// How many times the queue was purged while copies were pending.
     #[prost(uint64, tag = "20")]
     pub purges: u64,
-    /// Those of its pending copies that were published to it, and wait for space in it.
+    /// How many of the pending copies were published to this queue and are waiting for space in it.
     #[prost(uint64, tag = "21")]
     pub inbound: u64,
-    /// From its options.
+    /// The limit on ready messages, copied from the queue's options.
     #[prost(message, optional, tag = "22")]
     pub ready_limit: Option<ReadyLimit>,
-    /// The total of all rows that it ever had in [`super::Table::BodySizes`].
+    /// The total body size of all rows that the queue has ever had in [`super::Table::BodySizes`].
     #[prost(uint64, tag = "23")]
     pub body_bytes: u64,
     /// How many outboxes hold its pending copies.
@@ -171,14 +168,13 @@ pub(crate) struct Queue {
     /// Size of its rows in [`super::Table::Status`].
     #[prost(uint64, tag = "25")]
     pub status_bytes: u64,
-    /// The headers that classify its waiting dead letters. The list only grows while it has
-    /// outboxes.
+    /// The headers that classify its waiting dead letters. While the queue has outboxes, headers are only added to this list.
     #[prost(string, repeated, tag = "26")]
     pub class_headers: Vec<String>,
     /// The [`Sub::status_set`] of each subscription that keeps statuses.
     #[prost(uint32, repeated, tag = "27")]
     pub status_sets: Vec<u32>,
-    /// How many such sets it has had.
+    /// How many status sets the queue has ever allocated.
     #[prost(uint32, tag = "28")]
     pub status_sets_used: u32,
     #[prost(message, optional, tag = "29")]
@@ -189,11 +185,10 @@ pub(crate) struct Queue {
     /// The bytes that compression saved out of `bytes_published`.
     #[prost(uint64, tag = "31")]
     pub bytes_saved: u64,
-    /// Counts every purge since version 7, for the waiters without a timer.
+    /// How many times the queue was purged since version 7. Event waiters without a timer use this count to detect a purge.
     #[prost(uint64, tag = "32")]
     pub waiter_purges: u64,
-    /// It may replace a lost queue whose consumers are still running. Its offsets count from
-    /// position 1, so they start above theirs.
+    /// Whether the queue may replace a lost queue whose consumers are still running. Its offsets then count from position 1, so that they start above those consumers' offsets.
     #[prost(bool, tag = "33")]
     pub may_replace_lost: bool,
 }
@@ -203,13 +198,13 @@ pub(crate) struct Queue {
 pub(crate) struct Skipped {
     #[prost(uint64, tag = "1")]
     pub from: u64,
-    /// The one after the last.
+    /// The position after the last skipped one.
     #[prost(uint64, tag = "2")]
     pub to: u64,
 }
 
 impl Queue {
-    /// 0 if it is not partitioned.
+    /// The number of partitions; 0 if the queue is not partitioned.
     pub(crate) fn partitions(&self) -> u32 {
         self.partitioning.as_ref().map_or(0, |row| row.count)
     }
@@ -292,20 +287,19 @@ pub(crate) struct Run {
     pub time_ms: u64,
     #[prost(uint32, tag = "7")]
     pub priority: u32,
-    /// They no longer expire, because they were parked, directly or with their key when they were
-    /// due to expire.
+    /// Whether the messages are exempt from expiry. This is set when they are parked, or when their time to live ends while their key is parked.
     #[prost(bool, tag = "8")]
     pub kept: bool,
-    /// Some of them may have a row in [`super::Table::Failures`].
+    /// Whether any of the messages may have a row in [`super::Table::Failures`].
     #[prost(bool, tag = "9")]
     pub noted: bool,
-    /// How many consumers in a row died while holding them.
+    /// How many consumers in a row died while holding the messages.
     #[prost(uint32, tag = "10")]
     pub deaths: u32,
-    /// How often they were leased since version 5, up to 2.
+    /// How many times the messages were leased since version 5, capped at 2.
     #[prost(uint32, tag = "11")]
     pub leases: u32,
-    /// Leased: it counts for this tenant. Ready: it is throttled by this tenant's limit.
+    /// Leased: the tenant whose limits the run counts against. Ready: the tenant whose limit throttles the run.
     #[prost(uint64, tag = "12")]
     pub tenant: u64,
 }
@@ -316,16 +310,16 @@ pub(crate) struct Lane {
     /// The consumer that holds messages of the key, if any.
     #[prost(uint64, tag = "1")]
     pub holder: u64,
-    /// Positions of those messages, ascending.
+    /// The positions of the key's leased messages, ascending.
     #[prost(uint64, repeated, tag = "2")]
     pub leased: Vec<u64>,
-    /// Position of the message on offer, or [leased since](crate::subs::lanes); 0: none.
+    /// The position of the message that is offered for delivery; 0: none. The message [may have been leased since](crate::subs::lanes).
     #[prost(uint64, tag = "3")]
     pub offered: u64,
     /// Rows in [`super::Table::Queued`].
     #[prost(uint64, tag = "4")]
     pub queued: u64,
-    /// Those of them in waiting runs; the others retry or are blocked.
+    /// How many of the `queued` messages are in waiting runs. The others are retrying or blocked.
     #[prost(uint64, tag = "5")]
     pub waiting: u64,
     /// The key is parked.
@@ -359,10 +353,10 @@ pub(crate) struct Job {
     pub per_second: u32,
     #[prost(uint64, tag = "7")]
     pub started_at_ms: u64,
-    /// Messages that it has redriven or discarded.
+    /// How many messages the job has redriven or discarded.
     #[prost(uint64, tag = "8")]
     pub done: u64,
-    /// The position at which it continues among the parked runs.
+    /// The position at which the job resumes its scan of the parked runs.
     #[prost(uint64, tag = "9")]
     pub next_position: u64,
     /// The queue's next position when the job was requested.
@@ -371,7 +365,7 @@ pub(crate) struct Job {
     /// The time of its row in [`super::Table::Deadline`].
     #[prost(uint64, tag = "11")]
     pub due_ms: u64,
-    /// Set once it has finished the parked runs: the key that it has reached.
+    /// The hash of the parked key that the job has reached. Set once the job has finished the parked runs.
     #[prost(uint64, optional, tag = "12")]
     pub lane: Option<u64>,
 }
@@ -393,11 +387,10 @@ pub(crate) struct Producer {
     pub ttl_ms: u64,
     #[prost(uint64, tag = "7")]
     pub used_at_ms: u64,
-    /// The time of its row in [`super::Table::Deadline`]. It may be before `used_at_ms + ttl_ms`,
-    /// since a publish does not move it.
+    /// The time of its row in [`super::Table::Deadline`]. This may be before `used_at_ms + ttl_ms`, since a publish does not reschedule the timer.
     #[prost(uint64, tag = "8")]
     pub idle_check_ms: u64,
-    /// The client that opened it last, which is the only one that may resume it.
+    /// The client that last opened the session. Only this client may resume it.
     #[prost(bytes = "bytes", tag = "9")]
     pub holder: Bytes,
     /// The producer has received the receipts of its transactions up to this number.
@@ -448,7 +441,7 @@ pub(crate) fn to_u64(value: &[u8]) -> Result<u64, StoreError> {
         .map_err(|_| StoreError("an id record is not 8 bytes".into()))
 }
 
-/// The queue and its partitions in a row of [`super::Table::QueueName`].
+/// Decodes the queue id and partition count from a row of [`super::Table::QueueName`].
 pub(crate) fn to_queue_name(value: &[u8]) -> Result<(u64, u32), StoreError> {
     match value.split_last_chunk().filter(|_| value.len() == 12) {
         Some((queue, partitions)) => Ok((to_u64(queue)?, u32::from_be_bytes(*partitions))),

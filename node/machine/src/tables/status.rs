@@ -9,7 +9,7 @@ use super::{EventKind, Failure};
 pub(crate) struct Status {
     #[prost(uint64, tag = "1")]
     pub position: u64,
-    /// How it left the subscription.
+    /// How the message left the subscription.
     #[prost(enumeration = "EventKind", tag = "2")]
     pub outcome: i32,
     #[prost(uint32, tag = "3")]
@@ -26,7 +26,7 @@ pub(crate) struct Status {
     pub progress: Bytes,
     #[prost(bytes = "bytes", tag = "9")]
     pub result: Bytes,
-    /// For a waiter's timer: the number under which the message that replaced it is relayed. Since
+    /// If this is the status of a waiter's timer: the relay number of the message that replaced the timer. Since
     /// version 7.
     #[prost(uint64, tag = "10")]
     pub relayed_as: u64,

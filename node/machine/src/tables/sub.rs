@@ -8,7 +8,7 @@ use crate::command::{Order, Role, Settings};
 /// See [`super::Table::Sub`].
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct Sub {
-    /// Defaults filled in.
+    /// The subscription's settings, with the defaults filled in.
     #[prost(message, required, tag = "1")]
     pub settings: Settings,
     /// The first position that was never leased.
@@ -32,10 +32,10 @@ pub(crate) struct Sub {
     /// Attached consumers.
     #[prost(uint32, tag = "8")]
     pub consumers: u32,
-    /// Those of them that have credit left.
+    /// Attached consumers that have credit left.
     #[prost(uint32, tag = "9")]
     pub waiting: u32,
-    /// The consumer that was served last: the next one is served first.
+    /// The consumer that was served last. The next round of deliveries starts with the consumer after it.
     #[prost(uint64, tag = "10")]
     pub last_served: u64,
     /// The revision of the settings and filter; starts at 1.
@@ -46,7 +46,7 @@ pub(crate) struct Sub {
     /// It has a row in [`super::Table::Filter`].
     #[prost(bool, tag = "13")]
     pub filtered: bool,
-    /// The first position that it has not scanned; 0: it has scanned everything.
+    /// The first position that the subscription has not scanned; 0 if it has scanned everything.
     #[prost(uint64, tag = "14")]
     pub unseen_from: u64,
     /// Messages in delayed runs.
@@ -55,23 +55,22 @@ pub(crate) struct Sub {
     /// Messages in parked runs, blocked ones included.
     #[prost(uint64, tag = "16")]
     pub parked: u64,
-    /// Messages in waiting runs: behind others of their key.
+    /// Messages in waiting runs, which are queued behind other messages of their key.
     #[prost(uint64, tag = "17")]
     pub queued: u64,
-    /// Those of them whose key is parked.
+    /// Messages in waiting runs whose key is parked.
     #[prost(uint64, tag = "18")]
     pub queued_parked: u64,
     #[prost(message, required, tag = "19")]
     pub counts: Counts,
-    /// The subscription's first id. Its consumers are listed under the seat, so that those rows
-    /// stay in place when it gets a new id.
+    /// The subscription's first id. Consumers are listed under this id, so that their rows stay in place when the subscription gets a new id.
     #[prost(uint32, tag = "20")]
     pub seat: u32,
     /// Suspected poison messages in ready runs, which are delivered alone. Not counted in order
     /// `total`.
     #[prost(uint64, tag = "21")]
     pub suspects: u64,
-    /// When it was paused, if it is.
+    /// When the subscription was paused, if it is paused now.
     #[prost(uint64, tag = "22")]
     pub paused_ms: u64,
     /// When the last consumer left, if none is attached.
@@ -80,22 +79,22 @@ pub(crate) struct Sub {
     /// It has a row in [`super::Table::Forward`].
     #[prost(bool, tag = "24")]
     pub forwards: bool,
-    /// The queue's dead-letter exchange applies to it.
+    /// Whether the queue's dead-letter exchange applies to this subscription.
     #[prost(bool, tag = "25")]
     pub dead_letters: bool,
-    /// Those of its consumers that are passive.
+    /// The number of passive consumers.
     #[prost(uint32, tag = "26")]
     pub passive: u32,
     /// One of its consumers is exclusive.
     #[prost(bool, tag = "27")]
     pub exclusive: bool,
-    /// Of its consumers that are not passive, all but the oldest are on standby.
+    /// If set, all non-passive consumers except the oldest are on standby.
     #[prost(bool, tag = "28")]
     pub single_active: bool,
     /// Some of its consumers may have a priority.
     #[prost(bool, tag = "29")]
     pub ranked: bool,
-    /// What [`super::Table::BodySizes`] has for its ready and waiting runs.
+    /// The total body size of the messages in ready and waiting runs, according to [`super::Table::BodySizes`].
     #[prost(uint64, tag = "30")]
     pub ready_body_bytes: u64,
     /// From its options.
@@ -107,16 +106,13 @@ pub(crate) struct Sub {
     /// How often its limits have changed.
     #[prost(uint64, tag = "33")]
     pub limits_revision: u64,
-    /// Messages in ready runs that are throttled. They are not among the `suspects`.
+    /// Messages in ready runs that are throttled. They are not counted in `suspects`.
     #[prost(uint64, tag = "34")]
     pub throttled: u64,
-    /// Its limits have changed, so the throttled runs return to the others before anything is
-    /// delivered.
+    /// Set after the limits have changed. All throttled runs then become ordinary ready runs again before anything is delivered.
     #[prost(bool, tag = "35")]
     pub is_rethrottling: bool,
-    /// Replaces the subscription id in the keys of its statuses; 0 if it keeps none. These count
-    /// down from the largest id, so that a set is swept like a subscription but never collides with
-    /// one.
+    /// The id that replaces the subscription id in the keys of its status rows; 0 if it keeps no statuses. These ids count down from `u32::MAX`, so that a status set can be swept like a subscription but never collides with a subscription id.
     #[prost(uint32, tag = "36")]
     pub status_set: u32,
 }
@@ -153,8 +149,7 @@ impl Sub {
         self.consumers.saturating_sub(self.passive)
     }
 
-    /// Updates the counters for a consumer's change of role. Use `Shared` as the other role for one
-    /// that attaches or detaches.
+    /// Updates the counters for a consumer's change of role. Pass `Shared` as `from` when a consumer attaches, and as `to` when it detaches.
     pub(crate) fn change_role(&mut self, from: Role, to: Role) {
         self.passive = (self.passive + u32::from(to == Role::Passive))
             .saturating_sub((from == Role::Passive).into());
@@ -174,7 +169,7 @@ impl Sub {
         self.keep_status_ms != 0 || self.limits.is_some()
     }
 
-    /// Messages in ready runs that are not suspects.
+    /// Messages in ready runs, excluding suspected poison messages.
     pub(crate) fn in_company(&self) -> u64 {
         self.returned.saturating_sub(self.suspects)
     }

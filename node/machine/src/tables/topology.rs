@@ -39,7 +39,7 @@ pub(crate) struct OwnedBinding {
     pub binding: Binding,
     #[prost(message, optional, tag = "2")]
     pub owner: Option<Owner>,
-    /// Its target is an auto-delete exchange, so the namespace counts it.
+    /// Whether the target is an auto-delete exchange. Such bindings are counted in the namespace's `cascading`.
     #[prost(bool, tag = "3")]
     pub cascades: bool,
     /// What it counts against the byte quota; 0 if it was created before version 6.

@@ -3,7 +3,7 @@
 /// The events at one point in time. See [`super::Table::Trace`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Traced {
-    /// By replicated time.
+    /// When the events happened, in replicated time.
     #[prost(uint64, tag = "1")]
     pub time_ms: u64,
     /// The queue's next position at that time. All events are about earlier positions.
@@ -25,7 +25,7 @@ pub(crate) struct Event {
     /// The subscription's seat; 0 if the event is about the whole queue.
     #[prost(uint32, tag = "4")]
     pub seat: u32,
-    /// The consumer that holds or held them; 0 if the event involves no lease.
+    /// The consumer that holds or held the messages; 0 if the event involves no lease.
     #[prost(uint64, tag = "5")]
     pub consumer: u64,
     /// The lease token of the first message.
@@ -36,10 +36,10 @@ pub(crate) struct Event {
     /// The producer session's name, or the consumer's label.
     #[prost(string, tag = "8")]
     pub name: String,
-    /// The user whose command caused it.
+    /// The user whose command caused the event.
     #[prost(string, tag = "9")]
     pub user: String,
-    /// Why they failed.
+    /// Why the messages failed.
     #[prost(string, tag = "10")]
     pub reason: String,
 }
@@ -76,7 +76,7 @@ pub enum EventKind {
     Dropped = 12,
     /// It was cancelled before it was due.
     Cancelled = 13,
-    /// The subscription was moved to it, or to a message before it.
+    /// A seek moved the subscription to this message or an earlier one.
     Sought = 14,
     /// The queue was purged, except for leased messages.
     Purged = 15,
@@ -87,7 +87,7 @@ pub enum EventKind {
 }
 
 impl Event {
-    /// Whether it directly follows `last` and is otherwise equal, so that the two can be merged.
+    /// Whether this event's positions directly follow those of `last` and the events are otherwise equal, so that the two can be merged.
     pub(crate) fn continues(&self, last: &Self) -> bool {
         let token = if last.first_token == 0 {
             0

@@ -1,11 +1,11 @@
-//! Row types for partitioned queues, and for what waits to be relayed to other partitions.
+//! Row types for partitioned queues, and for the parcels that are waiting to be relayed to other partitions.
 
 use bytes::Bytes;
 
 use crate::command::{Cargo, Parcel};
 use crate::reply::Span;
 
-/// A queue's place among its partitions.
+/// Describes one partition of a partitioned queue.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Partitioning {
     /// The namespace, without a partition.
@@ -40,22 +40,21 @@ pub(crate) struct Transit {
     pub namespace: String,
     #[prost(uint32, tag = "2")]
     pub source: u32,
-    /// 0 for definitions, whose parcels name their targets.
+    /// The target partition. 0 for definitions, whose parcels name their targets.
     #[prost(uint32, tag = "3")]
     pub target: u32,
     #[prost(enumeration = "Cargo", tag = "4")]
     pub cargo: i32,
     #[prost(string, tag = "5")]
     pub queue: String,
-    /// The id of that queue in the source, for placed messages. They are discarded once it is
-    /// deleted.
+    /// For placed messages: the queue's id in the source partition. The messages are discarded once that queue is deleted.
     #[prost(uint64, tag = "6")]
     pub queue_id: u64,
     #[prost(uint64, tag = "7")]
     pub messages: u64,
     #[prost(uint64, tag = "8")]
     pub bytes: u64,
-    /// When it was created or last trimmed; 0 before version 7.
+    /// When the outbox was created or last trimmed; 0 before version 7.
     #[prost(uint64, tag = "9")]
     pub progress_ms: u64,
 }
@@ -63,23 +62,22 @@ pub(crate) struct Transit {
 /// See [`super::Table::Parcel`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct StoredParcel {
-    /// Without its messages.
+    /// The parcel, without its message bytes.
     #[prost(message, required, tag = "1")]
     pub parcel: Parcel,
-    /// The shared row that holds them.
+    /// The id of the shared body that holds the parcel's messages.
     #[prost(uint64, tag = "2")]
     pub shared: u64,
-    /// Its key in [`super::Table::Transit`].
+    /// The key of the parcel's outbox in [`super::Table::Transit`].
     #[prost(bytes = "bytes", tag = "3")]
     pub outbox: Bytes,
-    /// For a definition: it goes to the partitions `1..targets_end`. One that is returned goes to
-    /// partition 0.
+    /// For a definition: it is sent to the partitions `1..targets_end`. A definition that another partition sends back goes to partition 0.
     #[prost(uint32, tag = "4")]
     pub targets_end: u32,
     /// For a definition: its queue.
     #[prost(string, tag = "5")]
     pub queue: String,
-    /// The relayed parcel that it came from. Since version 7.
+    /// The relayed parcel from which this parcel was created. Since version 7.
     #[prost(message, optional, tag = "6")]
     pub via: Option<Via>,
     /// For a join: see [`super::Table::Tagged`]. Since version 7.
@@ -96,13 +94,13 @@ pub(crate) struct Via {
     pub number: u64,
 }
 
-/// How far a partition has received one outbox of another. See [`super::Table::Relayed`].
+/// How much of another partition's outbox this partition has received. See [`super::Table::Relayed`].
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub(crate) struct Relayed {
-    /// It has everything below this number.
+    /// All messages below this number have been received.
     #[prost(uint64, tag = "1")]
     pub next: u64,
-    /// Before version 7: what it passed on of the parcels that the source may send again.
+    /// Before version 7: the numbers under which this partition passed on messages from parcels that the source may send again.
     #[prost(message, optional, tag = "2")]
     pub onward: Option<Span>,
 }

@@ -7,7 +7,7 @@ use crate::command;
 /// See [`super::Table::User`].
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct User {
-    /// It differs if a user is recreated under the same name.
+    /// The user's id. A user that is recreated under the same name gets a new id.
     #[prost(uint64, tag = "1")]
     pub id: u64,
     /// Grows with every change.
@@ -36,8 +36,7 @@ pub(crate) struct Access {
     pub admins: u64,
 }
 
-/// The user who set a forward rule or a route, which works only while that user has the permissions
-/// for it.
+/// The user who set a forward rule or a route. The rule or route works only while that user has the required permissions.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Owner {
     #[prost(uint64, tag = "1")]
@@ -54,11 +53,10 @@ pub(crate) struct Owner {
 /// See [`super::Table::Heir`].
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Heir {
-    /// The user who deleted it; 0: it deleted itself.
+    /// The user who performed the deletion; 0 if the user deleted their own account.
     #[prost(uint64, tag = "1")]
     pub user: u64,
-    /// The deleted user's last grants, so that its deletion does not revive what a revocation had
-    /// stopped.
+    /// The deleted user's last grants. They are kept so that deleting a user does not restart topology that a revoked grant had stopped.
     #[prost(message, repeated, tag = "2")]
     pub grants: Vec<command::Grant>,
 }

@@ -15,8 +15,7 @@ use crate::limits::{
 use crate::message::{Header, Message, attributes};
 use crate::reply::Refusal;
 
-/// A message up to this size has too few fields to be costly to decode, so they are not counted
-/// first.
+/// Messages up to this size are decoded without counting their fields first, because they have too few fields to be costly.
 const UNCOUNTED_BYTES_MAX: usize = 4096;
 /// The maximum number of fields in a message, besides the headers that count against `HEADERS_MAX`.
 const FIELDS_MAX: usize =

@@ -53,8 +53,7 @@ pub(super) fn plain_size(lengths: &[u32], messages: &Bytes) -> Result<u64, Refus
     Ok(bytes)
 }
 
-/// Checks only the counts and the reasons. Each range is checked when it is applied, since it can
-/// be refused individually.
+/// Checks only the counts and the reasons. Each range is checked when it is applied, since one range can be refused without the others.
 pub(crate) fn settle(command: &Settle) -> Result<(), Refusal> {
     ranges("ranges", command.ranges.iter())?;
     reasons(&command.reasons)
@@ -74,7 +73,7 @@ pub(super) fn ranges<'a>(
     at_most(field, messages, SETTLE_MESSAGES_MAX, "messages")
 }
 
-/// Checks the length of each reason, and that there are no more reasons than there may be ranges.
+/// Checks the length of each reason, and that the number of reasons is within the limit for ranges.
 pub(super) fn reasons(reasons: &[String]) -> Result<(), Refusal> {
     at_most(
         "reasons",

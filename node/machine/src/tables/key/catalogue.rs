@@ -75,12 +75,12 @@ pub(crate) fn all_garbage_ids(id: QueueId) -> Key {
     Key::table(Table::Garbage).u8(13).queue(id)
 }
 
-/// Superseded messages that their chunks still count as latest.
+/// Lists superseded messages that have not been subtracted from their chunks' counts of latest messages yet.
 pub(crate) fn garbage_superseded(id: QueueId, first_position: u64) -> Key {
     super::garbage_chunks(id).u64(first_position)
 }
 
-/// The queue, if a key is a [`garbage_superseded`].
+/// The queue in a [`garbage_superseded`] key; `None` for any other key.
 pub(crate) fn queue_of_superseded(key: &[u8]) -> Option<QueueId> {
     let mut fields = super::Fields::of(key.get(..22).filter(|key| key[1] == 4)?);
     fields.u64().and_then(|_| fields.queue()).ok()
@@ -96,8 +96,7 @@ pub(crate) fn forward(id: SubId) -> Key {
     Key::table(Table::Forward).sub(id)
 }
 
-/// Messages waiting to be forwarded. `number` is that of the first, counted from the oldest waiting
-/// message.
+/// Messages waiting to be forwarded. `number` is the sequence number of the row's first message, counted from the oldest waiting message.
 pub(crate) fn unsent(number: u64) -> Key {
     all_unsent().u64(number)
 }
@@ -127,7 +126,7 @@ pub(crate) fn forwards(namespace: u32) -> Key {
     Key::table(Table::Forward).u32(namespace)
 }
 
-/// Some logs from version 6 have yet to be measured.
+/// Schedules measuring the size of the logs that were created in version 6.
 pub(crate) fn unmeasured_logs() -> Key {
     Key::table(Table::Garbage).u8(4)
 }

@@ -86,7 +86,7 @@ pub(crate) fn deadline_producer(time_ms: u64, producer: u64) -> Key {
         .u64(producer)
 }
 
-/// Time and kind of a key of [`Table::Deadline`]; no kind if it is not known.
+/// Parses the time and kind from a [`Table::Deadline`] key. The kind is `None` if it is unknown.
 pub(crate) fn deadline(key: &[u8]) -> Result<(u64, Option<Due>), StoreError> {
     let short = || StoreError("a key in the timer index is too short".into());
     let time = key
@@ -119,7 +119,7 @@ pub(crate) fn deadline_kv(time_ms: u64, namespace: u32, key: KvKey<'_>) -> Key {
     of_kind.u32(namespace).raw(key.as_str().as_bytes())
 }
 
-/// Namespace and key that a [`deadline_kv`] is about.
+/// Parses the namespace and KV key from a [`deadline_kv`] key.
 pub(crate) fn of_deadline_kv(row: &[u8]) -> Result<(u32, String), StoreError> {
     let unreadable = || StoreError("cannot decode the expiry timer of a KV key".into());
     let (namespace, key) = row

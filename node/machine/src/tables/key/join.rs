@@ -16,7 +16,7 @@ pub(crate) fn open_join(namespace: u32, queue: &str, key: KvKey<'_>) -> Key {
     open_joins(namespace, queue).raw(key.as_str().as_bytes())
 }
 
-/// It has the layout of [`super::deadline_kv`].
+/// The timer of a fan-in or an event. The key has the same layout as [`super::deadline_kv`].
 pub(crate) fn deadline_join(time_ms: u64, namespace: u32, key: KvKey<'_>) -> Key {
     let of_kind = Key::table(Table::Deadline).u64(time_ms).u8(Due::Join as u8);
     of_kind.u32(namespace).raw(key.as_str().as_bytes())

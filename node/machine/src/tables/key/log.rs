@@ -12,17 +12,15 @@ pub(crate) type AppenderId = (u64, u64);
 pub(crate) enum LogRow {
     /// Value: `command::LogSettings`.
     Settings = 0,
-    /// By producer and owner. Value: `row::Appender`.
+    /// A producer's state, keyed by its id and owner. Value: `row::Appender`.
     Appender = 1,
     /// An open transaction, by its first position. Value: how many of its chunks are stored (u64).
     Open = 2,
-    /// The same for an aborted one, while it has chunks. A transaction with neither row has
-    /// committed.
+    /// An aborted transaction that still has chunks, with the same key and value as `Open`. A transaction with neither row has committed.
     Aborted = 3,
-    /// By the chunk's first position. Value: `row::LogChunk`.
+    /// A chunk's log metadata, keyed by the chunk's first position. Value: `row::LogChunk`.
     Chunk = 4,
-    /// By the hash of a key (u128). Value: the latest position that compaction has seen of it
-    /// (u64).
+    /// The compaction index, keyed by the hash of a message key (u128). Value: the latest position at which compaction has seen that key (u64).
     Latest = 5,
     /// A chunk that is worth rewriting, by its first position. No value.
     Sparse = 6,
@@ -68,7 +66,7 @@ pub(crate) fn deadline_appender(time_ms: u64, id: QueueId, (producer, owner): Ap
         .u64(owner)
 }
 
-/// The queue in a key, if that is a [`log_appender`].
+/// The queue in a [`log_appender`] key; `None` for any other key.
 pub(crate) fn queue_of_appender(key: &[u8]) -> Option<QueueId> {
     let id = super::Fields::of(key.get(..1 + size_of::<u32>() + size_of::<u64>())?)
         .queue()

@@ -20,7 +20,7 @@ pub(crate) fn status(set: SubId, id: u128) -> Key {
     Key::table(Table::Status).sub(set).u128(id)
 }
 
-/// The subscription or seat that such a key begins with.
+/// Parses the subscription id or seat that follows the table byte in a key.
 pub(crate) fn leading_sub(key: &[u8]) -> Result<SubId, StoreError> {
     const BYTES: usize = 1 + 4 + 8 + 4;
     super::Fields::of(key.get(..BYTES).unwrap_or_default()).sub()
@@ -34,7 +34,7 @@ pub(crate) fn deadline_of_row(time_ms: u64, due: Due, row: &[u8]) -> Key {
         .raw(row)
 }
 
-/// The key of the row that such a timer is about.
+/// The key of the status or bucket row that a [`deadline_of_row`] timer belongs to.
 pub(crate) fn row_of_deadline(timer: &[u8]) -> Result<Key, StoreError> {
     Key::read(timer.get(10..).unwrap_or_default())
 }

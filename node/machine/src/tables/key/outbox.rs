@@ -6,7 +6,7 @@ use super::{Due, Fields, Key, QueueId, Table};
 use crate::store::StoreError;
 use crate::tables::row::{Class, Unsent};
 
-/// Each subscription has its own outbox for a target, because their rules can have different
+/// The key of the outbox for these copies. Each subscription has its own outbox for a target, because the subscriptions' rules can have different
 /// owners.
 pub(crate) fn outbox(of: &Unsent) -> Key {
     outbox_of_class(of, of.class.as_ref())
@@ -69,7 +69,7 @@ pub(crate) fn deadline_outbox(time_ms: u64, id: u64, outbox: &Key) -> Key {
         .raw(outbox)
 }
 
-/// The id and key of the outbox that a [`deadline_outbox`] is about.
+/// Parses the outbox's id and key from a [`deadline_outbox`] key.
 pub(crate) fn of_deadline_outbox(row: &[u8]) -> Result<(u64, Key), StoreError> {
     let unreadable = || StoreError("cannot decode the retry timer of an outbox".into());
     let (id, key) = row

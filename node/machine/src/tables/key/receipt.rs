@@ -11,7 +11,7 @@ pub(crate) fn receipts(producer: u64) -> Key {
     Key::table(Table::Receipt).u64(producer)
 }
 
-/// Sorts after every [`receipt`] of the producer.
+/// The key of a page of receipts. It sorts after every [`receipt`] key of the producer.
 pub(crate) fn receipt_page(producer: u64, page: u64) -> Key {
     receipt(producer, u64::MAX).u64(page)
 }

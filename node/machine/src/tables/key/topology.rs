@@ -47,7 +47,7 @@ pub(crate) fn binding(namespace: u32, binding: &Binding, lookup: &str) -> Key {
         .u128(XxHash3_128::oneshot(&binding.encode_to_vec()))
 }
 
-/// The [`bindings_under`] that a [`binding`] begins with.
+/// The [`bindings_under`] prefix of a [`binding`] key.
 pub(crate) fn prefix_of_binding(row: &Key) -> Result<Key, StoreError> {
     Key::read(&row[..row.len().saturating_sub(size_of::<u128>())])
 }
@@ -64,7 +64,7 @@ pub(crate) fn bound(namespace: u32, binding: &Binding) -> Key {
         .u128(XxHash3_128::oneshot(&binding.encode_to_vec()))
 }
 
-/// `prefix`: a [`bindings_under`] or a [`bindings_to`].
+/// The counter of the bindings under `prefix`, which is a [`bindings_under`] or [`bindings_to`] key.
 pub(crate) fn binding_count(prefix: &Key) -> Key {
     Key::table(Table::BindingCount).raw(prefix)
 }
