@@ -9,7 +9,8 @@ pub trait Clock: Send + Sync + 'static {
     /// time handles that.
     fn now_ms(&self) -> u64;
 
-    /// How far a test has advanced this clock since the node started. Replicated time jumps ahead immediately, as if that much time had passed. Always zero for a real clock.
+    /// How far a test has advanced this clock since the node started. Replicated time jumps ahead
+    /// immediately, as if that much time had passed. Always zero for a real clock.
     fn skipped(&self) -> Duration {
         Duration::ZERO
     }

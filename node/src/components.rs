@@ -42,7 +42,8 @@ pub struct Components {
     pub backups: Option<Schedule>,
     /// Fetches the JWT issuer's keys, if they are at a URL.
     pub fetch_keys: Option<FetchKeys>,
-    /// The routes of the HTTP API and the console. With `None`, the HTTP port serves only health and metrics.
+    /// The routes of the HTTP API and the console. With `None`, the HTTP port serves only health
+    /// and metrics.
     pub http_api: Option<Routes>,
     /// Injects faults into commands, in a test cluster.
     pub interceptor: Option<Arc<dyn Interceptor>>,

@@ -66,12 +66,14 @@ pub struct Config {
     pub unanswered_bytes_max: usize,
     /// The limit on client connections. At the limit, a new connection evicts the longest-idle one.
     pub client_connections_max: usize,
-    /// The number of file descriptors left over after those for client connections. If the replicas need more than this, the client connection limit is lowered. Replicas that need more reduce that
-    /// share.
+    /// The number of file descriptors left over after those for client connections. If the replicas
+    /// need more than this, the client connection limit is lowered. Replicas that need more reduce
+    /// that share.
     pub spare_descriptors: usize,
     /// Per-user limits on this node.
     pub user_limits: service::UserLimits,
-    /// The maximum number of subscriptions that get their own metrics. Those with the largest backlog are chosen.
+    /// The maximum number of subscriptions that get their own metrics. Those with the largest
+    /// backlog are chosen.
     pub metrics_subscriptions_max: usize,
     /// The memory limit for partially received requests, in bytes.
     pub half_read_bytes_max: usize,
@@ -79,7 +81,8 @@ pub struct Config {
     /// state has fewer free bytes than this. Unused pages in their files count as free. The reserve
     /// is for operations that free space.
     pub disk_reserve_bytes: u64,
-    /// The maximum size of the log's memory map and of each state's memory map, in bytes. The space is only reserved, not allocated.
+    /// The maximum size of the log's memory map and of each state's memory map, in bytes. The space
+    /// is only reserved, not allocated.
     pub map_bytes_max: u64,
     /// The limit on log bytes queued for writing, which bounds memory use while the disk hangs.
     pub log_queue_bytes: u64,
@@ -113,8 +116,8 @@ pub const MAP_BYTES_MIN: u64 = 16 * 1024 * 1024;
 pub const MAP_BYTES_MAX: u64 = 16 << 40;
 /// The minimum disk reserve, in bytes.
 pub const DISK_RESERVE_BYTES_MIN: u64 = 1024 * 1024;
-/// The minimum time after which a log counts as stalled. It covers two progress checks; with less, every write
-/// would look like a stall.
+/// The minimum time after which a log counts as stalled. It covers two progress checks; with less,
+/// every write would look like a stall.
 pub const LOG_STALL_AFTER_MIN: Duration = Duration::from_millis(500);
 
 /// The valid range of `raft.election_ms_max`. A shorter timeout expires before any network round
@@ -312,7 +315,8 @@ impl Config {
                 format!("must be at least {least}: acks and deletes also need disk space"),
             );
         }
-        // At a lower rate, the receiver of a snapshot could time out while waiting for the largest row.
+        // At a lower rate, the receiver of a snapshot could time out while waiting for the largest
+        // row.
         if (1..1 << 20).contains(&self.raft.snapshot_bytes_per_second) {
             return invalid(
                 "snapshot-rate",

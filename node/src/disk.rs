@@ -17,8 +17,8 @@ use crate::shards::{FIRST, ShardId};
 
 /// How often to check the data directory and its volume.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// Limits a transaction to this fraction (1/n) of the memory map, because a transaction needs new pages before it
-/// frees the old ones.
+/// Limits a transaction to this fraction (1/n) of the memory map, because a transaction needs new
+/// pages before it frees the old ones.
 const MAP_DIVISOR: u64 = 16;
 
 /// The state gets this fraction (1/n) of the disk reserve, because settles and deletes mostly need
@@ -69,7 +69,8 @@ pub(crate) fn state_options(config: &Config, parts: &Components, shard: ShardId)
         map: map_size(config),
         flush_bytes: (defaults.flush_bytes / buffer_divisor(shard))
             .min(config.map_bytes_max / MAP_DIVISOR),
-        // The state's reserve is separate, because it cannot use the space in the log's free segments.
+        // The state's reserve is separate, because it cannot use the space in the log's free
+        // segments.
         reserve_bytes: config.disk_reserve_bytes / STATE_RESERVE_DIVISOR,
         on_fatal: parts.on_fatal.clone(),
         ..defaults
@@ -156,7 +157,8 @@ async fn on_disk_thread<T: Send + 'static>(
     result.await.unwrap_or(Err(Error::Closed))
 }
 
-/// Starts a task that refreshes the free-space statistics, and stops the node if its data directory disappears. It runs until `stop` is cancelled.
+/// Starts a task that refreshes the free-space statistics, and stops the node if its data directory
+/// disappears. It runs until `stop` is cancelled.
 pub(crate) fn watch(
     dir: &DataDir,
     replica: &Replica,

@@ -66,7 +66,8 @@ struct GatewayPorts {
     kafka: Vec<KafkaPort>,
 }
 
-/// The servers and other parts that run during startup. Dropping it stops the servers if startup fails partway.
+/// The servers and other parts that run during startup. Dropping it stops the servers if startup
+/// fails partway.
 struct Started {
     stop: CancellationToken,
     servers: Mutex<Vec<JoinHandle<()>>>,
@@ -254,7 +255,8 @@ impl Node {
     pub async fn drain(&self) {
         self.draining.cancel();
         self.base.peer_api.drain_all(true).await;
-        // Wait for the requests in flight. They are answered once the next leader commits their entries, so the peer port must stay open until then.
+        // Wait for the requests in flight. They are answered once the next leader commits their
+        // entries, so the peer port must stay open until then.
         let _ = tokio::time::timeout(FINISH_TIMEOUT, self.base.service.join()).await;
     }
 
@@ -311,7 +313,8 @@ async fn mark_ready_when_caught_up(base: Base, dir: DataDir, first: Option<Shard
     let directory = base.service.directory();
     let note_pod = || pod::record_uid(&dir, base.config.pod_uid.as_deref());
     match &first {
-        // The node learned of its removal before this start. It is the only voter in its own membership, so it would not poll the others and learn of it again.
+        // The node learned of its removal before this start. It is the only voter in its own
+        // membership, so it would not poll the others and learn of it again.
         Some(first) if left_out::is_marked(dir.path()) => return first.replica.end_as_removed(),
         Some(first) => {
             cluster::caught_up(first.replica.me(), &first.replica, &base.parts.transport).await;
@@ -330,7 +333,8 @@ async fn mark_ready_when_caught_up(base: Base, dir: DataDir, first: Option<Shard
         directory.mark_caught_up();
     };
     if first.is_none() {
-        // A data node's stored catalogue does not show whether it was removed while it was down, so record the pod only after shard 0 has confirmed the node.
+        // A data node's stored catalogue does not show whether it was removed while it was down, so
+        // record the pod only after shard 0 has confirmed the node.
         return futures::future::join(directory.await_confirmed().map(|()| note_pod()), ready)
             .map(drop)
             .await;
@@ -526,7 +530,8 @@ async fn resolve_identity(
             }),
         };
     }
-    // Try the seeds saved by a recovery first, because the configured seeds may be nodes that were lost.
+    // Try the seeds saved by a recovery first, because the configured seeds may be nodes that were
+    // lost.
     let seeds = [left_out::seeds(dir.path()), config.seeds()].concat();
     if config.bootstrap.is_empty() && seeds.is_empty() {
         return Err(StartError::NoCluster);

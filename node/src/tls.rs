@@ -63,13 +63,15 @@ impl Ports {
         let cluster = cluster_of(config, tls)?;
         let identity = &tls.identity;
         let ca = &tls.peer_ca;
-        // Build the acceptors in steps that each load one more file, so that an error names the right setting.
+        // Build the acceptors in steps that each load one more file, so that an error names the
+        // right setting.
         let for_clients =
             |ca, protocol| Acceptor::for_clients(identity.clone(), ca, cluster.clone(), protocol);
         for_clients(None, HTTP_1).map_err(invalid("tls-key"))?;
         let clients =
             for_clients(tls.client_ca.clone(), HTTP_2).map_err(invalid("tls-client-ca"))?;
-        // Health probes have no certificate, so the HTTP port accepts anyone and only the HTTP API requires one.
+        // Health probes have no certificate, so the HTTP port accepts anyone and only the HTTP API
+        // requires one.
         let http = Acceptor::for_anyone(
             identity.clone(),
             tls.client_ca.clone(),

@@ -89,7 +89,8 @@ pub(crate) fn put_namespace(op: &PutNamespace) -> Option<AuditEvent<'_>> {
     ))
 }
 
-/// The audit event of a transaction that changes a schedule. Such a transaction writes the schedule's key and has a precondition on that key's version.
+/// The audit event of a transaction that changes a schedule. Such a transaction writes the
+/// schedule's key and has a precondition on that key's version.
 pub(crate) fn schedule(op: &Transact) -> Option<AuditEvent<'_>> {
     let put = op.put.first()?;
     let name = put.key.strip_prefix(SCHEDULE_PREFIX)?;

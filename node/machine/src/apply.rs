@@ -28,13 +28,15 @@ pub struct Applied {
     pub effects: Vec<Effect>,
     /// The ids of the queues that the entry may have changed or deleted.
     pub queues: Vec<u64>,
-    /// The time at which a tick next has work to do, in milliseconds of replicated time. It is in the past if work is already due.
+    /// The time at which a tick next has work to do, in milliseconds of replicated time. It is in
+    /// the past if work is already due.
     pub next_deadline_ms: Option<u64>,
     /// The active version, if the entry had a `RaiseVersion` command.
     pub version: Option<u32>,
     /// The background work that the entry performed, in order.
     pub steps: Vec<Step>,
-    /// The steps that were rolled back, each with the index of its command. They are reported because the command's refusal can depend on them.
+    /// The steps that were rolled back, each with the index of its command. They are reported
+    /// because the command's refusal can depend on them.
     pub undone: Vec<(usize, Step)>,
     /// The number of rows read and written. A long row counts as several.
     pub rows: u64,
@@ -145,7 +147,8 @@ fn apply_entry<S: Store>(
     })
 }
 
-/// Builds a command's audit record, without the time and outcome. An invalid command gets no record, since the names in it may be of any length.
+/// Builds a command's audit record, without the time and outcome. An invalid command gets no
+/// record, since the names in it may be of any length.
 fn audit_record(by: Option<Actor>, op: &Op, version: u32) -> Option<Recorded> {
     let by = by?;
     let (act, namespace, subject) = op.audit()?;

@@ -1,4 +1,5 @@
-//! The whole catalogue at one revision, and the commands that bring a shard's copy up to that revision.
+//! The whole catalogue at one revision, and the commands that bring a shard's copy up to that
+//! revision.
 
 use prost::Message as _;
 
@@ -43,7 +44,8 @@ pub struct Progress {
     /// The shard that this state belongs to.
     #[prost(uint32, tag = "4")]
     pub shard: u32,
-    /// Set if shard 0 may have lost changes that the other shards' copies have. Shard 0 then refuses catalogue changes until the next `PutLayout`.
+    /// Set if shard 0 may have lost changes that the other shards' copies have. Shard 0 then
+    /// refuses catalogue changes until the next `PutLayout`.
     #[prost(bool, tag = "5")]
     pub is_recovering: bool,
 }
@@ -123,7 +125,8 @@ impl Catalogue {
         all
     }
 
-    /// The records in which `copy` differs from this catalogue. Heirs of deleted users come first, so that no exchange or binding lacks an owner between two steps.
+    /// The records in which `copy` differs from this catalogue. Heirs of deleted users come first,
+    /// so that no exchange or binding lacks an owner between two steps.
     fn differences(&self, copy: &Self) -> impl Iterator<Item = Record> {
         let has_heir = |heir: &HeirCopy| {
             copy.heirs

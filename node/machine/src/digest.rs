@@ -26,7 +26,8 @@ pub(crate) struct Digested<'a, S> {
     /// The most recently read chunks, newest last. Chunk rows are long and are read repeatedly:
     /// once per message, or alternately as the first and last chunk of a lease.
     memos: RefCell<Vec<Memo>>,
-    /// Caches whether the garbage table is empty, as it usually is. That saves a lookup for each kind of pending work. `None` until the first lookup.
+    /// Caches whether the garbage table is empty, as it usually is. That saves a lookup for each
+    /// kind of pending work. `None` until the first lookup.
     garbage_empty: Cell<Option<bool>>,
     /// The sum at [`Digested::begin`], while writes can be rolled back.
     sum_before: Option<u128>,
@@ -78,7 +79,8 @@ impl<'a, S: Store> Digested<'a, S> {
         self.touched.set(self.touched.get() + rows);
     }
 
-    /// The underlying store, whose reads are not charged to the work budget. The caller can charge them with [`Digested::work`].
+    /// The underlying store, whose reads are not charged to the work budget. The caller can charge
+    /// them with [`Digested::work`].
     pub(crate) fn uncounted(&self) -> &S {
         self.store
     }
@@ -302,7 +304,8 @@ fn is_digested(key: &[u8]) -> bool {
     key.first() != Some(&(Table::Body as u8)) && key != &key::digest()[..]
 }
 
-/// Hashes a row. The key's length is included, so that moving a byte between key and value changes the hash.
+/// Hashes a row. The key's length is included, so that moving a byte between key and value changes
+/// the hash.
 fn row_hash(scratch: &mut Vec<u8>, key: &[u8], value: &[u8]) -> u128 {
     scratch.clear();
     scratch.extend_from_slice(&(key.len() as u64).to_be_bytes());

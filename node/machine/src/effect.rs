@@ -66,7 +66,8 @@ pub enum Effect {
         /// [`key_hash`] of the key.
         key: u64,
     },
-    /// A message has finished, was parked or has new progress, in a subscription that keeps statuses.
+    /// A message has finished, was parked or has new progress, in a subscription that keeps
+    /// statuses.
     StatusChanged {
         /// [`id_hash`] of the message's id.
         id: u64,

@@ -1,7 +1,8 @@
 //! The records of fan-ins and events. They are JSON values in the KV, in a format that clients from
 //! before version 7 read and write themselves.
 //!
-//! Such a client fails on a variant that it does not know. The failure is intended: otherwise the client would drop a timeout, or start a second record for the same name.
+//! Such a client fails on a variant that it does not know. The failure is intended: otherwise the
+//! client would drop a timeout, or start a second record for the same name.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -22,7 +23,8 @@ use crate::tables::row::{self, Queue, Value};
 use crate::tables::{Key, QueueId, key};
 use crate::tx::Tx;
 
-/// The KV key that lists the latest relayed steps that were rejected for not matching their records.
+/// The KV key that lists the latest relayed steps that were rejected for not matching their
+/// records.
 pub(crate) const REJECTED_KEY: &str = "$rejected-steps";
 /// The maximum number of missing children to report.
 const MISSING_MAX: usize = 10;
@@ -34,7 +36,8 @@ pub(crate) enum Joining {
     Yes,
     /// The message is exempt from the byte quota, which was checked when the fan-in or event began.
     Exempt,
-    /// Like `Exempt`, but length limits do not apply either, because the message replaces a waiter's timer. Otherwise a queue full of timers would refuse the signals for those waiters.
+    /// Like `Exempt`, but length limits do not apply either, because the message replaces a
+    /// waiter's timer. Otherwise a queue full of timers would refuse the signals for those waiters.
     Replacing,
 }
 
@@ -76,7 +79,8 @@ pub(crate) enum Record {
     ExpiredFanIn(Children),
     /// A waiter, whose timer is a delayed message in this partition.
     Waiting(Continuation),
-    /// A waiter that has no timer, because the queue refused the timer, or because the timer would have used up this partition's limits for another partition's message.
+    /// A waiter that has no timer, because the queue refused the timer, or because the timer would
+    /// have used up this partition's limits for another partition's message.
     WaitingWithoutTimer(Continuation),
     /// The event was signalled before there was a waiter.
     Early(String),
@@ -104,17 +108,20 @@ pub(crate) struct Continuation {
     pub(crate) queue: String,
     /// The encoded message, in Base64.
     message: String,
-    /// When the state machine publishes the message; 0 if the message is a timer that falls due by itself.
+    /// When the state machine publishes the message; 0 if the message is a timer that falls due by
+    /// itself.
     #[serde(default)]
     pub(crate) due_ms: u64,
-    /// The partition that has the record, as `namespace@partition`. It is stored here because a timeout has no command that names the partition.
+    /// The partition that has the record, as `namespace@partition`. It is stored here because a
+    /// timeout has no command that names the partition.
     #[serde(default)]
     pub(crate) namespace: String,
     /// For a waiter without a timer: its queue's [`epoch`] when the wait began, if the queue
     /// existed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) epoch: Option<[u64; 2]>,
-    /// The position of a waiter's timer. The timer's id is not enough to find it, because a late message of the previous waiter may take over that id.
+    /// The position of a waiter's timer. The timer's id is not enough to find it, because a late
+    /// message of the previous waiter may take over that id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) timer: Option<u64>,
     /// When a waiter without a timer was cancelled.
@@ -122,7 +129,8 @@ pub(crate) struct Continuation {
     pub(crate) cancelled_ms: Option<u64>,
 }
 
-/// A queue's epoch. It changes when the queue is purged or recreated, both of which end the queue's waiters.
+/// A queue's epoch. It changes when the queue is purged or recreated, both of which end the queue's
+/// waiters.
 pub(crate) fn epoch(id: QueueId, queue: &Queue) -> [u64; 2] {
     [id.queue, queue.waiter_purges]
 }
@@ -201,7 +209,8 @@ impl Continuation {
         }
     }
 
-    /// Whether the waiter's queue was neither purged nor deleted since the wait began. `epoch` is the queue's current epoch, if the queue exists.
+    /// Whether the waiter's queue was neither purged nor deleted since the wait began. `epoch` is
+    /// the queue's current epoch, if the queue exists.
     pub(crate) fn is_current(&self, epoch: Option<[u64; 2]>) -> bool {
         self.epoch.is_none() || self.epoch == epoch
     }
@@ -235,7 +244,8 @@ impl Record {
             )
     }
 
-    /// Whether the record is kept when one transaction both deletes it and reports a child or a signal for it. Without the record, late children would restart the fan-in.
+    /// Whether the record is kept when one transaction both deletes it and reports a child or a
+    /// signal for it. Without the record, late children would restart the fan-in.
     pub(crate) fn is_spared(&self) -> bool {
         self.is_open() || matches!(self, Self::ExpiredFanIn(_))
     }
@@ -261,17 +271,20 @@ pub(crate) fn is_waiter(message: &Message) -> bool {
             .any(|header| header.name == EVENT_HEADER || header.name == TIMEOUT_HEADER)
 }
 
-/// The tag that indexes a relayed step by the queue and key of its message. `None` if the message has no key.
+/// The tag that indexes a relayed step by the queue and key of its message. `None` if the message
+/// has no key.
 pub(crate) fn message_tag(queue: &str, key: &[u8]) -> Option<u64> {
     (!key.is_empty()).then(|| lane_of(&[queue.as_bytes(), b"\0", key].concat()) | 2)
 }
 
-/// The tag that indexes a relayed step or removal by the name of its fan-in or event. The two low bits distinguish the kinds of tag on one parcel.
+/// The tag that indexes a relayed step or removal by the name of its fan-in or event. The two low
+/// bits distinguish the kinds of tag on one parcel.
 pub(crate) fn name_tag(key: &str, is_removal: bool) -> u64 {
     lane_of(key.as_bytes()) << 2 | u64::from(is_removal)
 }
 
-/// The second tag of a relayed signal. It replaces the [`message_tag`], since a signal has no message.
+/// The second tag of a relayed signal. It replaces the [`message_tag`], since a signal has no
+/// message.
 pub(crate) fn signal_tag(key: &str) -> u64 {
     name_tag(key, false) | 2
 }
@@ -283,7 +296,8 @@ pub(crate) fn encode(value: &impl Serialize) -> Bytes {
 
 /// Reads the fan-in or event record under a KV key.
 ///
-/// Any user with a grant on the key can write the record. Fields that cause a publish without a further permission check are therefore trusted only if the state machine wrote them.
+/// Any user with a grant on the key can write the record. Fields that cause a publish without a
+/// further permission check are therefore trusted only if the state machine wrote them.
 pub(crate) fn read(rows: &impl Read, namespace: u32, name: KvKey<'_>) -> Result<Found, StoreError> {
     let Some(value) = row::get::<Value>(rows, &key::kv(namespace, name))? else {
         return Ok(Found::Nothing);
@@ -309,7 +323,8 @@ pub(crate) fn reopens(put: &Put, old: &[u8]) -> bool {
     put.key.starts_with(FAN_IN_PREFIX) && is_open(&put.value) && !is_open(old)
 }
 
-/// Finds the waiter of the event `id` in this queue, if it waits without a timer or was cancelled while doing so.
+/// Finds the waiter of the event `id` in this queue, if it waits without a timer or was cancelled
+/// while doing so.
 pub(crate) fn untimed_waiter(
     rows: &impl Read,
     queue: QueueId,
@@ -372,7 +387,8 @@ impl Found {
     }
 }
 
-/// The keys of the index rows for a KV value that holds a fan-in or event. These rows have empty values.
+/// The keys of the index rows for a KV value that holds a fan-in or event. These rows have empty
+/// values.
 pub(crate) fn index_rows(namespace: u32, name: KvKey<'_>, value: &Value) -> Vec<Key> {
     let record = value
         .is_join

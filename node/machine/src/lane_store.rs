@@ -1,7 +1,9 @@
 //! Reads and writes the lanes of order `key`.
 //!
-//! Since version 4, lanes share pages, which an entry reads and writes once. A page covers the hashes above the previous page's upper bound, up to its own bound. Earlier versions give each lane its own row; such a lane moves into a page when it next changes. A leader may propose an entry of an older
-//! version after a newer one, so every version reads both layouts.
+//! Since version 4, lanes share pages, which an entry reads and writes once. A page covers the
+//! hashes above the previous page's upper bound, up to its own bound. Earlier versions give each
+//! lane its own row; such a lane moves into a page when it next changes. A leader may propose an
+//! entry of an older version after a newer one, so every version reads both layouts.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +14,8 @@ use crate::store::{Read, Store, StoreError};
 use crate::tables::{Key, LaneId, SubId, Table, key, lane_page};
 use crate::versions::PAGED_LANES;
 
-/// A page below this size is merged into the next one, if the merged page still has space to grow. Part of the format.
+/// A page below this size is merged into the next one, if the merged page still has space to grow.
+/// Part of the format.
 const PAGE_BYTES_MIN: usize = lane_page::BYTES_MAX / 4;
 
 /// Caches the pages that an entry has read. Lanes are written only at the end of the entry, so the

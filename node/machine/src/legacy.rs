@@ -109,7 +109,8 @@ fn upgrade_subscription<S: Store>(rows: &mut Digested<'_, S>, key: &Key, value: 
         dropped,
         ..Counts::default()
     };
-    // Use the default, so that a program that creates its queues at every start still finds matching settings.
+    // Use the default, so that a program that creates its queues at every start still finds
+    // matching settings.
     sub.settings.max_deaths = DEATHS_DEFAULT;
     sub.seat = id.sub;
     sub.paused_ms = if sub.paused { now_ms } else { 0 };

@@ -73,7 +73,8 @@ pub use subs::filter::{check as check_filter, takes as filter_takes};
 pub use validate::admit;
 pub use versions::{ApplyError, Unreadable, Versions};
 
-/// The newest version of commands and rows that this crate reads and writes; [`Versions::OWN`] has the whole supported range.
+/// The newest version of commands and rows that this crate reads and writes; [`Versions::OWN`] has
+/// the whole supported range.
 pub const FORMAT_VERSION: u32 = 7;
 
 /// Enables internal checks that are too expensive for production.

@@ -26,10 +26,13 @@ pub const ENTRY_WEIGHT: u64 = 24_576;
 pub const COMMAND_ROWS_MAX: u64 = 16_384;
 
 /// The maximum messages in a chunk if each has its own rows (for its id, its expiry or the
-/// latest-per-key index). Those rows are all deleted with the chunk, in one entry. Publishing this many such messages also uses up an entry's work budget, so follow-up work for the rest of the batch is left to ticks.
+/// latest-per-key index). Those rows are all deleted with the chunk, in one entry. Publishing this
+/// many such messages also uses up an entry's work budget, so follow-up work for the rest of the
+/// batch is left to ticks.
 pub const CHUNK_MESSAGES_WITH_ROWS_MAX: usize = 2560;
 
-/// The maximum messages in a chunk that the publishes of one entry share. It is small because one unfinished message keeps the whole chunk stored.
+/// The maximum messages in a chunk that the publishes of one entry share. It is small because one
+/// unfinished message keeps the whole chunk stored.
 pub const JOINED_MESSAGES_MAX: usize = 256;
 /// The byte limit of a chunk that publishes share.
 pub const JOINED_BYTES_MAX: usize = 256 * 1024;
@@ -51,8 +54,8 @@ pub const SWEEP_ROWS_MIN: u64 = 256;
 /// Rows that an entry may always touch to forward messages, regardless of other work.
 pub const FORWARD_ROWS_MIN: u64 = 1024;
 
-/// Before version 6: the maximum messages that wait to be forwarded, in all namespaces. Further copies are
-/// dropped.
+/// Before version 6: the maximum messages that wait to be forwarded, in all namespaces. Further
+/// copies are dropped.
 pub const FORWARDS_WAITING_MAX: u64 = 100_000;
 
 /// A queue with this many pending copies refuses publishes.
@@ -60,14 +63,15 @@ pub const PENDING_COPIES_MAX: u64 = 100_000;
 /// A queue with this many bytes of pending copies refuses publishes.
 pub const PENDING_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
-/// The maximum copies of a namespace's publishes that wait for their first attempt. Further large fan-outs are
-/// refused.
+/// The maximum copies of a namespace's publishes that wait for their first attempt. Further large
+/// fan-outs are refused.
 pub const FAN_OUT_PENDING_MAX: u64 = 1_000_000;
 /// Rows that routing the messages of one transaction may touch: enough for [`FAN_OUT_MAX`] queues.
 pub const ROUTING_ROWS_MAX: u64 = 2 * COMMAND_ROWS_MAX;
 /// The maximum message copies that exchanges may make from one batch.
 pub const ROUTED_COPIES_MAX: u64 = 8 * COMMAND_ROWS_MAX;
-/// The rows budgeted for each queue in a fan-out. It limits how many queues get a message in the entry that routes it.
+/// The rows budgeted for each queue in a fan-out. It limits how many queues get a message in the
+/// entry that routes it.
 pub const ROWS_PER_COPY: u64 = 16;
 /// A body of at least this size is stored only once if it reaches several queues.
 pub const SHARED_BYTES_MIN: usize = 16 * 1024;
@@ -76,7 +80,8 @@ pub const SHARED_BYTES_MIN: usize = 16 * 1024;
 pub const OUTBOX_RETRY_MS_MIN: u64 = 20;
 /// Longest wait before a blocked outbox is tried again.
 pub const OUTBOX_RETRY_MS_MAX: u64 = 5000;
-/// If a queue has more outboxes than this, their retry intervals grow in proportion. That bounds the queue's total retry rate.
+/// If a queue has more outboxes than this, their retry intervals grow in proportion. That bounds
+/// the queue's total retry rate.
 pub const OUTBOXES_AT_FULL_RATE: u64 = 1024;
 /// The maximum header names used to sort one queue's waiting dead letters into separate outboxes.
 pub const CLASS_HEADERS_MAX: usize = 64;
@@ -125,11 +130,13 @@ pub const SYNC_RECORDS_MAX: usize = 128;
 /// The maximum size of the encoded list of nodes and shards, in bytes.
 pub const LAYOUT_BYTES_MAX: usize = 512 << 10;
 
-/// An outbox to another partition is full at this many bytes, or at [`PENDING_COPIES_MAX`] messages.
+/// An outbox to another partition is full at this many bytes, or at [`PENDING_COPIES_MAX`]
+/// messages.
 pub const TRANSIT_BYTES_MAX: u64 = 64 << 20;
 /// The maximum changes to a namespace's partitioned queues that may wait to reach a partition.
 pub const DEFINITIONS_IN_TRANSIT_MAX: u64 = 1024;
-/// The maximum parcels that one entry creates. Beyond it, commands that would add parcels are postponed.
+/// The maximum parcels that one entry creates. Beyond it, commands that would add parcels are
+/// postponed.
 pub const ENTRY_PARCELS_MAX: u64 = 2048;
 /// The maximum queues that a transaction reaches through exchanges, in a partition other than 0.
 pub const PARTITION_FAN_OUT_MAX: u64 = 1000;
@@ -138,7 +145,8 @@ pub const RELAY_PARCELS_MAX: usize = 256;
 /// The maximum bytes that one command relays, unless its first parcel is larger.
 pub const RELAY_BYTES: usize = 256 << 10;
 
-/// The maximum messages in one `Append`. They need consecutive offsets, so the leader cannot split them.
+/// The maximum messages in one `Append`. They need consecutive offsets, so the leader cannot split
+/// them.
 pub const APPEND_MESSAGES_MAX: usize = 65_536;
 /// The limit on messages in one `Append` to a queue that touches rows for each message. It is
 /// librdkafka's default.
@@ -153,15 +161,18 @@ pub const FAILURES_RESERVE_BYTES: u64 = 1 << 20;
 /// The number of keys by which [`QuotaUse::Reserve`](crate::command::QuotaUse) may exceed the KV
 /// quota.
 pub const KV_RESERVE_KEYS: u64 = 16_384;
-/// The number of bytes by which [`QuotaUse::Reserve`](crate::command::QuotaUse) may exceed the KV quota.
+/// The number of bytes by which [`QuotaUse::Reserve`](crate::command::QuotaUse) may exceed the KV
+/// quota.
 pub const KV_RESERVE_BYTES: u64 = 4 << 20;
 /// The longest that compaction spares a record when its namespace is near its byte quota.
 pub const SPARED_NEAR_QUOTA_MS: u64 = 10_000;
-/// By how much forwarded copies of a compacted log's messages may exceed the byte quota, on top of the bytes that compaction is about to free.
+/// By how much forwarded copies of a compacted log's messages may exceed the byte quota, on top of
+/// the bytes that compaction is about to free.
 pub const COPIES_RESERVE_BYTES: u64 = 1 << 20;
 /// By how much a batch of tombstones for a compacted log may exceed the byte quota.
 pub const TOMBSTONES_RESERVE_BYTES: u64 = 1 << 20;
-/// By how much one queue may exceed the byte quota before it refuses relayed messages of fan-ins and events. Those then wait in their outboxes.
+/// By how much one queue may exceed the byte quota before it refuses relayed messages of fan-ins
+/// and events. Those then wait in their outboxes.
 pub const JOINS_RESERVE_BYTES: u64 = 1 << 20;
 /// For this long after a data loss, a new queue starts above all earlier offsets instead of at 0.
 pub const LOST_OFFSETS_MS: u64 = 24 * 3_600_000;
@@ -179,11 +190,15 @@ pub const LOG_SETTINGS_BYTES_MAX: usize = 4096;
 pub const STALLED_OUTBOX_MS: u64 = 1000;
 /// The maximum parcels in one query about where they were relayed next.
 pub const ONWARD_QUESTION_MAX: usize = 4096;
-/// The extra delay on a waiter's timer if its message belongs to another partition. It lets the timeout replace the timer before the timer falls due.
+/// The extra delay on a waiter's timer if its message belongs to another partition. It lets the
+/// timeout replace the timer before the timer falls due.
 pub const JOIN_TIMER_MARGIN_MS: u64 = 5000;
-/// How long a waiter's timeout is postponed if a subscription has not scanned the waiter's timer yet.
+/// How long a waiter's timeout is postponed if a subscription has not scanned the waiter's timer
+/// yet.
 pub const JOIN_RETRY_MS: u64 = 20;
-/// The maximum waiters' timers that one attempt to set a queue's limits removes from the queue. A timer counts once for each subscription.
+/// The maximum waiters' timers that one attempt to set a queue's limits removes from the queue. A
+/// timer counts once for each subscription.
 pub const TIMERS_WITHDRAWN_MAX: usize = 256;
-/// If a new `latest` subscription takes longer than this to reach a partition, it starts there at its creation time instead.
+/// If a new `latest` subscription takes longer than this to reach a partition, it starts there at
+/// its creation time instead.
 pub const DEFINITION_LATE_MS: u64 = 1000;

@@ -53,7 +53,8 @@ impl Message {
             .map(|header| &header.value)
     }
 
-    /// The exchange named in the message's headers. If it is empty, the routing keys are queue names.
+    /// The exchange named in the message's headers. If it is empty, the routing keys are queue
+    /// names.
     pub fn exchange(&self) -> Cow<'_, str> {
         self.values(EXCHANGE_HEADER)
             .next()
@@ -108,7 +109,8 @@ impl RecordFields {
     }
 }
 
-/// The encoding of a message without content, with an explicit empty body. Quotas and limits count encoded bytes, so they would not apply to a message of zero bytes.
+/// The encoding of a message without content, with an explicit empty body. Quotas and limits count
+/// encoded bytes, so they would not apply to a message of zero bytes.
 pub const EMPTY_MESSAGE: &[u8] = &[5 << 3 | 2, 0];
 
 /// One header of a message.

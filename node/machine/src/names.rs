@@ -95,7 +95,8 @@ impl<'a> Name<'a> {
     }
 }
 
-/// A name that a user can have. The rule allows the subject names that identity providers issue, and a name fits in an HTTP header as part of a token.
+/// A name that a user can have. The rule allows the subject names that identity providers issue,
+/// and a name fits in an HTTP header as part of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct UserName<'a>(&'a str);
 

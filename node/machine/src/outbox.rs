@@ -18,7 +18,8 @@ use crate::tables::{Blocked, Key, QueueId, key};
 use crate::tx::Tx;
 use crate::versions::OUTBOXES;
 
-/// Whether an outbox exists for the same source and target, so that the copies in `of` must wait behind it.
+/// Whether an outbox exists for the same source and target, so that the copies in `of` must wait
+/// behind it.
 pub(crate) fn exists<S: Store>(tx: &Tx<'_, S>, of: &Unsent) -> Result<bool, StoreError> {
     Ok(tx.rows.get(&key::outbox(of))?.is_some())
 }
@@ -95,7 +96,8 @@ pub(crate) fn delete<S: Store>(tx: &mut Tx<'_, S>, place: &Key) -> Result<(), St
     tx.rows.delete(place)
 }
 
-/// Schedules an outbox's next attempt. The wait is as long as the outbox has been blocked so far, so the interval doubles each time.
+/// Schedules an outbox's next attempt. The wait is as long as the outbox has been blocked so far,
+/// so the interval doubles each time.
 pub(crate) fn schedule<S: Store>(
     tx: &mut Tx<'_, S>,
     place: &Key,
@@ -150,7 +152,8 @@ pub(crate) fn remove<S: Store>(
     shared::unpin(tx, of.body())
 }
 
-/// Backpressure: refuses a client's publish if the queue has too many pending copies, or if the publish would overtake earlier ones that wait for space in the queue.
+/// Backpressure: refuses a client's publish if the queue has too many pending copies, or if the
+/// publish would overtake earlier ones that wait for space in the queue.
 pub(crate) fn check_pressure(queue: &Queue) -> Result<(), Refusal> {
     if queue.inbound == 0 && !is_full(queue) {
         return Ok(());

@@ -1,7 +1,9 @@
 //! Owners of forward rules, routes and topology. These act later on behalf of the user who set
-//! them, so the user's grants are checked again each time. Anything set up while the cluster had no users, or before version 2, has no owner.
+//! them, so the user's grants are checked again each time. Anything set up while the cluster had no
+//! users, or before version 2, has no owner.
 //!
-//! A deleted user's topology passes to the user who deleted the account (the heir). The deleted user's forward rules and routes stop working.
+//! A deleted user's topology passes to the user who deleted the account (the heir). The deleted
+//! user's forward rules and routes stop working.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -21,7 +23,8 @@ use crate::versions::{OUTBOXES, OWNERS};
 /// no heir.
 const HEIRS_MAX: usize = 16;
 
-/// The owner to record for a rule, route or topology that the current command creates in a namespace.
+/// The owner to record for a rule, route or topology that the current command creates in a
+/// namespace.
 pub(crate) fn current<S: Store>(tx: &Tx<'_, S>, namespace: &str) -> Option<Owner> {
     let namespace = if namespace.is_empty() {
         "default"
@@ -80,7 +83,8 @@ pub(crate) struct Owners {
 }
 
 impl Owners {
-    /// An empty cache for checking the owners of bindings, dead-letter exchanges and alternate exchanges, by the rules of `version`.
+    /// An empty cache for checking the owners of bindings, dead-letter exchanges and alternate
+    /// exchanges, by the rules of `version`.
     pub(crate) fn of_topology(version: u32) -> Self {
         Self {
             known: BTreeMap::new(),
@@ -88,7 +92,8 @@ impl Owners {
         }
     }
 
-    /// Whether one of a binding's owners may both read the binding's source and write to its target.
+    /// Whether one of a binding's owners may both read the binding's source and write to its
+    /// target.
     pub(crate) fn may_bind(
         &mut self,
         rows: &impl Read,
@@ -154,7 +159,8 @@ impl Owners {
     }
 }
 
-/// A user's grants. With `inherits`, a deleted user keeps its last grants, limited to those of its first heir that still exists.
+/// A user's grants. With `inherits`, a deleted user keeps its last grants, limited to those of its
+/// first heir that still exists.
 fn grants_of(rows: &impl Read, id: u64, inherits: bool) -> Result<Vec<Vec<Grant>>, StoreError> {
     if let Some((_, row)) = user(rows, id)? {
         return Ok(vec![row.user.grants]);

@@ -1,7 +1,8 @@
 //! Rejects failing commands on the leader without a log entry.
 //!
-//! A refusal changes nothing, so it need not be ordered in the log. It only has to be valid in a state that includes every write acknowledged before the request; the caller ensures that. Only refusals that
-//! clients retry in a loop, or whose requests are large, are prechecked.
+//! A refusal changes nothing, so it need not be ordered in the log. It only has to be valid in a
+//! state that includes every write acknowledged before the request; the caller ensures that. Only
+//! refusals that clients retry in a loop, or whose requests are large, are prechecked.
 
 use crate::command::{Publish, PublishTo, Transact};
 use crate::error::Stop;

@@ -63,7 +63,9 @@ pub(crate) fn check_stored<S: Store>(
     )?)
 }
 
-/// By how much a transaction may exceed the byte quota, so that workers can drain a namespace that is over it. The transaction must not add more messages, fan-ins and events than it acknowledges messages: each fan-in or event can later add a message without quota.
+/// By how much a transaction may exceed the byte quota, so that workers can drain a namespace that
+/// is over it. The transaction must not add more messages, fan-ins and events than it acknowledges
+/// messages: each fan-in or event can later add a message without quota.
 pub(crate) fn draining_allowance<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -78,7 +80,8 @@ pub(crate) fn draining_allowance<S: Store>(
             .iter()
             .any(|one| one.queue.is_empty() || one.queue == EXCHANGES)
     };
-    // Keys and records outlive the messages, so they get no allowance once they alone fill the quota. Otherwise a loop could add them forever.
+    // Keys and records outlive the messages, so they get no allowance once they alone fill the
+    // quota. Otherwise a loop could add them forever.
     let lasting = stored
         .saturating_sub(counts.bytes)
         .saturating_sub(counts.pinned_bytes);

@@ -33,7 +33,8 @@ struct Session {
     /// Whether some receipt has a row of its own; `None` until that is looked up.
     has_singles: Option<bool>,
     pages: BTreeMap<u64, Page>,
-    /// The number up to which receipts are acknowledged, and so can be deleted. `None` until the entry adds a receipt.
+    /// The number up to which receipts are acknowledged, and so can be deleted. `None` until the
+    /// entry adds a receipt.
     acked: Option<u64>,
 }
 

@@ -124,7 +124,8 @@ pub enum Refusal {
          permission; restore the permission, or remove the binding or route"
     )]
     Stopped(String),
-    /// The request could overtake an earlier step of a fan-in or event that is delayed by an outage.
+    /// The request could overtake an earlier step of a fan-in or event that is delayed by an
+    /// outage.
     #[error(
         "earlier steps of {name:?} may be waiting for shard {shard}, which is down; retry when it is back"
     )]
@@ -134,7 +135,8 @@ pub enum Refusal {
         /// The shard that is down.
         shard: u32,
     },
-    /// The message would overtake the message of an earlier fan-in or event step that is stuck in transit.
+    /// The message would overtake the message of an earlier fan-in or event step that is stuck in
+    /// transit.
     #[error(
         "an earlier fan-in or event for this queue and key waits for a partition which is down or full"
     )]

@@ -69,7 +69,8 @@ pub enum Reply {
         /// Why the partition accepts no more for now. `None` if it stopped only because the entry
         /// was full.
         blocked: Option<Box<Refusal>>,
-        /// Before version 7: the relay numbers of the messages that the partition has passed on to others.
+        /// Before version 7: the relay numbers of the messages that the partition has passed on to
+        /// others.
         onward: Option<Span>,
     },
     /// The reply to [`crate::command::Transact`].
@@ -138,7 +139,8 @@ pub struct ProducerOpened {
 /// `count` consecutive positions. The encoding is frozen, like that of every part of a receipt.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
 pub struct PositionRun {
-    /// The first position; 0 if the messages were relayed, and so get their positions in other partitions.
+    /// The first position; 0 if the messages were relayed, and so get their positions in other
+    /// partitions.
     #[prost(uint64, tag = "1")]
     pub first_position: u64,
     /// The number of positions.
@@ -167,7 +169,8 @@ pub struct Transacted {
     /// batch one per queue reached, in name order.
     #[prost(message, repeated, tag = "1")]
     pub published: Vec<Placed>,
-    /// The new version of each key that the transaction wrote, followed by the version of each join's record.
+    /// The new version of each key that the transaction wrote, followed by the version of each
+    /// join's record.
     #[prost(uint64, repeated, tag = "2")]
     pub versions: Vec<u64>,
     /// An earlier attempt committed the transaction, so this one changed nothing.
@@ -179,8 +182,8 @@ pub struct Transacted {
     /// The messages that a queue rejected, by the same index.
     #[prost(uint32, repeated, tag = "5")]
     pub rejected: Vec<u32>,
-    /// If nonzero, the id of an unfinished fan-out: later entries store the copies for the queues that `published` lacks. See
-    /// [`crate::read::is_fanning_out`].
+    /// If nonzero, the id of an unfinished fan-out: later entries store the copies for the queues
+    /// that `published` lacks. See [`crate::read::is_fanning_out`].
     #[prost(uint64, tag = "6")]
     pub fan_out: u64,
     /// The relay numbers of the messages for other partitions: see [`crate::read::in_transit`].
@@ -222,7 +225,8 @@ pub struct Placed {
     /// Their positions, in order.
     #[prost(message, repeated, tag = "2")]
     pub positions: Vec<PositionRun>,
-    /// The index of the batch in the transaction, from 0. The transaction's joins are numbered after its batches.
+    /// The index of the batch in the transaction, from 0. The transaction's joins are numbered
+    /// after its batches.
     #[prost(uint32, tag = "3")]
     pub nth: u32,
 }
@@ -238,8 +242,8 @@ pub struct Attached {
     pub resumed: bool,
     /// The subscription's settings.
     pub settings: Settings,
-    /// The leases that the session held before this entry, in order of position. Leases assigned by the entry
-    /// itself come as effects.
+    /// The leases that the session held before this entry, in order of position. Leases assigned by
+    /// the entry itself come as effects.
     pub leases: Vec<Lease>,
 }
 
@@ -316,6 +320,7 @@ pub enum Appended {
     OutOfOrder,
     /// The producer has since moved to a higher epoch.
     Fenced,
-    /// The batch is transactional but the producer has no open transaction in the partition, or vice versa.
+    /// The batch is transactional but the producer has no open transaction in the partition, or
+    /// vice versa.
     NotInTransaction,
 }

@@ -113,12 +113,14 @@ pub(crate) fn remove<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<(), St
 pub(crate) struct Matched {
     /// Keyed by queue name.
     pub(crate) queues: BTreeMap<String, QueueId>,
-    /// The first matching queue, in name order, whose route is stopped because the route's owner lacks permission.
+    /// The first matching queue, in name order, whose route is stopped because the route's owner
+    /// lacks permission.
     stopped: Option<String>,
 }
 
 impl Matched {
-    /// Returns the matching queues. With `refuses`, a stopped route is an error instead of being skipped.
+    /// Returns the matching queues. With `refuses`, a stopped route is an error instead of being
+    /// skipped.
     pub(crate) fn unless_stopped(
         self,
         refuses: bool,
@@ -173,8 +175,8 @@ pub(crate) fn find(
     Ok(found)
 }
 
-/// Refuses to add a queue under a first token that already has too many queues, since routing scans them
-/// all.
+/// Refuses to add a queue under a first token that already has too many queues, since routing scans
+/// them all.
 fn check_bucket<S: Store>(tx: &Tx<'_, S>, namespace: u32, token: u64) -> Result<(), Stop> {
     let all = key::routes_of_token(namespace, token);
     let mut from = all.clone();
@@ -210,7 +212,8 @@ fn first_token(text: &str) -> &str {
     text.split('.').next().unwrap_or_default()
 }
 
-/// Hashes a route's first token. A collision only costs an extra comparison, because the full patterns are matched.
+/// Hashes a route's first token. A collision only costs an extra comparison, because the full
+/// patterns are matched.
 fn hash(token: &str) -> u64 {
     XxHash3_64::oneshot(token.as_bytes())
 }

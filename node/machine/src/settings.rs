@@ -37,7 +37,9 @@ pub(crate) fn in_range(
     }
 }
 
-/// Resolves a subscription's settings. Defaults adapt to explicit values: the default `backoff_last_ms` is raised to a given `backoff_first_ms`, and the default `backoff_first_ms` is lowered to a given `backoff_last_ms`.
+/// Resolves a subscription's settings. Defaults adapt to explicit values: the default
+/// `backoff_last_ms` is raised to a given `backoff_first_ms`, and the default `backoff_first_ms` is
+/// lowered to a given `backoff_last_ms`.
 pub(crate) fn resolve(given: &Settings) -> Result<Settings, Refusal> {
     let order = match Order::try_from(given.order) {
         Ok(Order::Unspecified) => Order::None,

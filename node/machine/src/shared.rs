@@ -16,7 +16,8 @@ use crate::tables::row::{self, Ids, Link, Pin};
 use crate::tables::{QueueId, key};
 use crate::tx::Tx;
 
-/// Stores a row with one reference, which the caller has to [`release`]. The new row holds a reference to each shared row in `holds`.
+/// Stores a row with one reference, which the caller has to [`release`]. The new row holds a
+/// reference to each shared row in `holds`.
 pub(crate) fn create<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -103,7 +104,8 @@ pub(crate) fn release_body<S: Store>(
     chunk: u64,
 ) -> Result<(), StoreError> {
     let place = key::pin(queue, chunk);
-    // This read is not charged to the work budget, so that entries of earlier versions keep their cost.
+    // This read is not charged to the work budget, so that entries of earlier versions keep their
+    // cost.
     let pin = if tx.may_have_pending(queue) {
         row::get::<Pin>(tx.rows.uncounted(), &place)?
     } else {
@@ -146,7 +148,8 @@ pub(crate) fn link<S: Store>(
     pin(tx, (QueueId::shared(queue.namespace), link.shared))
 }
 
-/// A chunk's link to a shared body, if any. The read is not charged to the work budget, because entries of earlier versions did not make it.
+/// A chunk's link to a shared body, if any. The read is not charged to the work budget, because
+/// entries of earlier versions did not make it.
 pub(crate) fn link_of<S: Store>(
     tx: &Tx<'_, S>,
     queue: QueueId,

@@ -19,7 +19,8 @@ pub trait Read {
     /// The value at `key`.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError>;
 
-    /// Like [`Read::get`], for an internal check that production builds leave out. A store that counts its reads need not count this one.
+    /// Like [`Read::get`], for an internal check that production builds leave out. A store that
+    /// counts its reads need not count this one.
     fn get_for_check(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         self.get(key)
     }
@@ -36,7 +37,8 @@ pub trait Read {
         None
     }
 
-    /// Offers a row for caching. The caller guarantees that no other row lies between `key` and `until`.
+    /// Offers a row for caching. The caller guarantees that no other row lies between `key` and
+    /// `until`.
     fn remember(&self, _key: &Bytes, _value: &Bytes, _until: &[u8]) {}
 
     /// The result of `decompress` for a compressed block. A store may keep it for the next caller.
@@ -51,7 +53,8 @@ pub trait Read {
 
 /// Ordered writes; a write is visible to the reads after it.
 pub trait Store: Read {
-    /// Sets the value at `key`. The store may keep `value` without copying it, so `value` must not pin a buffer larger than the entry it came from.
+    /// Sets the value at `key`. The store may keep `value` without copying it, so `value` must not
+    /// pin a buffer larger than the entry it came from.
     fn put(&mut self, key: &[u8], value: Bytes) -> Result<(), StoreError>;
 
     /// Removes `key`; nothing happens if it is absent.

@@ -1,4 +1,5 @@
-//! Stores the messages that a partition has to relay to other partitions, in order, in one outbox per queue and target.
+//! Stores the messages that a partition has to relay to other partitions, in order, in one outbox
+//! per queue and target.
 //!
 //! Parcels keep their messages in [shared rows](crate::shared), as pending copies do. The shard's
 //! leader sends them (`ops/relay.rs` receives them), and trims those that have arrived.
@@ -24,7 +25,8 @@ use crate::versions::JOINS;
 /// How the messages of the current command get their partitions.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Placing {
-    /// Messages are placed by their partition, key or id. Those with none of these stay in this partition.
+    /// Messages are placed by their partition, key or id. Those with none of these stay in this
+    /// partition.
     #[default]
     Local,
     /// Like `Local`, but messages without a partition, key or id are spread round-robin, by batch.
@@ -56,7 +58,8 @@ pub(crate) struct Sent {
     pub(crate) span: Option<Span>,
     /// The relayed parcel that the current command is receiving.
     pub(crate) via: Option<Via>,
-    /// Whether the parcel in `via` is a join step that [is behind](Parcel::is_behind) earlier messages.
+    /// Whether the parcel in `via` is a join step that [is behind](Parcel::is_behind) earlier
+    /// messages.
     pub(crate) is_behind: bool,
     parcels: u64,
     /// How many of `parcels` were made before the current command.
@@ -76,7 +79,8 @@ pub(crate) fn is_passing<S: Store>(tx: &Tx<'_, S>) -> bool {
     tx.placing == Placing::Passing && tx.version >= JOINS
 }
 
-/// Backpressure: refuses another parcel if its outbox is full, or if the entry has made too many parcels.
+/// Backpressure: refuses another parcel if its outbox is full, or if the entry has made too many
+/// parcels.
 pub(crate) fn check_capacity<S: Store>(
     tx: &Tx<'_, S>,
     namespace: u32,
@@ -90,11 +94,13 @@ pub(crate) fn check_capacity<S: Store>(
         }
         .into());
     }
-    // The number of parcels depends on the state, so the leader cannot limit it when it fills the entry.
+    // The number of parcels depends on the state, so the leader cannot limit it when it fills the
+    // entry.
     if tx.sent.parcels > ENTRY_PARCELS_MAX {
         return Err(Refusal::Postponed.into());
     }
-    // Messages that are passed on need no limit here. Their source partition keeps them until they have arrived, so the source's outbox limits them.
+    // Messages that are passed on need no limit here. Their source partition keeps them until they
+    // have arrived, so the source's outbox limits them.
     if is_passing(tx) {
         return Ok(());
     }
@@ -122,7 +128,8 @@ pub(crate) fn check_capacity<S: Store>(
     Ok(())
 }
 
-/// Appends a parcel to an outbox, and numbers it. Returns the id of the shared row with its messages, which is created unless `stored` already names one.
+/// Appends a parcel to an outbox, and numbers it. Returns the id of the shared row with its
+/// messages, which is created unless `stored` already names one.
 pub(crate) fn push<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,

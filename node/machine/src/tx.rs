@@ -54,7 +54,8 @@ pub(crate) struct Tx<'a, S: Store> {
     pub(crate) joining: Joining,
     pub(crate) sent: Sent,
     pub(crate) appending: crate::log::Appending,
-    /// By how many bytes the current write may exceed the byte quota, so that draining or compaction can proceed.
+    /// By how many bytes the current write may exceed the byte quota, so that draining or
+    /// compaction can proceed.
     pub(crate) quota_allowance: u64,
     /// See [`Tx::has_unsent`].
     pub(crate) some_unsent: Option<bool>,
@@ -227,13 +228,15 @@ impl<'a, S: Store> Tx<'a, S> {
         self.budget.budget_for(self.rows.touched(), rows_each)
     }
 
-    /// How many messages of a subscription can be processed individually within the remaining budget.
+    /// How many messages of a subscription can be processed individually within the remaining
+    /// budget.
     pub(crate) fn message_budget(&mut self, sub: SubId) -> Result<u64, StoreError> {
         let keyed = self.sub(sub)?.is_keyed();
         Ok(self.budget_for(rows_per_message(keyed)))
     }
 
-    /// How many messages of a queue can be processed individually, in every subscription, within the remaining budget.
+    /// How many messages of a queue can be processed individually, in every subscription, within
+    /// the remaining budget.
     pub(crate) fn queue_message_budget(&mut self, queue: QueueId) -> Result<u64, StoreError> {
         let mut rows = 0;
         for at in 0..self.queue(queue)?.subs.len() {

@@ -7,8 +7,11 @@
 //! its state diverge.
 //!
 //! The *active* version is a row of the state. A leader writes entries of that version or an
-//! earlier one. A command raises it once every member supports the next version ([`crate::command::RaiseVersion`]). Any addition to the commands belongs to a new version. `tests/golden/` lists the fields of each version, and a new field may be proposed only when its version is active (`Replica::active_version`). An entry keeps the meaning of its own version, whichever is
-//! active when it is applied.
+//! earlier one. A command raises it once every member supports the next version
+//! ([`crate::command::RaiseVersion`]). Any addition to the commands belongs to a new version.
+//! `tests/golden/` lists the fields of each version, and a new field may be proposed only when its
+//! version is active (`Replica::active_version`). An entry keeps the meaning of its own version,
+//! whichever is active when it is applied.
 
 use std::fmt;
 
@@ -24,7 +27,8 @@ use crate::tables::{key, row};
 /// The oldest version. It is active until the first `RaiseVersion`.
 pub const FIRST: u32 = 1;
 /// Adds owners of forward rules, routes and schedules, audit records of schedules, and user names
-/// of any printable characters. A copy keeps its publisher's `forwarded-…` headers, and loop detection uses a message's history only if the message was really forwarded.
+/// of any printable characters. A copy keeps its publisher's `forwarded-…` headers, and loop
+/// detection uses a message's history only if the message was really forwarded.
 pub const OWNERS: u32 = 2;
 
 /// The commands of an entry share rows: acknowledgements are applied as ranges, publishes to a
@@ -39,16 +43,17 @@ pub const PAGED_LANES: u32 = 4;
 /// flag that marks a redelivery.
 pub const EXCHANGES: u32 = 5;
 /// A copy that cannot be stored waits in an outbox at its source instead of being dropped. Bindings
-/// and dead-letter exchanges have several owners, and a deleted owner is succeeded by the user who deleted it. A large
-/// fan-out takes several entries and stores a large body once. Exchanges and bindings count against
-/// the byte quota. Adds limits on ready messages, single active consumers, consumer priorities,
-/// delaying exchanges, quotas for keys, the catalogue of shards, partitioned queues, and
-/// compression.
+/// and dead-letter exchanges have several owners, and a deleted owner is succeeded by the user who
+/// deleted it. A large fan-out takes several entries and stores a large body once. Exchanges and
+/// bindings count against the byte quota. Adds limits on ready messages, single active consumers,
+/// consumer priorities, delaying exchanges, quotas for keys, the catalogue of shards, partitioned
+/// queues, and compression.
 pub const OUTBOXES: u32 = 6;
 /// Fan-ins and events are parts of a transaction. Partition 0 passes relayed messages on without
-/// waiting for their targets, and still recognizes their duplicates after their queue is deleted. Messages without a
-/// key avoid partitions that are down or full. A publish is refused if a stopped binding or route would keep it from a queue. Logs count compressed bytes, and compaction spares their newest records. Producers and
-/// failures count against the byte quota.
+/// waiting for their targets, and still recognizes their duplicates after their queue is deleted.
+/// Messages without a key avoid partitions that are down or full. A publish is refused if a stopped
+/// binding or route would keep it from a queue. Logs count compressed bytes, and compaction spares
+/// their newest records. Producers and failures count against the byte quota.
 pub const JOINS: u32 = 7;
 
 /// The versions of entries and rows that a build reads and writes.
@@ -216,7 +221,8 @@ pub(crate) fn read_stored(versions: Versions, entry: &Bytes) -> Result<Batch, Un
             Some(_) => {}
         }
     }
-    // If prost dropped unknown fields, the batch re-encodes shorter than the entry. The comparison is exact because this same code writes the entries, and has only one encoding for a batch.
+    // If prost dropped unknown fields, the batch re-encodes shorter than the entry. The comparison
+    // is exact because this same code writes the entries, and has only one encoding for a batch.
     let bodies = if found >= BATCHED {
         Bodies::of(entry)?
     } else {

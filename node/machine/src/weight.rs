@@ -12,7 +12,8 @@ use crate::work::rows_per_message;
 
 /// The weight of header rows, names and a reply. Every operation has this on top of its own weight.
 pub(crate) const SMALL: u64 = 12;
-/// The weight of an operation that does as much as its entry allows, and continues in later entries.
+/// The weight of an operation that does as much as its entry allows, and continues in later
+/// entries.
 pub(crate) const INCREMENTAL: u64 = ENTRY_ROWS / 4;
 /// The weight of an operation that visits every subscription of a queue.
 pub(crate) const WHOLE_ENTRY: u64 = ENTRY_ROWS;
@@ -58,7 +59,8 @@ pub(crate) fn transaction(command: &Transact) -> u64 {
         .map(|publish| batch(publish.lengths.len(), publish.attributes))
         .sum();
     let taken = (command.cancel.len() + command.take_parked.len()) as u64 * SMALL;
-    // Routing gets a flat weight, because the number of queues that it reaches depends on the state.
+    // Routing gets a flat weight, because the number of queues that it reaches depends on the
+    // state.
     let is_routed = command
         .publish
         .iter()
@@ -86,7 +88,8 @@ pub(crate) fn relay(command: &Relay) -> u64 {
         .iter()
         .map(|one| batch(one.lengths.len(), one.attributes))
         .sum();
-    // A definition touches each subscription that it lists, so its encoded size approximates its cost.
+    // A definition touches each subscription that it lists, so its encoded size approximates its
+    // cost.
     let definitions = command
         .parcels
         .iter()

@@ -40,8 +40,8 @@ pub enum Kind {
     /// tick before any deadline.
     Ended,
     /// The consumer `first` lost its leases from before a seek or purge up to the position `end`,
-    /// and was migrated if no such lease was left. Done by the seek or purge itself, or by a tick before any
-    /// deadline.
+    /// and was migrated if no such lease was left. Done by the seek or purge itself, or by a tick
+    /// before any deadline.
     Followed,
     /// Leases end.
     Lease,
@@ -70,8 +70,8 @@ pub enum Kind {
     Refill,
     /// Compaction of a log queue takes a step, or a producer of `Append` may have expired.
     Log,
-    /// A timeout is due, for a fan-in or for a waiter whose message has no timer in its own partition. The
-    /// following steps belong to its publish.
+    /// A timeout is due, for a fan-in or for a waiter whose message has no timer in its own
+    /// partition. The following steps belong to its publish.
     Join,
     /// The parked messages in this range that match the selector were redriven or discarded, by a
     /// command or by the job of the preceding step.
@@ -92,17 +92,23 @@ pub enum Kind {
     /// release them.
     Leaving,
     /// A publish dropped a subscription's `end` oldest messages, and too many remain. `first` is
-    /// the queue's next position after that publish; it distinguishes a transaction's publishes to the same queue.
+    /// the queue's next position after that publish; it distinguishes a transaction's publishes to
+    /// the same queue.
     Dropped,
-    /// A subscription dropped `end` ready messages. If `first` is 0, this happened at the start of an entry, which records a step for each subscription that it visited. Otherwise `first` has the same meaning as in [`Kind::Dropped`].
+    /// A subscription dropped `end` ready messages. If `first` is 0, this happened at the start of
+    /// an entry, which records a step for each subscription that it visited. Otherwise `first` has
+    /// the same meaning as in [`Kind::Dropped`].
     Trimmed,
     /// A subscription assigned `end` messages. `first` is 1 if it has more for its waiting
-    /// consumers. Recorded after an entry's commands, for each subscription whose assignment this or an earlier entry left unfinished. An unfinished subscription without this step assigned nothing.
+    /// consumers. Recorded after an entry's commands, for each subscription whose assignment this
+    /// or an earlier entry left unfinished. An unfinished subscription without this step assigned
+    /// nothing.
     Assigned,
     /// A publish left this range unscanned by the subscription.
     Unseen,
-    /// Forwarding was attempted for the `end` oldest waiting messages, and the next `first` messages were moved to their outbox without an attempt. Recorded after an entry's commands. The following
-    /// steps belong to the publishes of the copies.
+    /// Forwarding was attempted for the `end` oldest waiting messages, and the next `first`
+    /// messages were moved to their outbox without an attempt. Recorded after an entry's commands.
+    /// The following steps belong to the publishes of the copies.
     Forwarded,
     /// `end` copies from the outbox `first` were retried, before [`Kind::Forwarded`]. The following
     /// steps belong to their publishes.

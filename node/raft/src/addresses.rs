@@ -39,7 +39,8 @@ pub struct Addresses {
     /// This node's id and addresses.
     own: (u64, Place),
     claims: Mutex<BTreeMap<u64, Place>>,
-    /// Each moved member's recorded and actual addresses. The actual addresses apply only until the member's record changes, because the record is then the newer source.
+    /// Each moved member's recorded and actual addresses. The actual addresses apply only until the
+    /// member's record changes, because the record is then the newer source.
     moved: Mutex<BTreeMap<u64, (Place, Place)>>,
 }
 
@@ -52,7 +53,8 @@ impl Addresses {
         }
     }
 
-    /// Records a member's announced, still unverified addresses. `written` is the member's record in the membership.
+    /// Records a member's announced, still unverified addresses. `written` is the member's record
+    /// in the membership.
     pub(crate) fn claim(&self, id: u64, written: &Peer, place: Place) {
         let mut known = written.clone();
         self.update_addresses(id, &mut known);

@@ -18,7 +18,8 @@ use crate::peers::PEER_MESSAGE_BYTES_MAX;
 
 /// The RPC's route.
 pub(crate) const PATH: &str = "/quorate.peer.v1.Peer/Append";
-/// The smallest buffer that is shared instead of copied. Giving a shorter one its own frame would cost an extra system call.
+/// The smallest buffer that is shared instead of copied. Giving a shorter one its own frame would
+/// cost an extra system call.
 const SHARED_BYTES_MIN: usize = 16 * 1024;
 /// The size of gRPC's message prefix: a compression flag and a length.
 const PREFIX_BYTES: usize = 5;
@@ -26,7 +27,8 @@ const PREFIX_BYTES: usize = 5;
 const ENTRIES_TAG: u32 = 4;
 const PAYLOAD_TAG: u32 = 3;
 
-/// Encodes requests as the frames of an HTTP body. No request may exceed [`PEER_MESSAGE_BYTES_MAX`].
+/// Encodes requests as the frames of an HTTP body. No request may exceed
+/// [`PEER_MESSAGE_BYTES_MAX`].
 pub(crate) fn encode(
     requests: impl Stream<Item = wire::AppendRequest> + Unpin,
 ) -> impl Stream<Item = Bytes> {

@@ -32,7 +32,8 @@ impl Digest {
     }
 }
 
-/// Identifies one stream of chunks. An abandoned stream may still deliver chunks, which must be ignored.
+/// Identifies one stream of chunks. An abandoned stream may still deliver chunks, which must be
+/// ignored.
 #[derive(Default)]
 pub(crate) struct Ticket(Arc<()>);
 

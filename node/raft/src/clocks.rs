@@ -1,5 +1,5 @@
-//! Tracks the wall clocks of the other nodes. Vote and heartbeat responses carry clock readings, so a leader
-//! knows the clocks of a majority as soon as it is elected.
+//! Tracks the wall clocks of the other nodes. Vote and heartbeat responses carry clock readings, so
+//! a leader knows the clocks of a majority as soon as it is elected.
 
 use std::collections::{BTreeMap, BTreeSet};
 

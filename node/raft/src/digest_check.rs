@@ -30,7 +30,8 @@ const CHECKPOINT_INTERVAL: u64 = 64;
 const CHECKPOINTS_MAX: usize = 256;
 /// How long to wait for a majority to agree on a digest.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a [`Dispute`] over a digest stays open. A mismatch that persists is then detected again.
+/// How long a [`Dispute`] over a digest stays open. A mismatch that persists is then detected
+/// again.
 const DISPUTE_TTL: Duration = Duration::from_secs(10);
 
 type Digest = [u8; 16];
@@ -126,8 +127,8 @@ impl Checkpoints {
         there.or_else(|| self.newest())
     }
 
-    /// Returns a fatal error if this replica's digest differs from `theirs`. The current digest, `now`,
-    /// is compared only while the state is still at the index of `theirs`.
+    /// Returns a fatal error if this replica's digest differs from `theirs`. The current digest,
+    /// `now`, is compared only while the state is still at the index of `theirs`.
     pub(crate) fn check_divergence(
         &self,
         theirs: Checkpoint,

@@ -31,7 +31,8 @@ const SLOW_TIMEOUT: Duration = Duration::from_secs(5);
 const BACKUP_TIMEOUT: Duration = Duration::from_secs(60);
 /// A relay's timeout grows by one second per this many bytes, since its link may be slow.
 const RELAY_BYTES_PER_SECOND: usize = 32 << 10;
-/// The size at which the connection cache is cleared. Addresses change over time, so it would otherwise keep growing.
+/// The size at which the connection cache is cleared. Addresses change over time, so it would
+/// otherwise keep growing.
 const LINKS_MAX: usize = 256;
 
 /// Connections to other nodes, by peer address.
@@ -142,7 +143,8 @@ impl Links {
             .data)
     }
 
-    /// Streams a shard's part of a backup. Uses a separate connection, so that the transfer does not delay reports.
+    /// Streams a shard's part of a backup. Uses a separate connection, so that the transfer does
+    /// not delay reports.
     pub async fn backup(
         &self,
         addr: &str,

@@ -37,7 +37,8 @@ struct Progress {
 }
 
 impl Progress {
-    /// Restarts the stall timer if the log has finished another housekeeping step. A batch may wait for several such steps on a slow disk, and each one shows that the disk is not hung.
+    /// Restarts the stall timer if the log has finished another housekeeping step. A batch may wait
+    /// for several such steps on a slow disk, and each one shows that the disk is not hung.
     fn note_chores(&mut self, chores: u64) {
         if std::mem::replace(&mut self.chores, chores) != chores {
             self.since = None;
@@ -70,7 +71,8 @@ impl Progress {
 }
 
 impl Health {
-    /// Creates the monitor. `silent_after` is the longest expected gap between two messages from a leader.
+    /// Creates the monitor. `silent_after` is the longest expected gap between two messages from a
+    /// leader.
     pub fn new(log: ShardLog, state: State, silent_after: Duration) -> Self {
         Self {
             log,
@@ -117,7 +119,8 @@ impl Health {
             .store(drained && !planted(Bug::DrainIgnored), Ordering::Relaxed);
     }
 
-    /// Records whether the state is being compacted. A compacting node counts as drained, regardless of the operator's setting.
+    /// Records whether the state is being compacted. A compacting node counts as drained,
+    /// regardless of the operator's setting.
     pub fn set_compacting(&self, compacting: bool) {
         self.compacting.store(compacting, Ordering::Relaxed);
     }

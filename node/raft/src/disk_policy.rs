@@ -2,9 +2,11 @@
 //! Pure functions: nothing here reads a clock or a disk.
 //!
 //! A commit needs a majority with free space. The leader accepts new data while a majority of the
-//! voters is known to have more free space than their reserves, and starts rejecting data before that majority is lost. The reserves remain for operations that free space (settles, purges, deletes). A
-//! full voter is treated like one that is down, so a full minority blocks nothing. Replication to a
-//! follower that the quorum does not need pauses before its disk is completely full, so that the follower has space to catch up from a snapshot once the state has shrunk.
+//! voters is known to have more free space than their reserves, and starts rejecting data before
+//! that majority is lost. The reserves remain for operations that free space (settles, purges,
+//! deletes). A full voter is treated like one that is down, so a full minority blocks nothing.
+//! Replication to a follower that the quorum does not need pauses before its disk is completely
+//! full, so that the follower has space to catch up from a snapshot once the state has shrunk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -27,10 +29,11 @@ pub struct Report {
     pub stalled: Duration,
     /// The node was asked to give up leadership.
     pub drained: bool,
-    /// How far the node's wall clock is ahead of the leader's, in milliseconds. Network delay lowers this
-    /// value.
+    /// How far the node's wall clock is ahead of the leader's, in milliseconds. Network delay
+    /// lowers this value.
     pub ahead_ms: i64,
-    /// The node's last log index. Without this field, a new leader would learn the index only from the followers that it sends entries to.
+    /// The node's last log index. Without this field, a new leader would learn the index only from
+    /// the followers that it sends entries to.
     pub last_index: u64,
 }
 
@@ -41,7 +44,8 @@ pub enum Level {
     Short,
     /// Close to the reserve: a leader tries to hand over.
     Low,
-    /// Enough space to lead, but not to take over from a `Low` leader, which may recover a moment later.
+    /// Enough space to lead, but not to take over from a `Low` leader, which may recover a moment
+    /// later.
     Fair,
     /// Enough.
     Roomy,
@@ -99,7 +103,8 @@ pub struct Voters<'a> {
     pub is_new: bool,
     /// A log counts as stalled after this long without progress.
     pub stall_after: Duration,
-    /// Set while all writes are blocked because the leader's write buffer is full. The value is the stall threshold that the leader's disk has exceeded.
+    /// Set while all writes are blocked because the leader's write buffer is full. The value is the
+    /// stall threshold that the leader's disk has exceeded.
     pub blocked: Option<Duration>,
 }
 
@@ -133,8 +138,10 @@ impl Voters<'_> {
         Ok(())
     }
 
-    /// The nearly full followers to which replication is paused: those that no majority needs. If not all can be paused, the first choice is a follower whose missing entries would not fit anyway, then one that is `already` paused, then the one with the least free space. `fits` returns whether a follower
-    /// has space for all its missing entries.
+    /// The nearly full followers to which replication is paused: those that no majority needs. If
+    /// not all can be paused, the first choice is a follower whose missing entries would not fit
+    /// anyway, then one that is `already` paused, then the one with the least free space. `fits`
+    /// returns whether a follower has space for all its missing entries.
     pub fn spared(&self, already: &BTreeSet<u64>, fits: impl Fn(&Report) -> bool) -> BTreeSet<u64> {
         let is_able = |id: &u64| {
             self.reports
@@ -165,8 +172,9 @@ impl Voters<'_> {
         spared
     }
 
-    /// The node to hand over to, if this leader is unfit and another voter is healthier. To prevent flapping, that voter must be two free-space levels higher, unless the leader is stalled or drained.
-    /// `matched` returns a voter's match index, and `last` is the leader's last index.
+    /// The node to hand over to, if this leader is unfit and another voter is healthier. To prevent
+    /// flapping, that voter must be two free-space levels higher, unless the leader is stalled or
+    /// drained. `matched` returns a voter's match index, and `last` is the leader's last index.
     pub fn successor(&self, matched: impl Fn(u64) -> Option<u64>, last: u64) -> Option<u64> {
         let own = self.reports.get(&self.leader)?;
         let stands_still = own.is_stalled(self.stall_after) || self.blocked.is_some();

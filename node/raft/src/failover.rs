@@ -25,14 +25,17 @@ use crate::replica::Replica;
 use crate::transport::{BoxedIo, Transport};
 use crate::types::Vote;
 
-/// The timeout of a connection attempt. A host that exceeds it counts as unreachable, not as refused.
+/// The timeout of a connection attempt. A host that exceeds it counts as unreachable, not as
+/// refused.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// The reconnect delay if the host was unreachable or the connection was short-lived. A connection counts as short-lived if it lasted no longer than this delay.
+/// The reconnect delay if the host was unreachable or the connection was short-lived. A connection
+/// counts as short-lived if it lasted no longer than this delay.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(5);
 /// The reconnect delay after a longer-lived connection breaks. A dying process closes its sockets
 /// one by one, so its listener may accept once more.
 const RECONNECT_INTERVAL_FIRST: Duration = Duration::from_millis(1);
-/// The longest reconnect delay for an unreachable or unresolvable host. Neither failure shows that the leader's process has exited, and each attempt costs a lookup and a connection.
+/// The longest reconnect delay for an unreachable or unresolvable host. Neither failure shows that
+/// the leader's process has exited, and each attempt costs a lookup and a connection.
 const UNREACHABLE_INTERVAL_MAX: Duration = Duration::from_millis(500);
 /// How often to look up the leader's address while the members are unknown.
 const MEMBERS_INTERVAL: Duration = Duration::from_millis(50);
@@ -73,7 +76,8 @@ pub async fn run(replica: Replica, transport: Arc<dyn Transport>) {
             changed = leadership.changed() => if changed.is_err() { return },
             () = gone => {
                 tracing::warn!("the leader process (id {}) is down", led.leader.unwrap_or(0));
-                // A full, stalled or drained node gives the others time to win. It drops the leader's lease first, because the others may need its vote.
+                // A full, stalled or drained node gives the others time to win. It drops the
+                // leader's lease first, because the others may need its vote.
                 if replica.health().report().is_in_need(replica.settings().log_stall_after) {
                     let vote = replica.raft().server_metrics().borrow_watched().vote;
                     let is_its = vote.committed && vote.leader_id.term == led.term;
@@ -132,7 +136,8 @@ async fn until_broken(mut connection: BoxedIo) {
     {}
 }
 
-/// Drops the lease of the dead leader in `led`, and campaigns until there is a new leader or the rounds run out.
+/// Drops the lease of the dead leader in `led`, and campaigns until there is a new leader or the
+/// rounds run out.
 async fn campaign(replica: &Replica, led: &Leadership) {
     let Some(rank) = replica.rank_among_followers(led.leader) else {
         return;
@@ -169,8 +174,8 @@ async fn campaign(replica: &Replica, led: &Leadership) {
     }
 }
 
-/// Drops the lease of the leader in `led` by faking a leadership transfer to another node, which has no other
-/// effect in openraft. Returns false if the replica has stopped.
+/// Drops the lease of the leader in `led` by faking a leadership transfer to another node, which
+/// has no other effect in openraft. Returns false if the replica has stopped.
 async fn drop_lease(replica: &Replica, vote: Vote, led: &Leadership) -> bool {
     let handed_over = TransferLeaderRequest::new(vote, led.leader.unwrap_or_default(), None);
     replica

@@ -27,7 +27,8 @@ pub enum Fatal {
         /// The node's name.
         name: String,
     },
-    /// This leader has an entry that is too large for a peer. The entry would block every later commit. Only this node has it, so a new leader can continue without it.
+    /// This leader has an entry that is too large for a peer. The entry would block every later
+    /// commit. Only this node has it, so a new leader can continue without it.
     #[error(
         "entry {index} needs {bytes} bytes, but {peer} accepts messages of at most {limit} bytes. The entry \
          was not confirmed to any client; the other nodes continue without it"
@@ -42,7 +43,8 @@ pub enum Fatal {
         /// The peer that cannot receive it.
         peer: String,
     },
-    /// The replica encountered data that this build cannot read. The other replicas may already have applied it.
+    /// The replica encountered data that this build cannot read. The other replicas may already
+    /// have applied it.
     #[error("{what} cannot be read: {why}: upgrade this node")]
     Unreadable {
         /// The unreadable entry, snapshot or member.
@@ -81,7 +83,8 @@ impl End {
         self.0.send_if_modified(|first| {
             let is_first = first.is_none();
             if is_first {
-                // The node logs removal and recovery itself, because they are routine for a data shard.
+                // The node logs removal and recovery itself, because they are routine for a data
+                // shard.
                 if !matches!(why, Fatal::Removed { .. } | Fatal::Recovers { .. }) {
                     tracing::error!("{why}");
                 }

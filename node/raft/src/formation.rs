@@ -1,9 +1,10 @@
 //! Bootstraps a cluster from new nodes.
 //!
 //! Every node started with `--bootstrap` asks the others for their identities. Only if all are new
-//! does the first node in the list generate the cluster id and number the nodes in list order. It persists its own identity, then sends each other node an identity, and retries until all have persisted theirs. Only then
-//! does the log start. If this founding node crashes midway, it resumes from its own identity with
-//! the same numbering.
+//! does the first node in the list generate the cluster id and number the nodes in list order. It
+//! persists its own identity, then sends each other node an identity, and retries until all have
+//! persisted theirs. Only then does the log start. If this founding node crashes midway, it resumes
+//! from its own identity with the same numbering.
 //!
 //! A node that finds an existing cluster joins it (`joining.rs`), even if its name is already a
 //! member: in that case it has lost its data, and must not reuse its old id.
@@ -156,7 +157,8 @@ impl Formation {
         }
     }
 
-    /// Sends every other node its identity, and retries until all have persisted theirs. Returns the members.
+    /// Sends every other node its identity, and retries until all have persisted theirs. Returns
+    /// the members.
     pub async fn adopt_all(
         &self,
         me: &Me,
@@ -327,7 +329,8 @@ fn decide_from_responses(
     left_behind.map_or(Ok(Some(Founding::Found)), Err)
 }
 
-/// Whether the node has opened its log and found it empty. A missing log or member list proves nothing, because a starting node briefly reports neither, whatever it has stored.
+/// Whether the node has opened its log and found it empty. A missing log or member list proves
+/// nothing, because a starting node briefly reports neither, whatever it has stored.
 fn has_empty_log(hello: &wire::HelloResponse) -> bool {
     !hello.tails.is_empty() && hello.tails.iter().all(|tail| tail.last.is_none())
 }

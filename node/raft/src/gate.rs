@@ -98,7 +98,8 @@ impl Gate {
         }
     }
 
-    /// Converts a storage result for openraft. On data loss, stops the replica here, because openraft keeps only the error's text and not its kind.
+    /// Converts a storage result for openraft. On data loss, stops the replica here, because
+    /// openraft keeps only the error's text and not its kind.
     pub(crate) fn check_storage_result<T>(
         &self,
         result: Result<T, quorate_storage::Error>,

@@ -3,7 +3,8 @@
 //! Every node monitors its own disk (`disk_health.rs`) and reports on it in heartbeat responses. An
 //! affected leader hands over to a healthier node, and an affected follower delays its candidacy so
 //! that others can win first. A stalled disk does not affect the other nodes while pending writes
-//! fit in the buffer. Once the buffer is full, all writes wait for that disk, so the leader hands over much sooner.
+//! fit in the buffer. Once the buffer is full, all writes wait for that disk, so the leader hands
+//! over much sooner.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

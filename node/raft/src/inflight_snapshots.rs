@@ -8,7 +8,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// How long the log stays retained after a snapshot has arrived. This covers the gap until openraft resumes replication and retains the log itself.
+/// How long the log stays retained after a snapshot has arrived. This covers the gap until openraft
+/// resumes replication and retains the log itself.
 const GRACE: Duration = Duration::from_secs(3);
 
 /// The snapshots that this node is sending.

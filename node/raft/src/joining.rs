@@ -23,7 +23,8 @@ use crate::types::versions_to_wire;
 
 /// The pause between two rounds of join requests.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-/// The timeout of a join request: long enough for the leader to verify the new node and commit two entries before it responds.
+/// The timeout of a join request: long enough for the leader to verify the new node and commit two
+/// entries before it responds.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A node that has no cluster yet.

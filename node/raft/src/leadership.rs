@@ -38,8 +38,8 @@ pub(crate) async fn watch(
         let mut now = {
             let seen = metrics.borrow_watched();
             let mine = seen.state == ServerState::Leader && seen.current_leader == Some(me);
-            // The metrics hold the persisted vote, but derive the leader from the vote in memory. Publish
-            // the leader only if the two match.
+            // The metrics hold the persisted vote, but derive the leader from the vote in memory.
+            // Publish the leader only if the two match.
             let vote = &seen.vote.leader_id;
             if vote.term > std::mem::replace(&mut term, vote.term) && vote.node_id == me {
                 meters.began_election();
@@ -51,7 +51,8 @@ pub(crate) async fn watch(
             }
         };
         // A node with a stalled disk cannot persist its vote for the next leader. Until it can,
-        // openraft reports this node or no node as the leader, although a newer leader has been in contact. Publish the newer leader, and never go back to an older one.
+        // openraft reports this node or no node as the leader, although a newer leader has been in
+        // contact. Publish the newer leader, and never go back to an older one.
         let known = (
             now.term,
             now.leader.unwrap_or(if now.mine { me } else { 0 }),
@@ -79,7 +80,8 @@ pub(crate) async fn watch(
         let stopped = tokio::select! {
             biased;
             changed = metrics.changed() => changed.is_err(),
-            // The sender of `heard` lives as long as the replica, and this task ends with the replica.
+            // The sender of `heard` lives as long as the replica, and this task ends with the
+            // replica.
             _ = heard.changed() => false,
         };
         if stopped {

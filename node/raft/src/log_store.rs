@@ -25,7 +25,8 @@ use crate::types::{
 pub(crate) const READ_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// The byte limit of a request that does not continue the previous one; it always carries at least
 /// one entry. A new leader uses such requests to binary-search for the end of each follower's log.
-/// These probes are kept small: the leader commits nothing meanwhile, and a follower drops the entries of a probe that does not match.
+/// These probes are kept small: the leader commits nothing meanwhile, and a follower drops the
+/// entries of a probe that does not match.
 const PROBE_BYTES_MAX: u64 = 16 * 1024;
 
 /// The log of one shard, for openraft.
@@ -33,7 +34,8 @@ const PROBE_BYTES_MAX: u64 = 16 * 1024;
 pub struct LogStore {
     log: ShardLog,
     gate: Gate,
-    /// The index after the last entry that was read for replication. Each follower's replication task has its own clone of the store.
+    /// The index after the last entry that was read for replication. Each follower's replication
+    /// task has its own clone of the store.
     sent_to: u64,
 }
 
@@ -52,7 +54,8 @@ impl LogStore {
         &self.log
     }
 
-    /// The byte limit of one read, which its last entry may exceed. The limit is at most an eighth of the write buffer.
+    /// The byte limit of one read, which its last entry may exceed. The limit is at most an eighth
+    /// of the write buffer.
     fn read_bytes(&self) -> u64 {
         if buggify("raft/log_store/tiny_reads") {
             return 1;
@@ -141,8 +144,9 @@ impl RaftLogReader<Types> for LogStore {
         } else {
             PROBE_BYTES_MAX
         });
-        // Only replication calls this method, and the range that it asks for may have been purged since. An error would
-        // stop the leader, so return no entries; `network.rs` then ends the stream.
+        // Only replication calls this method, and the range that it asks for may have been purged
+        // since. An error would stop the leader, so return no entries; `network.rs` then ends the
+        // stream.
         let entries = match self.log.read(start, end, bytes_max) {
             Err(quorate_storage::Error::Purged { .. }) => Vec::new(),
             read => self.entries(read)?,
@@ -151,7 +155,9 @@ impl RaftLogReader<Types> for LogStore {
         Ok(entries)
     }
 
-    /// Returns the id of each leader's last entry, which is what openraft expects at startup, although the trait's documentation says the first. openraft's default search would read about ten entries from disk per leader.
+    /// Returns the id of each leader's last entry, which is what openraft expects at startup,
+    /// although the trait's documentation says the first. openraft's default search would read
+    /// about ten entries from disk per leader.
     async fn get_key_log_ids(&mut self, range: RangeInclusive<LogId>) -> io::Result<Vec<LogId>> {
         let mut from = range.start().index;
         let to = range.end().index + 1;

@@ -85,7 +85,9 @@ impl Membership {
             .filter(|member| !self.is_voter(member.id))
     }
 
-    /// The learners that a newer member with the same name has replaced. An interrupted join can leave them behind. Nothing waits for them, because the newer member was admitted only after they were gone.
+    /// The learners that a newer member with the same name has replaced. An interrupted join can
+    /// leave them behind. Nothing waits for them, because the newer member was admitted only after
+    /// they were gone.
     pub fn leftovers(&self) -> BTreeSet<u64> {
         let later = |one: &Member| self.named(&one.peer.name).any(|other| other.id > one.id);
         self.learners()

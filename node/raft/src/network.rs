@@ -69,7 +69,8 @@ const SNAPSHOT_RETRY_INTERVAL: Duration = RETRY_INTERVAL;
 const SNAPSHOT_RETRY_INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// How often to recheck a follower whose disk accepts no more data.
 const STUCK_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How long to wait for a follower whose disk accepts no more data. It is then reported to openraft as unreachable, so that the log entries retained for it can be purged.
+/// How long to wait for a follower whose disk accepts no more data. It is then reported to openraft
+/// as unreachable, so that the log entries retained for it can be purged.
 const STUCK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Makes the connections of one shard to its other replicas.
@@ -126,7 +127,8 @@ impl Network {
         request.differs = self.comparison.verdict_on(target).map(Into::into);
     }
 
-    /// A peer's record in the effective membership, or `before` if there is none. The effective membership may never be committed, but openraft counts votes by it.
+    /// A peer's record in the effective membership, or `before` if there is none. The effective
+    /// membership may never be committed, but openraft counts votes by it.
     fn recorded_peer(&self, id: u64, before: &Peer) -> Peer {
         let Some(members) = self.members.get() else {
             return before.clone();
@@ -236,7 +238,8 @@ impl RaftNetworkFactory<Types> for Connections {
 
 impl Network {
     /// Whether a request fits the peer's message limit. An oversized one would be retried forever
-    /// and block all later commits, while heartbeats prevent an election. In that case this replica stops, and the others elect a leader without the entry, which only this replica has.
+    /// and block all later commits, while heartbeats prevent an election. In that case this replica
+    /// stops, and the others elect a leader without the entry, which only this replica has.
     fn can_send(&self, request: &AppendEntriesRequest<Types>, peer: &str) -> bool {
         let limit = self.peer_message_bytes_max;
         let bytes = message_bytes(request);
@@ -497,7 +500,8 @@ impl RaftNetworkV2<Types> for Connection {
         if self.purpose == Purpose::Heartbeat {
             return openraft::network::stream_append_sequential(self, input, option);
         }
-        // The stream lives as long as the follower does; HTTP/2 keep-alive ends it if the follower stops responding.
+        // The stream lives as long as the follower does; HTTP/2 keep-alive ends it if the follower
+        // stops responding.
         Box::pin(async move { Ok(self.open_stream(input).await? as BoxStream<'s, StreamItem>) })
     }
 

@@ -24,7 +24,8 @@ use crate::types::{LogId, Peer, log_id_from_wire, versions_from_wire, versions_t
 pub(crate) const READ_ENTRIES_MAX: u64 = 300;
 /// The allowance in a peer message for entry headers and future fields.
 const MESSAGE_HEAD_BYTES_MAX: usize = 1024 * 1024;
-/// The largest message between peers, in bytes: one read of the log, plus one entry by which a read may exceed its limit, plus headers.
+/// The largest message between peers, in bytes: one read of the log, plus one entry by which a read
+/// may exceed its limit, plus headers.
 pub const PEER_MESSAGE_BYTES_MAX: usize =
     READ_BYTES_MAX as usize + ENTRY_BYTES_MAX + MESSAGE_HEAD_BYTES_MAX;
 
@@ -33,14 +34,16 @@ const _: () = assert!(READ_ENTRIES_MAX as usize * ENTRY_HEAD_BYTES <= MESSAGE_HE
 const _: () = assert!(PUBLISH_BYTES_MAX + MESSAGE_HEAD_BYTES_MAX < PEER_MESSAGE_BYTES_MAX);
 /// Deadline of a hello, and of opening a connection.
 pub const HELLO_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long, and how often, to retry a member that is still opening its log. Retrying at once matters because that member is not ready until it receives entries.
+/// How long, and how often, to retry a member that is still opening its log. Retrying at once
+/// matters because that member is not ready until it receives entries.
 const START_TIMEOUT: Duration = Duration::from_millis(200);
 const START_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The overhead of one entry in a message, in bytes.
 pub(crate) const ENTRY_HEAD_BYTES: usize = 64;
 
-/// The HTTP/2 frame size limit. Most entries are at most half this size, and an entry that arrives in a single frame is not copied.
+/// The HTTP/2 frame size limit. Most entries are at most half this size, and an entry that arrives
+/// in a single frame is not copied.
 pub(crate) const FRAME_BYTES_MAX: u32 = 1024 * 1024;
 pub(crate) const STREAM_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 64 * 1024 * 1024;
@@ -144,11 +147,13 @@ pub struct NodeStatus {
     pub incarnation: Bytes,
     /// The format versions that its build reads and writes.
     pub versions: Versions,
-    /// Whether the responding node belongs to the same cluster and knows that the calling node was removed.
+    /// Whether the responding node belongs to the same cluster and knows that the calling node was
+    /// removed.
     pub removed: bool,
     /// Its addresses.
     pub place: Place,
-    /// The members' peer addresses as the responding node knows them; empty if it belongs to another cluster.
+    /// The members' peer addresses as the responding node knows them; empty if it belongs to
+    /// another cluster.
     pub members: Vec<String>,
     /// Term and index of the last entry of its log.
     pub tail: (u64, u64),
@@ -317,7 +322,8 @@ pub async fn hello(
         // Only the second response is used.
         let _ = tokio::time::timeout(HELLO_TIMEOUT, client.hello(me.hello(active))).await;
     }
-    // Read the acknowledged log id before the call: an acknowledgement that arrives during the call may be newer than the hello response.
+    // Read the acknowledged log id before the call: an acknowledgement that arrives during the call
+    // may be newer than the hello response.
     let acknowledged = confirmed.get(id, shard, term);
     let starts_until = tokio::time::Instant::now() + START_TIMEOUT;
     let answer = loop {

@@ -1,7 +1,9 @@
 //! Disaster recovery: makes a surviving member, or a node restored from a backup, the only member.
 //!
-//! The node keeps its whole log, committed or not, and appends two entries: a membership with only itself, and the start of a data-loss epoch. It first votes for itself in a new term, so no other node has entries with the same log ids. A former member that returns with its data is informed that it was
-//! removed, and no new member gets an id that a former member may have.
+//! The node keeps its whole log, committed or not, and appends two entries: a membership with only
+//! itself, and the start of a data-loss epoch. It first votes for itself in a new term, so no other
+//! node has entries with the same log ids. A former member that returns with its data is informed
+//! that it was removed, and no new member gets an id that a former member may have.
 
 use std::collections::BTreeMap;
 

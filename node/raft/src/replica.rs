@@ -182,7 +182,8 @@ impl Replica {
     }
 
     /// Like [`propose`](Replica::propose) for one command, but only if this node has led
-    /// continuously in `term`. Only the leader changes the membership, so the caller's view of the membership still holds when the entry is written.
+    /// continuously in `term`. Only the leader changes the membership, so the caller's view of the
+    /// membership still holds when the entry is written.
     pub async fn propose_in(&self, term: u64, entry: Bytes) -> Result<Outcome, NotDone> {
         let (send, receive) = oneshot::channel();
         let responder = Done::new(move |result| drop(send.send(to_outcomes(result, 1))));
@@ -258,7 +259,8 @@ impl Replica {
         self.0.gate.end().reached().await
     }
 
-    /// Resolves when the replica is shut down. Used to end inbound calls: one from a vanished leader never ends by itself, and would keep the replica's files open.
+    /// Resolves when the replica is shut down. Used to end inbound calls: one from a vanished
+    /// leader never ends by itself, and would keep the replica's files open.
     pub(crate) fn shut_down(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut is_shut_down = self.0.is_shut_down.subscribe();
         async move { drop(is_shut_down.wait_for(|it| *it).await) }
@@ -381,8 +383,8 @@ impl Replica {
         }
     }
 
-    /// Hands leadership to the voter `to`, if this node leads. Returns once another node leads or the
-    /// deadline has passed.
+    /// Hands leadership to the voter `to`, if this node leads. Returns once another node leads or
+    /// the deadline has passed.
     pub async fn hand_over_to(&self, to: u64, deadline: Duration) {
         let mut leadership = self.leadership();
         if leadership.borrow().mine && self.0.raft.trigger().transfer_leader(to).await.is_ok() {
@@ -422,7 +424,8 @@ impl Replica {
         &self.0.settings
     }
 
-    /// The last index of the oldest snapshot that this node is sending. The receiver needs the entries after that index.
+    /// The last index of the oldest snapshot that this node is sending. The receiver needs the
+    /// entries after that index.
     pub fn inflight_snapshots(&self) -> Option<u64> {
         self.0.under_way.oldest()
     }

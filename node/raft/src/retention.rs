@@ -58,7 +58,9 @@ pub async fn run(replica: Replica) {
 }
 
 /// Forces snapshots for nearly full followers to which replication is paused; see
-/// [`crate::disk_policy::Voters::spared`]. Such a follower may run out of space before it reaches the entries that would free some. A snapshot skips the entries in between. openraft offers one once the follower's missing entries are purged, and the follower accepts it if it fits.
+/// [`crate::disk_policy::Voters::spared`]. Such a follower may run out of space before it reaches
+/// the entries that would free some. A snapshot skips the entries in between. openraft offers one
+/// once the follower's missing entries are purged, and the follower accepts it if it fits.
 #[derive(Default)]
 struct PausedFollowers {
     /// When a snapshot was last forced.
@@ -68,7 +70,9 @@ struct PausedFollowers {
 }
 
 impl PausedFollowers {
-    /// Forces a snapshot by purging the entries that the paused followers need next, if the interval has passed and the state does not need those entries. As a side effect, an offline follower that lags further will need a snapshot too.
+    /// Forces a snapshot by purging the entries that the paused followers need next, if the
+    /// interval has passed and the state does not need those entries. As a side effect, an offline
+    /// follower that lags further will need a snapshot too.
     async fn force_snapshot_if_due(&mut self, replica: &Replica) -> Result<(), Error> {
         let Some(began) = self.term_start_index(replica) else {
             return Ok(());
@@ -122,8 +126,9 @@ impl PausedFollowers {
     }
 }
 
-/// Whether the log holds message bodies that can be moved into the state: they must fit on this node and on each paused follower. Unless the bodies are moved, one old message would pin the log and prevent the
-/// snapshot.
+/// Whether the log holds message bodies that can be moved into the state: they must fit on this
+/// node and on each paused follower. Unless the bodies are moved, one old message would pin the log
+/// and prevent the snapshot.
 fn can_move_bodies(replica: &Replica) -> bool {
     let bytes = replica.state().bytes_in_log();
     let room = replica.state().room();
@@ -137,7 +142,8 @@ fn can_move_bodies(replica: &Replica) -> bool {
         && replica.reports().spared().iter().all(fits)
 }
 
-/// The log's current size limit. When disk space is low, the limit shrinks, even though lagging followers may then need a snapshot.
+/// The log's current size limit. When disk space is low, the limit shrinks, even though lagging
+/// followers may then need a snapshot.
 fn log_size_limit(is_short: bool, bytes_max: u64) -> u64 {
     if is_short {
         bytes_max.min(LOW_SPACE_BYTES_MAX)
@@ -185,7 +191,9 @@ async fn keep_within_bounds(replica: &Replica, bytes_max: u64) -> Result<Option<
     purge(replica, upto).await.map(Some)
 }
 
-/// Resets the streams of lagging followers if more than `bytes_max` bytes of the requested purge, which ends at `asked`, are still in the log. openraft does not purge entries that a stream may still have to send. The reset followers catch up from a snapshot instead.
+/// Resets the streams of lagging followers if more than `bytes_max` bytes of the requested purge,
+/// which ends at `asked`, are still in the log. openraft does not purge entries that a stream may
+/// still have to send. The reset followers catch up from a snapshot instead.
 fn reset_lagging_followers(
     replica: &Replica,
     asked: Option<u64>,
@@ -213,7 +221,9 @@ fn reset_lagging_followers(
     Ok(())
 }
 
-/// The highest index that may be purged while snapshots are in flight, since their receivers soon need the entries after it. The limit is lifted once the log is too large, so that a slow transfer cannot grow the log without bound.
+/// The highest index that may be purged while snapshots are in flight, since their receivers soon
+/// need the entries after it. The limit is lifted once the log is too large, so that a slow
+/// transfer cannot grow the log without bound.
 fn purge_limit_for_snapshots(under_way: Option<u64>, bytes: u64, bytes_max: u64) -> u64 {
     under_way
         .filter(|_| bytes <= bytes_max.saturating_mul(INFLIGHT_FACTOR))

@@ -32,7 +32,8 @@ use seats::{PeerApiState, Seat};
 
 pub use port::Port;
 
-/// The peer API's handler. It serves from startup, even before the node has an identity, because cluster formation needs the hello responses of new nodes.
+/// The peer API's handler. It serves from startup, even before the node has an identity, because
+/// cluster formation needs the hello responses of new nodes.
 #[derive(Clone)]
 pub struct PeerApi(Arc<PeerApiState>);
 
@@ -247,7 +248,8 @@ impl Peer for PeerApi {
 
     type AppendStream = replicate::Answers;
 
-    /// Opens a replication stream. Only tonic's own server uses this method; [`Port`] calls `replicate` directly.
+    /// Opens a replication stream. Only tonic's own server uses this method; [`Port`] calls
+    /// `replicate` directly.
     async fn append(
         &self,
         request: Request<Streaming<wire::AppendRequest>>,
@@ -267,7 +269,8 @@ impl Peer for PeerApi {
         let differs = digest_check::from_wire(request.differs.as_ref());
         let request = append_request(request, replica.gate())?;
         replica.heard().note(&request.vote);
-        // Respond within one heartbeat interval, which is how long the leader waits. It needs the disk report even if Raft is blocked on the disk.
+        // Respond within one heartbeat interval, which is how long the leader waits. It needs the
+        // disk report even if Raft is blocked on the disk.
         let timeout = Duration::from_millis(replica.settings().heartbeat_ms) * 3 / 4;
         let answered = tokio::time::timeout(timeout, replica.raft().append_entries(request)).await;
         replica.health().core_answered(answered.is_ok());

@@ -16,12 +16,14 @@ const SLOW_BYTES_PER_SECOND: u64 = 32 << 20;
 pub struct Settings {
     /// The heartbeat interval, in milliseconds.
     pub heartbeat_ms: u64,
-    /// The shortest election timeout, in milliseconds. It starts when the leader's lease expires, so a follower campaigns after at least `election_ms_max + election_ms_min` of silence.
+    /// The shortest election timeout, in milliseconds. It starts when the leader's lease expires,
+    /// so a follower campaigns after at least `election_ms_max + election_ms_min` of silence.
     pub election_ms_min: u64,
     /// How long the leader's lease lasts, in milliseconds; a silent leader is replaced within twice
     /// this.
     pub election_ms_max: u64,
-    /// The log's size limit, in bytes. A larger log is purged to about half the limit, but keeps entries that queued messages still need; see `retention.rs`.
+    /// The log's size limit, in bytes. A larger log is purged to about half the limit, but keeps
+    /// entries that queued messages still need; see `retention.rs`.
     pub log_bytes_max: u64,
     /// How often to check the log's size.
     pub retention_interval: Duration,
@@ -33,7 +35,8 @@ pub struct Settings {
     /// The largest message that a peer accepts, in bytes. Only tests lower it.
     pub peer_message_bytes_max: usize,
     /// A log is stalled if pending writes make no progress for this long, and its node then gives
-    /// up leadership. With a full write buffer, the node gives up leadership after a tenth of this time.
+    /// up leadership. With a full write buffer, the node gives up leadership after a tenth of this
+    /// time.
     pub log_stall_after: Duration,
 }
 
@@ -88,7 +91,8 @@ impl Settings {
             replication_lag_threshold: u64::MAX,
             allow_log_reversion: Some(false),
             max_payload_entries: READ_ENTRIES_MAX,
-            // Otherwise a restarted leader would campaign at once, even if it is drained or its disk is full.
+            // Otherwise a restarted leader would campaign at once, even if it is drained or its
+            // disk is full.
             enable_leader_restore: Some(false),
             ..Config::default()
         };

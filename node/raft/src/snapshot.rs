@@ -96,7 +96,8 @@ pub async fn send(
         vote: Some(vote_to_wire(vote)),
         last: Some(log_id_to_wire(&log_id_from_store(last))),
         membership: snapshot.membership(),
-        // Announce the current active version, which may be newer than the snapshot's. A node that cannot read the current version cannot participate anyway.
+        // Announce the current active version, which may be newer than the snapshot's. A node that
+        // cannot read the current version cannot participate anyway.
         version: quorate_machine::read::active_version(&state.read()).map_err(failed)?,
         bytes: snapshot.bytes(),
         ..Default::default()
@@ -129,7 +130,8 @@ pub async fn send(
 /// A snapshot that is being sent.
 struct Sending {
     head: wire::SnapshotHead,
-    /// The source of the chunks. It pins part of the log, so it is released soon after the last chunk is sent.
+    /// The source of the chunks. It pins part of the log, so it is released soon after the last
+    /// chunk is sent.
     chunks: Option<Chunks>,
     throttle: Throttle,
     /// Resume points at the ends of the most recent chunks.
@@ -171,7 +173,8 @@ impl Sending {
             if let Err(why) = self.produce(parts, progress).await {
                 return why;
             }
-            // Stay resumable no longer than the transfer took: a small snapshot is quicker to resend.
+            // Stay resumable no longer than the transfer took: a small snapshot is quicker to
+            // resend.
             tokio::time::sleep(LINGER.min(self.began.elapsed())).await;
             self.chunks = None;
             std::future::pending().await
@@ -236,7 +239,8 @@ impl Sending {
         Ok(())
     }
 
-    /// Asks the receiver for the digest of the chunks that have arrived, retrying while it is unreachable.
+    /// Asks the receiver for the digest of the chunks that have arrived, retrying while it is
+    /// unreachable.
     async fn query_received(&mut self, client: &mut PeerClient<Channel>) -> Result<Bytes, NotSent> {
         self.chunks()?;
         let head = wire::SnapshotHead {

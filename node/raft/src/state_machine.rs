@@ -64,8 +64,9 @@ pub struct StateMachine {
 }
 
 impl StateMachine {
-    /// Wraps a shard's state. Every applied entry is sent to `applied`, whose reader only forwards notifications, so the channel never holds more than the entries in flight. Unreadable data is reported to
-    /// `gate`.
+    /// Wraps a shard's state. Every applied entry is sent to `applied`, whose reader only forwards
+    /// notifications, so the channel never holds more than the entries in flight. Unreadable data
+    /// is reported to `gate`.
     pub fn new(state: State, applied: mpsc::UnboundedSender<Applied>, gate: Gate) -> Self {
         Self {
             state,
@@ -265,7 +266,8 @@ impl RaftStateMachine<Types> for StateMachine {
     async fn get_current_snapshot(
         &mut self,
     ) -> io::Result<Option<SnapshotOf<Types, SnapshotData>>> {
-        // Do not flush here, since every start would wait for it. The last flush is enough, because the log is never purged beyond it.
+        // Do not flush here, since every start would wait for it. The last flush is enough, because
+        // the log is never purged beyond it.
         Ok(Some(self.current()?).filter(|snapshot| snapshot.meta.last_log_id.is_some()))
     }
 }

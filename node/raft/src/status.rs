@@ -54,7 +54,8 @@ pub struct ReplicaStatus {
     pub clock_ms: u64,
     /// How many times the cluster has recovered from losing a majority.
     pub data_loss_epoch: u64,
-    /// The number from which positions and tokens continued after the last recovery from a lost majority, or 0.
+    /// The number from which positions and tokens continued after the last recovery from a lost
+    /// majority, or 0.
     pub numbers_from: u64,
     /// The size of its state file, in bytes.
     pub state_bytes: u64,
@@ -121,8 +122,8 @@ pub async fn fetch_status(
         .collect())
 }
 
-/// Drains another member of leadership, or undoes that. Returns once the member no longer leads, or if no
-/// node took over within [`HAND_OVER_TIMEOUT`](crate::HAND_OVER_TIMEOUT).
+/// Drains another member of leadership, or undoes that. Returns once the member no longer leads, or
+/// if no node took over within [`HAND_OVER_TIMEOUT`](crate::HAND_OVER_TIMEOUT).
 ///
 /// # Errors
 /// A message if the call fails or times out.

@@ -15,7 +15,8 @@ pub struct Throttle {
 }
 
 impl Throttle {
-    /// Creates a throttle. A rate of 0 means unlimited. Any other rate below [`RATE_MIN`] is raised to it.
+    /// Creates a throttle. A rate of 0 means unlimited. Any other rate below [`RATE_MIN`] is raised
+    /// to it.
     pub fn new(bytes_per_second: u64) -> Self {
         Self {
             bytes_per_second,

@@ -106,7 +106,8 @@ impl<T: Send + 'static> Responder<Types, T> for Done<T> {
     }
 }
 
-/// Identifies a leader by term and node id. Two nodes may lead in the same term, one after the other, which saves an election round on a tie.
+/// Identifies a leader by term and node id. Two nodes may lead in the same term, one after the
+/// other, which saves an election round on a tie.
 pub type LeaderId = leader_id_adv::LeaderId<u64, u64>;
 /// A log id in openraft's terms.
 pub type LogId = openraft::LogId<LeaderId>;

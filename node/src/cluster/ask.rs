@@ -1,7 +1,8 @@
 //! Polls other members to detect this node's removal and to exchange changed addresses.
 //!
 //! The leader stops contacting a removed member, so every non-leader periodically asks one member,
-//! in rotation, whether it is still in the cluster. A leader does the same while it has no majority.
+//! in rotation, whether it is still in the cluster. A leader does the same while it has no
+//! majority.
 //!
 //! A node that restarts with new addresses is unreachable for the others, and they may have moved
 //! too. A node that has no contact with a leader, or whose addresses differ from those in the
@@ -111,7 +112,9 @@ impl MemberPoller {
         }
     }
 
-    /// Marks the replica's directory as left out if a forced recovery may have separated this replica from the member at `addr`. An error means that the member's report of the removal cannot be trusted yet.
+    /// Marks the replica's directory as left out if a forced recovery may have separated this
+    /// replica from the member at `addr`. An error means that the member's report of the removal
+    /// cannot be trusted yet.
     async fn mark_if_left_out(
         &self,
         parts: &Parts,
@@ -131,7 +134,8 @@ impl MemberPoller {
             .iter()
             .find(|it| it.shard == me.shard)
             .ok_or("it no longer has the replica")?;
-        // A member from before this replica's recovery is believed only while this replica is still the sole voter.
+        // A member from before this replica's recovery is believed only while this replica is still
+        // the sole voter.
         let is_former =
             other.data_loss_epoch < own.data_loss_epoch && (own.voters > 1 || !own.voter);
         let is_stale = match parts.directory.last_recovery(me.shard) {
@@ -147,7 +151,8 @@ impl MemberPoller {
             return Err("its recovery is not recorded yet".into());
         }
         if other.data_loss_epoch <= own.data_loss_epoch {
-            // If the other member missed this replica's recovery, or each had a recovery of its own, this replica holds data that the other lacks.
+            // If the other member missed this replica's recovery, or each had a recovery of its
+            // own, this replica holds data that the other lacks.
             let members = parts.replica.membership().members;
             let is_fellow = members
                 .iter()

@@ -16,12 +16,14 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns once this replica leads, or is a voter and has applied everything that was committed
-/// when the wait began. It must be a voter, because a learner does not make up for the lost member that it replaces.
+/// when the wait began. It must be a voter, because a learner does not make up for the lost member
+/// that it replaces.
 pub async fn caught_up(me: &Me, replica: &Replica, transport: &Arc<dyn Transport>) {
     let Some((term, committed)) = fetch_leader_commit(me, replica, transport).await else {
         return;
     };
-    // A new leader's commit index may be stale, so also wait for its first entry, which follows everything committed earlier.
+    // A new leader's commit index may be stale, so also wait for its first entry, which follows
+    // everything committed earlier.
     let is_behind = || {
         replica
             .state()

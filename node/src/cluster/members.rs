@@ -134,8 +134,8 @@ impl Members {
             .unwrap_or(Err(RemoveError::NotChanged(NotChanged::Unknown)))
     }
 
-    /// Raises the active version to `to`, or if `to` is 0, to the highest version that every member reads
-    /// and writes. Returns the resulting active version, which may already have been higher.
+    /// Raises the active version to `to`, or if `to` is 0, to the highest version that every member
+    /// reads and writes. Returns the resulting active version, which may already have been higher.
     ///
     /// # Errors
     /// See [`RaiseError`]. Only the leader raises the version.

@@ -74,7 +74,8 @@ struct Task {
 impl Task {
     async fn run(mut self, mut inbox: Inbox) {
         if self.parts.replica.membership().target().len() == 1 {
-            // A sole voter becomes leader at once, so poll the other nodes first: if it became the sole voter through a recovery, the cluster may have continued without it.
+            // A sole voter becomes leader at once, so poll the other nodes first: if it became the
+            // sole voter through a recovery, the cluster may have continued without it.
             self.poller.poll_if_due(&self.parts).await;
         }
         let mut interval = tokio::time::interval(CHECK_INTERVAL);
@@ -101,7 +102,8 @@ impl Task {
         self.parts.verify_moved_members().await;
         self.poller.note_contact(&self.parts);
         if self.parts.leads() && !self.parts.directory.lacks_recovery(&self.parts.replica) {
-            // A leader keeps its role without a majority, even if a recovery has left it out, so it must poll to learn of its removal.
+            // A leader keeps its role without a majority, even if a recovery has left it out, so it
+            // must poll to learn of its removal.
             if !self.parts.replica.is_in_touch() {
                 self.poller.poll_if_due(&self.parts).await;
             }

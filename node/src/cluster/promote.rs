@@ -113,7 +113,8 @@ impl Rounds {
 }
 
 impl Parts {
-    /// Promotes a learner. The same change removes the voter that it replaces: a voter with the same name, or a voter whose replica is moving.
+    /// Promotes a learner. The same change removes the voter that it replaces: a voter with the
+    /// same name, or a voter whose replica is moving.
     async fn promote_to_voter(&self, id: u64, membership: &Membership, wanted: Option<Wanted>) {
         let Some(new) = membership.members.iter().find(|member| member.id == id) else {
             return;
@@ -126,7 +127,8 @@ impl Parts {
             .filter(|other| *other != id)
             .collect();
         if let Some(wanted) = wanted.filter(|_| former.is_empty()) {
-            // If the leader itself must leave, it is skipped here, and transfers its leadership after the promotion.
+            // If the leader itself must leave, it is skipped here, and transfers its leadership
+            // after the promotion.
             former.extend(
                 wanted
                     .surplus(membership, true)

@@ -15,7 +15,8 @@ use quorate_simpoint::{Bug, planted};
 use super::members::RaiseError;
 use super::parts::{Parts, not_changed};
 
-/// The timeout for a proposed version raise. After a timeout, the caller must check the active version to learn the outcome.
+/// The timeout for a proposed version raise. After a timeout, the caller must check the active
+/// version to learn the outcome.
 const RAISE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Parts {

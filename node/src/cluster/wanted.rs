@@ -1,4 +1,6 @@
-//! The members that the catalogue wants for a data shard. The shard's leader reads them from the shard's own copy of the catalogue, which never regresses, and moves the Raft membership towards them.
+//! The members that the catalogue wants for a data shard. The shard's leader reads them from the
+//! shard's own copy of the catalogue, which never regresses, and moves the Raft membership towards
+//! them.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +19,8 @@ pub(super) struct Wanted {
 }
 
 impl Wanted {
-    /// Reads the wanted members from the replica's state. Returns `None` for shard 0, before the catalogue is first copied into the shard, and while the state is older than `membership`.
+    /// Reads the wanted members from the replica's state. Returns `None` for shard 0, before the
+    /// catalogue is first copied into the shard, and while the state is older than `membership`.
     pub(super) fn of(replica: &Replica, membership: &Membership) -> Option<Self> {
         let me = replica.me();
         if replica.applied_membership().0 < membership.index() {
@@ -86,7 +89,8 @@ fn votes(membership: &Membership, name: &str) -> bool {
 }
 
 impl Parts {
-    /// Removes voters that are not wanted, once all wanted nodes vote. Returns whether a removal was due, even if it did not succeed.
+    /// Removes voters that are not wanted, once all wanted nodes vote. Returns whether a removal
+    /// was due, even if it did not succeed.
     pub(super) async fn drop_surplus(&self, wanted: &Wanted, membership: &Membership) -> bool {
         let surplus = wanted.surplus(membership, true);
         if surplus.is_empty() || !wanted.all_vote(membership) && !planted(Bug::VoterRemovedFirst) {

@@ -2,7 +2,8 @@
 
 use super::{Invalid, is_wildcard, split_addr};
 
-/// Listeners for Kafka clients. Every node must have the same number of listeners, in the same order, because a client is given each node's address for the listener that it connected to.
+/// Listeners for Kafka clients. Every node must have the same number of listeners, in the same
+/// order, because a client is given each node's address for the listener that it connected to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KafkaListeners {
     /// `host:port` to listen on.

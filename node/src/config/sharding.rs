@@ -7,7 +7,8 @@ use super::Invalid;
 /// A node holds at most this many replicas.
 pub const REPLICAS_PER_NODE_MAX: usize = 64;
 const ZONE_BYTES_MAX: usize = 128;
-/// The minimum for `replace_after` and `catalogue_max_age`. Nodes report once a second, and a shorter limit could expire between two reports.
+/// The minimum for `replace_after` and `catalogue_max_age`. Nodes report once a second, and a
+/// shorter limit could expire between two reports.
 const SILENCE_MIN: Duration = Duration::from_secs(5);
 
 /// Settings for shard placement. Except for `zone` and `catalogue_max_age`, the values on shard 0's

@@ -22,8 +22,8 @@ use crate::config::Config;
 use crate::start_error::StartError;
 
 /// Creates the data directory of `config`, which must be new, from the directories of a stopped
-/// cluster. The old directories are only read. Unless `allow_minority` is set, they must cover a majority of the
-/// voters, which guarantees that every committed entry is present.
+/// cluster. The old directories are only read. Unless `allow_minority` is set, they must cover a
+/// majority of the voters, which guarantees that every committed entry is present.
 ///
 /// # Errors
 /// The directories are too few, in use or corrupt, or their last entries cannot be replayed
@@ -106,7 +106,8 @@ async fn populate(
     let head = sections.head().await?;
     sections.install(node, parts, &head).await?;
     let backup = sections.end().await?;
-    // Commit all changes of the conversion under one blank entry. That entry is then purged, so that other nodes receive the changes as a snapshot.
+    // Commit all changes of the conversion under one blank entry. That entry is then purged, so
+    // that other nodes receive the changes as a snapshot.
     let id = LogId {
         index: backup.head.last.index + 1,
         ..backup.head.last
@@ -134,7 +135,9 @@ async fn populate(
     restore::finish(node, parts, backup, old.last.index, time_ms, Vec::new()).await
 }
 
-/// Applies an entry that a crash left unapplied in the old log. Fails if a command is rejected: limits are tighter now and the log records no responses, so the old release may have confirmed that command.
+/// Applies an entry that a crash left unapplied in the old log. Fails if a command is rejected:
+/// limits are tighter now and the log records no responses, so the old release may have confirmed
+/// that command.
 fn replay(
     writer: &mut StateWriter<'_>,
     parts: &Components,

@@ -35,7 +35,8 @@ pub async fn recover_shard(
     recover_above(config, parts, shard, 0).await
 }
 
-/// Like [`recover_shard`], but supersedes an earlier recovery, whose positions and tokens began at `floor`.
+/// Like [`recover_shard`], but supersedes an earlier recovery, whose positions and tokens began at
+/// `floor`.
 pub(crate) async fn recover_above(
     config: &Config,
     parts: &Components,

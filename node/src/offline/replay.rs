@@ -6,8 +6,8 @@ use quorate_storage::state::State;
 
 use crate::start_error::StartError;
 
-/// The first record that the state has not applied. Records are read one at a time, so that a damaged record
-/// does not affect earlier ones.
+/// The first record that the state has not applied. Records are read one at a time, so that a
+/// damaged record does not affect earlier ones.
 pub(super) fn next(log: &ShardLog, state: &State) -> Result<Option<Record>, StartError> {
     let index = state
         .applied()

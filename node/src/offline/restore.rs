@@ -91,7 +91,8 @@ pub(crate) fn restore_into<'a>(
     later: Option<Later<'a>>,
 ) -> BoxFuture<'a, Result<Restored, StartError>> {
     Box::pin(async move {
-        // Set existing replicas aside first, because retrying an interrupted restore deletes every replica in the directory.
+        // Set existing replicas aside first, because retrying an interrupted restore deletes every
+        // replica in the directory.
         if dir.identity().is_none() {
             left_out::clear(dir.path())?;
             for id in shard_dirs::list(dir.path())? {
@@ -191,7 +192,8 @@ async fn populate(
     .await
 }
 
-/// Makes the node the only member of its cluster. `index` is the last entry restored from the former cluster.
+/// Makes the node the only member of its cluster. `index` is the last entry restored from the
+/// former cluster.
 pub(super) async fn finish(
     node: &Stopped,
     parts: &Components,
@@ -361,7 +363,8 @@ impl Later<'_> {
                     let batch = <Batch as prost::Message>::decode(record.payload.clone());
                     (record, batch.map_or(0, |batch| batch.time_ms))
                 }
-                // Replace membership entries with blank ones, because the former members do not belong to the new cluster.
+                // Replace membership entries with blank ones, because the former members do not
+                // belong to the new cluster.
                 Kind::Blank | Kind::Membership => (
                     Record {
                         kind: Kind::Blank,

@@ -19,7 +19,8 @@ use crate::start_error::StartError;
 /// serves it after `quorate shard refound`.
 ///
 /// # Errors
-/// The node is running or already has a replica of the shard, or the backup is damaged, belongs to another cluster or lacks the shard.
+/// The node is running or already has a replica of the shard, or the backup is damaged, belongs to
+/// another cluster or lacks the shard.
 pub async fn restore_shard(
     config: &Config,
     parts: &Components,

@@ -1,7 +1,8 @@
-//! Manages the node's replicas of data shards. It founds or joins the shards that the catalogue assigns to this node, and deletes a replica when another member confirms its removal.
+//! Manages the node's replicas of data shards. It founds or joins the shards that the catalogue
+//! assigns to this node, and deletes a replica when another member confirms its removal.
 //!
-//! A replica is never deleted just because the catalogue omits it, since it may still be needed for a
-//! majority. A replica of a Raft group that the catalogue does not know is set aside with its
+//! A replica is never deleted just because the catalogue omits it, since it may still be needed for
+//! a majority. A replica of a Raft group that the catalogue does not know is set aside with its
 //! files, and so is a replica that a forced recovery left out.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -96,7 +97,8 @@ impl Keeper {
         Ok(all)
     }
 
-    /// Runs the `opened` replicas, and starts others as the catalogue assigns them. Closes them all when the node stops.
+    /// Runs the `opened` replicas, and starts others as the catalogue assigns them. Closes them all
+    /// when the node stops.
     pub(crate) async fn run(self, opened: BTreeMap<ShardId, Option<Running>>) {
         let stop = self.0.base.stop.clone();
         let mut known = self.directory().subscribe();
@@ -134,7 +136,8 @@ impl Keeper {
         while tasks.next().await.is_some() {}
     }
 
-    /// Waits until this node's replicas of active shards have caught up, except those that are still moving here.
+    /// Waits until this node's replicas of active shards have caught up, except those that are
+    /// still moving here.
     pub(crate) async fn caught_up(&self) {
         let name = &self.0.base.config.name;
         let is_behind = |entry: &ShardEntry| {
@@ -208,7 +211,8 @@ impl Keeper {
         })
     }
 
-    /// Starts a replica. If it has no identity yet and `may_create` is set, it first founds or joins the shard.
+    /// Starts a replica. If it has no identity yet and `may_create` is set, it first founds or
+    /// joins the shard.
     async fn open(&self, id: ShardId, may_create: bool) -> Result<Option<Running>, StartError> {
         let Base {
             config,
@@ -279,7 +283,8 @@ impl Keeper {
         opened
     }
 
-    /// Obtains a member identity by founding or joining the shard. `None` if the catalogue no longer assigns the shard to this node.
+    /// Obtains a member identity by founding or joining the shard. `None` if the catalogue no
+    /// longer assigns the shard to this node.
     async fn found_or_join(&self, id: ShardId, incarnation: [u8; 16]) -> Option<TakenIn> {
         let Base {
             config,
@@ -404,7 +409,8 @@ impl Keeper {
             }
             let is_superseded = match catalogue.layout.shard(id) {
                 None => id <= catalogue.layout.last_shard,
-                // Keep the replica until the listed group has a leader: it may be a restored copy from which the shard will be refounded.
+                // Keep the replica until the listed group has a leader: it may be a restored copy
+                // from which the shard will be refounded.
                 Some(entry) => {
                     !entry.cluster_id.is_empty()
                         && directory.ask_hosts(id).await.is_some_and(|it| it.leads)
@@ -417,8 +423,8 @@ impl Keeper {
         }
     }
 
-    /// Deletes, sets aside or recovers a stopped replica's files, and retries until that succeeds. An in-flight
-    /// response may keep the files open briefly after the replica has stopped.
+    /// Deletes, sets aside or recovers a stopped replica's files, and retries until that succeeds.
+    /// An in-flight response may keep the files open briefly after the replica has stopped.
     async fn dispose(&self, id: ShardId, disposal: Disposal) {
         let Base { config, parts, .. } = &self.0.base;
         let began = Instant::now();

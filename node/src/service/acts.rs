@@ -29,7 +29,8 @@ impl Service {
     }
 
     /// Writes an audit record for an action that is not a command. The action has already happened,
-    /// so a failure here is only logged. Nothing is recorded if `subject` is longer than any valid name, because invalid commands are not audited either.
+    /// so a failure here is only logged. Nothing is recorded if `subject` is longer than any valid
+    /// name, because invalid commands are not audited either.
     pub(super) async fn record_audit(
         &self,
         context: &Context,

@@ -15,7 +15,9 @@ use super::error::{CommandError, NoSpace, Overload};
 /// Admission limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// The maximum bytes of in-flight requests across all streams. Publishes and other commands each have this limit. For each kind, as many bytes again may wait for admission; further requests are rejected.
+    /// The maximum bytes of in-flight requests across all streams. Publishes and other commands
+    /// each have this limit. For each kind, as many bytes again may wait for admission; further
+    /// requests are rejected.
     pub unanswered_bytes_max: usize,
 }
 
@@ -58,7 +60,8 @@ impl Budget {
     }
 }
 
-/// The bytes that a request is charged. There is a minimum, because even a tiny request uses some memory.
+/// The bytes that a request is charged. There is a minimum, because even a tiny request uses some
+/// memory.
 fn charged_bytes(bytes: usize) -> usize {
     if planted(Bug::AdmissionUnbounded) {
         0
@@ -90,14 +93,16 @@ impl Admission {
         }
     }
 
-    /// Reserves `bytes` until the permit is dropped. Waiting for the permit applies backpressure to producers.
+    /// Reserves `bytes` until the permit is dropped. Waiting for the permit applies backpressure to
+    /// producers.
     ///
     /// # Errors
     /// The admission queue is full.
     pub async fn room(&self, owner: &str, bytes: usize) -> Result<Permit, CommandError> {
         let owner = owner.into();
         let _waits = self.messages.wait(&owner, bytes)?;
-        // Acquire the large-request permit first, so that a waiting large request holds no budget that a small one needs.
+        // Acquire the large-request permit first, so that a waiting large request holds no budget
+        // that a small one needs.
         let long = match u32::try_from(bytes.min(LARGE_IN_FLIGHT_BYTES_MAX)) {
             Ok(long) if bytes >= LARGE_REQUEST_BYTES_MIN && !planted(Bug::AdmissionUnbounded) => {
                 self.long.clone().acquire_many_owned(long).await.ok()
@@ -117,8 +122,8 @@ impl Admission {
         Ok(Some(self.commands.take(owner, bytes).await))
     }
 
-    /// Creates the admission control for one shard. It shares this instance's budgets, and rejects new data while `refusal` reports
-    /// a shortage.
+    /// Creates the admission control for one shard. It shares this instance's budgets, and rejects
+    /// new data while `refusal` reports a shortage.
     #[must_use]
     pub fn of_shard(&self, refusal: watch::Receiver<Option<Shortage>>) -> Self {
         Self {

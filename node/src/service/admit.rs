@@ -16,7 +16,8 @@ use crate::shards::{FIRST, ShardId};
 pub enum Target {
     /// A namespace, in whichever shard it is.
     Namespace(String),
-    /// A namespace, and the shard in which the client expects it. A client that names no shard knows only shard 0.
+    /// A namespace, and the shard in which the client expects it. A client that names no shard
+    /// knows only shard 0.
     NamespaceIn(String, Option<ShardId>),
     /// A shard as a whole.
     Shard(ShardId),
@@ -197,7 +198,8 @@ impl Service {
         }
     }
 
-    /// Rejects a request that names a partition until the shard's format version supports partitions. Older nodes would refuse such an entry, while newer ones would apply it.
+    /// Rejects a request that names a partition until the shard's format version supports
+    /// partitions. Older nodes would refuse such an entry, while newer ones would apply it.
     async fn check_version(&self, context: &Context) -> Result<(), AdmitError> {
         let Some(served) = context
             .served()
@@ -212,7 +214,8 @@ impl Service {
         }
         match is_active() {
             true => Ok(()),
-            // This error is retriable: a new data shard raises its version right after it receives the catalogue.
+            // This error is retriable: a new data shard raises its version right after it receives
+            // the catalogue.
             false if served.shard.id() != FIRST => Err(Unavailable::NoQuorum.into()),
             false => Err(Unavailable::NoPartitions.into()),
         }

@@ -23,7 +23,8 @@ use crate::shards::{FIRST, Shard};
 /// How often to check whether the user of an open stream has changed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The periodic checks for changed users. All streams with the same user, revision and expiry share one check, so that idle streams cost nothing.
+/// The periodic checks for changed users. All streams with the same user, revision and expiry share
+/// one check, so that idle streams cost nothing.
 #[derive(Default)]
 pub(super) struct Watches(Mutex<BTreeMap<WatchKey, Weak<CancellationToken>>>);
 
@@ -137,7 +138,8 @@ impl Service {
                 );
             }
         }
-        // Retry with a linearizable read, because a new leader may not have applied all entries yet.
+        // Retry with a linearizable read, because a new leader may not have applied all entries
+        // yet.
         let again = shard
             .read(|state| self.look_up(Users::State(state), credentials, now_ms))
             .await?

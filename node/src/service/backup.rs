@@ -63,7 +63,8 @@ impl Service {
         let stopping = self.0.stopping.clone();
         let sending = Box::pin(send(pieces.clone()));
         self.0.streams.spawn(async move {
-            // Reserve a channel slot for a possible error, because a stream that ends without an error means that the backup is complete.
+            // Reserve a channel slot for a possible error, because a stream that ends without an
+            // error means that the backup is complete.
             let Ok(error_slot) = pieces.try_reserve() else {
                 return;
             };

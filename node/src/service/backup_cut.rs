@@ -1,6 +1,9 @@
-//! Opens the snapshots of all shards as a consistent cut: no snapshot lacks a message that another shard has already relayed and trimmed, and no snapshot contains a relayed message that its source has not committed.
+//! Opens the snapshots of all shards as a consistent cut: no snapshot lacks a message that another
+//! shard has already relayed and trimmed, and no snapshot contains a relayed message that its
+//! source has not committed.
 //!
-//! Every leader pauses incoming relays. Then the leaders open their snapshots, shard 0 last, and resume the relays. A leader that lost its term or waited too long fails the cut.
+//! Every leader pauses incoming relays. Then the leaders open their snapshots, shard 0 last, and
+//! resume the relays. A leader that lost its term or waited too long fails the cut.
 
 use std::time::Duration;
 
@@ -56,7 +59,8 @@ impl Part {
 }
 
 impl Service {
-    /// Opens a snapshot of every shard, and returns the backup's parts. Shard 0 comes last, so that its catalogue includes every user and namespace that the other snapshots refer to.
+    /// Opens a snapshot of every shard, and returns the backup's parts. Shard 0 comes last, so that
+    /// its catalogue includes every user and namespace that the other snapshots refer to.
     pub(super) async fn open_consistent_cut(&self, first: &Shard) -> Result<Vec<Part>, QueryError> {
         let shards = || {
             let catalogue = self.0.directory.catalogue_with(first);
@@ -119,7 +123,9 @@ impl Service {
         }
     }
 
-    /// Streams one shard's part of a backup. It pauses relays at once. The first `true` in `steps` opens the snapshot, the second resumes relays, and the third starts the data. An empty chunk confirms the pause and each of the first two steps.
+    /// Streams one shard's part of a backup. It pauses relays at once. The first `true` in `steps`
+    /// opens the snapshot, the second resumes relays, and the third starts the data. An empty chunk
+    /// confirms the pause and each of the first two steps.
     ///
     /// # Errors
     /// As [`Self::backup`].
@@ -163,7 +169,8 @@ async fn open_paused(
     } else {
         Some(served.relays.gate.write().await)
     };
-    // Commit a no-op command as a barrier. It follows every relay that has passed the gate, on this node or under an earlier leader.
+    // Commit a no-op command as a barrier. It follows every relay that has passed the gate, on this
+    // node or under an earlier leader.
     let flushed = shard.proposer.propose(TrimRelayed::default().into()).await;
     drop(flushed.map_err(|e| shard.not_done(e))?);
     confirm_and_wait(pieces, steps).await?;

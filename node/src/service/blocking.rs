@@ -18,7 +18,8 @@ pub(super) async fn run<T: Send + 'static>(
 }
 
 impl Service {
-    /// Runs `work` on a new thread, so the caller has to limit concurrent calls. Returns `None` if the thread fails.
+    /// Runs `work` on a new thread, so the caller has to limit concurrent calls. Returns `None` if
+    /// the thread fails.
     pub async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,

@@ -43,8 +43,9 @@ pub struct NodeStatus {
     pub voter: bool,
     /// Whether the node is a data node, which has no replica of shard 0.
     pub is_data_node: bool,
-    /// A lower bound on how far the member's wall clock is ahead of replicated time, in milliseconds; 0 if
-    /// the difference is within the request's round trip. If this node has just started, it compares with its own wall clock instead.
+    /// A lower bound on how far the member's wall clock is ahead of replicated time, in
+    /// milliseconds; 0 if the difference is within the request's round trip. If this node has just
+    /// started, it compares with its own wall clock instead.
     pub clock_ahead_ms: i64,
     /// The status of the member's replicas; `None` if the member does not answer.
     pub replicas: Option<Vec<ReplicaStatus>>,
@@ -182,7 +183,8 @@ impl Service {
         futures::future::join_all(asked).await
     }
 
-    /// Removes a node. A node with replicas of data shards is marked as leaving, and the call is refused as busy until those replicas have moved.
+    /// Removes a node. A node with replicas of data shards is marked as leaving, and the call is
+    /// refused as busy until those replicas have moved.
     ///
     /// # Errors
     /// See [`RemoveMemberError`].
@@ -208,7 +210,8 @@ impl Service {
         done
     }
 
-    /// Moves a node's data shard replicas away. If the node is a data node, also removes it from the cluster and returns true.
+    /// Moves a node's data shard replicas away. If the node is a data node, also removes it from
+    /// the cluster and returns true.
     async fn vacate(&self, context: &Context, name: &str) -> Result<bool, RemoveMemberError> {
         let directory = &self.0.directory;
         if directory.catalogue_with(self.shard(context)?).revision == 0 {
@@ -303,7 +306,8 @@ impl Service {
     }
 }
 
-/// The offset of a remote clock. It is positive if the remote reading is after the local time of the response, negative if it is before the local time of the request, and 0 in between.
+/// The offset of a remote clock. It is positive if the remote reading is after the local time of
+/// the response, negative if it is before the local time of the request, and 0 in between.
 fn clock_offset_ms(reported_ms: u64, asked_ms: u64, answered_ms: u64) -> i64 {
     let difference =
         |one: u64, other: u64| i64::try_from(i128::from(one) - i128::from(other)).unwrap_or(0);

@@ -14,7 +14,8 @@ use super::{Context, Service};
 pub type ConnectionId = (&'static str, u64);
 
 impl Service {
-    /// Checks that this node may count a gateway's connection. The returned future completes when that ends: leadership is lost, the user changes, or the node stops.
+    /// Checks that this node may count a gateway's connection. The returned future completes when
+    /// that ends: leadership is lost, the user changes, or the node stops.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -45,7 +46,8 @@ impl Service {
         context: &Context,
         connection: ConnectionId,
     ) -> Result<Vec<Share>, CommandError> {
-        // A caller without access to the namespace is refused later, and must not use up that namespace's quota until then.
+        // A caller without access to the namespace is refused later, and must not use up that
+        // namespace's quota until then.
         if context.permit(Need::Something).is_err() {
             return Ok(Vec::new());
         }

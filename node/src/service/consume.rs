@@ -54,7 +54,8 @@ pub type Events<E> = Ready<Result<Event, ConsumerEnded<E>>>;
 
 /// A request that is queued for its response, in request order.
 enum QueuedRequest<E> {
-    /// A settle, with the client's request id and the time at which the request was read. An early timestamp lets the client estimate this node's clock more accurately.
+    /// A settle, with the client's request id and the time at which the request was read. An early
+    /// timestamp lets the client estimate this node's clock more accurately.
     Settle(u64, (u64, Instant), Vec<Pending>, Traced),
     /// An empty settle, which only asks for the time.
     Time(u64, u64),
@@ -130,7 +131,8 @@ impl Service {
         }
         let asked = Instant::now();
         let attached = self.propose(context, attach).await?;
-        // Read the time only after the attach: the request may have waited for this node to become leader, and only a leader knows the replicated time.
+        // Read the time only after the attach: the request may have waited for this node to become
+        // leader, and only a leader knows the replicated time.
         let now_ms = shard.time.not_passed_at(asked);
         if buggify("node/consume/lose_attached") {
             return Err(CommandError::Unknown);
@@ -183,7 +185,9 @@ impl<E> Session<E> {
             () = self.events.closed() => (Err(StreamEnd::ByClient), false),
             end = self.read(requests, ordered) => (Err(end), false),
         };
-        // The reader has been dropped, so the writer ends after the last response. Let it finish: the client resends its unanswered settles to the next leader, but that leader cannot report the outcome of settles that were proposed here.
+        // The reader has been dropped, so the writer ends after the last response. Let it finish:
+        // the client resends its unanswered settles to the next leader, but that leader cannot
+        // report the outcome of settles that were proposed here.
         if is_leaving
             && matches!(
                 tokio::time::timeout(FINISH_TIMEOUT, write).await,
@@ -217,7 +221,8 @@ impl<E> Session<E> {
             if buggify("node/consume/stop_reading") {
                 return Unavailable::NoQuorum.into();
             }
-            // Reserve the queue slot before submitting, so that a detach is queued before the writer is notified that the session has ended.
+            // Reserve the queue slot before submitting, so that a detach is queued before the
+            // writer is notified that the session has ended.
             let Ok(place) = ordered.reserve().await else {
                 return std::future::pending().await;
             };
@@ -276,7 +281,8 @@ impl<E> Session<E> {
                     credit,
                     away: 0,
                 };
-                // A credit of 0 is not urgent: no delivery waits for it, and it still precedes every later publish in the log.
+                // A credit of 0 is not urgent: no delivery waits for it, and it still precedes
+                // every later publish in the log.
                 let urgency = if credit == 0 {
                     Urgency::WithNext
                 } else {
@@ -348,7 +354,8 @@ impl<E> Session<E> {
                 item = notifications.recv() => match item {
                     Some(Notification::Assigned(lease)) if lease.first_token < held.next_token => {}
                     Some(Notification::Assigned(lease)) => self.deliver(lease, settings.auto_ack, &revoked).await?,
-                    // Skip a revocation that happened before the state was read: `held` already reflects the revocation and any later changes.
+                    // Skip a revocation that happened before the state was read: `held` already
+                    // reflects the revocation and any later changes.
                     Some(Notification::Revoked(lease)) if !held.may_hold(lease.first_token) => {}
                     Some(Notification::Revoked(lease)) => {
                         revoked.forget(&lease);
@@ -373,7 +380,8 @@ impl<E> Session<E> {
         Ok(read::held(&self.shard.state().read(), consumer)?)
     }
 
-    /// Determines why the hub dropped this stream: another stream attached, the leader changed, or the consumer stopped reading.
+    /// Determines why the hub dropped this stream: another stream attached, the leader changed, or
+    /// the consumer stopped reading.
     fn hub_close_reason(&self) -> StreamEnd<E> {
         match self.shard.check_leader() {
             Err(why) => why.into(),

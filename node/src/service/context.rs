@@ -51,7 +51,8 @@ impl Context {
         }
     }
 
-    /// Returns a context whose commands skip the permission check, for example to write reserved keys, which no grant covers. A command still fails if the user changes before it is applied.
+    /// Returns a context whose commands skip the permission check, for example to write reserved
+    /// keys, which no grant covers. A command still fails if the user changes before it is applied.
     pub(super) fn preauthorized(&self, is_audited: bool) -> Self {
         Self {
             is_preauthorized: true,
@@ -100,7 +101,8 @@ impl Context {
         }
     }
 
-    /// The name of the memory budget share that the request uses: its namespace if the caller has a permission there, and otherwise the empty name.
+    /// The name of the memory budget share that the request uses: its namespace if the caller has a
+    /// permission there, and otherwise the empty name.
     pub fn owner(&self) -> &str {
         if self.permit(Need::Something).is_ok() {
             partitions::split(&self.namespace).0

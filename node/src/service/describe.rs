@@ -17,7 +17,8 @@ use super::error::{
 use super::reason::Reason;
 use crate::cluster::{RaiseError, RemoveError};
 
-/// The maximum length of an error message or detail. Both are sent in size-limited headers, but may quote a name of any length.
+/// The maximum length of an error message or detail. Both are sent in size-limited headers, but may
+/// quote a name of any length.
 const TEXT_BYTES_MAX: usize = 1024;
 
 /// Structured error details, as name-value pairs.

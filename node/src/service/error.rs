@@ -89,7 +89,8 @@ pub enum CommandError {
     Catalogue(CatalogueError),
     /// Leadership was lost after the command was proposed. It may or may not take effect.
     Unknown,
-    /// The command is committed, but its messages or definition have not reached another partition yet. The string says why.
+    /// The command is committed, but its messages or definition have not reached another partition
+    /// yet. The string says why.
     InTransit(String),
     /// An internal error.
     Internal(String),
@@ -232,7 +233,8 @@ from! {
 impl From<Refusal> for CommandError {
     fn from(refusal: Refusal) -> Self {
         match refusal {
-            // Report this as retriable: the command itself is valid, and the user's updated permissions may allow it.
+            // Report this as retriable: the command itself is valid, and the user's updated
+            // permissions may allow it.
             Refusal::AccessChanged => Self::Unavailable(Unavailable::AccessChanged),
             refusal => Self::Refused(refusal),
         }

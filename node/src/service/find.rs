@@ -65,7 +65,8 @@ impl Service {
         self.summaries(context, after, collect).await?;
         let mut found: Vec<Matches> = Vec::new();
         for (queue, subscription, has_parked) in sources {
-            // Charge the matches so far to the send budget: many calls can wait here at once, each holding its matches in memory.
+            // Charge the matches so far to the send budget: many calls can wait here at once, each
+            // holding its matches in memory.
             let held = found.iter().flat_map(|one| one.messages.values());
             let bytes: usize = held.map(|(_, message)| message.encoded_len()).sum();
             let reserve = || self.send_budget().try_acquire(context.owner(), bytes);
@@ -118,7 +119,8 @@ impl Service {
             );
         }
         if found.next != 0 && has_parked {
-            // Search parked messages separately, because they are often too old for the first scan to reach.
+            // Search parked messages separately, because they are often too old for the first scan
+            // to reach.
             let parked = Search {
                 states: vec![State::Parked],
                 ..search.clone()

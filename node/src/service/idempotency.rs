@@ -30,7 +30,9 @@ use super::{Context, Service};
 
 /// The maximum length of an idempotency key.
 pub const KEY_BYTES_MAX: usize = 255;
-/// Before format version 6, idempotency records count towards a namespace's key limit. Once the namespace has this many keys, new records are refused, to leave capacity for the application's own keys.
+/// Before format version 6, idempotency records count towards a namespace's key limit. Once the
+/// namespace has this many keys, new records are refused, to leave capacity for the application's
+/// own keys.
 const NAMESPACE_KEYS_MAX: u64 = KV_KEYS_MAX / 10 * 9;
 
 /// Identifies a request across retries.
@@ -113,7 +115,8 @@ impl Service {
                 .await;
         }
         let mut done = match result {
-            // Look for an earlier attempt's result, because that attempt may have caused this refusal by settling the lease or filling the queue.
+            // Look for an earlier attempt's result, because that attempt may have caused this
+            // refusal by settling the lease or filling the queue.
             Err(
                 error @ (CommandError::Refused(_)
                 | CommandError::NoSpace(_)
@@ -176,7 +179,8 @@ impl Service {
             .await
     }
 
-    /// Returns the namespace's producer session and its next sequence number. Receipts are never acknowledged, so a session fills up; it is then left to expire, and a new one is opened.
+    /// Returns the namespace's producer session and its next sequence number. Receipts are never
+    /// acknowledged, so a session fills up; it is then left to expire, and a new one is opened.
     async fn next_number(
         &self,
         context: &Context,
@@ -236,7 +240,8 @@ impl Service {
     }
 }
 
-/// Validates a keyed transaction and authorizes the caller's parts of it. The command itself skips the permission check, because it also writes the reserved idempotency record.
+/// Validates a keyed transaction and authorizes the caller's parts of it. The command itself skips
+/// the permission check, because it also writes the reserved idempotency record.
 fn check(
     context: &Context,
     transaction: &Transaction,

@@ -1,9 +1,9 @@
 //! Refuses to raise a queue's partition count while that would break running workers.
 //!
 //! A transaction that settles a partitioned lease can use only that partition's keys and messages.
-//! A worker that uses other keys or messages would fail each time after performing its side effects, until its messages are parked. So
-//! the leader of partition 0 remembers which queues were settled in transactions that also use keys
-//! or cancels.
+//! A worker that uses other keys or messages would fail each time after performing its side
+//! effects, until its messages are parked. So the leader of partition 0 remembers which queues were
+//! settled in transactions that also use keys or cancels.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,7 +22,8 @@ const REMEMBERED_FOR: Duration = Duration::from_secs(7 * 86_400);
 /// The maximum number of tracked namespaces, and of tracked queues in each.
 const REMEMBERED_MAX: usize = 1024;
 
-/// The last time that a transaction settled a lease of each queue and also used keys or cancels, by namespace and queue.
+/// The last time that a transaction settled a lease of each queue and also used keys or cancels, by
+/// namespace and queue.
 #[derive(Default)]
 pub(super) struct KeyUse(Mutex<BTreeMap<String, BTreeMap<String, Instant>>>);
 
@@ -99,7 +100,8 @@ impl KeyUse {
     }
 }
 
-/// Whether the transaction uses a key other than a reply or idempotency key, or messages other than its leases.
+/// Whether the transaction uses a key other than a reply or idempotency key, or messages other than
+/// its leases.
 fn depends_on_partition(transaction: &Transact) -> bool {
     let is_own = |key: &str| !key.starts_with(REPLY_PREFIX) && !key.starts_with(IDEMPOTENCY_PREFIX);
     let mut conditions = transaction
@@ -116,7 +118,8 @@ fn depends_on_partition(transaction: &Transact) -> bool {
         })
 }
 
-/// Whether the consumer may have sent transactions to an earlier leader, so that this node has not seen them.
+/// Whether the consumer may have sent transactions to an earlier leader, so that this node has not
+/// seen them.
 fn is_inherited(consumer: &ConsumerInfo, shard: &Shard) -> bool {
     consumer.generation > 1 || !shard.hub.was_here(consumer.consumer)
 }
@@ -133,7 +136,8 @@ fn consumers(
     Ok(all)
 }
 
-/// Returns the map's value for `name`, inserting one if needed; a full map evicts its first entry. Allocates a key only for a new name.
+/// Returns the map's value for `name`, inserting one if needed; a full map evicts its first entry.
+/// Allocates a key only for a new name.
 fn entry<'a, V>(
     map: &'a mut BTreeMap<String, V>,
     name: &str,

@@ -82,7 +82,8 @@ impl Service {
         .await
     }
 
-    /// Deletes keys that begin with a prefix, in several transactions. Returns the number deleted, and whether more may remain. Reserved keys are not deleted.
+    /// Deletes keys that begin with a prefix, in several transactions. Returns the number deleted,
+    /// and whether more may remain. Reserved keys are not deleted.
     ///
     /// # Errors
     /// See [`CommandError`]. Some keys may have been deleted.

@@ -53,7 +53,8 @@ impl Service {
         &self.0.directory
     }
 
-    /// Builds an overview of the cluster by asking every node for its replicas. Works without a leader.
+    /// Builds an overview of the cluster by asking every node for its replicas. Works without a
+    /// leader.
     ///
     /// # Errors
     /// See [`Unavailable`].
@@ -228,7 +229,8 @@ fn shard_info(entry: &ShardEntry, accounts: &[NodeStatus]) -> ShardInfo {
             replicas.iter().filter(|(node, _)| node.voter).count(),
             accounts.iter().filter(|it| it.voter).count(),
         ),
-        // The target of a move does not add to the voter count: it either replaces a voter or does not vote yet.
+        // The target of a move does not add to the voter count: it either replaces a voter or does
+        // not vote yet.
         _ => {
             let voters =
                 entry.nodes.len() - usize::from(entry.from.is_empty() && !entry.to.is_empty());
@@ -272,7 +274,8 @@ fn planner_view(
     accounts: &[NodeStatus],
     directory: &Directory,
 ) -> View {
-    // Prefer the sizes that the directory knows: a node without replicas has no status from which to estimate its free space.
+    // Prefer the sizes that the directory knows: a node without replicas has no status from which
+    // to estimate its free space.
     let sizes = directory.sizes();
     let node = |entry: &NodeEntry| {
         let replicas = accounts

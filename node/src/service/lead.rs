@@ -9,7 +9,8 @@ use super::access::Need;
 use super::error::{LeadError, Unfit};
 use super::{Context, Service};
 
-/// How long to wait for a draining member. It responds once another node leads, or once its handover times out.
+/// How long to wait for a draining member. It responds once another node leads, or once its
+/// handover times out.
 const DRAIN_TIMEOUT: Duration = HAND_OVER_TIMEOUT.saturating_add(Duration::from_secs(1));
 /// How long to wait for a follower that responds later than the majority.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -29,7 +30,8 @@ impl Service {
     }
 
     /// Transfers leadership to the member `to`. If `to` is empty, chooses the member with the
-    /// longest log among those with healthy disks, unless `instead_of` is no longer the leader: the request is then a repeat, and does nothing. Returns the leader's name.
+    /// longest log among those with healthy disks, unless `instead_of` is no longer the leader: the
+    /// request is then a repeat, and does nothing. Returns the leader's name.
     ///
     /// # Errors
     /// See [`LeadError`]. Only the leader can do this.
@@ -99,8 +101,8 @@ impl Service {
     }
 
     /// Drains a member so that it gives up leadership, or lets it lead again. The setting lasts
-    /// until that node restarts. Returns once the member no longer leads, or after [`HAND_OVER_TIMEOUT`] if
-    /// no other node took over.
+    /// until that node restarts. Returns once the member no longer leads, or after
+    /// [`HAND_OVER_TIMEOUT`] if no other node took over.
     ///
     /// # Errors
     /// See [`LeadError`]. Any member can forward the request.

@@ -35,7 +35,8 @@ impl Service {
         self.served(shard).is_some()
     }
 
-    /// The shard's leader, if it is another node. Waits briefly during an election. If this node has no replica of the shard, the result may be another node that has one.
+    /// The shard's leader, if it is another node. Waits briefly during an election. If this node
+    /// has no replica of the shard, the result may be another node that has one.
     pub async fn other_leader(&self, shard: ShardId) -> Option<Host> {
         if self.is_follower(shard) {
             self.0.directory.find_host(shard).await

@@ -17,7 +17,8 @@ use super::transactions::Transaction;
 use super::{Context, Service, reply};
 use crate::shards::delivery::one_shot;
 
-/// The result of settling one lease. `Some` reports an outcome other than the requested one: for example, a retried or released message may have been parked instead.
+/// The result of settling one lease. `Some` reports an outcome other than the requested one: for
+/// example, a retried or released message may have been parked instead.
 pub type LeaseResult = Result<Option<LeftHow>, Refusal>;
 
 impl Service {
@@ -52,7 +53,8 @@ impl Service {
             };
             leases.iter().map(holder).collect()
         };
-        // A local read is enough if it finds every lease, because the settle command validates them again. Only a missing lease needs a linearizable read.
+        // A local read is enough if it finds every lease, because the settle command validates them
+        // again. Only a missing lease needs a linearizable read.
         let found = lookup(&shard.state().read())
             .ok()
             .filter(|all| all.iter().all(Option::is_some));
@@ -92,7 +94,8 @@ impl Service {
         Ok(holders.iter().zip(&leases).map(result).collect())
     }
 
-    /// Settles leases one by one. Only a transaction can carry a result or progress, and a transaction fails as a whole, so each lease with either gets its own transaction.
+    /// Settles leases one by one. Only a transaction can carry a result or progress, and a
+    /// transaction fails as a whole, so each lease with either gets its own transaction.
     fn settle_singly<'a>(
         &'a self,
         context: &'a Context,
@@ -151,7 +154,8 @@ impl Service {
         leases.iter().filter_map(holder).collect()
     }
 
-    /// Ends one-shot sessions that no longer hold leases. The session timer would end them a second later, but with order `total` the next receiver would have to wait until then.
+    /// Ends one-shot sessions that no longer hold leases. The session timer would end them a second
+    /// later, but with order `total` the next receiver would have to wait until then.
     pub(super) async fn end_finished(
         &self,
         context: &Context,
@@ -170,7 +174,8 @@ impl Service {
                     generation: session.generation,
                     died: false,
                 };
-                // The caller need not wait: its next command comes after this one in the log. But a command that nobody awaits is not proposed, so a background task awaits it.
+                // The caller need not wait: its next command comes after this one in the log. But a
+                // command that nobody awaits is not proposed, so a background task awaits it.
                 if let Ok(pending) = self.submit(context, detach).await {
                     self.0.streams.spawn(
                         self.0
@@ -184,7 +189,8 @@ impl Service {
     }
 }
 
-/// Checks the number of leases, and rejects duplicates, because results are matched to leases by position.
+/// Checks the number of leases, and rejects duplicates, because results are matched to leases by
+/// position.
 fn check(leases: &[Range]) -> Result<(), Refusal> {
     at_most("leases", leases.len(), SETTLE_RANGES_MAX)?;
     let mut seen = BTreeSet::new();

@@ -11,7 +11,8 @@ use super::error::CommandError;
 use super::{Context, Service, or_default};
 use crate::shards::ShardId;
 
-/// How often a waiting call checks for shards without a leader. It is short enough to respond within one second, after which clients retry a call.
+/// How often a waiting call checks for shards without a leader. It is short enough to respond
+/// within one second, after which clients retry a call.
 const OUTAGE_CHECK_INTERVAL: Duration = Duration::from_millis(400);
 
 impl Service {
@@ -40,7 +41,8 @@ impl Service {
         join_all(asked).await.into_iter().flatten().collect()
     }
 
-    /// Like [`Self::await_definitions`], but gives up early if a partition's shard has no leader. Clients would otherwise abandon the call without learning that their change is committed.
+    /// Like [`Self::await_definitions`], but gives up early if a partition's shard has no leader.
+    /// Clients would otherwise abandon the call without learning that their change is committed.
     pub(super) async fn await_defined(
         &self,
         context: &Context,
@@ -57,7 +59,8 @@ impl Service {
                 let down = self.leaderless(context.namespace()).await;
                 let catalogue = self.0.directory.catalogue();
                 let shard_of = |k| catalogue.shard_of(&bind(split(context.namespace()).0, k));
-                // A deleted queue no longer has a partition count, so check all possible partitions.
+                // A deleted queue no longer has a partition count, so check all possible
+                // partitions.
                 if let Some(k) =
                     (1..count.unwrap_or(PARTITIONS_MAX)).find(|k| down.contains(&shard_of(*k)))
                 {
@@ -79,7 +82,8 @@ impl Service {
     async fn is_leaderless(&self, id: ShardId) -> bool {
         match self.served(id).filter(|served| served.shard.leads()) {
             Some(served) => !served.shard.replica.is_in_touch(),
-            // Also ask the shard's hosts, because a follower cannot tell that its leader has lost the majority.
+            // Also ask the shard's hosts, because a follower cannot tell that its leader has lost
+            // the majority.
             None => {
                 self.leader_addr(id).await.is_none()
                     || !self

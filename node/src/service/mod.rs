@@ -104,7 +104,8 @@ pub use rate_limit::{RateLimiter, UserLimits};
 pub use relay::Purpose;
 pub use served::Chores;
 
-/// The maximum number of concurrent backups per node. Each backup pins state pages and records, so their disk space cannot be reused.
+/// The maximum number of concurrent backups per node. Each backup pins state pages and records, so
+/// their disk space cannot be reused.
 const BACKUPS_MAX: usize = 2;
 /// A data node counts as connected for this long after a response from the leader of shard 0.
 const CONFIRMATION_TTL: std::time::Duration = std::time::Duration::from_secs(3);

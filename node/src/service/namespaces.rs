@@ -17,7 +17,8 @@ use crate::shards::{FIRST, ShardId};
 /// The maximum number of attempts when the namespace is changed concurrently.
 const ATTEMPTS_MAX: u32 = 8;
 
-/// New quotas. Older clients do not know the key quotas, so a key quota that is `None` keeps its current value.
+/// New quotas. Older clients do not know the key quotas, so a key quota that is `None` keeps its
+/// current value.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NewQuotas {
     /// All other quotas. The two key quotas in this value are ignored.
@@ -41,7 +42,8 @@ pub struct Listed {
     pub partition_shards: Vec<ShardId>,
     /// The number of messages and queue definitions that wait to be relayed to other partitions.
     pub(super) in_transit: u64,
-    /// The target queue of some of the messages that wait to be relayed to partition 0; empty if there are none.
+    /// The target queue of some of the messages that wait to be relayed to partition 0; empty if
+    /// there are none.
     pub(super) awaited_queue: String,
 }
 
@@ -127,7 +129,8 @@ impl Service {
     ) -> Result<u64, CommandError> {
         reject_partition_name(name)?;
         let result = self.put(context, name, Some(quotas), revision).await;
-        // A revision conflict may come from an earlier attempt that stopped before it updated the other partitions. In that case, finish the update.
+        // A revision conflict may come from an earlier attempt that stopped before it updated the
+        // other partitions. In that case, finish the update.
         let is_conflict = matches!(
             result,
             Err(CommandError::Refused(Refusal::RevisionChanged { .. }))
@@ -375,7 +378,8 @@ impl Service {
     }
 }
 
-/// Rejects a partition name such as `shop@3`: partitions are created, changed and deleted only with their namespace.
+/// Rejects a partition name such as `shop@3`: partitions are created, changed and deleted only with
+/// their namespace.
 fn reject_partition_name(name: &str) -> Result<(), Refusal> {
     if name.contains('@') {
         quorate_machine::check_name("name", name)

@@ -12,7 +12,8 @@ use super::error::{CommandError, QueryError};
 use super::search::{Search, last_reason};
 use super::{Context, Service, reply};
 
-/// The maximum number of groups that one call returns, and the maximum number of commands that one call proposes.
+/// The maximum number of groups that one call returns, and the maximum number of commands that one
+/// call proposes.
 const GROUPS_MAX: usize = 256;
 
 /// Parked messages with the same last failure reason.
@@ -93,7 +94,8 @@ impl Service {
         context: &Context,
         search: Search,
     ) -> Result<(u64, u64), QueryError> {
-        // As in the state machine, position ranges and filters do not select messages that are parked only because their key is parked.
+        // As in the state machine, position ranges and filters do not select messages that are
+        // parked only because their key is parked.
         let Selector {
             from_position,
             to_position,

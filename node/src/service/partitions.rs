@@ -28,7 +28,8 @@ const ADD_TIME_LIMIT: Duration = Duration::from_millis(700);
 pub(super) const CONCURRENCY_MAX: usize = 64;
 
 impl Service {
-    /// Creates a queue, which is partitioned if `partitions` is above 1. Returns the queue, and whether it is new.
+    /// Creates a queue, which is partitioned if `partitions` is above 1. Returns the queue, and
+    /// whether it is new.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -112,7 +113,8 @@ impl Service {
         ))
     }
 
-    /// Raises the number of a queue's partitions. If the number is unchanged, resends the queue's definition to its partitions.
+    /// Raises the number of a queue's partitions. If the number is unchanged, resends the queue's
+    /// definition to its partitions.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -131,7 +133,8 @@ impl Service {
         self.set_partitions(context, name, command).await
     }
 
-    /// Like [`Service::repartition`] with `remap_keys`, but safe to retry: a queue that already has this many partitions does not take over the namespace's local keys.
+    /// Like [`Service::repartition`] with `remap_keys`, but safe to retry: a queue that already has
+    /// this many partitions does not take over the namespace's local keys.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -146,7 +149,8 @@ impl Service {
         let command = PartitionQueue {
             partitions,
             remaps_keys: before != partitions,
-            // The state machine must detect a retry too, because an earlier attempt may not be in the log yet.
+            // The state machine must detect a retry too, because an earlier attempt may not be in
+            // the log yet.
             is_idempotent: self.shard(context)?.replica.written_version() >= JOINS,
             ..PartitionQueue::default()
         };
@@ -169,7 +173,8 @@ impl Service {
                 command.partitions,
             )
         };
-        // Check the workers' key use only with `remaps_keys`. Without that flag, the command is either refused anyway or changes nothing.
+        // Check the workers' key use only with `remaps_keys`. Without that flag, the command is
+        // either refused anyway or changes nothing.
         if command.remaps_keys
             && (2..=PARTITIONS_MAX).contains(&command.partitions)
             && let (Some(refusal), _) = self.query(context, [Need::Any(&name)], lookup).await?
@@ -192,7 +197,9 @@ impl Service {
             .map(drop)
     }
 
-    /// Completes a partitioning command by noting whether the namespace has too few partitions. The client would then add partitions, which can create shards permanently, so the state machine first gets the chance to reject the command for any other reason.
+    /// Completes a partitioning command by noting whether the namespace has too few partitions. The
+    /// client would then add partitions, which can create shards permanently, so the state machine
+    /// first gets the chance to reject the command for any other reason.
     async fn partition_command(
         &self,
         context: &Context,
@@ -213,7 +220,8 @@ impl Service {
 
     /// The partition count for a new producer; 0 if the queue is not partitioned or the caller may
     /// not see it. It is also 0 while a change of the queue has not reached every partition:
-    /// relayed messages wait for the change to arrive, but messages published directly to a partition would not.
+    /// relayed messages wait for the change to arrive, but messages published directly to a
+    /// partition would not.
     pub fn partitions_hint(&self, context: &Context, queue: &str) -> u32 {
         let lookup = |shard: &crate::shards::Shard| {
             let state = shard.state().read();
@@ -278,7 +286,8 @@ impl Service {
                 let (shard, _placing) = Box::pin(self.0.directory.choose_shard()).await?;
                 add(have.len(), shard).await?;
             } else {
-                // Deduplicate the shards: early partitions may share a shard if they were created before the other shards existed.
+                // Deduplicate the shards: early partitions may share a shard if they were created
+                // before the other shards existed.
                 let mut seen = BTreeSet::new();
                 let shards = Vec::from_iter(
                     have.iter()

@@ -17,7 +17,8 @@ use super::namespaces::Listed;
 use super::{Context, Service};
 use crate::shards::ShardId;
 
-/// How long a delete call waits for the namespace's shard. The deletion continues after the timeout.
+/// How long a delete call waits for the namespace's shard. The deletion continues after the
+/// timeout.
 const DELETE_TIMEOUT: Duration = Duration::from_secs(5);
 const DELETE_POLL: Duration = Duration::from_millis(20);
 
@@ -29,7 +30,8 @@ impl Service {
         quotas: Quotas,
     ) -> Result<ShardId, CommandError> {
         context.permit(Need::Admin)?;
-        // Validate the request before choosing a shard, so that a refused request does not leave a new shard behind.
+        // Validate the request before choosing a shard, so that a refused request does not leave a
+        // new shard behind.
         quorate_machine::check_name("name", &name)?;
         let exists = |state: &quorate_storage::state::StateReader<'_>| {
             Ok(read::placement(state, &name)?.is_some() || read::namespace(state, &name).is_ok())
@@ -51,7 +53,8 @@ impl Service {
         Ok(shard)
     }
 
-    /// Deletes a namespace in a data shard by marking its placement as closing. The shard then deletes the namespace if it is still empty.
+    /// Deletes a namespace in a data shard by marking its placement as closing. The shard then
+    /// deletes the namespace if it is still empty.
     pub(super) async fn delete_placed(
         &self,
         context: &Context,

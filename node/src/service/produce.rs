@@ -132,8 +132,9 @@ impl Service {
         .await
     }
 
-    /// Opens a producer session and publishes the incoming batches. The response stream ends when `batches` ends, on loss of leadership, or when the node stops. An error in `batches` ends the stream after
-    /// the responses to earlier batches.
+    /// Opens a producer session and publishes the incoming batches. The response stream ends when
+    /// `batches` ends, on loss of leadership, or when the node stops. An error in `batches` ends
+    /// the stream after the responses to earlier batches.
     ///
     /// # Errors
     /// The session is not opened: see [`CommandError`].
@@ -418,7 +419,8 @@ async fn answer_in_order<E>(
                 match answer {
                     Ok(Ok(Reply::Published { positions })) => Ok(positions),
                     Ok(Ok(Reply::Relaying { positions, transit })) => {
-                        // Wait for the relay, because no later batch may be confirmed first. If the wait fails, the stream ends and the client resends this batch.
+                        // Wait for the relay, because no later batch may be confirmed first. If the
+                        // wait fails, the stream ends and the client resends this batch.
                         match service
                             .await_transit(context, Some(transit), STREAM_WAIT)
                             .await

@@ -19,17 +19,21 @@ use super::idempotency::Idempotency;
 use super::transactions::Transaction;
 use super::{Context, Service};
 
-/// The maximum number of commands in flight for one lane. With two, one command is replicated while the replies to the other are sent.
+/// The maximum number of commands in flight for one lane. With two, one command is replicated while
+/// the replies to the other are sent.
 const WRITERS_MAX: usize = 2;
-/// The maximum size of a message that shares a command with others. A larger message gains nothing from sharing.
+/// The maximum size of a message that shares a command with others. A larger message gains nothing
+/// from sharing.
 const GATHERED_BYTES_MAX: usize = 16 * 1024;
 const COMMAND_BYTES_MAX: usize = 512 * 1024;
-/// The maximum number of waiting messages across all lanes. Callers can disconnect and leave their messages behind, so the connection limit does not bound their number.
+/// The maximum number of waiting messages across all lanes. Callers can disconnect and leave their
+/// messages behind, so the connection limit does not bound their number.
 const WAITING_MAX: usize = 8192;
 
 type Stored = Result<PositionRun, CommandError>;
 type Waiting = (Bytes, oneshot::Sender<Stored>);
-/// Identifies a lane, whose messages can share a command: they have the same namespace, queue, user and user revision.
+/// Identifies a lane, whose messages can share a command: they have the same namespace, queue, user
+/// and user revision.
 type LaneKey = (String, String, u64, u64);
 
 #[derive(Default)]
@@ -160,7 +164,8 @@ impl Service {
         let (messages, replies): (Vec<_>, Vec<_>) = group.into_iter().unzip();
         let results: Vec<Stored> = match write(messages.clone()).await {
             Ok(positions) => positions.into_iter().map(Ok).collect(),
-            // One message may have caused the refusal, or only some messages may fit. Retry them singly, so that each gets its own answer.
+            // One message may have caused the refusal, or only some messages may fit. Retry them
+            // singly, so that each gets its own answer.
             Err(CommandError::Refused(_)) if messages.len() > 1 => {
                 let alone = async |message| {
                     write(vec![message])

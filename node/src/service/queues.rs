@@ -154,7 +154,8 @@ impl Service {
         self.query(context, [Need::Any(name)], lookup).await
     }
 
-    /// Warnings about a queue's forward rules and routes, and the queues that forward to it and are visible to the caller.
+    /// Warnings about a queue's forward rules and routes, and the queues that forward to it and are
+    /// visible to the caller.
     ///
     /// # Errors
     /// See [`QueryError`].

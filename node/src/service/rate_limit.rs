@@ -14,11 +14,14 @@ use tokio::time::Instant;
 const BURST: Duration = Duration::from_secs(1);
 /// How often a namespace's quota is read again.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
-/// The debt above which borrowers (publishers that send first and pause afterwards) are refused. It is high because some clients do not retry.
+/// The debt above which borrowers (publishers that send first and pause afterwards) are refused. It
+/// is high because some clients do not retry.
 const DEBT_MAX: Duration = Duration::from_secs(3600);
-/// The lower debt limit for a request whose cost, as time at the allowed rate, exceeds the longest pause.
+/// The lower debt limit for a request whose cost, as time at the allowed rate, exceeds the longest
+/// pause.
 const LARGE_DEBT_MAX: Duration = Duration::from_secs(300);
-/// For each interval of this length in the debt, a borrower's pause grows by the cost of its request.
+/// For each interval of this length in the debt, a borrower's pause grows by the cost of its
+/// request.
 const PRICE_STEP: Duration = Duration::from_secs(10);
 /// Above this many entries, idle ones are evicted.
 const ENTRIES_MAX: usize = 1024;
@@ -49,8 +52,8 @@ struct Usage {
     borrowed_until: Instant,
     /// Like `until`, for the half of the rate that non-borrowers keep while borrowers are in debt.
     share_until: Instant,
-    /// Like `until`, for the half of the rate that borrowers get with the shortest pause, so that an old debt does not
-    /// block small borrowers.
+    /// Like `until`, for the half of the rate that borrowers get with the shortest pause, so that
+    /// an old debt does not block small borrowers.
     cheap_until: Instant,
 }
 
@@ -93,7 +96,8 @@ impl Usage {
         Ok(())
     }
 
-    /// Consumes `amount` in advance, and returns how long the borrower must pause. If the existing debt is too high, returns it as the error.
+    /// Consumes `amount` in advance, and returns how long the borrower must pause. If the existing
+    /// debt is too high, returns it as the error.
     fn borrow(
         &mut self,
         amount: u64,
@@ -113,7 +117,8 @@ impl Usage {
         }
         self.until = paid_at(self.until, cost, now);
         self.borrowed_until = self.until;
-        // A borrower pauses for the cost of its own request times `price`. The price rises with the debt, until all borrowers together stay within the rate.
+        // A borrower pauses for the cost of its own request times `price`. The price rises with the
+        // debt, until all borrowers together stay within the rate.
         let mut price = 1 + (debt.as_secs() / PRICE_STEP.as_secs()) as u32;
         let cheap_until = paid_at(self.cheap_until, 2 * cost, now);
         if cheap_until <= now {
@@ -199,7 +204,8 @@ impl RateLimiter {
     /// Like [`Self::publish`], for a publisher that pauses afterwards. Returns the pause.
     ///
     /// # Errors
-    /// Returns the debt from earlier messages, if it has exceeded its limit despite pauses of up to `pause_max`.
+    /// Returns the debt from earlier messages, if it has exceeded its limit despite pauses of up to
+    /// `pause_max`.
     pub fn publish_ahead(
         &self,
         namespace: &str,

@@ -89,7 +89,8 @@ impl Service {
         let shard = self.shard(context)?.clone();
         let namespace = context.namespace().into();
         let send_budget = self.send_budget().clone();
-        // Reserve budget before spawning the task: many tasks can be waiting to start, and each would hold a page in memory.
+        // Reserve budget before spawning the task: many tasks can be waiting to start, and each
+        // would hold a page in memory.
         let first = match send_budget.try_acquire(context.namespace(), bytes(&first)) {
             Ok(permit) => First::Read(first, permit),
             Err(_) => First::At(first.from),
@@ -155,7 +156,8 @@ impl Reader {
         }
     }
 
-    /// Returns when the queue has a message at `position`, or has been replaced by another queue of the same name.
+    /// Returns when the queue has a message at `position`, or has been replaced by another queue of
+    /// the same name.
     async fn wait_for(&self, queue: u64, position: u64) -> Result<(), QueryError> {
         let watch = self
             .shard
@@ -173,7 +175,8 @@ impl Reader {
         }
     }
 
-    /// Reads a page from the local state. This needs no read barrier, because everything that this node has applied is committed.
+    /// Reads a page from the local state. This needs no read barrier, because everything that this
+    /// node has applied is committed.
     fn read(&self, from: u64, count: u64) -> Result<Page, QueryError> {
         let start = Start {
             kind: StartKind::Position.into(),

@@ -1,7 +1,8 @@
 //! One-shot receive: leases up to n messages to a caller that keeps no stream open.
 //!
 //! The call attaches a [one-shot session](one_shot) with a credit of n, waits for a lease, sets the
-//! credit to 0, and returns the messages that the session then holds. If messages are ready, the whole call needs only one log entry, the attach.
+//! credit to 0, and returns the messages that the session then holds. If messages are ready, the
+//! whole call needs only one log entry, the attach.
 
 use std::time::Duration;
 
@@ -45,7 +46,8 @@ pub struct Receive {
     pub lease_ms: u64,
     /// The consumer's name in listings.
     pub name: String,
-    /// Whether the caller has already reserved memory for the response. A caller that holds send budget must not wait for more.
+    /// Whether the caller has already reserved memory for the response. A caller that holds send
+    /// budget must not wait for more.
     pub has_memory: bool,
 }
 
@@ -77,7 +79,9 @@ struct Call {
 }
 
 impl Service {
-    /// Leases messages. The leases last until they are settled or expire, even across a leader change. Memory for the response is reserved before any message is acknowledged, so the response cannot be refused afterwards.
+    /// Leases messages. The leases last until they are settled or expire, even across a leader
+    /// change. Memory for the response is reserved before any message is acknowledged, so the
+    /// response cannot be refused afterwards.
     ///
     /// # Errors
     /// See [`CommandError`]. Messages that a failed call has leased are delivered again.
@@ -138,8 +142,8 @@ impl Service {
         let service = self.clone();
         let context = context.clone();
         let (reply, received) = oneshot::channel();
-        // Run in a separate task, so that the session is cleaned up if the caller goes away, even during the
-        // attach.
+        // Run in a separate task, so that the session is cleaned up if the caller goes away, even
+        // during the attach.
         self.0.streams.spawn(async move {
             match service
                 .propose_with::<Attach>(&context, command, permit)
@@ -238,7 +242,8 @@ impl Call {
                 away: 0,
             };
             match self.service.propose(&self.context, stop).await {
-                // The session has ended, for example because its queue was deleted. The next call reports the cause.
+                // The session has ended, for example because its queue was deleted. The next call
+                // reports the cause.
                 Err(CommandError::Refused(Refusal::UnknownConsumer)) => return nothing(),
                 done => done?,
             }

@@ -38,7 +38,8 @@ impl Service {
         let replica = &self.shard(context)?.replica;
         let me = replica.me();
         let membership = replica.membership();
-        // A group that missed the shard's last recovery may not serve, so its majority must not prevent a new recovery.
+        // A group that missed the shard's last recovery may not serve, so its majority must not
+        // prevent a new recovery.
         let directory = &self.0.directory;
         let is_superseded = directory.lacks_recovery(replica)
             && !directory
@@ -74,8 +75,8 @@ impl Service {
     /// are lost. Returns before the recovery completes.
     ///
     /// # Errors
-    /// See [`LeadError`]: a majority is reachable, the named member is unreachable, or another member has a
-    /// longer log. Any member can forward the request.
+    /// See [`LeadError`]: a majority is reachable, the named member is unreachable, or another
+    /// member has a longer log. Any member can forward the request.
     pub async fn recover(&self, context: &Context, name: &str) -> Result<(), LeadError> {
         let survivors = self.survivors(context).await?;
         let chosen = survivors
@@ -83,7 +84,8 @@ impl Service {
             .filter(|one| one.name == name)
             .max_by_key(|one| one.id);
         let chosen = chosen.ok_or_else(|| self.no_member(context, name))?;
-        // Succeed if the recovery is already done: the node restarts to recover, so the caller may have missed the response and asked again.
+        // Succeed if the recovery is already done: the node restarts to recover, so the caller may
+        // have missed the response and asked again.
         let is_only_voter = survivors
             .iter()
             .all(|one| one.voter == (one.id == chosen.id));

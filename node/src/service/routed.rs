@@ -16,7 +16,8 @@ use super::{Context, Service};
 const FAN_OUT_INTERVAL: Duration = Duration::from_millis(10);
 const FAN_OUT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// One lock per namespace, which its postponed transactions take in turn, so that each transaction is proposed only about twice.
+/// One lock per namespace, which its postponed transactions take in turn, so that each transaction
+/// is proposed only about twice.
 #[derive(Default)]
 pub(super) struct Turns(Mutex<BTreeMap<String, Weak<tokio::sync::Mutex<()>>>>);
 
@@ -34,7 +35,8 @@ impl Turns {
 }
 
 impl Service {
-    /// Proposes a postponed transaction until it is no longer postponed. `cost` is the transaction's size in memory.
+    /// Proposes a postponed transaction until it is no longer postponed. `cost` is the
+    /// transaction's size in memory.
     pub(super) async fn propose_postponed(
         &self,
         context: &Context,
@@ -59,7 +61,8 @@ impl Service {
         }
     }
 
-    /// Waits until every target queue that is not full has its copy of the messages, so that a read after the confirmation finds them.
+    /// Waits until every target queue that is not full has its copy of the messages, so that a read
+    /// after the confirmation finds them.
     pub(super) async fn await_fan_out(
         &self,
         context: &Context,
@@ -67,7 +70,8 @@ impl Service {
     ) -> Result<(), CommandError> {
         let shard = self.shard(context)?;
         let deadline = tokio::time::Instant::now() + FAN_OUT_TIMEOUT;
-        // The lookup is refused only if the namespace was deleted, which leaves nothing to wait for.
+        // The lookup is refused only if the namespace was deleted, which leaves nothing to wait
+        // for.
         while read::is_fanning_out(&shard.state().read(), context.namespace(), fan_out)
             .unwrap_or(false)
         {

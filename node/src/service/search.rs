@@ -15,7 +15,8 @@ use super::error::QueryError;
 use super::send_budget::LEAST_BYTES;
 use super::{Context, Service, bounded};
 
-/// The maximum number of pages that one call reads, each of at most 1000 messages and 4 MiB. Log entries are applied between reads.
+/// The maximum number of pages that one call reads, each of at most 1000 messages and 4 MiB. Log
+/// entries are applied between reads.
 const PAGES_MAX: usize = 20;
 const COUNT_DEFAULT: u32 = 20;
 
@@ -53,7 +54,8 @@ pub struct Search {
 /// Messages that were found.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Found {
-    /// The matches, in scan order. Each message is decoded, and the encoded form in its `Peeked` is left empty.
+    /// The matches, in scan order. Each message is decoded, and the encoded form in its `Peeked` is
+    /// left empty.
     pub messages: Vec<(Peeked, Message)>,
     /// The position to continue from; 0 at the end.
     pub next: u64,
@@ -119,7 +121,8 @@ fn has_word(body: &[u8], text: &str) -> bool {
     })
 }
 
-/// Whether the body contains `text`, literally or in an unescaped JSON string. Decodes one JSON string at a time, because a whole parsed body can take many times its size.
+/// Whether the body contains `text`, literally or in an unescaped JSON string. Decodes one JSON
+/// string at a time, because a whole parsed body can take many times its size.
 fn contains(body: &[u8], text: &str) -> bool {
     if text.is_empty() || String::from_utf8_lossy(body).contains(text) {
         return true;
@@ -162,7 +165,8 @@ impl Service {
             bytes += encoded.len();
             messages.push((peeked, Message::decode(encoded).unwrap_or_default()));
             let wants_more = messages.len() < count as usize && bytes < PEEK_BYTES_MAX;
-            // Charge the matches to the send budget: they stay in memory while the scan waits for its next page.
+            // Charge the matches to the send budget: they stay in memory while the scan waits for
+            // its next page.
             if wants_more && bytes > LEAST_BYTES {
                 permit = Ok(None); // release the old permit first
                 permit = self
@@ -173,7 +177,8 @@ impl Service {
             wants_more && permit.is_ok()
         };
         let mut search = search.clone();
-        // Look up an unfinished message directly by its id, so that it is found however long the queue is.
+        // Look up an unfinished message directly by its id, so that it is found however long the
+        // queue is.
         if let Some(id) = search
             .id
             .as_ref()
@@ -230,7 +235,8 @@ impl Service {
         Ok(from)
     }
 
-    /// Like `scan`, but backwards from the last position. Each read covers a window of positions, which grows as long as its messages fit in one page.
+    /// Like `scan`, but backwards from the last position. Each read covers a window of positions,
+    /// which grows as long as its messages fit in one page.
     async fn scan_backwards(
         &self,
         context: &Context,

@@ -25,15 +25,18 @@ use super::error::Overload;
 
 /// How long a client may read nothing while others are waiting for budget.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
-/// The budget counts as stuck if no waiting response gets memory for this long. Stalled clients are disconnected well before that.
+/// The budget counts as stuck if no waiting response gets memory for this long. Stalled clients are
+/// disconnected well before that.
 const STUCK_AFTER: Duration = Duration::from_secs(90);
 /// How often waiting responses check for stalled clients.
 const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The maximum size of a small response. Larger responses have their own budget, so that a few of them cannot block small ones.
+/// The maximum size of a small response. Larger responses have their own budget, so that a few of
+/// them cannot block small ones.
 const SHORT_BYTES_MAX: usize = 512 * 1024;
 /// The budget for small responses, in bytes.
 const SHORT_BUDGET_BYTES: usize = 128 * 1024 * 1024;
-/// The budget for large responses, in bytes. The part that one namespace must leave for the others is enough for the largest message.
+/// The budget for large responses, in bytes. The part that one namespace must leave for the others
+/// is enough for the largest message.
 const LONG_BUDGET_BYTES: usize = 96 * 1024 * 1024;
 /// The minimum charge for a response, because the transport buffers more data for a client that
 /// does not read.
@@ -207,7 +210,8 @@ impl SendBudget {
         self.0.began.elapsed().as_millis() as u64 + 1
     }
 
-    /// Disconnects stalled clients. The check scans all calls, so it runs at most once per interval, however many responses are waiting.
+    /// Disconnects stalled clients. The check scans all calls, so it runs at most once per
+    /// interval, however many responses are waiting.
     fn disconnect_idle(&self) {
         let now_ms = self.now_ms();
         let checked_ms = self.0.checked_ms.load(Ordering::Relaxed);
@@ -269,7 +273,8 @@ impl Drop for Taker {
     }
 }
 
-/// A stream of buffered responses. A response's budget is released when the client polls for the next response.
+/// A stream of buffered responses. A response's budget is released when the client polls for the
+/// next response.
 pub struct Ready<T> {
     items: mpsc::Receiver<(T, Option<Permit>)>,
     last: Option<Permit>,

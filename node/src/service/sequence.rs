@@ -2,15 +2,17 @@
 //! entry.
 //!
 //! Opening a session starts a new epoch, so no other stream publishes under this stream's epoch.
-//! The session can therefore have stored at most the messages that it had when the stream opened, plus those that the stream has proposed since. Any leader would reject a batch that starts beyond that, whatever
-//! happens to earlier batches.
+//! The session can therefore have stored at most the messages that it had when the stream opened,
+//! plus those that the stream has proposed since. Any leader would reject a batch that starts
+//! beyond that, whatever happens to earlier batches.
 
 use std::collections::VecDeque;
 
 use parking_lot::Mutex;
 use quorate_machine::reply::{Refusal, Reply};
 
-/// The sequence numbers of one producer stream, shared by the half of the stream that reads batches and the half that answers them.
+/// The sequence numbers of one producer stream, shared by the half of the stream that reads batches
+/// and the half that answers them.
 pub struct Sequence(Mutex<Inner>);
 
 struct Inner {
@@ -96,7 +98,8 @@ impl Sequence {
     }
 }
 
-/// The last stored sequence number after a batch, assuming that the batch is rejected only for a sequence gap.
+/// The last stored sequence number after a batch, assuming that the batch is rejected only for a
+/// sequence gap.
 fn last_after_batch(last: u64, (first, end): (u64, u64)) -> u64 {
     if first.saturating_sub(1) <= last {
         last.max(end)

@@ -1,4 +1,5 @@
-//! The service's state for each local replica. Shards share none of this state, so a stalled shard does not delay the others.
+//! The service's state for each local replica. Shards share none of this state, so a stalled shard
+//! does not delay the others.
 
 use std::fmt;
 use std::sync::Arc;

@@ -26,8 +26,8 @@ pub struct Range {
     /// The delay with [`Outcome::Retry`], or the extension with [`Outcome::Extend`], in
     /// milliseconds; 0 means the subscription's setting.
     pub delay_ms: u64,
-    /// The failure reason for [`Outcome::Retry`] and [`Outcome::Park`], [joined](failure::join) with a stack
-    /// trace.
+    /// The failure reason for [`Outcome::Retry`] and [`Outcome::Park`], [joined](failure::join)
+    /// with a stack trace.
     pub reason: String,
     /// In a transaction: the result with [`Outcome::Ack`], or the progress with
     /// [`Outcome::Extend`].
@@ -49,7 +49,8 @@ pub(super) fn settle(consumer: u64, ranges: Vec<Range>, mut reasons: Reasons) ->
 
 /// Splits a request into parts that each fit in one command, in the order in which to propose them.
 ///
-/// Giving up a message (retry, release or park) can revoke the leases of later messages. So acks and extensions come first, and the other parts follow in descending position order.
+/// Giving up a message (retry, release or park) can revoke the leases of later messages. So acks
+/// and extensions come first, and the other parts follow in descending position order.
 ///
 /// # Errors
 /// The request is too large.
@@ -98,7 +99,8 @@ fn parts(ranges: Vec<Range>) -> Vec<Vec<Range>> {
     parts
 }
 
-/// Checks the number of ranges in a settle. Protocol front ends call this before they decode the ranges.
+/// Checks the number of ranges in a settle. Protocol front ends call this before they decode the
+/// ranges.
 ///
 /// # Errors
 /// There are too many ranges.

@@ -27,7 +27,8 @@ impl Service {
     }
 
     /// Creates the reason set for these ranges. Failure reasons can take kilobytes per message, so
-    /// they are kept only if there is disk space. Most settles have no reasons, and skip the disk space check.
+    /// they are kept only if there is disk space. Most settles have no reasons, and skip the disk
+    /// space check.
     pub(super) fn reasons<'a>(
         &self,
         shard: &Shard,
@@ -41,8 +42,8 @@ impl Service {
         reasons
     }
 
-    /// Calls [`Self::check_disk_space`] before a queue is created. An existing queue skips the check,
-    /// because consumers may start by creating their queue.
+    /// Calls [`Self::check_disk_space`] before a queue is created. An existing queue skips the
+    /// check, because consumers may start by creating their queue.
     pub(super) fn check_disk_space_for_queue(
         &self,
         context: &Context,

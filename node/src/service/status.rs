@@ -13,11 +13,13 @@ use super::error::{Overload, QueryError, Unavailable};
 use super::kv::WAIT_MS_MAX;
 use super::{Context, Service};
 
-/// How often a waiting call reads the status again. Polling is needed because a purge, a deletion or a parked key can affect any number of messages at once, and so wakes no watchers.
+/// How often a waiting call reads the status again. Polling is needed because a purge, a deletion
+/// or a parked key can affect any number of messages at once, and so wakes no watchers.
 const RECHECK: Duration = Duration::from_secs(1);
 
 impl Service {
-    /// Returns the status of the latest message with this id, as soon as the message is finished or parked, or after `wait_ms`. Returns `None` at once if the subscription does not know the id.
+    /// Returns the status of the latest message with this id, as soon as the message is finished or
+    /// parked, or after `wait_ms`. Returns `None` at once if the subscription does not know the id.
     ///
     /// # Errors
     /// See [`QueryError`]. Waiting is refused if the subscription keeps no statuses.

@@ -172,7 +172,8 @@ impl Service {
             read::explain(state, context.namespace(), queue, subscription)
         });
         let ((mut obstacles, _), applied_index) = lookup.await?;
-        // Keys and header values are message content, so hide them from callers who may not read messages.
+        // Keys and header values are message content, so hide them from callers who may not read
+        // messages.
         let may = |permission| {
             context
                 .permit(Need::To(permission, Subject::Queue(queue)))

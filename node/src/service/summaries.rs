@@ -12,7 +12,9 @@ use crate::shards::proposal::UNSTAMPED_MS_MAX;
 const PAGE_QUEUES: u32 = 128;
 
 impl Service {
-    /// Passes each queue that the caller may see to `each`, in name order, until `each` returns false. Every summary is at least as recent as the call, but the summaries do not form one snapshot.
+    /// Passes each queue that the caller may see to `each`, in name order, until `each` returns
+    /// false. Every summary is at least as recent as the call, but the summaries do not form one
+    /// snapshot.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -33,7 +35,8 @@ impl Service {
     }
 }
 
-/// Passes the summaries of a namespace's queues to `each`. Reads this node's state without a read barrier.
+/// Passes the summaries of a namespace's queues to `each`. Reads this node's state without a read
+/// barrier.
 pub(super) async fn walk(
     shard: &Shard,
     namespace: &str,

@@ -137,7 +137,8 @@ impl Service {
         Ok(())
     }
 
-    /// Adds or removes a binding. Adding an existing binding succeeds even on a full disk, because consumers bind before they consume.
+    /// Adds or removes a binding. Adding an existing binding succeeds even on a full disk, because
+    /// consumers bind before they consume.
     pub async fn bind(
         &self,
         context: &Context,

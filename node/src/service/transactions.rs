@@ -31,9 +31,11 @@ const BLOCKED_POLL: Duration = Duration::from_millis(10);
 /// Whether a response waits for the messages that are relayed to other partitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Arrival {
-    /// The response waits, and fails with [`CommandError::InTransit`] if the messages take too long.
+    /// The response waits, and fails with [`CommandError::InTransit`] if the messages take too
+    /// long.
     Required,
-    /// The response waits for a limited time unless the relay is blocked, and succeeds even if the messages have not arrived.
+    /// The response waits for a limited time unless the relay is blocked, and succeeds even if the
+    /// messages have not arrived.
     UnlessBlocked,
     /// The response does not wait.
     Skip,
@@ -92,8 +94,8 @@ pub struct Counts {
 }
 
 impl Counts {
-    /// Checks the counts against their limits. Protocol front ends call this before they decode the parts, so
-    /// that an oversized request costs no work.
+    /// Checks the counts against their limits. Protocol front ends call this before they decode the
+    /// parts, so that an oversized request costs no work.
     ///
     /// # Errors
     /// A count exceeds its limit.
@@ -142,7 +144,8 @@ impl Transaction {
         }
     }
 
-    /// Builds a command with only the parts that the permission check needs. Messages are included only if they are routed by subject or through exchanges.
+    /// Builds a command with only the parts that the permission check needs. Messages are included
+    /// only if they are routed by subject or through exchanges.
     pub(super) fn outline(&self, namespace: &str) -> Transact {
         let lease = |(queue, ..): &(String, _, _)| SettleLease {
             queue: queue.clone(),
@@ -181,7 +184,8 @@ impl Transaction {
         self.bytes + self.counts().sum() * PART_BYTES
     }
 
-    /// Whether the transaction stores new data. Acks and deletes do not, so they keep working when the disk is full.
+    /// Whether the transaction stores new data. Acks and deletes do not, so they keep working when
+    /// the disk is full.
     fn needs_disk_space(&self) -> bool {
         !self.publish.is_empty() || !self.joins.is_empty() || self.put.iter().any(|put| !put.delete)
     }
@@ -198,7 +202,8 @@ impl Transaction {
                 value: range.report.clone()?,
             })
         });
-        // Drop results and progress before format version 6, because no subscription keeps statuses then.
+        // Drop results and progress before format version 6, because no subscription keeps statuses
+        // then.
         let reports = reports
             .filter(|_| shard.replica.written_version() >= OUTBOXES)
             .collect();
@@ -427,7 +432,8 @@ impl Service {
         Ok(done)
     }
 
-    /// Waits for relayed messages as `arrival` specifies. Returns the span if its messages may not have arrived yet.
+    /// Waits for relayed messages as `arrival` specifies. Returns the span if its messages may not
+    /// have arrived yet.
     async fn await_arrival(
         &self,
         context: &Context,

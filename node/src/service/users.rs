@@ -89,7 +89,8 @@ impl Service {
             .await
     }
 
-    /// Changes the password or the grants of a user. A new password ends the user's browser sessions.
+    /// Changes the password or the grants of a user. A new password ends the user's browser
+    /// sessions.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -173,7 +174,8 @@ impl Service {
         Ok(found)
     }
 
-    /// Adds a token, given as its name and hash, to a user. If the user is at the token limit, the new token replaces the oldest browser session.
+    /// Adds a token, given as its name and hash, to a user. If the user is at the token limit, the
+    /// new token replaces the oldest browser session.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -187,7 +189,8 @@ impl Service {
         context.permit(Need::Self_(user))?;
         let time = &self.shard(context)?.time;
         let changed = |user: &mut User| {
-            // This runs after a linearizable read of the user, so this node is the leader and knows the replicated time.
+            // This runs after a linearizable read of the user, so this node is the leader and knows
+            // the replicated time.
             let now_ms = time.now_ms();
             let expires_ms = if ttl_ms == 0 {
                 0
@@ -217,7 +220,8 @@ impl Service {
         .await
     }
 
-    /// Generates a token for a user, in the same format as clients use. The token is valid once its hash is stored.
+    /// Generates a token for a user, in the same format as clients use. The token is valid once its
+    /// hash is stored.
     pub fn draw_token(&self, user: &str) -> Secret {
         let secret = quorate_raft::hex(&[self.random_id(), self.random_id()].concat());
         Secret::new(format!("{TOKEN_PREFIX}{secret}_{user}"))
@@ -292,7 +296,8 @@ impl Service {
                 me.by.clone(),
             )));
         }
-        // Use this node's copy of the catalogue, because logins to data shards must work while shard 0 has no leader.
+        // Use this node's copy of the catalogue, because logins to data shards must work while
+        // shard 0 has no leader.
         let copy = self
             .0
             .directory
@@ -404,7 +409,8 @@ impl Service {
         }
     }
 
-    /// Waits until a change to a user has reached the other nodes. If the change revokes access, waits until every data shard has it.
+    /// Waits until a change to a user has reached the other nodes. If the change revokes access,
+    /// waits until every data shard has it.
     pub(super) async fn await_propagation(
         &self,
         context: &Context,
@@ -461,7 +467,8 @@ fn is_same_resource(a: &Grant, b: &Grant) -> bool {
     (&a.namespace, a.resource, &a.pattern) == (&b.namespace, b.resource, &b.pattern)
 }
 
-/// Limits the size of a change, because merging grants takes quadratic time. The limit is high enough for a caller to list each permission of a grant separately.
+/// Limits the size of a change, because merging grants takes quadratic time. The limit is high
+/// enough for a caller to list each permission of a grant separately.
 fn check_size(change: &Change) -> Result<(), Refusal> {
     let count: usize = change
         .grant

@@ -17,7 +17,8 @@ use super::error::{ShardError, Unavailable};
 use super::intercept::{Intercepted, Interceptor};
 use super::proposal::{LeaderTime, Pending, Permit, Proposer, Urgency};
 
-/// How long a request waits while no leader is known. An election is usually shorter, and a client that had to retry instead would find the new leader later.
+/// How long a request waits while no leader is known. An election is usually shorter, and a client
+/// that had to retry instead would find the new leader later.
 const ELECTION_WAIT: Duration = Duration::from_millis(250);
 /// The timeout for a read barrier.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
@@ -148,8 +149,9 @@ impl Shard {
             .rewritten(rewrite))
     }
 
-    /// Returns the refusal that a command would get, if that can be determined without a log entry. The refusal takes into account all writes acknowledged before the call. Runs a read barrier only if the local state
-    /// would refuse the command.
+    /// Returns the refusal that a command would get, if that can be determined without a log entry.
+    /// The refusal takes into account all writes acknowledged before the call. Runs a read barrier
+    /// only if the local state would refuse the command.
     pub async fn precheck(&self, command: &Measured) -> Result<Option<Refusal>, ShardError> {
         let Some(op) = command
             .op()
@@ -177,7 +179,8 @@ impl Shard {
         Ok((query(&state), applied_index))
     }
 
-    /// Waits until the local state is current enough for a linearizable read. The future is boxed, so that it is compiled once for all reads.
+    /// Waits until the local state is current enough for a linearizable read. The future is boxed,
+    /// so that it is compiled once for all reads.
     fn barrier(&self) -> BoxFuture<'_, Result<(), ShardError>> {
         Box::pin(async move {
             self.await_leader().await?;

@@ -173,7 +173,8 @@ impl DataDir {
         self.identity().map_or(Contents::New, Contents::Member)
     }
 
-    /// Whether data was set aside in this directory, which means that its next owner was a member before.
+    /// Whether data was set aside in this directory, which means that its next owner was a member
+    /// before.
     pub fn has_set_aside(&self) -> bool {
         names(&self.0.path).is_ok_and(|names| names.iter().any(|name| name.starts_with(ASIDE)))
     }
@@ -317,8 +318,8 @@ impl DataDir {
         })
     }
 
-    /// Sets the identity's `voted` flag, after which a missing log counts as data loss. Called once the log exists, before
-    /// any vote or acknowledgement.
+    /// Sets the identity's `voted` flag, after which a missing log counts as data loss. Called once
+    /// the log exists, before any vote or acknowledgement.
     pub(crate) fn mark_voted(&self) -> Result<(), Error> {
         let mut slot = self.0.identity.lock();
         let Some((sequence, identity)) = slot.as_mut() else {
@@ -439,7 +440,8 @@ fn check_restored(path: &Path) -> Result<(), Error> {
     }
 }
 
-/// Whether a node created this directory entry. The directory may also hold files that belong to the volume.
+/// Whether a node created this directory entry. The directory may also hold files that belong to
+/// the volume.
 fn is_data(name: &str) -> bool {
     let name = name.strip_suffix(".new").unwrap_or(name);
     [LOG, POD, DAMAGED].contains(&name)

@@ -40,8 +40,8 @@ pub struct Volume {
     pub total_bytes: u64,
     /// Whether the file system is mounted read-only.
     pub is_read_only: bool,
-    /// Whether the file system overwrites blocks in place. On a copy-on-write file system each write needs new blocks,
-    /// so preallocation does not help on a full volume.
+    /// Whether the file system overwrites blocks in place. On a copy-on-write file system each
+    /// write needs new blocks, so preallocation does not help on a full volume.
     pub writes_in_place: bool,
     /// Whether the file system is a tmpfs, on which synced data does not survive a power loss.
     pub is_in_memory: bool,
@@ -132,7 +132,8 @@ impl DiskRunner for Threads {
     }
 }
 
-/// Runs each actor as a task on the current runtime. Used in simulation, where a disk call takes no virtual time.
+/// Runs each actor as a task on the current runtime. Used in simulation, where a disk call takes no
+/// virtual time.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Inline;
 

@@ -4,7 +4,8 @@ use std::path::{Path, PathBuf};
 
 use quorate_machine::store::StoreError;
 
-/// The advice for a node with damaged data. It suggests `--rejoin`, because moving the whole directory away would also take the node's intact replicas out of service.
+/// The advice for a node with damaged data. It suggests `--rejoin`, because moving the whole
+/// directory away would also take the node's intact replicas out of service.
 const REJOIN: &str = "start the node with --rejoin, which sets only the damaged replica aside and replaces it \
                       with a new member";
 

@@ -41,7 +41,8 @@ pub struct Identity {
     pub name: String,
     /// Generated randomly when the directory was created.
     pub incarnation: [u8; 16],
-    /// The index of a membership entry that included the node. If a later membership lacks the node, the node was removed.
+    /// The index of a membership entry that included the node. If a later membership lacks the
+    /// node, the node was removed.
     pub joined_at: u64,
     /// Whether the node may have voted or acknowledged anything. Set permanently once its log
     /// exists.
@@ -66,7 +67,8 @@ impl Identity {
         out
     }
 
-    /// Decodes one copy into its sequence number and identity; `None` if it is incomplete or corrupt. Fails with the copy's format version if that is too new.
+    /// Decodes one copy into its sequence number and identity; `None` if it is incomplete or
+    /// corrupt. Fails with the copy's format version if that is too new.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Option<(u64, Identity)>, u16> {
         let Some(body_len) = bytes.len().checked_sub(8) else {
             return Ok(None);

@@ -1,7 +1,8 @@
 //! Marks a replica that a forced recovery left out. Its files may hold confirmed messages that the
 //! cluster lacks, so they are set aside and never deleted.
 //!
-//! The markers have the same `aside-` prefix as set-aside directories, so they stay in place when the replica's files are moved.
+//! The markers have the same `aside-` prefix as set-aside directories, so they stay in place when
+//! the replica's files are moved.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,7 +17,8 @@ const PENDING: &str = "aside-pending";
 /// The marker after the files were set aside. Lists the same addresses as `PENDING`.
 const SEEDS: &str = "aside-seeds";
 
-/// Marks a directory as left out. If there are `seeds`, its node rejoins through those peer addresses at its next start.
+/// Marks a directory as left out. If there are `seeds`, its node rejoins through those peer
+/// addresses at its next start.
 ///
 /// # Errors
 /// [`Error::Disk`].
@@ -34,7 +36,8 @@ pub fn is_to_rejoin(dir: &Path) -> bool {
     !lines(&dir.join(PENDING)).is_empty()
 }
 
-/// Runs [`DataDir::set_aside`] on a marked directory and keeps its seeds. Safe to repeat after a crash.
+/// Runs [`DataDir::set_aside`] on a marked directory and keeps its seeds. Safe to repeat after a
+/// crash.
 ///
 /// # Errors
 /// [`Error::InUse`] while a process has it open, [`Error::Disk`].

@@ -1,7 +1,8 @@
-//! Reads a data directory of release `1b0962f`, which kept its log in LMDB. The directory is only read.
+//! Reads a data directory of release `1b0962f`, which kept its log in LMDB. The directory is only
+//! read.
 //!
-//! That release's state uses the current storage format. A log record has the key `shard u32 | index u64`,
-//! big-endian, and this value, little-endian:
+//! That release's state uses the current storage format. A log record has the key
+//! `shard u32 | index u64`, big-endian, and this value, little-endian:
 //!
 //! ```text
 //! 0 "QREC" | 4 version u16 | 6 kind | 8 shard u32 | 12 length u32 | 16 index | 24 term | 32 node | 40 offset
@@ -195,7 +196,8 @@ impl LegacyNode {
         ))
     }
 
-    /// A row's value. `verified` is the index of the last verified log entry, which saves verifying an entry again for each body in it.
+    /// A row's value. `verified` is the index of the last verified log entry, which saves verifying
+    /// an entry again for each body in it.
     fn value<'a>(
         &'a self,
         key: &[u8],

@@ -34,11 +34,15 @@ const IN_LOG: &str = "in_log";
 const READERS_MAX: u32 = 512;
 const GIB: u64 = 1 << 30;
 const GROW_PAUSE: Duration = Duration::from_millis(10);
-/// After a short write, a volume with less free space than this counts as full. File systems cut a write short at the boundary of a page cache folio, which on ext4 can be 2 MiB, so a full volume may still have that much free.
+/// After a short write, a volume with less free space than this counts as full. File systems cut a
+/// write short at the boundary of a page cache folio, which on ext4 can be 2 MiB, so a full volume
+/// may still have that much free.
 const FULL_BELOW_BYTES: u64 = 4 << 20;
 /// On a small volume, `FULL_BELOW_BYTES` is lowered to the volume's size divided by this.
 const FULL_BELOW_PART: u64 = 64;
-/// The part of the file's unused space that is kept for operations that free space. On a full volume, other writes are attempted only if the unused space exceeds this margin plus 1.5 times the size of the write.
+/// The part of the file's unused space that is kept for operations that free space. On a full
+/// volume, other writes are attempted only if the unused space exceeds this margin plus 1.5 times
+/// the size of the write.
 const UNUSED_BYTES_MIN: u64 = 1 << 20;
 
 /// Opens an environment of `bytes` without writing to its directory. The caller holds the data
@@ -120,7 +124,8 @@ pub(crate) struct Map {
     retry: SpaceRetry,
     /// Held shared by every read transaction: LMDB may move its map only while there is none.
     gate: RwLock<()>,
-    /// The number of long read transactions, or -1 while the map is growing. They do not hold the gate, so that nobody queues behind them.
+    /// The number of long read transactions, or -1 while the map is growing. They do not hold the
+    /// gate, so that nobody queues behind them.
     long: AtomicIsize,
     waits_to_grow: AtomicBool,
     limit: AtomicU64,
@@ -332,7 +337,9 @@ impl Map {
             .clamp(1 << 16, self.limit_max);
         let result = {
             let _alone = (alone(), self.gate.write());
-            // SAFETY: no transaction is active. Short readers would hold the gate or the lock that `alone` took, the count of long readers was zero, and the only writer is the actor that called this function.
+            // SAFETY: no transaction is active. Short readers would hold the gate or the lock that
+            // `alone` took, the count of long readers was zero, and the only writer is the actor
+            // that called this function.
             unsafe { self.env.resize(map_size_for(limit) as usize) }
         };
         self.long.store(0, Ordering::Release);
@@ -420,7 +427,8 @@ impl Map {
                 Ok(taken.is_whole && volume.writes_in_place)
             }
             Err(error) if is_full(&error) => {
-                // Deleted rows left free pages in the file. The transaction will find out whether those pages are usable.
+                // Deleted rows left free pages in the file. The transaction will find out whether
+                // those pages are usable.
                 let inside = self
                     .preallocation
                     .held_bytes()
@@ -473,7 +481,8 @@ fn is_volume_full(volume: Volume) -> bool {
     volume.free_bytes < FULL_BELOW_BYTES.min(volume.total_bytes / FULL_BELOW_PART)
 }
 
-/// Whether the error is `EIO`. LMDB reports it for a short write, and the system reports it for a failed write.
+/// Whether the error is `EIO`. LMDB reports it for a short write, and the system reports it for a
+/// failed write.
 fn is_eio(error: &std::io::Error) -> bool {
     rustix::io::Errno::from_io_error(error) == Some(rustix::io::Errno::IO)
 }
@@ -498,12 +507,16 @@ fn open_env(path: &Path, map_bytes: u64, flags: EnvFlags) -> Result<Env<WithoutT
         .map_size(map_bytes as usize)
         .max_dbs(3)
         .max_readers(READERS_MAX);
-    // SAFETY: the directory's lock keeps other processes away, heed refuses to open the environment twice in this process, and nobody else changes the file except to extend it. A flag that weakens LMDB's syncing is set only on a temporary environment, which is discarded after a crash.
+    // SAFETY: the directory's lock keeps other processes away, heed refuses to open the environment
+    // twice in this process, and nobody else changes the file except to extend it. A flag that
+    // weakens LMDB's syncing is set only on a temporary environment, which is discarded after a
+    // crash.
     unsafe { options.flags(EnvFlags::NO_READ_AHEAD | flags).open(path) }
         .map_err(|e| Error::lmdb("opening", path, &e))
 }
 
-/// Creates an environment next to `path` and renames it after its first commit. An environment at `path` without a commit is therefore corrupt, not the result of a crash during creation.
+/// Creates an environment next to `path` and renames it after its first commit. An environment at
+/// `path` without a commit is therefore corrupt, not the result of a crash during creation.
 fn create(path: &Path, identity: &Identity) -> Result<(), Error> {
     let fresh = PathBuf::from(format!("{}.new", path.display()));
     init_environment(&fresh, identity, EnvFlags::empty())?;

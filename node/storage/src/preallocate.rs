@@ -122,7 +122,8 @@ impl Preallocation {
             return Err(error);
         }
         // No sync is needed, although a truncated file counts as corrupt on open. Nothing refers to
-        // the new range until LMDB writes to it, and LMDB syncs its data, which includes the file's length, before the meta page that refers to that data.
+        // the new range until LMDB writes to it, and LMDB syncs its data, which includes the file's
+        // length, before the meta page that refers to that data.
         self.len.store(to, Ordering::Relaxed);
         Ok(())
     }

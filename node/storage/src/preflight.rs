@@ -20,7 +20,8 @@ struct Meta {
     txn: u64,
 }
 
-/// Validates the file at `path` and returns the size that its newest transaction uses. Fails with [`Error::Corrupt`] if the file is truncated, has an invalid meta page or was never committed to.
+/// Validates the file at `path` and returns the size that its newest transaction uses. Fails with
+/// [`Error::Corrupt`] if the file is truncated, has an invalid meta page or was never committed to.
 pub(crate) fn check(path: &Path) -> Result<u64, Error> {
     let file = File::open(path).map_err(|e| Error::io("opening", path, &e))?;
     let length = file
@@ -39,7 +40,8 @@ pub(crate) fn check(path: &Path) -> Result<u64, Error> {
     if second.page_bytes != first.page_bytes {
         return Err(bad("its two meta pages disagree about the page size".into()));
     }
-    // The two transaction numbers must be consecutive: commits alternate between the meta pages, and an environment gets its final name only after its first commit.
+    // The two transaction numbers must be consecutive: commits alternate between the meta pages,
+    // and an environment gets its final name only after its first commit.
     if first.txn.abs_diff(second.txn) != 1 {
         return Err(bad(format!(
             "non-consecutive meta transactions {} and {}",

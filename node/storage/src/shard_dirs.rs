@@ -36,7 +36,8 @@ pub fn list(root: &Path) -> Result<Vec<u32>, Error> {
     Ok(ids)
 }
 
-/// Deletes a replica. Its directory is renamed first, so that after a crash [`list`] finds either the whole replica or none of it.
+/// Deletes a replica. Its directory is renamed first, so that after a crash [`list`] finds either
+/// the whole replica or none of it.
 ///
 /// # Errors
 /// [`Error::InUse`] while it is open, [`Error::Disk`].

@@ -236,7 +236,8 @@ fn corrupt_lmdb_meta_page_is_reported_instead_of_rolling_back() {
     let tmp = tempfile::tempdir().unwrap();
     let data = used_state(tmp.path());
     let whole = fs::read(&data).unwrap();
-    // Flip a bit in each meta page's transaction number, in a higher byte of the first page's number, and in the second page's magic number.
+    // Flip a bit in each meta page's transaction number, in a higher byte of the first page's
+    // number, and in the second page's magic number.
     for at in [16 + 128, 4096 + 16 + 128, 16 + 130, 4096 + 16] {
         fs::write(&data, &whole).unwrap();
         flip(&data, at);

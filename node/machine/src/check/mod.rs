@@ -27,7 +27,8 @@ use crate::tables::key::{Due, Fields};
 use crate::tables::{SubId, Table, key, row};
 use view::{View, ensure, failed, scan};
 
-/// Returns the first violated invariant, if any. Call it only between entries, when all deliverable messages have been leased.
+/// Returns the first violated invariant, if any. Call it only between entries, when all deliverable
+/// messages have been leased.
 pub fn check(store: &impl Read) -> Result<(), String> {
     let mut view = View::read(store)?;
     for (id, queue) in view.queues.clone() {

@@ -46,7 +46,8 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks that each tenant's counters match its runs, and that a tenant within its limits offers its first throttled run for delivery.
+/// Checks that each tenant's counters match its runs, and that a tenant within its limits offers
+/// its first throttled run for delivery.
 pub(super) fn check_tenants(
     store: &impl Read,
     view: &mut View,

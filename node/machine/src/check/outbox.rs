@@ -159,7 +159,8 @@ fn check_pins(
     })
 }
 
-/// Counts the bodies of a queue's deleted chunks that are still stored because pending copies need them.
+/// Counts the bodies of a queue's deleted chunks that are still stored because pending copies need
+/// them.
 pub(super) fn orphans(store: &impl Read, id: QueueId) -> Result<usize, String> {
     let mut count = 0;
     for (key, value) in scan(store, &key::of_queue(Table::Pin, id))? {

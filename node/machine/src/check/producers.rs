@@ -98,7 +98,8 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks that the receipts cover every unacknowledged sequence number without gaps. Acknowledged receipts may remain until the next publish.
+/// Checks that the receipts cover every unacknowledged sequence number without gaps. Acknowledged
+/// receipts may remain until the next publish.
 fn check_receipts(store: &impl Read, id: u64, row: &Producer) -> Result<(), String> {
     let mut next = None;
     for (key, value) in scan(store, &key::producer_runs(id))? {

@@ -28,7 +28,8 @@ pub(super) fn check(
     check_latest_index(store, id, queue, &chunks)
 }
 
-/// Checks that the chunks before `kept_from` are outside the retention limits, that later chunks are within the limits, and that a timer fires before the next chunk expires.
+/// Checks that the chunks before `kept_from` are outside the retention limits, that later chunks
+/// are within the limits, and that a timer fires before the next chunk expires.
 fn check_retention_start(
     store: &impl Read,
     id: QueueId,
@@ -74,7 +75,8 @@ fn check_retention_start(
             .map(|_| crate::log::info(store, id, chunk))
             .transpose()
             .map_err(failed)?;
-        // A log keeps only a total size, so only its oldest chunk can be checked against the limits.
+        // A log keeps only a total size, so only its oldest chunk can be checked against the
+        // limits.
         let is_measured = size.is_none() || oldest == Some(chunk.first);
         let is_outside = is_measured && is_beyond(queue, chunk, info.as_ref(), 0);
         ensure(passed || swept || !is_outside, || {

@@ -175,8 +175,8 @@ fn check_tokens(store: &impl Read, id: SubId, sub: &Sub, runs: &[Run]) -> Result
     })
 }
 
-/// Checks that every deliverable message has been leased, and that order `total` has a single holder
-/// (P3).
+/// Checks that every deliverable message has been leased, and that order `total` has a single
+/// holder (P3).
 fn check_assignment(
     store: &impl Read,
     id: SubId,

@@ -1,7 +1,8 @@
 //! The optional last fields of an entry: the messages of its commands, grouped by queue.
 //!
-//! Publishes to one queue form one chunk. If their bytes are adjacent in the entry, the chunk's body is a slice of the entry and stays in the log. Otherwise the body is a copy. The layout never changes
-//! what an entry means.
+//! Publishes to one queue form one chunk. If their bytes are adjacent in the entry, the chunk's
+//! body is a slice of the entry and stays in the log. Otherwise the body is a copy. The layout
+//! never changes what an entry means.
 
 use std::collections::BTreeMap;
 
@@ -88,7 +89,9 @@ impl Part<'_> {
         self.lengths.iter().copied().map(u64::from).sum()
     }
 
-    /// Whether these messages may be moved out of their command to share a chunk. Messages that do not match their lengths stay in the command, which is then rejected. Compressed messages stay too, because they get their own chunk.
+    /// Whether these messages may be moved out of their command to share a chunk. Messages that do
+    /// not match their lengths stay in the command, which is then rejected. Compressed messages
+    /// stay too, because they get their own chunk.
     fn may_join(&self) -> bool {
         (1..=JOINED_BYTES_MAX / 2).contains(&self.messages.len())
             && self.len() == self.messages.len() as u64
@@ -96,7 +99,8 @@ impl Part<'_> {
     }
 }
 
-/// [`Bodies`] before its parts are concatenated. Keeping them separate means that they are copied only once, into the entry.
+/// [`Bodies`] before its parts are concatenated. Keeping them separate means that they are copied
+/// only once, into the entry.
 #[derive(Default)]
 pub(super) struct GroupedBodies {
     places: Vec<u32>,

@@ -28,10 +28,12 @@ pub struct Layout {
     /// The highest shard id so far. Ids are not reused.
     #[prost(uint32, tag = "6")]
     pub last_shard: u32,
-    /// Whether the balancing of replicas and leaders is paused. Lost and leaving nodes are still replaced.
+    /// Whether the balancing of replicas and leaders is paused. Lost and leaving nodes are still
+    /// replaced.
     #[prost(bool, tag = "7")]
     pub is_paused: bool,
-    /// The number at which shard 0 resumed issuing positions, tokens and ids after its last recovery or restore. Since version 7.
+    /// The number at which shard 0 resumed issuing positions, tokens and ids after its last
+    /// recovery or restore. Since version 7.
     #[prost(uint64, tag = "8")]
     pub numbers_from: u64,
 }
@@ -80,13 +82,15 @@ pub struct ShardEntry {
     /// The shard's id. Ids start at 1.
     #[prost(uint32, tag = "1")]
     pub id: u32,
-    /// Identifies the shard's Raft group. Empty until the first node in `nodes` has created the group.
+    /// Identifies the shard's Raft group. Empty until the first node in `nodes` has created the
+    /// group.
     #[prost(bytes = "bytes", tag = "2")]
     pub cluster_id: Bytes,
     /// Whether the shard's Raft group has formed and may serve requests.
     #[prost(bool, tag = "3")]
     pub is_active: bool,
-    /// The nodes that should hold a replica. The shard's leader changes its Raft membership step by step to match this list.
+    /// The nodes that should hold a replica. The shard's leader changes its Raft membership step by
+    /// step to match this list.
     #[prost(string, repeated, tag = "4")]
     pub nodes: Vec<String>,
     /// The node that loses its replica in the move under way, if any.
@@ -98,7 +102,8 @@ pub struct ShardEntry {
     /// Whether the shard once lost all its replicas and was recreated at an operator's request.
     #[prost(bool, tag = "7")]
     pub was_lost: bool,
-    /// The number at which the shard resumed issuing positions, tokens and ids after its last recovery. A replica whose history has a lower value missed that recovery. Since version 7.
+    /// The number at which the shard resumed issuing positions, tokens and ids after its last
+    /// recovery. A replica whose history has a lower value missed that recovery. Since version 7.
     #[prost(uint64, tag = "8")]
     pub numbers_from: u64,
 }
@@ -118,7 +123,8 @@ pub struct Placement {
     /// The shard of each partition. Empty in [`SyncCatalogue`] if the namespace no longer exists.
     #[prost(uint32, repeated, tag = "4")]
     pub shards: Vec<u32>,
-    /// Whether the namespace is being deleted. Its shard deletes it only if it is empty. [`ClosePlacement`] records the result.
+    /// Whether the namespace is being deleted. Its shard deletes it only if it is empty.
+    /// [`ClosePlacement`] records the result.
     #[prost(bool, tag = "5")]
     pub is_closing: bool,
     /// The last numbers used by an earlier namespace of this name.
@@ -126,7 +132,8 @@ pub struct Placement {
     pub floor: Floor,
 }
 
-/// The last numbers that a deleted namespace used. A new namespace of the same name continues above them, so that no number is reused.
+/// The last numbers that a deleted namespace used. A new namespace of the same name continues above
+/// them, so that no number is reused.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Floor {
     /// The last position that was used.
@@ -174,7 +181,8 @@ pub struct HeirCopy {
 /// Replaces the layout of shard 0. The first such command creates the catalogue.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct PutLayout {
-    /// The new layout. The command is refused unless this has the same revision as the current layout.
+    /// The new layout. The command is refused unless this has the same revision as the current
+    /// layout.
     #[prost(message, required, tag = "1")]
     pub layout: Layout,
 }
@@ -202,7 +210,8 @@ pub struct ClosePlacement {
     /// The revision of the placement that began the deletion.
     #[prost(uint64, tag = "2")]
     pub revision: u64,
-    /// The last numbers that the namespace used. Absent if the namespace was not empty and so is not deleted.
+    /// The last numbers that the namespace used. Absent if the namespace was not empty and so is
+    /// not deleted.
     #[prost(message, optional, tag = "3")]
     pub ended_at: Option<Floor>,
 }
@@ -216,7 +225,8 @@ pub struct SyncCatalogue {
     /// The target revision. Refused if the copy has already started syncing to a newer revision.
     #[prost(uint64, tag = "2")]
     pub revision: u64,
-    /// The number of steps that the copy has applied. Any other value is refused, since the changes were computed for the copy's state after exactly that many steps.
+    /// The number of steps that the copy has applied. Any other value is refused, since the changes
+    /// were computed for the copy's state after exactly that many steps.
     #[prost(uint64, tag = "3")]
     pub step: u64,
     /// The users that are out of date in the copy.
@@ -231,7 +241,8 @@ pub struct SyncCatalogue {
     /// The new layout. Present only in the last step, which completes the copy.
     #[prost(message, optional, tag = "7")]
     pub layout: Option<Layout>,
-    /// See [`Layout::numbers_from`]. New namespaces and sessions start their numbering here, because they may also have existed in the lost history.
+    /// See [`Layout::numbers_from`]. New namespaces and sessions start their numbering here,
+    /// because they may also have existed in the lost history.
     #[prost(uint64, tag = "8")]
     pub numbers_from: u64,
 }

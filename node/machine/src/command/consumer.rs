@@ -32,14 +32,16 @@ pub struct Attach {
     /// A [`Role`](super::Role). Since version 5.
     #[prost(enumeration = "super::Role", tag = "9")]
     pub role: i32,
-    /// The consumer's priority. It gets messages only while no consumer of a higher priority has credit left. Since
-    /// version 6.
+    /// The consumer's priority. It gets messages only while no consumer of a higher priority has
+    /// credit left. Since version 6.
     #[prost(sint32, tag = "10")]
     pub priority: i32,
-    /// If set, messages that the consumer parks are discarded, unless a forward rule applies. Since version 6.
+    /// If set, messages that the consumer parks are discarded, unless a forward rule applies. Since
+    /// version 6.
     #[prost(bool, tag = "11")]
     pub discards: bool,
-    /// If set, the consumer's credit drops to 0 if this log entry leases any messages to it. Since version 6.
+    /// If set, the consumer's credit drops to 0 if this log entry leases any messages to it. Since
+    /// version 6.
     #[prost(bool, tag = "12")]
     pub once: bool,
 }
@@ -69,7 +71,8 @@ pub enum Away {
     No = 0,
     /// The leader saw the consumer disconnect, so a lease expiry counts as a consumer death.
     Lost = 1,
-    /// The consumer has not reconnected since the leader changed. It may still be alive, so a lease expiry counts as neither a failure nor a death.
+    /// The consumer has not reconnected since the leader changed. It may still be alive, so a lease
+    /// expiry counts as neither a failure nor a death.
     Unheard = 2,
 }
 
@@ -79,7 +82,8 @@ pub struct Detach {
     /// The consumer session.
     #[prost(uint64, tag = "1")]
     pub consumer: u64,
-    /// The session's current generation. Any other value is refused, so a session that was resumed in the meantime is not ended.
+    /// The session's current generation. Any other value is refused, so a session that was resumed
+    /// in the meantime is not ended.
     #[prost(uint64, tag = "2")]
     pub generation: u64,
     /// The consumer did not detach itself: it disconnected and did not return in time.
@@ -96,7 +100,8 @@ pub struct Settle {
     /// The leases and their outcomes. Each message succeeds or fails independently.
     #[prost(message, repeated, tag = "2")]
     pub ranges: Vec<SettleRange>,
-    /// Failure reasons, which the ranges refer to by number. Since version 6, each reason may be followed by a stack trace, as [`quorate_terms::failure`] describes.
+    /// Failure reasons, which the ranges refer to by number. Since version 6, each reason may be
+    /// followed by a stack trace, as [`quorate_terms::failure`] describes.
     #[prost(string, repeated, tag = "3")]
     pub reasons: Vec<String>,
 }
@@ -126,7 +131,8 @@ pub struct SettleRange {
 }
 
 impl SettleRange {
-    /// The `reason` value for a reason that was too long to include. The range is then refused, but the rest of the command is applied.
+    /// The `reason` value for a reason that was too long to include. The range is then refused, but
+    /// the rest of the command is applied.
     pub const REASON_TOO_LONG: u32 = u32::MAX;
 }
 

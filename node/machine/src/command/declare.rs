@@ -70,13 +70,14 @@ macro_rules! operations {
                 match self { $(Self::$name($c) => $validate,)* }
             }
 
-            /// An upper bound on the rows touched by applying this operation, as far as that is known without
-            /// the state.
+            /// An upper bound on the rows touched by applying this operation, as far as that is
+            /// known without the state.
             pub fn weight(&self) -> u64 {
                 SMALL + match self { $(Self::$name($c) => $weight,)* }
             }
 
-            /// Returns the refusal that applying the operation to this state would produce, if it can be predicted.
+            /// Returns the refusal that applying the operation to this state would produce, if it
+            /// can be predicted.
             ///
             /// # Errors
             /// The store failed.

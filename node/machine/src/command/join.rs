@@ -30,10 +30,12 @@ pub struct Join {
     /// For a signal: the event's JSON.
     #[prost(string, tag = "8")]
     pub event: String,
-    /// The partition that stores the join's record. This is 0, unless the leader found a record that an older client wrote in another partition.
+    /// The partition that stores the join's record. This is 0, unless the leader found a record
+    /// that an older client wrote in another partition.
     #[prost(uint32, tag = "9")]
     pub home: u32,
-    /// Makes this a removal instead of a step: it cancels the waiter in `queue`, or deletes the record if `queue` is empty. Used only between partitions.
+    /// Makes this a removal instead of a step: it cancels the waiter in `queue`, or deletes the
+    /// record if `queue` is empty. Used only between partitions.
     #[prost(bool, tag = "10")]
     pub removes: bool,
     /// With `removes`: keeps the record if it is still open. See [`Join::is_continued`].
@@ -42,7 +44,9 @@ pub struct Join {
 }
 
 impl Join {
-    /// Whether a transaction's first step with this key is a child or a signal. If so, deleting the key in that transaction leaves an open record in place. Puts are applied before steps, so the step would otherwise find its record gone.
+    /// Whether a transaction's first step with this key is a child or a signal. If so, deleting the
+    /// key in that transaction leaves an open record in place. Puts are applied before steps, so
+    /// the step would otherwise find its record gone.
     pub fn is_continued(all: &[Self], key: &str) -> bool {
         all.iter()
             .find(|join| join.key == key)
@@ -56,9 +60,11 @@ impl Join {
 pub enum JoinKind {
     /// Marks a child of a fan-in as done. The last child to finish publishes its message.
     Child = 0,
-    /// Sets a fan-in's timeout. If the fan-in is still incomplete by then, it ends and this step's message is published.
+    /// Sets a fan-in's timeout. If the fan-in is still incomplete by then, it ends and this step's
+    /// message is published.
     Timeout = 1,
-    /// Waits for an event. The step's message is published when the event is signalled or the timeout passes.
+    /// Waits for an event. The step's message is published when the event is signalled or the
+    /// timeout passes.
     Wait = 2,
     /// Signals an event.
     Signal = 3,

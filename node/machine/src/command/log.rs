@@ -1,7 +1,7 @@
 //! Commands for log queues, which Kafka clients see as topics. Since version 6.
 //!
-//! These commands number messages by *offset*, which starts at 0 in each queue, even if an earlier queue had
-//! the same name.
+//! These commands number messages by *offset*, which starts at 0 in each queue, even if an earlier
+//! queue had the same name.
 
 use bytes::Bytes;
 
@@ -56,7 +56,8 @@ pub struct LogConfig {
 }
 
 impl LogSettings {
-    /// The maximum age and size of Kafka's active segment, which is not compacted. Both are read from `configs`, because topics from before version 7 store them nowhere else.
+    /// The maximum age and size of Kafka's active segment, which is not compacted. Both are read
+    /// from `configs`, because topics from before version 7 store them nowhere else.
     pub(crate) fn segment(&self) -> (u64, u64) {
         if self.configs.is_empty() {
             return (0, 0);
@@ -72,7 +73,8 @@ impl LogSettings {
         (age_ms, number("segment.bytes", SEGMENT_BYTES))
     }
 
-    /// The equivalent retention settings. A log must keep its messages even without a subscription, so the result always sets a limit. Any subscriptions of the log still get every message.
+    /// The equivalent retention settings. A log must keep its messages even without a subscription,
+    /// so the result always sets a limit. Any subscriptions of the log still get every message.
     pub(crate) fn retain(&self) -> Retain {
         let for_ms = if self.retention_ms > TTL_MS_MAX {
             0
@@ -156,8 +158,8 @@ pub struct Append {
     /// If set, a repeated batch is stored once.
     #[prost(message, optional, tag = "8")]
     pub sequence: Option<Sequence>,
-    /// The batch's size as the producer sent it. Retention counts at most this many bytes for the batch. Since
-    /// version 7.
+    /// The batch's size as the producer sent it. Retention counts at most this many bytes for the
+    /// batch. Since version 7.
     #[prost(uint32, optional, tag = "9")]
     pub sent_bytes: Option<u32>,
 }
@@ -177,7 +179,8 @@ pub struct Sequence {
     /// Whether the batch belongs to the producer's open transaction.
     #[prost(bool, tag = "4")]
     pub is_transactional: bool,
-    /// Set if an earlier batch may have failed. This batch must then not be the first that the partition sees from the producer.
+    /// Set if an earlier batch may have failed. This batch must then not be the first that the
+    /// partition sees from the producer.
     #[prost(bool, tag = "5")]
     pub follows: bool,
     /// Who may use the producer id. The same id with another owner is a different producer, so no
@@ -186,7 +189,8 @@ pub struct Sequence {
     pub owner: u64,
 }
 
-/// Begins or resolves a producer's transaction in one partition of a log queue. The command is idempotent.
+/// Begins or resolves a producer's transaction in one partition of a log queue. The command is
+/// idempotent.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Mark {
     /// The partition, as `namespace@partition`.
@@ -201,7 +205,8 @@ pub struct Mark {
     /// See [`Sequence::epoch`].
     #[prost(uint32, tag = "4")]
     pub epoch: u32,
-    /// The transaction's serial number; 0 means the open transaction. It grows with each transaction of the producer, so a late command changes nothing.
+    /// The transaction's serial number; 0 means the open transaction. It grows with each
+    /// transaction of the producer, so a late command changes nothing.
     #[prost(uint64, tag = "5")]
     pub serial: u64,
     /// A [`Marker`].
@@ -224,7 +229,8 @@ pub enum Marker {
     Abort = 2,
 }
 
-/// Deletes the messages below an offset of a log queue. Subscriptions still get any such messages that are in their backlog.
+/// Deletes the messages below an offset of a log queue. Subscriptions still get any such messages
+/// that are in their backlog.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct TrimLog {
     /// The partition, as `namespace@partition`.

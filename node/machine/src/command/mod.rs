@@ -1,7 +1,8 @@
 //! The contents of a log entry: a batch of commands, stamped with the leader's time.
 //!
 //! The encoding is protobuf, written by prost from the types below: fields are found by their tags,
-//! and byte fields of a decoded batch are slices of the entry. Tags are frozen. Prost skips unknown tags, so any new field needs a new format version: see [`crate::versions`].
+//! and byte fields of a decoded batch are slices of the entry. Tags are frozen. Prost skips unknown
+//! tags, so any new field needs a new format version: see [`crate::versions`].
 
 use bytes::Bytes;
 
@@ -129,7 +130,8 @@ pub struct GiveNodeIds {
 /// See [`Op::BeginEpoch`].
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct BeginEpoch {
-    /// The new minimum for positions, tokens, key versions and session ids. It is above any number that the lost history may have issued.
+    /// The new minimum for positions, tokens, key versions and session ids. It is above any number
+    /// that the lost history may have issued.
     #[prost(uint64, tag = "1")]
     pub numbers_from: u64,
 }

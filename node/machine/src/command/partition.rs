@@ -21,15 +21,18 @@ pub struct PartitionQueue {
     /// The caller accepts that keys move to other partitions.
     #[prost(bool, tag = "4")]
     pub remaps_keys: bool,
-    /// Set by the leader if the namespace has too few partitions. The command is then checked for other errors, but always refused.
+    /// Set by the leader if the namespace has too few partitions. The command is then checked for
+    /// other errors, but always refused.
     #[prost(bool, tag = "5")]
     pub lacks_partitions: bool,
-    /// If set, a queue that already has this many partitions does not take over the namespace's local KV keys. Since version 7.
+    /// If set, a queue that already has this many partitions does not take over the namespace's
+    /// local KV keys. Since version 7.
     #[prost(bool, tag = "6")]
     pub is_idempotent: bool,
 }
 
-/// Delivers the oldest parcels of one outbox to their target partition, which skips any parcels that it already has.
+/// Delivers the oldest parcels of one outbox to their target partition, which skips any parcels
+/// that it already has.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Relay {
     /// The target, as `namespace@partition`.
@@ -41,7 +44,8 @@ pub struct Relay {
     /// A [`Cargo`].
     #[prost(enumeration = "Cargo", tag = "3")]
     pub cargo: i32,
-    /// The queue that the parcels are for. Empty for definitions and joins, and for messages that are routed by subject.
+    /// The queue that the parcels are for. Empty for definitions and joins, and for messages that
+    /// are routed by subject.
     #[prost(string, tag = "4")]
     pub queue: String,
     /// In ascending order.
@@ -80,7 +84,8 @@ pub enum Cargo {
 }
 
 impl Cargo {
-    /// Whether the target partition may pass messages on to further partitions. The source then keeps each parcel until those messages have arrived there too.
+    /// Whether the target partition may pass messages on to further partitions. The source then
+    /// keeps each parcel until those messages have arrived there too.
     pub fn is_passed_on(self) -> bool {
         matches!(self, Self::Unplaced | Self::Joins)
     }
@@ -105,24 +110,29 @@ pub struct Parcel {
     /// Whether the messages are dead letters or forwarded copies.
     #[prost(bool, tag = "5")]
     pub is_forwarded: bool,
-    /// Whether an exchange chose the messages' queue. If so, they are adapted to that queue's options, and discarded if the queue has been deleted.
+    /// Whether an exchange chose the messages' queue. If so, they are adapted to that queue's
+    /// options, and discarded if the queue has been deleted.
     #[prost(bool, tag = "6")]
     pub is_routed: bool,
     /// For placed and routed messages: the id of their queue in partition 0.
     #[prost(uint64, tag = "7")]
     pub origin: u64,
-    /// For placed messages: the number of the source's latest definition of their queue. The messages wait until the target partition has that definition too.
+    /// For placed messages: the number of the source's latest definition of their queue. The
+    /// messages wait until the target partition has that definition too.
     #[prost(uint64, tag = "8")]
     pub defined: u64,
     /// Whether the parcel holds the message of a fan-in or an event. Since version 7.
     #[prost(bool, tag = "9")]
     pub is_join: bool,
-    /// Set on a join step if its source partition still holds earlier messages for the step's queue. Also set on the stored parcel with that step's message, which is not relayed until the earlier messages have left. Since version 7.
+    /// Set on a join step if its source partition still holds earlier messages for the step's
+    /// queue. Also set on the stored parcel with that step's message, which is not relayed until
+    /// the earlier messages have left. Since version 7.
     #[prost(bool, tag = "10")]
     pub is_behind: bool,
 }
 
-/// The queues that a subject is routed to, as reported by partition 0 to another partition's leader.
+/// The queues that a subject is routed to, as reported by partition 0 to another partition's
+/// leader.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct SubjectRoute {
     /// The subject.
@@ -133,13 +143,15 @@ pub struct SubjectRoute {
     pub queues: Vec<String>,
 }
 
-/// A queue that messages reach through exchanges, as reported by partition 0 to another partition's leader.
+/// A queue that messages reach through exchanges, as reported by partition 0 to another partition's
+/// leader.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct ExchangeRoute {
     /// Its name.
     #[prost(string, tag = "1")]
     pub queue: String,
-    /// The indexes of the queue's messages, in ascending order, among all messages that the transaction publishes through exchanges.
+    /// The indexes of the queue's messages, in ascending order, among all messages that the
+    /// transaction publishes through exchanges.
     #[prost(uint32, repeated, tag = "2")]
     pub numbers: Vec<u32>,
     /// The queue's id in partition 0. A later queue with the same name gets none of these messages.
@@ -162,13 +174,15 @@ pub struct TrimRelayed {
     pub numbers: Vec<u64>,
 }
 
-/// All settings of a partitioned queue after a change. A partition adopts these settings unless it has newer ones.
+/// All settings of a partitioned queue after a change. A partition adopts these settings unless it
+/// has newer ones.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Definition {
     /// The queue.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// The queue's partition count: partitions from this number on do not have the queue. 0 means that the queue was deleted.
+    /// The queue's partition count: partitions from this number on do not have the queue. 0 means
+    /// that the queue was deleted.
     #[prost(uint32, tag = "2")]
     pub partitions: u32,
     /// The number of partitions by which the namespace's local KV keys are placed.
@@ -193,11 +207,12 @@ pub struct Definition {
     /// The subscriptions that this change created, updated or deleted.
     #[prost(string, repeated, tag = "9")]
     pub changed_subs: Vec<String>,
-    /// The definition before this change, with only the subscriptions in `changed_subs`. Absent if nothing has
-    /// changed.
+    /// The definition before this change, with only the subscriptions in `changed_subs`. Absent if
+    /// nothing has changed.
     #[prost(message, optional, boxed, tag = "10")]
     pub before: Option<Box<Definition>>,
-    /// In a definition that a partition sends back to partition 0: the number of the outdated definition that prompted it.
+    /// In a definition that a partition sends back to partition 0: the number of the outdated
+    /// definition that prompted it.
     #[prost(uint64, tag = "11")]
     pub answers: u64,
     /// The log settings, if the queue is a log queue.
@@ -238,7 +253,8 @@ pub struct SubDefinition {
 }
 
 impl Op {
-    /// The namespace and name of the queue or exchange whose definition this operation changes, if any.
+    /// The namespace and name of the queue or exchange whose definition this operation changes, if
+    /// any.
     pub fn defines(&self) -> Option<(&str, &str)> {
         let (namespace, name) = match self {
             Op::CreateQueue(one) => (&one.namespace, &one.name),
@@ -263,7 +279,8 @@ impl Op {
         Some((namespace, name))
     }
 
-    /// The operation's namespace, if this kind of change is relayed to the other partitions of a partitioned queue.
+    /// The operation's namespace, if this kind of change is relayed to the other partitions of a
+    /// partitioned queue.
     pub(crate) fn relayed_namespace(&mut self) -> Option<&mut String> {
         Some(match self {
             Op::DeclareQueue(one) => &mut one.create.namespace,

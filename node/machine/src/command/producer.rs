@@ -17,7 +17,9 @@ pub struct OpenProducer {
     /// Identifies the client that opens it: 16 random bytes.
     #[prost(bytes = "bytes", tag = "4")]
     pub holder: Bytes,
-    /// The session to resume, as returned in [`crate::reply::ProducerOpened`]. Refused if that session has ended or now has another holder. A value of 0 takes the session over, or creates it.
+    /// The session to resume, as returned in [`crate::reply::ProducerOpened`]. Refused if that
+    /// session has ended or now has another holder. A value of 0 takes the session over, or creates
+    /// it.
     #[prost(uint64, tag = "5")]
     pub resume: u64,
 }
@@ -28,7 +30,7 @@ pub struct CloseProducer {
     /// The session, as returned in [`crate::reply::ProducerOpened`].
     #[prost(uint64, tag = "1")]
     pub producer: u64,
-    /// Refused unless it is the session's epoch.
+    /// The session's current epoch. Any other value is refused.
     #[prost(uint64, tag = "2")]
     pub epoch: u64,
 }
@@ -45,7 +47,7 @@ pub struct Publish {
     /// The producer session, as returned in [`crate::reply::ProducerOpened`].
     #[prost(uint64, tag = "3")]
     pub producer: u64,
-    /// Refused unless it is the session's epoch.
+    /// The session's current epoch. Any other value is refused.
     #[prost(uint64, tag = "4")]
     pub epoch: u64,
     /// Sequence number of the first message.
@@ -68,7 +70,9 @@ pub struct Publish {
 }
 
 impl Publish {
-    /// Packs encoded messages for [`Publish::lengths`] and [`Publish::messages`]. The messages should have passed [`crate::admit`], which rejects any length that would saturate a `u32` here.
+    /// Packs encoded messages for [`Publish::lengths`] and [`Publish::messages`]. The messages
+    /// should have passed [`crate::admit`], which rejects any length that would saturate a `u32`
+    /// here.
     pub fn pack(messages: &[impl AsRef<[u8]>]) -> (Vec<u32>, Bytes) {
         let mut packed = BytesMut::with_capacity(messages.iter().map(|m| m.as_ref().len()).sum());
         let mut lengths = Vec::with_capacity(messages.len());

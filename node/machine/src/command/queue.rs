@@ -40,7 +40,8 @@ pub struct UpdateQueue {
     /// The complete new settings.
     #[prost(message, required, tag = "3")]
     pub queue: QueueSettings,
-    /// The current revision of the settings. Any other value is refused, except 0, which skips the check.
+    /// The current revision of the settings. Any other value is refused, except 0, which skips the
+    /// check.
     #[prost(uint64, tag = "4")]
     pub revision: u64,
     /// All of its routes.

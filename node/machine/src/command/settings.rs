@@ -24,14 +24,15 @@ pub struct QueueSettings {
     /// The size limit of its trace, in bytes.
     #[prost(uint64, tag = "7")]
     pub trace_bytes: u64,
-    /// A [`Compression`]. If a command leaves it unspecified, an existing queue keeps its current compression.
-    /// Since version 6.
+    /// A [`Compression`]. If a command leaves it unspecified, an existing queue keeps its current
+    /// compression. Since version 6.
     #[prost(enumeration = "Compression", tag = "8")]
     pub compression: i32,
 }
 
 impl QueueSettings {
-    /// Returns these settings, but with the existing queue's compression unless they specify a different one.
+    /// Returns these settings, but with the existing queue's compression unless they specify a
+    /// different one.
     pub(crate) fn for_existing(self, existing: &Self) -> Self {
         let keeps = match (self.compression(), existing.compression()) {
             (Compression::Unspecified, _) | (Compression::Lz4, Compression::Unspecified) => {
@@ -78,8 +79,8 @@ pub struct Retain {
     /// Keeps a batch until this many messages follow it; 0: no limit.
     #[prost(uint64, tag = "4")]
     pub count: u64,
-    /// Keeps the latest message of each key. Every message then needs a key. Fixed when the queue is
-    /// created.
+    /// Keeps the latest message of each key. Every message then needs a key. Fixed when the queue
+    /// is created.
     #[prost(bool, tag = "5")]
     pub latest_per_key: bool,
 }
@@ -130,8 +131,8 @@ pub struct Settings {
     /// The maximum backlog, in messages; 0: no limit.
     #[prost(uint64, tag = "10")]
     pub max_lag: u64,
-    /// An [`OnFull`]: what happens to a publish that would grow the backlog beyond `max_lag`; only with
-    /// `max_lag`.
+    /// An [`OnFull`]: what happens to a publish that would grow the backlog beyond `max_lag`; only
+    /// with `max_lag`.
     #[prost(enumeration = "OnFull", tag = "11")]
     pub on_lag: i32,
     /// A message is also exhausted once this many consumers in a row have died while holding it.
@@ -161,9 +162,11 @@ pub enum OnExhausted {
     Unspecified = 0,
     /// The message is parked, and blocks no other message.
     Park = 1,
-    /// The message is parked, together with the later messages of its key; only with [`Order::Key`].
+    /// The message is parked, together with the later messages of its key; only with
+    /// [`Order::Key`].
     ParkKey = 2,
-    /// The message is parked in place, and blocks the messages ordered after it. Not with [`Order::None`].
+    /// The message is parked in place, and blocks the messages ordered after it. Not with
+    /// [`Order::None`].
     Block = 3,
     /// The message is discarded and counts as done.
     Discard = 4,

@@ -13,7 +13,8 @@ use crate::versions::BATCHED;
 
 /// Tag of [`Batch::commands`].
 const COMMANDS_TAG: u32 = 3;
-/// The largest entry whose messages are grouped. Grouping may make an entry slightly longer, so an entry near the size limit is left as it is.
+/// The largest entry whose messages are grouped. Grouping may make an entry slightly longer, so an
+/// entry near the size limit is left as it is.
 const GROUPED_BYTES_MAX: usize = COMMAND_BYTES_MAX / 4;
 
 /// A command with its encoded length and its weight, which are computed once.
@@ -51,7 +52,9 @@ impl Measured {
         self.weight
     }
 
-    /// Compresses the batches that the command publishes. `setting` is called with each batch's namespace and queue, lengths and bytes, and returns the compression to use. The result may be written only in entries of [version 6](crate::versions::OUTBOXES) or later.
+    /// Compresses the batches that the command publishes. `setting` is called with each batch's
+    /// namespace and queue, lengths and bytes, and returns the compression to use. The result may
+    /// be written only in entries of [version 6](crate::versions::OUTBOXES) or later.
     pub fn compress(
         &mut self,
         policy: Policy,
@@ -88,7 +91,8 @@ impl Measured {
 }
 
 impl Batch {
-    /// Encodes an entry with these commands. [`crate::versions::read`] decodes this entry and the output of [`Batch::encode`] to the same batch.
+    /// Encodes an entry with these commands. [`crate::versions::read`] decodes this entry and the
+    /// output of [`Batch::encode`] to the same batch.
     pub fn pack(format_version: u32, time_ms: u64, mut commands: Vec<Measured>) -> Bytes {
         let head = Batch {
             format_version,

@@ -66,7 +66,8 @@ pub struct CreateSub {
     /// Its forward rules.
     #[prost(message, required, tag = "7")]
     pub forward: Forward,
-    /// Whether the subscription is a Kafka share group. Its consumers then use no local KV keys. Since version 7.
+    /// Whether the subscription is a Kafka share group. Its consumers then use no local KV keys.
+    /// Since version 7.
     #[prost(bool, tag = "8")]
     pub is_share_group: bool,
 }
@@ -90,7 +91,8 @@ pub struct UpdateSub {
     /// The new filter; `None` matches every message.
     #[prost(message, optional, tag = "5")]
     pub filter: Option<Filter>,
-    /// The current revision of the settings. Any other value is refused, except 0, which skips the check.
+    /// The current revision of the settings. Any other value is refused, except 0, which skips the
+    /// check.
     #[prost(uint64, tag = "6")]
     pub revision: u64,
     /// The new forward rules.
@@ -160,13 +162,15 @@ pub struct SubOptions {
     /// The period of the rate limit. Requires `rate`, and defaults to one second.
     #[prost(uint64, tag = "3")]
     pub rate_period_ms: u64,
-    /// Maximum deliveries at once after an idle period. Requires `rate`. Defaults to the deliveries allowed in 100 ms, and at least one.
+    /// Maximum deliveries at once after an idle period. Requires `rate`. Defaults to the deliveries
+    /// allowed in 100 ms, and at least one.
     #[prost(uint32, tag = "4")]
     pub burst: u32,
     /// Maximum messages leased at the same time.
     #[prost(uint32, tag = "5")]
     pub max_concurrency: u32,
-    /// A header name. If set, the limits apply separately to each value of this header (a *tenant*) instead of to the whole subscription.
+    /// A header name. If set, the limits apply separately to each value of this header (a *tenant*)
+    /// instead of to the whole subscription.
     #[prost(string, tag = "6")]
     pub limit_per: String,
 }

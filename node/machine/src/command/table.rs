@@ -4,7 +4,9 @@
 //! In a row, `c` is the operation's message:
 //! - `reply`: the typed result for [`Ask`]; absent if no client proposes the operation.
 //! - `validate`: checks that need no state.
-//! - `precheck`: refusals that the leader can find without an entry. It is `Ok(())` for operations that clients repeat until they are done, since their reply depends on the log order, and for small operations that rarely fail.
+//! - `precheck`: refusals that the leader can find without an entry. It is `Ok(())` for operations
+//!   that clients repeat until they are done, since their reply depends on the log order, and for
+//!   small operations that rarely fail.
 //! - `weight`: the number of rows that the operation may touch; see [`crate::weight`].
 //! - `audit`: the audit event, its namespace and its subject.
 //!
@@ -324,7 +326,8 @@ operations! {
         audit: acts::on_queue(Act::CreateExchange, &c.namespace, &c.name),
         access: Access::Queue(Manage, &c.name),
     }
-    /// Deletes an exchange. The reply is false if bindings remain, in which case the command must be repeated.
+    /// Deletes an exchange. The reply is false if bindings remain, in which case the command must
+    /// be repeated.
     31 RemoveExchange {
         reply: bool = Reply::ExchangeRemoved { is_gone } => is_gone,
         validate: validate::queue(&c.namespace, "name", &c.name),

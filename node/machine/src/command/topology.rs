@@ -29,19 +29,22 @@ pub struct QueueOptions {
     /// Exchanges cap priorities at this value; 0: no limit.
     #[prost(uint32, tag = "4")]
     pub max_priority: u32,
-    /// The header whose value becomes the key of a message that arrives through an exchange without one. If the header name is empty, the routing key is used.
+    /// The header whose value becomes the key of a message that arrives through an exchange without
+    /// one. If the header name is empty, the routing key is used.
     #[prost(string, optional, tag = "5")]
     pub key_header: Option<String>,
     /// Where the `default` subscription sends the messages that it gives up on.
     #[prost(message, optional, tag = "6")]
     pub dead_letter: Option<DeadLetter>,
-    /// The header whose value becomes the id of a message that arrives through an exchange without one.
+    /// The header whose value becomes the id of a message that arrives through an exchange without
+    /// one.
     #[prost(string, optional, tag = "7")]
     pub id_header: Option<String>,
     /// The queue's length limits apply to ready messages only. Since version 6.
     #[prost(message, optional, tag = "8")]
     pub ready_limit: Option<ReadyLimit>,
-    /// If set, only the oldest non-passive consumer of the `default` subscription gets messages. Fixed when the queue is created. Since version 6.
+    /// If set, only the oldest non-passive consumer of the `default` subscription gets messages.
+    /// Fixed when the queue is created. Since version 6.
     #[prost(bool, tag = "9")]
     pub single_active: bool,
     /// Exchanges reset priorities at or below this value to 0. Since version 6.
@@ -81,7 +84,8 @@ pub struct DeclareQueue {
     /// Its options.
     #[prost(message, required, tag = "2")]
     pub options: QueueOptions,
-    /// If set, the command replaces the options of an existing queue, and never creates a queue. Since version 6.
+    /// If set, the command replaces the options of an existing queue, and never creates a queue.
+    /// Since version 6.
     #[prost(bool, tag = "3")]
     pub replace: bool,
 }
@@ -109,7 +113,8 @@ pub struct RemoveQueue {
     /// If set, the deletion is refused if the queue has consumers.
     #[prost(bool, tag = "3")]
     pub if_unused: bool,
-    /// If set, the deletion is refused if the queue has messages that are neither leased nor parked.
+    /// If set, the deletion is refused if the queue has messages that are neither leased nor
+    /// parked.
     #[prost(bool, tag = "4")]
     pub if_empty: bool,
 }
@@ -122,7 +127,8 @@ pub enum ExchangeKind {
     Direct = 0,
     /// All bindings.
     Fanout = 1,
-    /// The bindings whose pattern matches a routing key: `*` is one word, and `#` any number of words.
+    /// The bindings whose pattern matches a routing key: `*` is one word, and `#` any number of
+    /// words.
     Topic = 2,
     /// The bindings whose header rules the message satisfies.
     Headers = 3,
@@ -146,7 +152,8 @@ pub struct Exchange {
     /// Metadata for users and gateways.
     #[prost(message, repeated, tag = "5")]
     pub labels: Vec<Label>,
-    /// If set, messages published to the exchange are delayed by their `x-delay` header. Since version 6.
+    /// If set, messages published to the exchange are delayed by their `x-delay` header. Since
+    /// version 6.
     #[prost(bool, tag = "6")]
     pub delays: bool,
 }
@@ -163,13 +170,14 @@ pub struct DeclareExchange {
     /// Its settings.
     #[prost(message, required, tag = "3")]
     pub exchange: Exchange,
-    /// If set, the command replaces an existing exchange's alternate exchange and labels, and never creates an exchange. Since
-    /// version 6.
+    /// If set, the command replaces an existing exchange's alternate exchange and labels, and never
+    /// creates an exchange. Since version 6.
     #[prost(bool, tag = "4")]
     pub replace: bool,
 }
 
-/// Deletes an exchange and its bindings. An exchange with many bindings takes several commands to delete.
+/// Deletes an exchange and its bindings. An exchange with many bindings takes several commands to
+/// delete.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RemoveExchange {
     /// The namespace.
@@ -234,7 +242,8 @@ pub struct Bind {
     pub remove: bool,
 }
 
-/// Which failures a transaction tolerates when it publishes to exchanges. A tolerated publish is skipped and reported, and the transaction is not refused.
+/// Which failures a transaction tolerates when it publishes to exchanges. A tolerated publish is
+/// skipped and reported, and the transaction is not refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum Tolerance {
@@ -254,6 +263,7 @@ pub enum Role {
     Shared = 0,
     /// The subscription's only consumer.
     Exclusive = 1,
-    /// A consumer that only polls or finishes its leases. It does not keep the queue alive, and is ignored when exclusivity is checked.
+    /// A consumer that only polls or finishes its leases. It does not keep the queue alive, and is
+    /// ignored when exclusivity is checked.
     Passive = 2,
 }

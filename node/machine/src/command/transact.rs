@@ -14,8 +14,8 @@ pub struct Transact {
     /// The namespace of everything in the transaction.
     #[prost(string, tag = "1")]
     pub namespace: String,
-    /// The producer session that deduplicates the transaction, as returned in [`crate::reply::ProducerOpened`];
-    /// 0: none.
+    /// The producer session that deduplicates the transaction, as returned in
+    /// [`crate::reply::ProducerOpened`]; 0: none.
     #[prost(uint64, tag = "2")]
     pub producer: u64,
     /// The session's current epoch. Any other value is refused.
@@ -55,17 +55,19 @@ pub struct Transact {
     /// Progress and results for some of the leases in `settle`. Since version 6.
     #[prost(message, repeated, tag = "14")]
     pub reports: Vec<Report>,
-    /// The queues that the transaction's subjects are routed to. Needed in partitions other than 0, because only partition 0 stores routes. Since
-    /// version 6.
+    /// The queues that the transaction's subjects are routed to. Needed in partitions other than 0,
+    /// because only partition 0 stores routes. Since version 6.
     #[prost(message, repeated, tag = "15")]
     pub routes: Vec<super::SubjectRoute>,
-    /// The queues that the transaction's messages reach through exchanges. Needed in partitions other than 0. Since version 6.
+    /// The queues that the transaction's messages reach through exchanges. Needed in partitions
+    /// other than 0. Since version 6.
     #[prost(message, repeated, tag = "16")]
     pub exchange_routes: Vec<super::ExchangeRoute>,
     /// Steps of fan-ins and events, applied after all other parts. Since version 7.
     #[prost(message, repeated, tag = "17")]
     pub joins: Vec<super::Join>,
-    /// A [`QuotaUse`] for the keys that the transaction writes. Only the node sets it. Since version 7.
+    /// A [`QuotaUse`] for the keys that the transaction writes. Only the node sets it. Since
+    /// version 7.
     #[prost(enumeration = "QuotaUse", tag = "18")]
     pub quota_use: i32,
 }
@@ -76,9 +78,11 @@ pub struct Transact {
 pub enum QuotaUse {
     /// The keys must fit within the quotas.
     Normal = 0,
-    /// The keys help to drain the namespace, so stored messages do not count against the quota, and the KV may exceed its quota by a fixed reserve.
+    /// The keys help to drain the namespace, so stored messages do not count against the quota, and
+    /// the KV may exceed its quota by a fixed reserve.
     Reserve = 1,
-    /// The quotas do not apply, because the keys finish work that has already begun and add little data.
+    /// The quotas do not apply, because the keys finish work that has already begun and add little
+    /// data.
     Exempt = 2,
 }
 
@@ -115,7 +119,9 @@ pub struct Cancel {
     pub in_any_state: bool,
 }
 
-/// A parked message that a transaction removes from a subscription. The message counts as done in that subscription. The messages that it blocked become deliverable again, including any that were parked with its key.
+/// A parked message that a transaction removes from a subscription. The message counts as done in
+/// that subscription. The messages that it blocked become deliverable again, including any that
+/// were parked with its key.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct TakeParked {
     /// The queue.
@@ -171,7 +177,8 @@ pub struct RequireTail {
     /// The queue.
     #[prost(string, tag = "1")]
     pub queue: String,
-    /// Position of the last message that was published to the queue; 0 if nothing was ever published.
+    /// Position of the last message that was published to the queue; 0 if nothing was ever
+    /// published.
     #[prost(uint64, tag = "2")]
     pub position: u64,
 }

@@ -11,7 +11,8 @@ pub struct PutUser {
     /// Name of the user.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// The user's current revision, or 0 if the user does not exist yet. Any other value is refused.
+    /// The user's current revision, or 0 if the user does not exist yet. Any other value is
+    /// refused.
     #[prost(uint64, tag = "2")]
     pub revision: u64,
     /// The complete user record; `None` deletes the user.
@@ -132,7 +133,8 @@ pub enum Permission {
     Admin = 6,
 }
 
-/// The user that a command was proposed for, and the revision of the user record against which the command was authorized.
+/// The user that a command was proposed for, and the revision of the user record against which the
+/// command was authorized.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
 pub struct Caller {
     /// Id of the user; 0: anonymous, while the cluster has no users.

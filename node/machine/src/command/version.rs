@@ -11,7 +11,8 @@ use crate::limits::{NAME_BYTES_MAX, REASON_BYTES_MAX};
 use crate::reply::Refusal;
 
 impl Op {
-    /// Refuses an operation that versions before [`EXCHANGES`](crate::versions::EXCHANGES) would refuse or could not read.
+    /// Refuses an operation that versions before [`EXCHANGES`](crate::versions::EXCHANGES) would
+    /// refuse or could not read.
     ///
     /// # Errors
     /// [`Refusal::Invalid`], which says to finalize the upgrade.
@@ -46,7 +47,8 @@ impl Op {
         }
     }
 
-    /// Refuses an operation that versions before [`OUTBOXES`](crate::versions::OUTBOXES) cannot read.
+    /// Refuses an operation that versions before [`OUTBOXES`](crate::versions::OUTBOXES) cannot
+    /// read.
     ///
     /// # Errors
     /// [`Refusal::Invalid`], which says to finalize the upgrade.

@@ -5,9 +5,10 @@
 //! 24 heads | data
 //! ```
 //!
-//! The data is an LZ4 block or a Zstandard frame of the encoded messages, and the checksum covers the decompressed bytes. The heads repeat what the state machine needs of each message, uncompressed: the
-//! length of its body (varint), then the length (varint) and bytes of its fields other than the
-//! body and the content type.
+//! The data is an LZ4 block or a Zstandard frame of the encoded messages, and the checksum covers
+//! the decompressed bytes. The heads repeat what the state machine needs of each message,
+//! uncompressed: the length of its body (varint), then the length (varint) and bytes of its fields
+//! other than the body and the content type.
 
 use bytes::{BufMut, Bytes};
 use prost::encoding::{DecodeContext, decode_key, decode_varint, encode_varint, skip_field};
@@ -17,7 +18,8 @@ use crate::command::Compression;
 use crate::limits::PUBLISH_BYTES_MAX;
 use crate::store::StoreError;
 
-/// Marks a compressed block. No encoded message can begin with these bytes, because 0 is not a valid protobuf tag.
+/// Marks a compressed block. No encoded message can begin with these bytes, because 0 is not a
+/// valid protobuf tag.
 pub(super) const MAGIC: [u8; 3] = *b"\0QZ";
 const HEADER_BYTES: usize = 24;
 const BODY_TAG: u32 = 5;
@@ -61,7 +63,8 @@ impl<'a> Block<'a> {
         })
     }
 
-    /// Decompresses the block and appends its messages to `out`. Never writes more bytes than the header states.
+    /// Decompresses the block and appends its messages to `out`. Never writes more bytes than the
+    /// header states.
     pub(super) fn decompress(&self, out: &mut Vec<u8>) -> Result<(), StoreError> {
         let from = out.len();
         out.resize(from + self.plain_bytes, 0);
@@ -138,7 +141,8 @@ impl Writer {
         }
     }
 
-    /// Appends a block with the most recently compressed messages to `out`. Returns `None` if a message is malformed.
+    /// Appends a block with the most recently compressed messages to `out`. Returns `None` if a
+    /// message is malformed.
     pub(super) fn finish(
         &mut self,
         lengths: &[u32],

@@ -13,7 +13,8 @@ use crate::store::{Read, StoreError};
 #[derive(Clone, Default)]
 pub(crate) struct Body {
     stored: Bytes,
-    /// Caches the last partially read block, decompressed, with its plain offset. This helps because readers fetch one message at a time.
+    /// Caches the last partially read block, decompressed, with its plain offset. This helps
+    /// because readers fetch one message at a time.
     last: RefCell<Option<(usize, Bytes)>>,
     heads: OnceCell<Vec<Head>>,
 }
@@ -42,7 +43,8 @@ impl Body {
         heads.get(index).map(|head| head.fields.clone())
     }
 
-    /// Returns a range of the uncompressed bytes. This is a slice of the row if the row is plain, and a new buffer otherwise.
+    /// Returns a range of the uncompressed bytes. This is a slice of the row if the row is plain,
+    /// and a new buffer otherwise.
     pub(crate) fn plain(&self, range: Range<usize>) -> Result<Bytes, StoreError> {
         self.read(range, |offset, block| {
             let mut last = self.last.borrow_mut();
@@ -64,7 +66,8 @@ impl Body {
         })
     }
 
-    /// Reads a range of the uncompressed bytes. `load` decompresses the blocks that the range covers only in part.
+    /// Reads a range of the uncompressed bytes. `load` decompresses the blocks that the range
+    /// covers only in part.
     fn read(
         &self,
         range: Range<usize>,

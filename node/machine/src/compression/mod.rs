@@ -1,9 +1,9 @@
 //! Compressed batches (`docs/adr/025-compression.md`).
 //!
 //! The messages of a command, and the body row of a chunk, are either plain or a sequence of
-//! [blocks](block). The first bytes tell the two forms apart. Lengths and offsets always count plain bytes.
-//! Only the leader compresses, before it proposes an entry, so replicas need not agree on a
-//! compressor.
+//! [blocks](block). The first bytes tell the two forms apart. Lengths and offsets always count
+//! plain bytes. Only the leader compresses, before it proposes an entry, so replicas need not agree
+//! on a compressor.
 
 mod block;
 mod body;
@@ -116,7 +116,8 @@ fn blocks(mut stored: &[u8]) -> impl Iterator<Item = (usize, Block<'_>)> {
     })
 }
 
-/// The uncompressed size of stored messages. For compressed messages, it is read from the block headers.
+/// The uncompressed size of stored messages. For compressed messages, it is read from the block
+/// headers.
 pub(crate) fn plain_bytes(stored: &[u8]) -> usize {
     if is_compressed(stored) {
         blocks(stored).map(|(_, block)| block.plain_bytes).sum()

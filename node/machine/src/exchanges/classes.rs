@@ -1,7 +1,10 @@
 //! Sorts waiting dead letters into classes, so that an unroutable one blocks only others of its
 //! class.
 //!
-//! A class is a hash of the routing keys and of the headers that bindings match on. A new binding can match on an additional header. The source queue then appends that header to its `class_headers`, and each class splits into finer classes when its outbox is retried. Until the split, later dead letters wait in the coarser class, which preserves their order.
+//! A class is a hash of the routing keys and of the headers that bindings match on. A new binding
+//! can match on an additional header. The source queue then appends that header to its
+//! `class_headers`, and each class splits into finer classes when its outbox is retried. Until the
+//! split, later dead letters wait in the coarser class, which preserves their order.
 
 use std::collections::BTreeSet;
 
@@ -48,7 +51,8 @@ pub(crate) fn by_keys(message: &Message) -> Class {
     classes(message, &[]).swap_remove(0)
 }
 
-/// Finds a class of this message that is finer than `of.class` and already has dead letters waiting in it.
+/// Finds a class of this message that is finer than `of.class` and already has dead letters waiting
+/// in it.
 pub(crate) fn waiting<S: Store>(
     tx: &mut Tx<'_, S>,
     of: &Unsent,
@@ -77,7 +81,8 @@ pub(crate) fn waiting<S: Store>(
     Ok(None)
 }
 
-/// The class for a dead letter that has to wait. `named` lists the headers that are matched by the bindings on the dead letter's path.
+/// The class for a dead letter that has to wait. `named` lists the headers that are matched by the
+/// bindings on the dead letter's path.
 pub(crate) fn finest<S: Store>(
     tx: &mut Tx<'_, S>,
     of: &Unsent,

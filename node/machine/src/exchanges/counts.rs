@@ -1,4 +1,5 @@
-//! Counts the bindings under a key prefix. A prefix with many bindings gets a counter row, so that adding a binding does not have to read them all.
+//! Counts the bindings under a key prefix. A prefix with many bindings gets a counter row, so that
+//! adding a binding does not have to read them all.
 
 use super::rows_under;
 use crate::limits::BINDINGS_MAX;
@@ -7,10 +8,12 @@ use crate::tables::{Key, key, row};
 use crate::tx::Tx;
 use crate::versions::OUTBOXES;
 
-/// A prefix gets its counter when it has this many rows, and keeps the counter until its last row is removed.
+/// A prefix gets its counter when it has this many rows, and keeps the counter until its last row
+/// is removed.
 const COUNTED_FROM: u64 = 32;
 
-/// Reads the counter without charging the work budget, because entries of earlier versions did not read it and must use the same budget when replayed.
+/// Reads the counter without charging the work budget, because entries of earlier versions did not
+/// read it and must use the same budget when replayed.
 fn counter<S: Store>(tx: &Tx<'_, S>, prefix: &Key) -> Result<Option<u64>, StoreError> {
     row::get_u64(tx.rows.uncounted(), &key::binding_count(prefix))
 }

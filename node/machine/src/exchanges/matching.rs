@@ -45,12 +45,14 @@ fn prefix(key: &str, words: usize) -> &str {
         .map_or(key, |(end, _)| &key[..end])
 }
 
-/// The headers of a message that bindings see, by name. Values that are too long to compare are omitted.
+/// The headers of a message that bindings see, by name. Values that are too long to compare are
+/// omitted.
 #[derive(Default)]
 pub(super) struct Headers<'m>(BTreeMap<&'m [u8], BTreeSet<&'m [u8]>>);
 
 impl<'m> Headers<'m> {
-    /// Collects a message's headers. `with_derived` adds the packed headers, and the headers that AMQP consumers get for a dead letter.
+    /// Collects a message's headers. `with_derived` adds the packed headers, and the headers that
+    /// AMQP consumers get for a dead letter.
     pub(super) fn of(message: &'m Message, with_derived: bool) -> Self {
         let mut all = Self::default();
         for header in &message.headers {
@@ -118,7 +120,8 @@ fn words(text: &str) -> impl Iterator<Item = &str> + Clone {
     text.split('.').skip(text.is_empty().into())
 }
 
-/// Whether a routing key matches a topic pattern. Backtracks only to the last `#`, so that no pattern takes exponential time.
+/// Whether a routing key matches a topic pattern. Backtracks only to the last `#`, so that no
+/// pattern takes exponential time.
 fn matches_topic(pattern: &str, key: &str) -> bool {
     let mut pattern = words(pattern);
     let mut key = words(key);

@@ -54,7 +54,8 @@ pub(crate) fn get(rows: &impl Read, namespace: u32, name: &str) -> Result<OwnedE
     find(rows, namespace, name)?.ok_or_else(|| Refusal::UnknownExchange(name.into()).into())
 }
 
-/// The limit on bindings for an entry of this version: `limit` since version 6, and `BINDINGS_MAX` before.
+/// The limit on bindings for an entry of this version: `limit` since version 6, and `BINDINGS_MAX`
+/// before.
 pub(crate) fn limit_in(version: u32, limit: u64) -> u64 {
     if version >= OUTBOXES {
         limit

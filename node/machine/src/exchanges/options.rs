@@ -27,7 +27,8 @@ pub(crate) fn remove<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<(), St
     tx.rows.delete(&key::options(id))
 }
 
-/// Adapts a message's priority, time to live, key and id to a queue. A client that publishes to an exchange cannot do that, because it does not know the queue.
+/// Adapts a message's priority, time to live, key and id to a queue. A client that publishes to an
+/// exchange cannot do that, because it does not know the queue.
 pub(crate) struct Adapter(QueueSettings, QueueOptions);
 
 impl Adapter {

@@ -88,8 +88,8 @@ pub(crate) fn exchange<S: Store>(
     namespace: u32,
     name: &str,
 ) -> Result<(), StoreError> {
-    // This read is not charged to the work budget, because entries of earlier versions must touch the same
-    // number of rows as before.
+    // This read is not charged to the work budget, because entries of earlier versions must touch
+    // the same number of rows as before.
     let charged_bytes =
         find(tx.rows.uncounted(), namespace, name)?.map_or(0, |row| row.charged_bytes);
     let counts = tx.namespace(namespace)?;

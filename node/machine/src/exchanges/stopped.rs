@@ -11,13 +11,15 @@ use crate::versions::JOINS;
 pub(crate) struct Missed<'m>(Walk<'m>);
 
 impl<'m> Missed<'m> {
-    /// Prepares a second routing pass after `walk` has finished. Returns `None` if `walk` met no stopped binding, or before version 7.
+    /// Prepares a second routing pass after `walk` has finished. Returns `None` if `walk` met no
+    /// stopped binding, or before version 7.
     pub(crate) fn after<S: Store>(tx: &Tx<'_, S>, namespace: u32, walk: &Walk<'_>) -> Option<Self> {
         let applies = tx.version >= JOINS && walk.has_met_stopped();
         applies.then(|| Self(Walk::new(tx, namespace).ignoring_owners()))
     }
 
-    /// The first queue that only stopped bindings lead to. `reached` lists the queues that the message reaches through working bindings.
+    /// The first queue that only stopped bindings lead to. `reached` lists the queues that the
+    /// message reaches through working bindings.
     pub(crate) fn queue<S: Store>(
         &mut self,
         tx: &Tx<'_, S>,

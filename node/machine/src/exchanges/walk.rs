@@ -39,7 +39,8 @@ pub(crate) struct Walk<'m> {
     /// For a dead letter: the headers that are matched by the bindings on its path.
     headers: BTreeSet<String>,
     bindings: BTreeMap<Vec<u8>, Vec<OwnedBinding>>,
-    /// Cached routing results, by exchange and routing keys. Results that depend on headers are not cached.
+    /// Cached routing results, by exchange and routing keys. Results that depend on headers are not
+    /// cached.
     known: BTreeMap<(Cow<'m, str>, Vec<Cow<'m, str>>), Targets>,
     /// The exchanges seen so far that delay messages.
     delaying: BTreeSet<String>,
@@ -61,7 +62,9 @@ impl<'m> Walk<'m> {
         }
     }
 
-    /// Creates a walk for routing a dead letter. Unlike a publish, a dead letter may start at an internal exchange. Since version 6 it may also exceed the limit on queues per message, because outboxes spread the work over several entries.
+    /// Creates a walk for routing a dead letter. Unlike a publish, a dead letter may start at an
+    /// internal exchange. Since version 6 it may also exceed the limit on queues per message,
+    /// because outboxes spread the work over several entries.
     pub(super) fn of_dead_letter<S: Store>(tx: &Tx<'_, S>, namespace: u32) -> Self {
         Self {
             is_dead_letter: true,
@@ -81,7 +84,8 @@ impl<'m> Walk<'m> {
         self.has_met_stopped
     }
 
-    /// The headers that decide where a dead letter goes. Call this after [`targets`](Self::targets).
+    /// The headers that decide where a dead letter goes. Call this after
+    /// [`targets`](Self::targets).
     pub(super) fn into_headers(self) -> BTreeSet<String> {
         self.headers
     }
@@ -146,7 +150,8 @@ impl<'m> Walk<'m> {
         Ok(targets)
     }
 
-    /// The delay for a message that was published to a delaying exchange, if any. Call this after [`targets`](Self::targets).
+    /// The delay for a message that was published to a delaying exchange, if any. Call this after
+    /// [`targets`](Self::targets).
     pub(crate) fn delay_ms(&self, message: &Message) -> Option<u64> {
         if self.delaying.is_empty()
             || message.deliver_at_ms != 0
@@ -165,7 +170,8 @@ impl<'m> Walk<'m> {
         Some(delay_ms.min(DELAY_MS_MAX)).filter(|delay_ms| *delay_ms > 0)
     }
 
-    /// Follows the bindings from the exchange `first`. Returns the names of the queues reached, and whether the path included a headers exchange.
+    /// Follows the bindings from the exchange `first`. Returns the names of the queues reached, and
+    /// whether the path included a headers exchange.
     fn follow<S: Store>(
         &mut self,
         tx: &Tx<'_, S>,

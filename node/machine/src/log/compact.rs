@@ -1,6 +1,12 @@
 //! Compacts a log queue in bounded steps, on a timer.
 //!
-//! One cursor indexes messages by key, and marks the previous message of each key as removed. A second cursor follows it and marks tombstones as removed. Once half of a chunk is marked, the chunk is replaced by its remaining stretches, which keep their positions. Compaction waits for open transactions, and for every subscription's cursor. An unfinished message is only marked: its subscription still delivers it, and its chunk stays. While an older chunk is still stored, retention deletes a newer one only after it is indexed; otherwise a replaced message could outlive its replacement.
+//! One cursor indexes messages by key, and marks the previous message of each key as removed. A
+//! second cursor follows it and marks tombstones as removed. Once half of a chunk is marked, the
+//! chunk is replaced by its remaining stretches, which keep their positions. Compaction waits for
+//! open transactions, and for every subscription's cursor. An unfinished message is only marked:
+//! its subscription still delivers it, and its chunk stays. While an older chunk is still stored,
+//! retention deletes a newer one only after it is indexed; otherwise a replaced message could
+//! outlive its replacement.
 
 use std::collections::BTreeMap;
 
@@ -118,7 +124,8 @@ fn index<S: Store>(
         .published_at_ms()
         .saturating_add(grace_period_ms(tx, id, &chunk, &info)?);
     if due_ms > tx.now_ms && !is_expired {
-        // Recheck early, because the grace period shrinks if the namespace fills up. All logs recheck at the same time, so that they share an entry.
+        // Recheck early, because the grace period shrinks if the namespace fills up. All logs
+        // recheck at the same time, so that they share an entry.
         let recheck_ms =
             (tx.now_ms - tx.now_ms % RETAIN_RECHECK_MS).saturating_add(RETAIN_RECHECK_MS);
         return Ok(Progress::WaitsUntil(due_ms.min(recheck_ms)));
@@ -163,7 +170,8 @@ fn is_unread<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, chunk: &Chunk) -> Result
     Ok(false)
 }
 
-/// Whether a chunk must be indexed before it is deleted, because its messages may replace those of an older chunk.
+/// Whether a chunk must be indexed before it is deleted, because its messages may replace those of
+/// an older chunk.
 pub(crate) fn must_index<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -178,7 +186,8 @@ pub(crate) fn must_index<S: Store>(
         && chunk::from(&tx.rows, id, 0)?.is_some_and(|oldest| oldest.first < chunk.first))
 }
 
-/// Schedules the tombstone removal or rewrite that compaction skipped while a subscription or pending copy needed the chunk.
+/// Schedules the tombstone removal or rewrite that compaction skipped while a subscription or
+/// pending copy needed the chunk.
 pub(crate) fn resume<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -204,8 +213,8 @@ pub(crate) fn resume<S: Store>(
     Ok(())
 }
 
-/// Calls [`resume`] for a chunk that pending copies no longer refer to. Reads nothing unless the queue is a
-/// log.
+/// Calls [`resume`] for a chunk that pending copies no longer refer to. Reads nothing unless the
+/// queue is a log.
 pub(crate) fn after_unpin<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -217,7 +226,8 @@ pub(crate) fn after_unpin<S: Store>(
     chunk::at(&tx.rows, id, first)?.map_or(Ok(()), |chunk| resume(tx, id, &chunk))
 }
 
-/// By how much a copy from this queue may exceed the byte quota. A pending copy keeps compaction from freeing its source chunk, so a full quota must not block it or the copies behind it.
+/// By how much a copy from this queue may exceed the byte quota. A pending copy keeps compaction
+/// from freeing its source chunk, so a full quota must not block it or the copies behind it.
 pub(crate) fn copy_allowance<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -248,7 +258,8 @@ fn is_sparse(chunk: &Chunk, info: &LogChunk, version: u32) -> bool {
             && 2 * size::removed_bytes(chunk, info) > chunk.bytes(chunk.first, chunk.end())
 }
 
-/// How long compaction leaves a new chunk alone. The period is shortened near the byte quota, so that replaced records neither use up the quota nor leave too little of it for the largest batch.
+/// How long compaction leaves a new chunk alone. The period is shortened near the byte quota, so
+/// that replaced records neither use up the quota nor leave too little of it for the largest batch.
 fn grace_period_ms<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -268,7 +279,8 @@ fn grace_period_ms<S: Store>(
     })
 }
 
-/// Whether this is the log's last chunk. As in Kafka, it is kept, because many clients cannot read past a gap at the end of a log.
+/// Whether this is the log's last chunk. As in Kafka, it is kept, because many clients cannot read
+/// past a gap at the end of a log.
 fn is_last<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, chunk: &Chunk) -> Result<bool, StoreError> {
     Ok(tx.version >= JOINS && chunk.end() == tx.queue(id)?.next_position)
 }

@@ -28,7 +28,8 @@ pub(crate) fn configure<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<(),
     let settings = log_settings(&tx.rows, id)?.unwrap_or_default();
     let log = state(tx, id)?;
     if log.size.is_none() && log.indexed_to > 0 {
-        // Revisit the indexed chunks: version 6 chose chunks to rewrite only by the number of replaced messages, not by their size.
+        // Revisit the indexed chunks: version 6 chose chunks to rewrite only by the number of
+        // replaced messages, not by their size.
         tx.rows.put(&key::garbage_chunks(id), bytes::Bytes::new())?;
     }
     let uncounted_to = tx.queue(id)?.bytes_published;
@@ -40,7 +41,8 @@ pub(crate) fn configure<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<(),
     Ok(())
 }
 
-/// Schedules ticks to [`configure`] every log. An append also configures its log, but appends are refused while the quota is full.
+/// Schedules ticks to [`configure`] every log. An append also configures its log, but appends are
+/// refused while the quota is full.
 pub(crate) fn schedule_upgrade<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     let logs = key::all(Table::Log);
     if tx.rows.first(&logs, &logs.end())?.is_some() {
@@ -75,8 +77,8 @@ pub(crate) fn upgrade<S: Store>(
     Ok(false)
 }
 
-/// Adds the replaced bytes of a chunk written by version 6 to [`LogSize::replaced_bytes`]. Returns whether that has changed
-/// `info`.
+/// Adds the replaced bytes of a chunk written by version 6 to [`LogSize::replaced_bytes`]. Returns
+/// whether that has changed `info`.
 pub(super) fn count_replaced(queue: &mut Queue, chunk: &Chunk, info: &mut LogChunk) -> bool {
     let is_measured = queue.log.is_some_and(|log| log.size.is_some());
     if !is_measured || info.byte_weight != 0 || info.counts_replaced || info.removed.is_empty() {
@@ -138,7 +140,8 @@ pub(crate) fn record_if_measured<S: Store>(
         .transpose()
 }
 
-/// The bytes that retention counts after the oldest chunk. Chunks that are not compacted yet do not count, because they would push out keys that fit after compaction.
+/// The bytes that retention counts after the oldest chunk. Chunks that are not compacted yet do not
+/// count, because they would push out keys that fit after compaction.
 pub(crate) fn retained_after(queue: &Queue, oldest: &Chunk, info: &LogChunk) -> u64 {
     let log = queue.log.unwrap_or_default();
     let size = log.size.unwrap_or_default();
@@ -153,7 +156,8 @@ pub(crate) fn retained_after(queue: &Queue, oldest: &Chunk, info: &LogChunk) -> 
             .saturating_sub(oldest.bytes_up_to(oldest.end()))
 }
 
-/// The age that the first unindexed chunk must reach before it is compacted. 0 if a full segment of unindexed data follows it.
+/// The age that the first unindexed chunk must reach before it is compacted. 0 if a full segment of
+/// unindexed data follows it.
 pub(crate) fn spared_for_ms(queue: &Queue, chunk: &Chunk, info: &LogChunk) -> u64 {
     let size = queue.log.and_then(|log| log.size).unwrap_or_default();
     let [_, own, _] = weights(queue, chunk, info);

@@ -37,11 +37,13 @@ pub(super) struct Plan<'a> {
     /// For each message, its existing position if it is a duplicate. Empty if no message has an id.
     known: Vec<Option<u64>>,
     is_deferred: bool,
-    /// Set if the batch is split among partitions. Only the local part is then appended here, and `known` refers to that part.
+    /// Set if the batch is split among partitions. Only the local part is then appended here, and
+    /// `known` refers to that part.
     split: Option<Box<Split>>,
 }
 
-/// Like [`plan`], but [defers](super::deferred) the batch if possible. Otherwise it writes the changes of earlier deferred commands first.
+/// Like [`plan`], but [defers](super::deferred) the batch if possible. Otherwise it writes the
+/// changes of earlier deferred commands first.
 pub(super) fn plan_or_defer<'a, S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -78,7 +80,8 @@ pub(super) fn plan<'a, S: Store>(
         let may_rotate =
             tx.version >= JOINS && split.as_ref().is_some_and(|split| split.rotated.is_some());
         match admitted {
-            // This partition is full, so try another. Otherwise the round-robin would be stuck here, and the other partitions would get nothing.
+            // This partition is full, so try another. Otherwise the round-robin would be stuck
+            // here, and the other partitions would get nothing.
             Err(Stop::Refused(Refusal::QueueFull { .. } | Refusal::LagReached { .. }))
                 if may_rotate && !is_own_full =>
             {
@@ -196,7 +199,8 @@ impl Plan<'_> {
     }
 }
 
-/// Writes the messages that are not duplicates. Returns the positions of all messages in the batch, and those of the older messages that they supersede.
+/// Writes the messages that are not duplicates. Returns the positions of all messages in the batch,
+/// and those of the older messages that they supersede.
 fn write_chunks<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -265,7 +269,8 @@ fn write_chunks<S: Store>(
     Ok((positions, superseded))
 }
 
-/// Appends `count` consecutive positions to a batch's list. A batch has at most [`crate::limits::PUBLISH_MESSAGES_MAX`] messages, so the count fits in a `u32`.
+/// Appends `count` consecutive positions to a batch's list. A batch has at most
+/// [`crate::limits::PUBLISH_MESSAGES_MAX`] messages, so the count fits in a `u32`.
 pub(super) fn push(
     positions: &mut Vec<PositionRun>,
     first_position: u64,
@@ -285,7 +290,8 @@ pub(super) fn push(
     }
 }
 
-/// Writes a chunk at the end of the queue. Returns its first position and, with latest-per-key retention, the positions of the older messages that it supersedes.
+/// Writes a chunk at the end of the queue. Returns its first position and, with latest-per-key
+/// retention, the positions of the older messages that it supersedes.
 pub(super) fn write<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,

@@ -116,7 +116,8 @@ pub(crate) fn end_credit_once<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreE
     Ok(())
 }
 
-/// Refuses a role that conflicts with the other consumers. Only passive consumers may share a subscription with an exclusive one.
+/// Refuses a role that conflicts with the other consumers. Only passive consumers may share a
+/// subscription with an exclusive one.
 fn check_role(sub: &Sub, before: Option<Role>, role: Role, queue: &str) -> Result<(), Refusal> {
     let own = u32::from(before.is_some_and(|before| before != Role::Passive));
     let what = match role {
@@ -166,7 +167,8 @@ pub(super) fn capped_credit(sub: &Sub, credit: u32) -> u32 {
     }
 }
 
-/// Adds a session without credit. `over` is an earlier consumer with the same session name, whose subscription was deleted. That consumer is ended first.
+/// Adds a session without credit. `over` is an earlier consumer with the same session name, whose
+/// subscription was deleted. That consumer is ended first.
 fn add_session<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,

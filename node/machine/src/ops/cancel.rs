@@ -103,7 +103,8 @@ fn unfinished_runs<S: Store>(
     }
 }
 
-/// Removes a message from a subscription. Revokes its lease, if any, and unparks its key if the key was parked along with the message.
+/// Removes a message from a subscription. Revokes its lease, if any, and unparks its key if the key
+/// was parked along with the message.
 pub(super) fn cancel_in_sub<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,

@@ -80,7 +80,8 @@ pub(crate) fn put_layout<S: Store>(
         .into());
     }
     if std::mem::take(&mut progress.is_recovering) {
-        // Catalogue copies that were unreachable during the recovery may have higher revisions and user ids.
+        // Catalogue copies that were unreachable during the recovery may have higher revisions and
+        // user ids.
         let mut ids: Ids = row::get(&tx.rows, &key::ids())?.unwrap_or_default();
         progress.begun = progress.begun.max(ids.numbers_from);
         ids.last_user = ids.last_user.max(ids.numbers_from);
@@ -135,7 +136,8 @@ pub(super) fn find<S: Store>(
     row::get(&tx.rows, &key::placement(name))
 }
 
-/// Applies [`PutNamespace`] to a namespace in a data shard. A deletion only marks the namespace as closing, since only that shard knows whether it is empty.
+/// Applies [`PutNamespace`] to a namespace in a data shard. A deletion only marks the namespace as
+/// closing, since only that shard knows whether it is empty.
 pub(super) fn put_placed<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &PutNamespace,

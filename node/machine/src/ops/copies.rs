@@ -25,7 +25,8 @@ pub(super) struct Copies {
     all: Vec<RoutedMessage>,
     /// The batch's bytes in the log entry, if the messages come straight from an entry.
     batch: Bytes,
-    /// The message lengths, while `batch` is compressed. `all` then has the messages without bodies.
+    /// The message lengths, while `batch` is compressed. `all` then has the messages without
+    /// bodies.
     compressed: Option<Vec<u32>>,
     producer: u64,
     is_dead_letter: bool,
@@ -190,8 +191,8 @@ impl Copies {
         Ok(())
     }
 
-    /// Whether the messages with the indexes `some` can be appended in one call. A message with a shared body needs a chunk of its
-    /// own.
+    /// Whether the messages with the indexes `some` can be appended in one call. A message with a
+    /// shared body needs a chunk of its own.
     pub(super) fn can_share_chunk(&self, some: &[u32]) -> bool {
         some.len() == 1
             || some
@@ -222,7 +223,8 @@ impl Copies {
                 .zip(&adapted)
                 .all(|(one, adapted)| one.offset.is_some() && adapted.is_none());
         let (lengths, bytes) = match (&self.compressed, first.offset.filter(|_| is_slice)) {
-            // Prefer a slice of the entry: it is stored once, in the log, however many queues get it.
+            // Prefer a slice of the entry: it is stored once, in the log, however many queues get
+            // it.
             (Some(lengths), _) => (lengths.clone(), self.batch.clone()),
             (None, Some(from)) => {
                 let lengths: Vec<u32> = each().map(|one| one.stored.encoded.len() as u32).collect();
@@ -277,7 +279,8 @@ impl Copies {
             .map_or_else(plain, crate::compression::total) as u64
     }
 
-    /// Stores the messages in a shared row for later entries, unless already stored. Returns its id.
+    /// Stores the messages in a shared row for later entries, unless already stored. Returns its
+    /// id.
     pub(super) fn stage<S: Store>(&mut self, tx: &mut Tx<'_, S>) -> Result<u64, StoreError> {
         if self.staged == 0 {
             self.decompress(tx)?;
@@ -294,7 +297,8 @@ impl Copies {
         Ok(self.staged)
     }
 
-    /// Drops this batch's references to its shared rows, so that only queues and pending copies keep them alive.
+    /// Drops this batch's references to its shared rows, so that only queues and pending copies
+    /// keep them alive.
     pub(super) fn release<S: Store>(self, tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
         let staged = Some(self.staged).filter(|id| *id != 0);
         self.bodies()

@@ -128,7 +128,9 @@ pub(super) fn start_scan<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(), 
     Ok(())
 }
 
-/// Resolves the start of a subscription that partition 0 created at the time `start.at`. If the definition arrives late, `latest` becomes that time, so as not to skip the messages published since. Otherwise `latest` is kept, because the shards' clocks differ and a time is less exact.
+/// Resolves the start of a subscription that partition 0 created at the time `start.at`. If the
+/// definition arrives late, `latest` becomes that time, so as not to skip the messages published
+/// since. Otherwise `latest` is kept, because the shards' clocks differ and a time is less exact.
 pub(super) fn relayed_start<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

@@ -24,8 +24,8 @@ use crate::versions::OUTBOXES;
 
 const CYCLE: Sent = Sent::Dropped("it came from there");
 
-/// Routes one dead letter and stores its copies. `permits` checks whether the owners may publish to a queue or exchange. `has_waited` is set if
-/// the message has been pending for lack of a route.
+/// Routes one dead letter and stores its copies. `permits` checks whether the owners may publish to
+/// a queue or exchange. `has_waited` is set if the message has been pending for lack of a route.
 pub(super) fn publish<S: Store>(
     tx: &mut Tx<'_, S>,
     of: &Unsent,
@@ -130,7 +130,9 @@ fn unvisited(queues: impl IntoIterator<Item = String>, visited: &[String]) -> Ve
         .collect()
 }
 
-/// Whether dead letters of other classes might get through despite `why`. An exchange without bindings or an alternate blocks all classes, so the dead letters stay in one outbox and keep their order.
+/// Whether dead letters of other classes might get through despite `why`. An exchange without
+/// bindings or an alternate blocks all classes, so the dead letters stay in one outbox and keep
+/// their order.
 fn others_may_pass<S: Store>(
     tx: &Tx<'_, S>,
     of: &Unsent,
@@ -173,7 +175,8 @@ fn start_fan_out<S: Store>(
     Ok(result)
 }
 
-/// Stores a dead letter in each target queue, and drops the copies that cannot be stored. For entries before version 6, which have no outboxes.
+/// Stores a dead letter in each target queue, and drops the copies that cannot be stored. For
+/// entries before version 6, which have no outboxes.
 fn store_or_drop<S: Store>(
     tx: &mut Tx<'_, S>,
     copies: &mut Copies,
@@ -216,7 +219,8 @@ fn drops_unroutable<S: Store>(tx: &mut Tx<'_, S>, of: &Unsent) -> Result<bool, S
     ))
 }
 
-/// Builds the dead letter. Returns it with the queues that it must not re-enter, or else the reason to drop it.
+/// Builds the dead letter. Returns it with the queues that it must not re-enter, or else the reason
+/// to drop it.
 fn prepare<S: Store>(
     tx: &Tx<'_, S>,
     of: &Unsent,
@@ -274,7 +278,8 @@ fn prepare<S: Store>(
         return Err("it came through too many queues");
     }
     let mut copy = copy(message, to, routing_key, &deaths);
-    // Truncate long routing keys. Exchanges refuse them, so the copy would block its outbox whatever the bindings are.
+    // Truncate long routing keys. Exchanges refuse them, so the copy would block its outbox
+    // whatever the bindings are.
     for header in copy
         .headers
         .iter_mut()

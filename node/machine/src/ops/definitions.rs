@@ -1,4 +1,5 @@
-//! Reads the definition of a partitioned queue, and updates a partition's queue to match a definition.
+//! Reads the definition of a partitioned queue, and updates a partition's queue to match a
+//! definition.
 
 use std::collections::BTreeSet;
 
@@ -117,11 +118,13 @@ pub(super) fn adopt<S: Store>(
     let space = lookup::namespace(&tx.rows, namespace)?;
     let name = std::mem::take(&mut wanted.name);
     tx.namespace(space)?.key_partitions = wanted.key_partitions;
-    // The commands below use the plain namespace, because validation refuses queue changes that name a partition.
+    // The commands below use the plain namespace, because validation refuses queue changes that
+    // name a partition.
     let (plain, own) = partitions::split(namespace);
     let is_wanted = own < Some(wanted.partitions);
     let mut found = lookup::find_queue(&tx.rows, space, Name::queue("name", &name)?)?;
-    // A restored partition can have an earlier queue or subscription of the same name. If an immutable setting differs, that earlier one has since been deleted in partition 0.
+    // A restored partition can have an earlier queue or subscription of the same name. If an
+    // immutable setting differs, that earlier one has since been deleted in partition 0.
     let routes = found
         .map(|id| routes::of(&tx.rows, id))
         .transpose()?

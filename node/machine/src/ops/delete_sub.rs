@@ -26,7 +26,8 @@ pub(crate) fn delete_sub<S: Store>(tx: &mut Tx<'_, S>, command: &DeleteSub) -> D
     Ok(Reply::Done)
 }
 
-/// Removes a subscription. If it was the last one of an ordinary queue, the caller has to add another.
+/// Removes a subscription. If it was the last one of an ordinary queue, the caller has to add
+/// another.
 pub(super) fn remove<S: Store>(tx: &mut Tx<'_, S>, id: SubId, name: Name<'_>) -> Result<(), Stop> {
     let queue = id.queue;
     tx.rows.delete(&key::sub_name(queue, name))?;

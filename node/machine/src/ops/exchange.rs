@@ -57,7 +57,8 @@ pub(crate) fn declare_exchange<S: Store>(tx: &mut Tx<'_, S>, command: &DeclareEx
     Ok(Reply::Done)
 }
 
-/// Changes an exchange's alternate and labels. Its other settings cannot change, because they determine where its bindings are stored.
+/// Changes an exchange's alternate and labels. Its other settings cannot change, because they
+/// determine where its bindings are stored.
 fn replace<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -197,7 +198,8 @@ pub(crate) fn bind<S: Store>(tx: &mut Tx<'_, S>, command: &Bind) -> Done {
             .iter()
             .try_for_each(|(prefix, count)| counts::added(tx, prefix, *count))?;
     }
-    // Binding again adds an owner, so that an application can change its user. Before version 6, it replaces the owner.
+    // Binding again adds an owner, so that an application can change its user. Before version 6, it
+    // replaces the owner.
     let owner = owner::with_earlier_owners(
         tx,
         &command.namespace,
@@ -215,7 +217,8 @@ pub(crate) fn bind<S: Store>(tx: &mut Tx<'_, S>, command: &Bind) -> Done {
     Ok(Reply::Done)
 }
 
-/// Finds the same binding without labels, if it was created before version 6, when labels were not stored. Returns the key of its row.
+/// Finds the same binding without labels, if it was created before version 6, when labels were not
+/// stored. Returns the key of its row.
 fn unlabelled_twin<S: Store>(
     tx: &Tx<'_, S>,
     namespace: u32,
@@ -234,14 +237,16 @@ fn unlabelled_twin<S: Store>(
         .then_some(place))
 }
 
-/// Counts a new exchange or binding of this encoded size against the byte quota. Returns the bytes charged.
+/// Counts a new exchange or binding of this encoded size against the byte quota. Returns the bytes
+/// charged.
 fn charge<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, encoded: usize) -> Result<u64, Stop> {
     if tx.version < OUTBOXES {
         return Ok(0);
     }
     let bytes = TOPOLOGY_OVERHEAD_BYTES + encoded as u64;
     let counts = tx.namespace(namespace)?;
-    // Count only topology bytes: messages that wait for this binding may fill the quota, and must not prevent its creation.
+    // Count only topology bytes: messages that wait for this binding may fill the quota, and must
+    // not prevent its creation.
     quotas::check(
         "bytes",
         counts.topology_bytes + bytes,

@@ -1,6 +1,8 @@
 //! Continues a fan-out in later entries, when its queues exceed one entry's work budget.
 //!
-//! The messages are staged once, and an outbox lists the queues that have not got them yet. Dead letters use their source queue's outbox, and publishes use the namespace's. A queue that cannot accept its copies gets an outbox of its own, so that it does not hold up the others.
+//! The messages are staged once, and an outbox lists the queues that have not got them yet. Dead
+//! letters use their source queue's outbox, and publishes use the namespace's. A queue that cannot
+//! accept its copies gets an outbox of its own, so that it does not hold up the others.
 
 use quorate_simpoint::{Bug, planted};
 
@@ -30,7 +32,8 @@ pub(super) fn publish_template(namespace: u32) -> Unsent {
     }
 }
 
-/// A template for the fan-out of the message at index `number` in `of`. It has the same source, but no targets yet.
+/// A template for the fan-out of the message at index `number` in `of`. It has the same source, but
+/// no targets yet.
 pub(super) fn template_for(of: &Unsent, number: usize) -> Unsent {
     let Unsent {
         namespace,
@@ -109,13 +112,15 @@ pub(super) fn resume<S: Store>(
         match DeadRoutes::of(tx, of.namespace, copy) {
             Ok(routes) if routes.working.iter().any(|(queue, _)| *queue == of.only) => {}
             Ok(routes) if routes.stopped.contains(&of.only) => {
-                // Set this copy aside, because dead letters with other routing keys may reach the same queue through working bindings.
+                // Set this copy aside, because dead letters with other routing keys may reach the
+                // same queue through working bindings.
                 return Ok(match of.class {
                     None => Sent::Aside(Blocked::NotPermitted, classes::by_keys(copy)),
                     Some(_) => Sent::Blocked(Blocked::NotPermitted),
                 });
             }
-            // No binding leads to this queue now. The queues of the working bindings already got the dead letter.
+            // No binding leads to this queue now. The queues of the working bindings already got
+            // the dead letter.
             Ok(_) | Err(Stop::Refused(Refusal::UnknownExchange(_))) => {
                 return Ok(Sent::Dropped("its binding was removed"));
             }
@@ -123,7 +128,8 @@ pub(super) fn resume<S: Store>(
             Err(Stop::Store(error)) => return Err(error),
         }
     }
-    // Look up the target by id for a publish, because a recreated queue has no bindings. Dead letters go by name, so a recreated queue does get them.
+    // Look up the target by id for a publish, because a recreated queue has no bindings. Dead
+    // letters go by name, so a recreated queue does get them.
     let id = match of.is_published() {
         true => tx.find_queue(of.source())?.is_some().then(|| of.source()),
         false => find(&tx.rows, of.namespace, &of.only)?,

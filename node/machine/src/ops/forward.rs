@@ -215,7 +215,9 @@ impl Copier {
         Ok(sent)
     }
 
-    /// Tries to copy one message. If the rule's recorded owner lacks permission, the permissions of `successor` are tried. `has_waited` is set if the message has been pending for lack of a route.
+    /// Tries to copy one message. If the rule's recorded owner lacks permission, the permissions of
+    /// `successor` are tried. `has_waited` is set if the message has been pending for lack of a
+    /// route.
     pub(super) fn send<S: Store>(
         &mut self,
         tx: &mut Tx<'_, S>,
@@ -245,7 +247,8 @@ impl Copier {
             return Ok(Sent::Blocked(Blocked::NotPermitted));
         }
         let message = self.read(tx, of, number)?;
-        // Let the copy exceed the quota. Otherwise it would wait for compaction to free space, while compaction waits for the copy.
+        // Let the copy exceed the quota. Otherwise it would wait for compaction to free space,
+        // while compaction waits for the copy.
         tx.quota_allowance = crate::log::compact::copy_allowance(tx, of.source(), of.chunk)?;
         let sent = match &of.dead_letter {
             Some(to) => dead_letter::publish(tx, of, number, to, &message, has_waited, permits)?,

@@ -84,7 +84,8 @@ fn append<S: Store>(
     Ok(())
 }
 
-/// Builds the copy for another queue: due immediately, with its origin in headers. Refuses a message that has already passed through the target queue, or through too many queues.
+/// Builds the copy for another queue: due immediately, with its origin in headers. Refuses a
+/// message that has already passed through the target queue, or through too many queues.
 fn copy(of: &Unsent, position: u64, message: Message, version: u32) -> Result<Message, Refusal> {
     let name_of = |what: &str| format!("{FORWARD_HEADER_PREFIX}{what}");
     let through = message

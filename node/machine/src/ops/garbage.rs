@@ -147,7 +147,8 @@ fn sweep_one<S: Store>(
         }
     };
     for range in ranges {
-        // Entries before version 6 did not read these tables, so checking that one is empty must not be charged to the work budget.
+        // Entries before version 6 did not read these tables, so checking that one is empty must
+        // not be charged to the work budget.
         if range[0] >= Table::SubOptions as u8
             && tx.rows.uncounted().first(&range, &range.end())?.is_none()
         {

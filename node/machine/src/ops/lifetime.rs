@@ -54,7 +54,8 @@ pub(crate) fn declare_queue<S: Store>(tx: &mut Tx<'_, S>, command: &DeclareQueue
     Ok(Reply::Done)
 }
 
-/// Handles the declaration of an existing queue. Naming the same dead-letter exchange again makes the caller one of its owners.
+/// Handles the declaration of an existing queue. Naming the same dead-letter exchange again makes
+/// the caller one of its owners.
 fn redeclare<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -93,7 +94,8 @@ fn redeclare<S: Store>(
     Ok(tx.put_message(&key::options(id), &row)?)
 }
 
-/// Stores a queue's options, and copies those that the queue and subscription rows need into these rows. Returns the `default` subscription, unless it was deleted.
+/// Stores a queue's options, and copies those that the queue and subscription rows need into these
+/// rows. Returns the `default` subscription, unless it was deleted.
 fn store_options<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -122,7 +124,9 @@ pub(crate) fn renew_queue<S: Store>(tx: &mut Tx<'_, S>, command: &RenewQueue) ->
     Ok(Reply::Done)
 }
 
-/// Deletes an unused auto-delete queue, or updates the queue's expiry. Call after the queue was renewed or its consumers changed. `had_consumer` is set if the session that changed was not passive before.
+/// Deletes an unused auto-delete queue, or updates the queue's expiry. Call after the queue was
+/// renewed or its consumers changed. `had_consumer` is set if the session that changed was not
+/// passive before.
 pub(super) fn update_lifetime<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -149,7 +153,8 @@ pub(super) fn update_lifetime<S: Store>(
     expire_after(tx, id, row, if is_consumed { 0 } else { expires_ms })
 }
 
-/// Deletes an unused queue. Since no user asked for the deletion, it is postponed until the queue's pending copies are delivered.
+/// Deletes an unused queue. Since no user asked for the deletion, it is postponed until the queue's
+/// pending copies are delivered.
 fn delete_unused<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,

@@ -1,7 +1,8 @@
-//! Decides the partition count by which a namespace's local KV keys are placed. Only queues with that count may use the keys.
+//! Decides the partition count by which a namespace's local KV keys are placed. Only queues with
+//! that count may use the keys.
 //!
-//! Since version 7, a Kafka topic without native workers determines the count only until another queue is
-//! partitioned. Each function returns how many partitions need the queue's new definition.
+//! Since version 7, a Kafka topic without native workers determines the count only until another
+//! queue is partitioned. Each function returns how many partitions need the queue's new definition.
 
 use crate::command::PartitionQueue;
 use crate::store::{Read, Store, StoreError};
@@ -11,7 +12,8 @@ use crate::versions::JOINS;
 
 const SEARCHED_QUEUES_MAX: usize = 4096;
 
-/// Updates the keys' partition count, if needed. Call before a queue's own count changes from `before` to the count in the command.
+/// Updates the keys' partition count, if needed. Call before a queue's own count changes from
+/// `before` to the count in the command.
 pub(super) fn on_partition_count<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -35,7 +37,8 @@ pub(super) fn on_partition_count<S: Store>(
     };
     // Repeating the current count with `remaps_keys` lets a queue take over the local keys.
     let takes_over = remaps_keys && before == partitions && !is_idempotent;
-    // The keys follow a topic's new count only if no other queue uses them, because a Kafka client cannot confirm that those queues lose access.
+    // The keys follow a topic's new count only if no other queue uses them, because a Kafka client
+    // cannot confirm that those queues lose access.
     let follow = remaps_keys
         && before == keys_before
         && (!is_topic || is_sole_user || row.partitioned_queues == 1);
@@ -74,7 +77,8 @@ fn has_peer_with_workers<S: Store>(
     Ok(true)
 }
 
-/// Lets a partitioned queue claim the local keys if they are unclaimed. Call after it gains a subscription for native workers.
+/// Lets a partitioned queue claim the local keys if they are unclaimed. Call after it gains a
+/// subscription for native workers.
 pub(super) fn on_worker_subscription<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,

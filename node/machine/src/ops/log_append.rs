@@ -1,5 +1,5 @@
-//! Appends batches with producer sequence numbers, and begins and ends those producers' transactions
-//! (guarantee P15).
+//! Appends batches with producer sequence numbers, and begins and ends those producers'
+//! transactions (guarantee P15).
 
 use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};

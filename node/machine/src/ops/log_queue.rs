@@ -142,7 +142,8 @@ pub(super) fn configure<S: Store>(
     compact::wake(tx, id, tx.now_ms)
 }
 
-/// Makes the offsets of a repaired partition skip ahead as its positions do, because consumer groups still hold the old offsets.
+/// Makes the offsets of a repaired partition skip ahead as its positions do, because consumer
+/// groups still hold the old offsets.
 pub(super) fn replace_lost<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<(), StoreError> {
     log::state(tx, id)?.base = tx.queue(id)?.next_position;
     if tx.version >= JOINS {

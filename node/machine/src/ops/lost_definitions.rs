@@ -1,7 +1,9 @@
 //! Recovers the definitions that partition 0 has lost, from the partitions that still have them.
 //!
 //! After a restore, partition 0 sends outdated definitions. Adopting one could delete a newer
-//! subscription or shorten a retention. So a partition that has a lost definition applies only the user's latest change to it, and returns the result. Partition 0 adopts the newest definition that is returned, and sends it to all partitions.
+//! subscription or shorten a retention. So a partition that has a lost definition applies only the
+//! user's latest change to it, and returns the result. Partition 0 adopts the newest definition
+//! that is returned, and sends it to all partitions.
 
 use quorate_simpoint::{Bug, planted};
 use quorate_terms::partitions::split;
@@ -32,13 +34,15 @@ pub(super) fn receive<S: Store>(
         None => None,
     };
     match known {
-        // Accept only an answer to the latest definition. After a later change, the other partition answers again.
+        // Accept only an answer to the latest definition. After a later change, the other partition
+        // answers again.
         Some((id, row))
             if at == Some(0) && sent.answers == row.defined && sent.known > row.known =>
         {
             let own = definitions::of(tx, id, &name)?;
             let known = sent.known;
-            // The highest origin lets this definition replace a queue whose immutable settings differ.
+            // The highest origin lets this definition replace a queue whose immutable settings
+            // differ.
             definitions::adopt(
                 tx,
                 namespace,
@@ -95,7 +99,8 @@ macro_rules! take_changed {
     )*};
 }
 
-/// Applies to a partition's own definition only the change that the user has just made in partition 0. A change that conflicts with the partition's newer settings is dropped.
+/// Applies to a partition's own definition only the change that the user has just made in
+/// partition 0. A change that conflicts with the partition's newer settings is dropped.
 fn apply_change(mut own: Definition, mut sent: Definition) -> Definition {
     let Some(before) = sent.before.take() else {
         return Definition {

@@ -31,7 +31,8 @@ pub(super) struct Messages<'a> {
     pub(super) forwarded: bool,
     /// Whether the messages were accepted earlier, so that backpressure does not apply to them.
     pub(super) is_copy: bool,
-    /// Set if the batch is a single message whose shared body is missing from `lengths` and `bytes`.
+    /// Set if the batch is a single message whose shared body is missing from `lengths` and
+    /// `bytes`.
     pub(super) link: Option<Link>,
 }
 
@@ -113,7 +114,8 @@ impl<'a> Messages<'a> {
         self.encoded_heads().map(size).collect()
     }
 
-    /// Refuses messages that have a priority if the queue has not enabled priorities, and messages without a key if the queue requires keys.
+    /// Refuses messages that have a priority if the queue has not enabled priorities, and messages
+    /// without a key if the queue requires keys.
     pub(super) fn check_attributes<S: Store>(
         &self,
         tx: &mut Tx<'_, S>,
@@ -128,7 +130,8 @@ impl<'a> Messages<'a> {
             .into());
         }
         let row = tx.queue(queue)?;
-        // A compacted log accepts a copy without a key. It is never compacted, but refusing it would block its outbox.
+        // A compacted log accepts a copy without a key. It is never compacted, but refusing it
+        // would block its outbox.
         let is_compacted = !self.is_copy && row.log.is_some_and(|log| log.compaction.is_some());
         let keys_only = row.settings.retain.latest_per_key || is_compacted;
         if keys_only && self.heads().any(|message| message.key.is_empty()) {

@@ -56,7 +56,8 @@ pub(crate) fn partition_queue<S: Store>(tx: &mut Tx<'_, S>, command: &PartitionQ
     })
 }
 
-/// Changes a queue's partition count from `before` to the count in the command, and sends the queue's definition to the partitions.
+/// Changes a queue's partition count from `before` to the count in the command, and sends the
+/// queue's definition to the partitions.
 pub(super) fn set_partition_count<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &PartitionQueue,

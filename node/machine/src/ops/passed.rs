@@ -1,14 +1,16 @@
-//! Keeps markers of how far partition 0 has received each outbox of unplaced messages: those for a queue that the sending partition lacks. Since version 7.
+//! Keeps markers of how far partition 0 has received each outbox of unplaced messages: those for a
+//! queue that the sending partition lacks. Since version 7.
 //!
-//! Such an outbox is named after its queue and outlives it, so the marker has to outlive the queue too. Otherwise
-//! a new queue of that name would get the untrimmed messages again.
+//! Such an outbox is named after its queue and outlives it, so the marker has to outlive the queue
+//! too. Otherwise a new queue of that name would get the untrimmed messages again.
 
 use crate::command::{Cargo, Relay};
 use crate::store::{Read, Store, StoreError};
 use crate::tables::{Key, QueueId, Table, key, row};
 use crate::tx::Tx;
 
-/// How many markers are examined for removal whenever one is added. Examining more than one keeps their total small.
+/// How many markers are examined for removal whenever one is added. Examining more than one keeps
+/// their total small.
 const EXAMINED: usize = 4;
 
 /// The next number expected from the command's outbox. The partition has everything below it.
@@ -39,7 +41,8 @@ pub(super) fn advance<S: Store>(
     if command.floor > known {
         tx.rows.put(&all, row::of_u64(command.floor))?;
     }
-    // Remove the markers at or below the floor. The floor still rejects their duplicates, which a deposed leader may yet send.
+    // Remove the markers at or below the floor. The floor still rejects their duplicates, which a
+    // deposed leader may yet send.
     let mut from = place.next();
     for _ in 0..if before == 0 { EXAMINED } else { 0 } {
         let Some((found, value)) = tx.rows.first(&from, &all.end())? else {
@@ -54,7 +57,8 @@ pub(super) fn advance<S: Store>(
     Ok(())
 }
 
-/// Moves the markers that version 6 stored with a queue to rows that outlive it. Call before deleting the queue.
+/// Moves the markers that version 6 stored with a queue to rows that outlive it. Call before
+/// deleting the queue.
 pub(super) fn migrate_markers<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

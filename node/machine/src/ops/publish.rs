@@ -151,7 +151,8 @@ fn check_session<S: Store>(
     Ok(known)
 }
 
-/// Reads the session's receipts for the first `known` messages of the batch. Returns their positions, and the relay numbers of any that were relayed.
+/// Reads the session's receipts for the first `known` messages of the batch. Returns their
+/// positions, and the relay numbers of any that were relayed.
 fn receipts<S: Store>(
     tx: &Tx<'_, S>,
     id: QueueId,

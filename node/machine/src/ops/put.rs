@@ -87,7 +87,8 @@ pub(super) fn write<S: Store>(
             Writer::Node(_) => check_reserve(tx.namespace(namespace)?, &counts)?,
             Writer::Client | Writer::Join { needs_quota: true } => {
                 check_growth(tx.namespace(namespace)?, &counts)?;
-                // A reopened fan-in is charged like a new key, because its final message may exceed the quota.
+                // A reopened fan-in is charged like a new key, because its final message may exceed
+                // the quota.
                 let reopens = |old: &&Value| tx.version >= JOINS && joins::reopens(put, &old.value);
                 let before = old
                     .as_ref()

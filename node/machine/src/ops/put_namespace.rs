@@ -2,7 +2,8 @@
 //!
 //! Only an empty namespace can be deleted. It leaves a tombstone, so that a later namespace of the
 //! same name does not reuse its positions, lease tokens or key versions (guarantees P2, P4). Beyond
-//! [`NAMESPACES_MAX`] tombstones, one is merged into a common floor at which every name without a tombstone starts, as `tombstone.rs` does for queues.
+//! [`NAMESPACES_MAX`] tombstones, one is merged into a common floor at which every name without a
+//! tombstone starts, as `tombstone.rs` does for queues.
 
 use bytes::Bytes;
 
@@ -108,7 +109,8 @@ pub(super) fn store_tombstone<S: Store>(
     Ok(())
 }
 
-/// Creates a namespace, and returns its id. Its positions, tokens and key versions start at `floor` or above.
+/// Creates a namespace, and returns its id. Its positions, tokens and key versions start at `floor`
+/// or above.
 pub(super) fn create<S: Store>(
     tx: &mut Tx<'_, S>,
     name: Name<'_>,
@@ -190,8 +192,8 @@ pub(super) fn delete<S: Store>(tx: &mut Tx<'_, S>, id: u32, name: Name<'_>) -> R
     if row.tombstones > 0 || has_relayed {
         tx.rows.insert(&key::garbage_namespace(id), Bytes::new())?;
     }
-    // Keep the counters of the sessions and bytes that remain. Producer sessions expire and deleted queues are swept,
-    // after which the row is empty and is deleted.
+    // Keep the counters of the sessions and bytes that remain. Producer sessions expire and deleted
+    // queues are swept, after which the row is empty and is deleted.
     let Namespace {
         producers,
         consumers,

@@ -1,9 +1,9 @@
 //! Creates, updates and deletes users.
 //!
 //! A user's revision grows with every change. A command carries the revision under which it was
-//! authorized, and is rejected if the revision has changed by the time the command is applied (`Tx::revision_of`).
-//! Permissions are therefore checked in one place, on admission, and a change takes effect exactly
-//! at its log entry.
+//! authorized, and is rejected if the revision has changed by the time the command is applied
+//! (`Tx::revision_of`). Permissions are therefore checked in one place, on admission, and a change
+//! takes effect exactly at its log entry.
 
 use super::catalogue;
 use crate::command::{PutUser, User};

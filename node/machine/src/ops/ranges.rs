@@ -123,7 +123,8 @@ impl Range {
         attempt: u32,
         settings: &Settings,
     ) -> RetryTime {
-        // A delay of 0 selects the backoff, so 1 stands for no delay. The messages are then ready at once, so that later ones cannot overtake them.
+        // A delay of 0 selects the backoff, so 1 stands for no delay. The messages are then ready
+        // at once, so that later ones cannot overtake them.
         match self.delay_ms == 1 && tx.version >= OUTBOXES {
             true => RetryTime::Now,
             false => RetryTime::At(
@@ -137,7 +138,8 @@ impl Range {
         if self.delay_ms != 0 {
             return self.delay_ms;
         }
-        // Capping the doublings is safe: the shortest initial backoff times 2^30 already exceeds the longest possible backoff.
+        // Capping the doublings is safe: the shortest initial backoff times 2^30 already exceeds
+        // the longest possible backoff.
         let doublings = attempt.saturating_sub(1).min(32);
         let full_ms = settings
             .backoff_first_ms

@@ -1,6 +1,7 @@
 //! Receives the parcels that another partition relays: each message once, and in order.
 //!
-//! The partition remembers the next number of each outbox. It stops at the first message that it cannot store; that message stays in the source's outbox.
+//! The partition remembers the next number of each outbox. It stops at the first message that it
+//! cannot store; that message stays in the source's outbox.
 
 use prost::Message as _;
 use quorate_simpoint::{Bug, planted};
@@ -38,7 +39,8 @@ pub(crate) fn relay<S: Store>(tx: &mut Tx<'_, S>, command: &Relay) -> Done {
                     onward: None,
                 });
             }
-            // Only a missing queue may skip parcels. A missing namespace may just mean that a node with an old catalogue sent them to the wrong shard.
+            // Only a missing queue may skip parcels. A missing namespace may just mean that a node
+            // with an old catalogue sent them to the wrong shard.
             Err(Stop::Refused(refusal @ Refusal::UnknownQueue(_))) => {
                 let mut taken = 0;
                 if is_by_name {
@@ -81,7 +83,8 @@ pub(crate) fn relay<S: Store>(tx: &mut Tx<'_, S>, command: &Relay) -> Done {
         .parcels
         .first()
         .is_some_and(|first| first.number < before.next);
-    // Do not make a definition wait for the answer that it caused: the answer leads to another definition, which would be stuck behind this relay.
+    // Do not make a definition wait for the answer that it caused: the answer leads to another
+    // definition, which would be stuck behind this relay.
     let sent = tx
         .sent
         .span
@@ -113,7 +116,8 @@ fn check_definition<S: Store>(
     {
         return Err(Refusal::UnknownQueue(command.queue.clone()).into());
     }
-    // Partition 0 is exempt: it lags behind another partition only after a data loss, and would never catch up.
+    // Partition 0 is exempt: it lags behind another partition only after a data loss, and would
+    // never catch up.
     let own = tx
         .queue(queue)?
         .partitioning
@@ -170,7 +174,9 @@ fn take_parcels<S: Store>(
     Ok((next, blocked))
 }
 
-/// Answers a relay to a missing queue. Skips the parcels that the queue took before it was deleted, and the copies that an exchange routed to it, since the deletion would have removed those too. The other parcels wait until the queue exists.
+/// Answers a relay to a missing queue. Skips the parcels that the queue took before it was deleted,
+/// and the copies that an exchange routed to it, since the deletion would have removed those too.
+/// The other parcels wait until the queue exists.
 fn without_queue(command: &Relay, taken: u64, refusal: Refusal) -> Done {
     let is_gone = |parcel: &&Parcel| parcel.is_routed || parcel.end() <= taken;
     let Some(last) = command.parcels.iter().take_while(is_gone).last() else {

@@ -53,8 +53,8 @@ pub(crate) fn reschedule<S: Store>(tx: &mut Tx<'_, S>, command: &Reschedule) -> 
     Ok(Reply::Done)
 }
 
-/// Returns a message's position and its delayed runs. Refuses the command unless the message is delayed in every
-/// subscription that has not finished it.
+/// Returns a message's position and its delayed runs. Refuses the command unless the message is
+/// delayed in every subscription that has not finished it.
 pub(super) fn delayed_runs<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

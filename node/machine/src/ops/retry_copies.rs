@@ -91,7 +91,9 @@ fn drain<S: Store>(
     Ok(blocked)
 }
 
-/// Returns whether a purge or deletion of the source has discarded the copies, and the current owner of their rule. That owner can stand in for a deleted one, whose copies would otherwise wait forever.
+/// Returns whether a purge or deletion of the source has discarded the copies, and the current
+/// owner of their rule. That owner can stand in for a deleted one, whose copies would otherwise
+/// wait forever.
 fn source_status<S: Store>(
     tx: &mut Tx<'_, S>,
     of: &Unsent,

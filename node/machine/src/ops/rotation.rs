@@ -20,7 +20,9 @@ pub(crate) fn avoid_partitions<S: Store>(tx: &mut Tx<'_, S>, command: AvoidParti
     Ok(Reply::Done)
 }
 
-/// Chooses the next partition in round-robin order that is neither down nor stalled, and skips the local one if `is_own_full`. Falls back to the local partition, which can refuse the messages, whereas an outbox would hold them.
+/// Chooses the next partition in round-robin order that is neither down nor stalled, and skips the
+/// local one if `is_own_full`. Falls back to the local partition, which can refuse the messages,
+/// whereas an outbox would hold them.
 pub(super) fn choose<S: Store>(
     tx: &Tx<'_, S>,
     queue: QueueId,

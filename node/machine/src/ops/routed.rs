@@ -30,7 +30,8 @@ type Routed<'t> = (&'t (String, QueueId), Vec<u32>);
 struct Batch {
     namespace: u32,
     copies: Copies,
-    /// Indexes of the messages that some queue has refused. `None` if any refusal fails the whole transaction.
+    /// Indexes of the messages that some queue has refused. `None` if any refusal fails the whole
+    /// transaction.
     rejected: Option<BTreeSet<u32>>,
 }
 
@@ -129,7 +130,9 @@ fn message_count<'a>(batches: impl IntoIterator<Item = &'a PublishTo>) -> u32 {
         .sum()
 }
 
-/// Relays a routed batch from a partition other than 0, using the routes in the command. Each queue's copies go to partition 0 in an outbox of their own, so that a full queue delays no other.
+/// Relays a routed batch from a partition other than 0, using the routes in the command. Each
+/// queue's copies go to partition 0 in an outbox of their own, so that a full queue delays no
+/// other.
 fn relay_copies<S: Store>(
     tx: &mut Tx<'_, S>,
     from: split::Sender<'_>,
@@ -284,7 +287,8 @@ impl Batch {
         Ok(positions)
     }
 
-    /// Leaves the copies for these queues to later entries. A queue that is still blocking earlier copies refuses the new ones.
+    /// Leaves the copies for these queues to later entries. A queue that is still blocking earlier
+    /// copies refuses the new ones.
     fn defer<S: Store>(
         &mut self,
         tx: &mut Tx<'_, S>,

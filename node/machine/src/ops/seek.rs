@@ -76,8 +76,8 @@ pub(crate) fn purge<S: Store>(tx: &mut Tx<'_, S>, command: &Purge) -> Done {
 }
 
 /// Returns a subscription's leased runs, which a purge keeps. Subtracts their cost from `left`, and
-/// refuses the purge if that runs out. All these leases must move to the new subscription id in this entry, because their holders may
-/// settle them at any time.
+/// refuses the purge if that runs out. All these leases must move to the new subscription id in
+/// this entry, because their holders may settle them at any time.
 fn leased_runs<S: Store>(tx: &mut Tx<'_, S>, id: SubId, left: &mut u64) -> Result<Vec<Run>, Stop> {
     let sub = *tx.sub(id)?;
     let mut found = Vec::new();
@@ -163,7 +163,8 @@ fn migrate_lease<S: Store>(
     Ok(())
 }
 
-/// Gives a subscription a new internal id, with empty delivery state from the position `start`. It keeps its permanent id (the seat) and its token counter.
+/// Gives a subscription a new internal id, with empty delivery state from the position `start`. It
+/// keeps its permanent id (the seat) and its token counter.
 fn renumber<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,

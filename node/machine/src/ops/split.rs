@@ -43,7 +43,8 @@ pub(super) struct Homes {
     rotated: Option<u32>,
 }
 
-/// Chooses each message's partition. Returns `None` if all messages stay in this one. The entry must already have read the queue.
+/// Chooses each message's partition. Returns `None` if all messages stay in this one. The entry
+/// must already have read the queue.
 pub(super) fn homes<S: Store>(
     tx: &Tx<'_, S>,
     queue: QueueId,
@@ -300,7 +301,8 @@ pub(super) fn relay_parcel<S: Store>(
     Ok(transit::push(tx, id, to, stored)?)
 }
 
-/// Relays a transaction's batch to partition 0, if the transaction runs in another partition that lacks the batch's queue.
+/// Relays a transaction's batch to partition 0, if the transaction runs in another partition that
+/// lacks the batch's queue.
 pub(super) fn relay_if_unknown<S: Store>(
     tx: &mut Tx<'_, S>,
     id: u32,

@@ -1,4 +1,5 @@
-//! Applies one step of a catalogue update to this shard's copy, and creates or deletes the namespaces that are placed in this shard.
+//! Applies one step of a catalogue update to this shard's copy, and creates or deletes the
+//! namespaces that are placed in this shard.
 
 use quorate_simpoint::{Bug, planted};
 
@@ -70,7 +71,8 @@ pub(crate) fn sync_catalogue<S: Store>(tx: &mut Tx<'_, S>, command: SyncCatalogu
     Ok(Reply::Done)
 }
 
-/// Raises the session ids to at least `from`, and returns the floor for new namespaces. Does nothing if a later recovery of this shard has already skipped those numbers.
+/// Raises the session ids to at least `from`, and returns the floor for new namespaces. Does
+/// nothing if a later recovery of this shard has already skipped those numbers.
 fn skip_lost_numbers<S: Store>(tx: &mut Tx<'_, S>, from: u64) -> Result<Ends, StoreError> {
     if from == 0 || from <= tx.numbers_from()? {
         return Ok(Ends::default());

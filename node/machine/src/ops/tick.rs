@@ -75,7 +75,9 @@ fn advance_time<S: Store>(tx: &mut Tx<'_, S>) -> Done {
     Ok(Reply::Done)
 }
 
-/// Whether garbage collection must wait for the consumers of a deleted subscription to end. Checks the active version as well as the entry's, because older entries may still follow a version raise.
+/// Whether garbage collection must wait for the consumers of a deleted subscription to end. Checks
+/// the active version as well as the entry's, because older entries may still follow a version
+/// raise.
 fn awaits_consumers<S: Store>(tx: &Tx<'_, S>) -> Result<bool, StoreError> {
     Ok(
         following::is_ending(tx)?

@@ -39,7 +39,8 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
     split::check_keys(tx, namespace, command)?;
     let begun = tx.rows.touched();
     let is_routed = command.publish.iter().any(|one| one.queue == EXCHANGES);
-    // Limit the entry's routing work here. Its cost depends on the state, so the leader cannot limit it when it fills the entry.
+    // Limit the entry's routing work here. Its cost depends on the state, so the leader cannot
+    // limit it when it fills the entry.
     if is_routed
         && tx.version >= OUTBOXES
         && tx
@@ -86,7 +87,8 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
             joins::apply(tx, namespace, command, index, &mut done)?;
             bounds.check(tx)?;
         }
-        // Repeat the deletions: the joins may have completed a fan-in or event that was still open, and so was kept, the first time.
+        // Repeat the deletions: the joins may have completed a fan-in or event that was still open,
+        // and so was kept, the first time.
         for put in command
             .put
             .iter()
@@ -204,7 +206,8 @@ fn take_parked<S: Store>(
     Ok(())
 }
 
-/// Publishes a batch to its queue, or, if it names none, to the queues that its messages are routed to.
+/// Publishes a batch to its queue, or, if it names none, to the queues that its messages are routed
+/// to.
 fn publish_to<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &Transact,

@@ -146,8 +146,8 @@ fn store_job<S: Store>(tx: &mut Tx<'_, S>, id: u64, job: &Job) -> Result<(), Sto
     tx.put_message(&key::job(id), &job)
 }
 
-/// Advances a job within the work budget. It always makes some progress if the job's rate allows. Returns true if
-/// the job is complete.
+/// Advances a job within the work budget. It always makes some progress if the job's rate allows.
+/// Returns true if the job is complete.
 fn step<S: Store>(tx: &mut Tx<'_, S>, job: &mut Job) -> Result<bool, StoreError> {
     let id = sub_of(job);
     tx.touch(id);
@@ -207,7 +207,8 @@ fn step_runs<S: Store>(
     // Redriven messages may have been parked again, and merged with runs beyond the job's end.
     let Some(run) = run.filter(|run| run.first.max(next) < job.end) else {
         job.lane = Some(0);
-        // Record the rest of the range as done, so the job ignores messages that are parked there later.
+        // Record the rest of the range as done, so the job ignores messages that are parked there
+        // later.
         if next < job.end {
             tx.record_step(Kind::Unparked, id, next, job.end);
         }

@@ -67,7 +67,8 @@ pub fn namespace_floor(store: &impl Read, name: &str) -> Result<Floor, ReadError
     Ok(former.or(all.floor).unwrap_or_default().into())
 }
 
-/// Reads the whole catalogue. Its records are a mix of two revisions unless [`Progress::is_whole`] is true.
+/// Reads the whole catalogue. Its records are a mix of two revisions unless [`Progress::is_whole`]
+/// is true.
 pub fn catalogue(store: &impl Read) -> Result<Catalogue, StoreError> {
     let user = |key: &[u8], row::User { id, revision, user }| {
         Ok(UserCopy {

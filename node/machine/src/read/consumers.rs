@@ -65,7 +65,8 @@ pub fn consumer(store: &impl Read, consumer: u64) -> Result<Option<ConsumerInfo>
     Ok(rows::current_sub(store, &row)?.map(|sub| info(consumer, sub, row)))
 }
 
-/// The consumers of a subscription, sorted by when they first attached. With order `total`, the first consumer gets all messages. Refused if there is no such subscription.
+/// The consumers of a subscription, sorted by when they first attached. With order `total`, the
+/// first consumer gets all messages. Refused if there is no such subscription.
 pub fn consumers_of(
     store: &impl Read,
     namespace: &str,

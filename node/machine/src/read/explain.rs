@@ -32,7 +32,8 @@ pub enum Obstacle {
         /// When it times out; 0: never.
         until_ms: u64,
     },
-    /// Steps of fan-ins or events relayed from other partitions were rejected because they did not match their records.
+    /// Steps of fan-ins or events relayed from other partitions were rejected because they did not
+    /// match their records.
     StepRejected {
         /// The KV key of the last rejected step's record.
         name: String,
@@ -105,7 +106,8 @@ pub enum Obstacle {
         /// How many.
         messages: u64,
     },
-    /// Consumers died while holding these messages. Each message must now be delivered alone to an idle consumer, and no consumer is idle.
+    /// Consumers died while holding these messages. Each message must now be delivered alone to an
+    /// idle consumer, and no consumer is idle.
     Alone {
         /// The position of the first such message.
         position: u64,
@@ -176,8 +178,8 @@ pub enum Obstacle {
 }
 
 /// A subscription's obstacles, most serious first, and its statistics. Examines at most 100 keys
-/// and consumers. The list is empty only while deliveries are waiting for a later log entry to assign them.
-/// Refused if there is no such subscription.
+/// and consumers. The list is empty only while deliveries are waiting for a later log entry to
+/// assign them. Refused if there is no such subscription.
 pub fn explain(
     store: &impl Read,
     namespace: &str,

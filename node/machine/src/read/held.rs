@@ -14,7 +14,8 @@ use crate::tables::row::{self, Consumer};
 pub struct Held {
     /// Whether there is such a session.
     pub is_session: bool,
-    /// The leases in the order in which they were granted, which is mostly by priority and then by position.
+    /// The leases in the order in which they were granted, which is mostly by priority and then by
+    /// position.
     pub leases: Vec<Lease>,
     /// Leases with this token or a later one were assigned after this read. Earlier ones are in
     /// `leases`, or no longer held.
@@ -31,7 +32,8 @@ impl Held {
     }
 }
 
-/// The leases that `consumer` holds; empty if there is no such session. Fails only if the store does.
+/// The leases that `consumer` holds; empty if there is no such session. Fails only if the store
+/// does.
 pub fn held(store: &impl Read, consumer: u64) -> Result<Held, StoreError> {
     let Some(row) = row::get::<Consumer>(store, &key::consumer(consumer))? else {
         return Ok(Held::default());

@@ -1,4 +1,5 @@
-//! Reads the records of fan-ins and events: where they are, whether a step would be accepted, and which fan-ins are stalled.
+//! Reads the records of fan-ins and events: where they are, whether a step would be accepted, and
+//! which fan-ins are stalled.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -68,7 +69,10 @@ pub fn step_outboxes(store: &impl Read, namespace: &str) -> Result<Vec<Outbound>
     Ok(found)
 }
 
-/// Refuses a step that this partition would refuse if the step's transaction ran here. A full queue does not cause a refusal, because a relayed step's message can wait for space. The message needs only the fields that decide whether its queue accepts it. If `removes` is set, the check assumes that the transaction deletes the join's record first.
+/// Refuses a step that this partition would refuse if the step's transaction ran here. A full queue
+/// does not cause a refusal, because a relayed step's message can wait for space. The message needs
+/// only the fields that decide whether its queue accepts it. If `removes` is set, the check assumes
+/// that the transaction deletes the join's record first.
 pub fn check_join(store: &impl Read, namespace: &str, join: &Join) -> Result<(), ReadError> {
     crate::validate::join(&Join {
         removes: false,
@@ -93,7 +97,8 @@ pub fn check_join(store: &impl Read, namespace: &str, join: &Join) -> Result<(),
         }
     }
     if record.is_none() || join.kind() == JoinKind::Timeout {
-        // Do not count pinned bytes: messages in transit may be waiting for this step's acknowledgement, and their source partitions already limit them.
+        // Do not count pinned bytes: messages in transit may be waiting for this step's
+        // acknowledgement, and their source partitions already limit them.
         let holds = Namespace {
             pinned_bytes: 0,
             ..quotas::holds(store, id)?
@@ -102,7 +107,8 @@ pub fn check_join(store: &impl Read, namespace: &str, join: &Join) -> Result<(),
     }
     let publishes = match (join.kind(), record.as_ref()) {
         (JoinKind::Signal, _) => false,
-        // Any child may turn out to be the last and publish, because other children may be in transit.
+        // Any child may turn out to be the last and publish, because other children may be in
+        // transit.
         (JoinKind::Child, record) => {
             record.is_none_or(|it| it.open_children().is_some())
                 || lookup::whole_queue(store, namespace, &join.queue).is_ok()
@@ -122,7 +128,9 @@ pub fn check_join(store: &impl Read, namespace: &str, join: &Join) -> Result<(),
     Ok(())
 }
 
-/// Refuses a step if too many messages for its queue are waiting to be relayed. The source partition keeps each step until the step's message has arrived. All queues share one outbox for steps, so a single full queue must not be able to fill it.
+/// Refuses a step if too many messages for its queue are waiting to be relayed. The source
+/// partition keeps each step until the step's message has arrived. All queues share one outbox for
+/// steps, so a single full queue must not be able to fill it.
 fn check_backlog(store: &impl Read, namespace: &str, queue: &str) -> Result<(), ReadError> {
     for outbox in outboxes(store, Some(namespace))?
         .into_iter()
@@ -165,7 +173,9 @@ pub fn is_crowded_with_joins(store: &impl Read, namespace: &str) -> Result<bool,
     Ok(exceeds_share(outbox.messages, outbox.bytes))
 }
 
-/// For each given queue and message key, finds the last step that this partition is still relaying whose message has that queue and key. `messages` is consumed only if the partition is relaying any steps.
+/// For each given queue and message key, finds the last step that this partition is still relaying
+/// whose message has that queue and key. `messages` is consumed only if the partition is relaying
+/// any steps.
 pub fn joins_ahead<'a>(
     store: &impl Read,
     namespace: &str,
@@ -204,7 +214,8 @@ pub enum Earlier {
     Steps,
 }
 
-/// Finds the outbox's last parcel within `numbers` that is for the join `key` and of a kind that `earlier` selects. Returns the parcel's number.
+/// Finds the outbox's last parcel within `numbers` that is for the join `key` and of a kind that
+/// `earlier` selects. Returns the parcel's number.
 pub fn last_of_name(
     store: &impl Read,
     outbox: &[u8],
@@ -238,7 +249,8 @@ fn last_tagged(
     last.map(|(place, _)| key::last_u64(&place)).transpose()
 }
 
-/// Whether a step could still complete the join under `key`, because the join lacks a child, its signal or its waiter.
+/// Whether a step could still complete the join under `key`, because the join lacks a child, its
+/// signal or its waiter.
 pub fn awaits_step(store: &impl Read, namespace: &str, key: &str) -> Result<bool, ReadError> {
     let id = lookup::namespace(store, namespace)?;
     let Ok(key) = KvKey::of(key) else {
@@ -249,7 +261,8 @@ pub fn awaits_step(store: &impl Read, namespace: &str, key: &str) -> Result<bool
         Found::Record(record) => return Ok(record.is_open()),
         _ => return Ok(false),
     };
-    // Check the timer's message too, because the record does not change when the timer fires or is cancelled.
+    // Check the timer's message too, because the record does not change when the timer fires or is
+    // cancelled.
     let Some(timer) = then.timer else {
         return Ok(false);
     };
@@ -266,14 +279,15 @@ pub fn awaits_step(store: &impl Read, namespace: &str, key: &str) -> Result<bool
     Ok(false)
 }
 
-/// Whether the namespace had partitioned queues before version 7, and so may have join records in any
-/// partition.
+/// Whether the namespace had partitioned queues before version 7, and so may have join records in
+/// any partition.
 pub fn may_have_old_joins(store: &impl Read, namespace: &str) -> Result<bool, ReadError> {
     let row = quotas::holds(store, lookup::namespace(store, namespace)?)?;
     Ok(row.partitioned_queues > 0 && !row.is_partitioned_since_joins)
 }
 
-/// A queue's obstacles from joins: the first few incomplete fan-ins that it waits for, and the last rejected step that was relayed for it.
+/// A queue's obstacles from joins: the first few incomplete fan-ins that it waits for, and the last
+/// rejected step that was relayed for it.
 pub(super) fn obstacles(
     store: &impl Read,
     namespace: u32,

@@ -28,7 +28,8 @@ pub use crate::tables::row::LogBounds;
 pub struct LogInfo {
     /// Its name.
     pub name: String,
-    /// An id that distinguishes this queue from earlier and later queues of the same name. It is the same in all partitions.
+    /// An id that distinguishes this queue from earlier and later queues of the same name. It is
+    /// the same in all partitions.
     pub origin: u64,
     /// The number of partitions, at least 1.
     pub partitions: u32,
@@ -171,7 +172,8 @@ fn bounds(store: &impl Read, id: QueueId, row: &Queue) -> Result<LogBounds, Stor
     })
 }
 
-/// The size of a log queue, counted from its first readable offset. Compacted and aborted messages still count.
+/// The size of a log queue, counted from its first readable offset. Compacted and aborted messages
+/// still count.
 pub(super) fn size(store: &impl Read, id: QueueId, row: &Queue) -> Result<Stat, StoreError> {
     let LogBounds { base, start, .. } = row.log_bounds(0);
     let last_position = row.next_position - 1;
@@ -206,7 +208,8 @@ pub fn log_bytes(store: &impl Read, namespace: &str, queue: &str) -> Result<u64,
         + size.map_or(0, |size| size.kept / log::size::BYTE))
 }
 
-/// A subscription's settings, and two numbers that distinguish it from all other subscriptions that have had the same name.
+/// A subscription's settings, and two numbers that distinguish it from all other subscriptions that
+/// have had the same name.
 pub fn sub_identity(
     store: &impl Read,
     namespace: &str,
@@ -339,8 +342,8 @@ impl RecordsBuilder {
     }
 }
 
-/// Returns an offset such that all earlier messages have event times before `time_ms`. Ordinary queues use the publish
-/// time.
+/// Returns an offset such that all earlier messages have event times before `time_ms`. Ordinary
+/// queues use the publish time.
 pub fn offset_at(
     store: &impl Read,
     namespace: &str,
@@ -367,7 +370,8 @@ pub fn offset_at(
     Ok(low - base)
 }
 
-/// Lists up to [`PAGE_MAX`] of a partition's producers, starting after the producer id and owner in `after`.
+/// Lists up to [`PAGE_MAX`] of a partition's producers, starting after the producer id and owner in
+/// `after`.
 pub fn appenders(
     store: &impl Read,
     namespace: &str,

@@ -37,7 +37,8 @@ pub struct Stored {
 pub struct Page {
     /// The queue's id, as in [`Applied::queues`](crate::Applied::queues).
     pub queue: u64,
-    /// The messages, in order of position. If the queue retains the latest message of each key, superseded messages are omitted.
+    /// The messages, in order of position. If the queue retains the latest message of each key,
+    /// superseded messages are omitted.
     pub messages: Vec<Stored>,
     /// The ranges of positions between `from` and `next` that are no longer stored, ascending and
     /// half-open. Superseded messages are not listed, as far as they can be distinguished from
@@ -89,7 +90,8 @@ pub fn messages(
         }
     };
     if from > end && from <= numbers_from(store)? {
-        // The reader is past the end because messages that it had read were later lost. Return an empty page until new messages arrive.
+        // The reader is past the end because messages that it had read were later lost. Return an
+        // empty page until new messages arrive.
         return Ok(Page {
             queue: id.queue,
             messages: Vec::new(),

@@ -97,7 +97,8 @@ pub fn active_version(store: &impl Read) -> Result<u32, StoreError> {
     crate::versions::active(store)
 }
 
-/// How many times the cluster continued after losing its majority, and any data that only the lost members had. Fails only if the store does.
+/// How many times the cluster continued after losing its majority, and any data that only the lost
+/// members had. Fails only if the store does.
 pub fn data_loss_epoch(store: &impl Read) -> Result<u64, StoreError> {
     let ids: Option<Ids> = row::get(store, &key::ids())?;
     Ok(ids.unwrap_or_default().data_loss_epoch)

@@ -4,10 +4,12 @@ use crate::store::{Read, StoreError};
 use crate::tables::row::{self, Ends, Ids, Namespace, Namespaces, Queue, Sub};
 use crate::tables::{Table, key, time};
 
-/// Numbering resumes at the Unix time in microseconds. This is above the numbers of every earlier epoch, even an epoch unknown to this state, unless that epoch issued a million numbers per second throughout. JSON
-/// and databases represent such numbers exactly until the year 2255.
+/// Numbering resumes at the Unix time in microseconds. This is above the numbers of every earlier
+/// epoch, even an epoch unknown to this state, unless that epoch issued a million numbers per
+/// second throughout. JSON and databases represent such numbers exactly until the year 2255.
 pub const NUMBERS_PER_MS: u64 = 1000;
-/// How many numbers to skip if the clock cannot be used: as many as a queue uses in eleven days at 100,000 messages per second.
+/// How many numbers to skip if the clock cannot be used: as many as a queue uses in eleven days at
+/// 100,000 messages per second.
 const LOST_MAX: u64 = 100_000_000_000;
 
 /// The value for [`BeginEpoch`](crate::command::BeginEpoch) if only this state survives: it is

@@ -13,7 +13,8 @@ use crate::store::{Read, StoreError};
 use crate::tables::row::{self, Relayed, StoredParcel, Via};
 use crate::tables::{Key, key};
 
-/// Lists the first number of each of an outbox's parcels in a range, up to as many as fit in one [`onward`] query. Runs in the source partition.
+/// Lists the first number of each of an outbox's parcels in a range, up to as many as fit in one
+/// [`onward`] query. Runs in the source partition.
 pub fn parcel_numbers(
     store: &impl Read,
     outbox: &[u8],
@@ -46,7 +47,8 @@ pub fn first_parcel(
     first.map(|(order, _)| key::last_u64(&order)).transpose()
 }
 
-/// The source partition and number of the relayed parcel from which the parcel `number` was created.
+/// The source partition and number of the relayed parcel from which the parcel `number` was
+/// created.
 pub fn made_of(store: &impl Read, number: u64) -> Result<Option<(u32, u64)>, StoreError> {
     let stored = row::get::<StoredParcel>(store, &key::parcel(number))?;
     Ok(stored
@@ -63,7 +65,8 @@ pub struct Onward {
     pub span: Span,
 }
 
-/// Finds which of the given parcels from `outbox` have messages that are still in transit to further partitions. Runs in the target partition.
+/// Finds which of the given parcels from `outbox` have messages that are still in transit to
+/// further partitions. Runs in the target partition.
 pub fn onward(
     store: &impl Read,
     outbox: &Relay,
@@ -91,7 +94,8 @@ pub fn onward(
     Ok(found)
 }
 
-/// The outbox's progress marker from before version 7, if messages that were passed on from that outbox are still in transit.
+/// The outbox's progress marker from before version 7, if messages that were passed on from that
+/// outbox are still in transit.
 fn legacy_marker(
     store: &impl Read,
     namespace: u32,
@@ -108,7 +112,8 @@ fn legacy_marker(
     let Some(span) = marker.and_then(|marker| marker.onward) else {
         return Ok(None);
     };
-    // If the source is in this shard too, the span may include the source's own parcels. Those are waiting for this answer, so ignore them.
+    // If the source is in this shard too, the span may include the source's own parcels. Those are
+    // waiting for this answer, so ignore them.
     for placed in outboxes(store, Some(&outbox.namespace))?
         .iter()
         .filter(|it| it.queue == outbox.queue)

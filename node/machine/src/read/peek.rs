@@ -41,7 +41,8 @@ pub struct Peeked {
     pub state: State,
     /// Whether the message is parked only because an earlier message of its key is parked.
     pub with_key: bool,
-    /// Failures so far, plus one; 0 if the message is done, since the count is then no longer stored.
+    /// Failures so far, plus one; 0 if the message is done, since the count is then no longer
+    /// stored.
     pub attempt: u32,
     /// When it was published, by replicated time.
     pub published_at_ms: u64,
@@ -65,10 +66,11 @@ struct Stretch {
     state: State,
 }
 
-/// Reads messages from position `from` (0: the oldest) that are in `state`, or all unfinished messages if `state` is `None`.
-/// Returns at most `count` (0 means 20, more than 1000 mean 1000), and the position to continue
-/// from, which is 0 at the end of the queue. A call reads at most [`PEEK_ROWS_MAX`] rows and
-/// [`PEEK_BYTES_MAX`] bytes, so a page may be short. Refused if there is no such subscription.
+/// Reads messages from position `from` (0: the oldest) that are in `state`, or all unfinished
+/// messages if `state` is `None`. Returns at most `count` (0 means 20, more than 1000 mean 1000),
+/// and the position to continue from, which is 0 at the end of the queue. A call reads at most
+/// [`PEEK_ROWS_MAX`] rows and [`PEEK_BYTES_MAX`] bytes, so a page may be short. Refused if there is
+/// no such subscription.
 pub fn peek(
     store: &impl Read,
     namespace: &str,
@@ -149,7 +151,8 @@ pub(super) fn unfinished(
         .transpose()
 }
 
-/// The longest range of messages that starts at `at` and shares one state. `at` must be below `tail`.
+/// The longest range of messages that starts at `at` and shares one state. `at` must be below
+/// `tail`.
 fn stretch_at(
     store: &impl Read,
     id: SubId,
@@ -247,7 +250,8 @@ impl Page {
         Ok(None)
     }
 
-    /// Loads the chunk that holds `position` into `self.chunk`. Returns false if the chunk was deleted.
+    /// Loads the chunk that holds `position` into `self.chunk`. Returns false if the chunk was
+    /// deleted.
     fn load(&mut self, store: &impl Read, position: u64) -> Result<bool, StoreError> {
         if self
             .chunk

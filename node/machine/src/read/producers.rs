@@ -79,7 +79,8 @@ pub fn producers(
     Ok((found, false))
 }
 
-/// The result of a session's transaction, if its receipt is still stored. Fails only if the store does.
+/// The result of a session's transaction, if its receipt is still stored. Fails only if the store
+/// does.
 pub fn receipt(
     store: &impl Read,
     producer: u64,

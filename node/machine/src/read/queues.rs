@@ -29,9 +29,11 @@ pub struct QueueInfo {
     pub revision: u64,
     /// Patterns of the subjects that are routed to it.
     pub routes: Vec<String>,
-    /// Statistics of its `default` subscription, unless that was deleted. A log queue without that subscription reports its own size.
+    /// Statistics of its `default` subscription, unless that was deleted. A log queue without that
+    /// subscription reports its own size.
     pub stat: Option<Stat>,
-    /// The number of partitions; 0 if the queue is not partitioned. For a partitioned queue, `stat` is set only if the request names a partition.
+    /// The number of partitions; 0 if the queue is not partitioned. For a partitioned queue, `stat`
+    /// is set only if the request names a partition.
     pub partitions: u32,
     /// Whether it is a log queue.
     pub is_log: bool,
@@ -106,7 +108,8 @@ pub(super) fn page<T>(
     Ok((found, false))
 }
 
-/// Looks up the names of a lease's namespace and queue by their ids; `None` if the queue was deleted. This scans all the names.
+/// Looks up the names of a lease's namespace and queue by their ids; `None` if the queue was
+/// deleted. This scans all the names.
 pub fn queue_names(
     store: &impl Read,
     namespace: u32,

@@ -106,7 +106,8 @@ pub fn routing(
     })
 }
 
-/// A store wrapper that discards writes, so that a query can reuse the routing code that applies entries. The only write in that code is the replicated time.
+/// A store wrapper that discards writes, so that a query can reuse the routing code that applies
+/// entries. The only write in that code is the replicated time.
 struct ReadOnly<'a, R>(&'a R);
 
 impl<R: Read> Read for ReadOnly<'_, R> {

@@ -30,7 +30,8 @@ pub(super) fn sub_row(store: &impl Read, id: SubId) -> Result<Sub, StoreError> {
     row::get(store, &key::sub(id))?.ok_or_else(|| StoreError(format!("{id:?} has no record")))
 }
 
-/// The current id of a consumer's subscription; `None` if the subscription was deleted, in which case the consumer is about to end.
+/// The current id of a consumer's subscription; `None` if the subscription was deleted, in which
+/// case the consumer is about to end.
 pub(super) fn current_sub(
     store: &impl Read,
     consumer: &Consumer,
@@ -46,7 +47,8 @@ pub(super) fn current_sub(
         .map(|sub| SubId { sub, ..seat }))
 }
 
-/// The key at which a listing continues after the name `after`, or the first key of the listing if `after` is empty.
+/// The key at which a listing continues after the name `after`, or the first key of the listing if
+/// `after` is empty.
 pub(super) fn key_after(all: &Key, after: &str, bytes_max: usize) -> Result<Key, Refusal> {
     let problem = || Problem::Over {
         found: after.len() as u64,

@@ -47,7 +47,8 @@ pub struct Stat {
     /// Positions that a new or moved subscription has not scanned yet. Not included in the counts
     /// above.
     pub unseen: u64,
-    /// Copies that are waiting for their target queues, summed over all subscriptions of the queue. Not included in the counts above.
+    /// Copies that are waiting for their target queues, summed over all subscriptions of the queue.
+    /// Not included in the counts above.
     pub pending_copies: u64,
 }
 
@@ -62,7 +63,8 @@ impl Stat {
     }
 }
 
-/// Computes a subscription's statistics; an empty name means `default`. Refused if it does not exist.
+/// Computes a subscription's statistics; an empty name means `default`. Refused if it does not
+/// exist.
 pub fn stat(store: &impl Read, namespace: &str, queue: &str, sub: &str) -> Result<Stat, ReadError> {
     let (id, queue, sub) = find(store, namespace, queue, sub)?;
     Ok(count(store, id, &queue, &sub)?)
@@ -120,7 +122,9 @@ pub(super) fn count(
     })
 }
 
-/// How many of `bytes` compression saves, for messages between position `first` in `chunk` and the end of the queue. The result uses the average compression ratio of that range, so it is an estimate if the messages have gaps.
+/// How many of `bytes` compression saves, for messages between position `first` in `chunk` and the
+/// end of the queue. The result uses the average compression ratio of that range, so it is an
+/// estimate if the messages have gaps.
 pub(super) fn saved_bytes(queue: &Queue, chunk: &Chunk, first: u64, bytes: u64) -> u64 {
     let all = queue
         .bytes_published

@@ -45,8 +45,8 @@ pub fn sub_options(
     Ok(row::get(store, &key::sub_options(id))?.unwrap_or_default())
 }
 
-/// The status of the latest message with this id. `None` if no unfinished message has the id and no status is kept for it. Refused if there is no
-/// such subscription.
+/// The status of the latest message with this id. `None` if no unfinished message has the id and no
+/// status is kept for it. Refused if there is no such subscription.
 pub fn status(
     store: &impl Read,
     namespace: &str,
@@ -112,7 +112,10 @@ fn of_row(kept: row::Status) -> Status {
     }
 }
 
-/// Like [`status`], but adjusted for clients if the message waits for an event. A waiter whose message is in transit to another partition is reported as delayed instead of cancelled. Once that message arrives, the waiter is unknown in this partition. A waiter without a timer is reported at position 0.
+/// Like [`status`], but adjusted for clients if the message waits for an event. A waiter whose
+/// message is in transit to another partition is reported as delayed instead of cancelled. Once
+/// that message arrives, the waiter is unknown in this partition. A waiter without a timer is
+/// reported at position 0.
 pub fn current_status(
     store: &impl Read,
     namespace: &str,

@@ -15,7 +15,8 @@ pub struct QueueSummary {
     pub name: String,
     /// Sorted by name.
     pub subs: Vec<SubSummary>,
-    /// The number of partitions; 0 if the queue is not partitioned. The statistics cover only one partition.
+    /// The number of partitions; 0 if the queue is not partitioned. The statistics cover only one
+    /// partition.
     pub partitions: u32,
 }
 

@@ -80,7 +80,8 @@ pub fn exchanges(
     Ok((found.into_iter().take(PAGE_MAX as usize).collect(), more))
 }
 
-/// A page of bindings in no particular order, and the cursor of the next page, which is empty after the last page.
+/// A page of bindings in no particular order, and the cursor of the next page, which is empty after
+/// the last page.
 pub fn bindings(
     store: &impl Read,
     namespace: &str,
@@ -90,7 +91,8 @@ pub fn bindings(
     page(store, namespace, which, cursor, |_| Ok(true))
 }
 
-/// Like [`bindings`], but lists only the bindings that are stopped because none of their owners has the required permissions. A page may be empty.
+/// Like [`bindings`], but lists only the bindings that are stopped because none of their owners has
+/// the required permissions. A page may be empty.
 pub fn stopped_bindings(
     store: &impl Read,
     namespace: &str,
@@ -103,7 +105,8 @@ pub fn stopped_bindings(
     })
 }
 
-/// Whether any queue has yet to get its copies of the publish identified by [`Transacted::fan_out`](crate::reply::Transacted). Copies that wait for space in their queue do
+/// Whether any queue has yet to get its copies of the publish identified by
+/// [`Transacted::fan_out`](crate::reply::Transacted). Copies that wait for space in their queue do
 /// not count.
 pub fn is_fanning_out(store: &impl Read, namespace: &str, fan_out: u64) -> Result<bool, ReadError> {
     let backlog = ops::backlog(store, lookup::namespace(store, namespace)?)?;

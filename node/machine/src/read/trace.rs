@@ -28,8 +28,8 @@ pub struct TraceEvent {
     pub time_ms: u64,
     /// What happened.
     pub kind: EventKind,
-    /// The subscription in which the event happened. Empty if that subscription was deleted, or for a publish or a
-    /// purge, which affect all subscriptions.
+    /// The subscription in which the event happened. Empty if that subscription was deleted, or for
+    /// a publish or a purge, which affect all subscriptions.
     pub subscription: String,
     /// The consumer that holds or held it; 0 if the event involves no lease.
     pub consumer: u64,

@@ -150,7 +150,8 @@ fn stored_parcel(store: &impl Read, number: u64) -> Result<StoredParcel, StoreEr
         .ok_or_else(|| StoreError(format!("the parcel {number} is missing")))
 }
 
-/// Builds the command that delivers these parcels to the partition `target`, with as many of them as fit. Parcels that were already trimmed are skipped.
+/// Builds the command that delivers these parcels to the partition `target`, with as many of them
+/// as fit. Parcels that were already trimmed are skipped.
 pub fn relay(
     store: &impl Read,
     outbox: &Outbound,
@@ -216,7 +217,8 @@ fn oldest_parcel(store: &impl Read) -> Result<u64, StoreError> {
         .map_or(Ok(0), |(place, _)| key::last_u64(&place))
 }
 
-/// Finds the first parcel in `span` that is still in transit, and returns the key of its outbox. `None` if all have arrived.
+/// Finds the first parcel in `span` that is still in transit, and returns the key of its outbox.
+/// `None` if all have arrived.
 pub fn in_transit(store: &impl Read, span: Span) -> Result<Option<Bytes>, StoreError> {
     let found = store.first(&key::parcel(span.first), &key::parcel(span.last).next())?;
     found
@@ -268,7 +270,8 @@ pub fn routed_to(
         .collect())
 }
 
-/// Refuses a message if its queue is not in this partition or does not accept the message. `attributes` are the attributes of the message's batch.
+/// Refuses a message if its queue is not in this partition or does not accept the message.
+/// `attributes` are the attributes of the message's batch.
 pub fn check_target(
     store: &impl Read,
     (namespace, queue): (&str, &str),

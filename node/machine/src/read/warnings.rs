@@ -17,7 +17,8 @@ use crate::{lookup, routes, versions};
 /// The maximum number of outboxes examined for one queue's warnings.
 const OUTBOXES_MAX: usize = 100;
 
-/// A problem with a queue's forward rules, routes, topology or pending copies. A forward rule is identified by its subscription and target queue.
+/// A problem with a queue's forward rules, routes, topology or pending copies. A forward rule is
+/// identified by its subscription and target queue.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Warning {
     /// The target does not exist.
@@ -28,9 +29,11 @@ pub enum Warning {
     Cycle(String, String),
     /// The route's owner was deleted, or may not consume all its subjects.
     RouteStopped(String),
-    /// A binding from this exchange to the queue is stopped, because none of its owners has the required permissions.
+    /// A binding from this exchange to the queue is stopped, because none of its owners has the
+    /// required permissions.
     BindingStopped(String),
-    /// Dead-lettering to this exchange is stopped, because none of the rule's owners has the required permissions.
+    /// Dead-lettering to this exchange is stopped, because none of the rule's owners has the
+    /// required permissions.
     DeadLetterStopped(String),
     /// Copies are blocked. The fields are their target, their number and the reason.
     CopiesBlocked(String, u64, Blocked),
@@ -52,7 +55,8 @@ pub fn warnings(
         for to in rule.rules.queues().collect::<BTreeSet<_>>() {
             let names = (rule.subscription.clone(), to.to_owned());
             if find(store, id.namespace, to)?.is_none() {
-                // Only partition 0 warns about a missing target, because the other partitions relay such copies to it.
+                // Only partition 0 warns about a missing target, because the other partitions relay
+                // such copies to it.
                 if matches!(
                     quorate_terms::partitions::split(namespace).1,
                     None | Some(0)

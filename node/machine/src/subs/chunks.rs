@@ -59,7 +59,8 @@ pub(crate) fn collect<S: Store>(
     }
 }
 
-/// Deletes an unneeded chunk. If compaction has to index the chunk first, compaction deletes it instead.
+/// Deletes an unneeded chunk. If compaction has to index the chunk first, compaction deletes it
+/// instead.
 pub(crate) fn expire<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

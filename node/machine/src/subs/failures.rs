@@ -64,7 +64,8 @@ pub(crate) fn record<S: Store>(
     Ok(())
 }
 
-/// Counts a changed row against the byte quota. Returns false if it does not fit, instead of a refusal, because settling must work even at the quota.
+/// Counts a changed row against the byte quota. Returns false if it does not fit, instead of a
+/// refusal, because settling must work even at the quota.
 pub(crate) fn recount<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,

@@ -1,8 +1,10 @@
 //! Updates a subscription's consumers after a seek, a purge or a deletion, a few per entry.
 //!
 //! A seek or a purge gives the subscription a new internal id at once, which voids its old leases.
-//! Its consumers are listed under a second, permanent id (the "seat"). Each consumer drops its old leases and then gets messages again. Later ticks migrate the consumers that exceed the entry's work budget. The
-//! consumers of a deleted subscription are ended the same way, and are unusable meanwhile.
+//! Its consumers are listed under a second, permanent id (the "seat"). Each consumer drops its old
+//! leases and then gets messages again. Later ticks migrate the consumers that exceed the entry's
+//! work budget. The consumers of a deleted subscription are ended the same way, and are unusable
+//! meanwhile.
 
 use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};
@@ -77,7 +79,8 @@ pub(crate) fn resume<S: Store>(tx: &mut Tx<'_, S>) -> Result<bool, StoreError> {
     Ok(true)
 }
 
-/// Whether a deleted subscription still has consumers. That can be so even after [`resume`] has finished, if an unused queue expires later in the same tick.
+/// Whether a deleted subscription still has consumers. That can be so even after [`resume`] has
+/// finished, if an unused queue expires later in the same tick.
 pub(crate) fn is_ending<S: Store>(tx: &Tx<'_, S>) -> Result<bool, StoreError> {
     let all = key::all_ending();
     Ok(tx.rows.uncounted().first(&all, &all.end())?.is_some())
@@ -129,7 +132,8 @@ fn migrate_consumers<S: Store>(
     Ok(None)
 }
 
-/// Revokes a consumer's leases under the subscription's old id, within the work budget. Returns the first position that the consumer still holds.
+/// Revokes a consumer's leases under the subscription's old id, within the work budget. Returns the
+/// first position that the consumer still holds.
 fn revoke_old_leases<S: Store>(
     tx: &mut Tx<'_, S>,
     consumer: u64,

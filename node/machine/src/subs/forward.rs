@@ -141,7 +141,8 @@ pub(crate) fn removes_parked<S: Store>(
     Ok((discards || tx.sub(sub)?.dead_letters) && of(&tx.rows, sub)?.parked.is_empty())
 }
 
-/// Where copies go on the event `on`: to the forward rule's queue, or else to the dead-letter exchange.
+/// Where copies go on the event `on`: to the forward rule's queue, or else to the dead-letter
+/// exchange.
 fn rule<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -186,7 +187,8 @@ fn last_reason<S: Store>(tx: &Tx<'_, S>, sub: SubId, position: u64) -> Result<St
         .map_or_else(String::new, |failure| failure.reason.clone()))
 }
 
-/// Deletes the body of a deleted chunk. The deletion is postponed while any messages wait to be forwarded, because the body may contain them.
+/// Deletes the body of a deleted chunk. The deletion is postponed while any messages wait to be
+/// forwarded, because the body may contain them.
 pub(crate) fn delete_body<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

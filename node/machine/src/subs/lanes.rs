@@ -6,7 +6,9 @@
 //! is leased or parked, none of its messages is offered. Waiting messages therefore cost only their
 //! own rows on disk.
 //!
-//! Since version 3, if a key allows only one lease at a time, leasing the offered message does not update the lane, which would offer nothing else anyway. The lease is added to the lane later, and only if an operation needs it there.
+//! Since version 3, if a key allows only one lease at a time, leasing the offered message does not
+//! update the lane, which would offer nothing else anyway. The lease is added to the lane later,
+//! and only if an operation needs it there.
 //!
 //! Code that changes a lane must finish by calling [`advance`], which offers the next eligible
 //! message.
@@ -158,7 +160,8 @@ pub(crate) fn end_backoff<S: Store>(
     advance(tx, id)
 }
 
-/// Records a lease in its lane. The message is either the offered one, or the next one for the consumer that already holds the key.
+/// Records a lease in its lane. The message is either the offered one, or the next one for the
+/// consumer that already holds the key.
 pub(crate) fn record_lease<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,
@@ -262,7 +265,8 @@ fn withdraw_offer<S: Store>(
     )
 }
 
-/// If the offered message's `state` is leased, moves it to the lane's leases. Returns whether it did.
+/// If the offered message's `state` is leased, moves it to the lane's leases. Returns whether it
+/// did.
 pub(crate) fn list_lease(lane: &mut row::Lane, state: State) -> bool {
     let State::Leased { consumer, .. } = state else {
         return false;

@@ -13,7 +13,8 @@ use crate::tx::Tx;
 use crate::work::WHOLE_SUBSCRIPTION;
 
 const NS_PER_MS: u64 = 1_000_000;
-/// The minimum wait before an empty bucket is refilled, so that a high rate needs few ticks. The wait is shorter if half of the burst refills sooner.
+/// The minimum wait before an empty bucket is refilled, so that a high rate needs few ticks. The
+/// wait is shorter if half of the burst refills sooner.
 const REFILL_MS: u64 = 10;
 
 /// The limit that a tenant has reached.
@@ -200,7 +201,8 @@ pub(super) fn refresh<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
         if next == tenant.next {
             continue;
         }
-        // The old index row may belong to another tenant by now, if the `limit_per` header has changed.
+        // The old index row may belong to another tenant by now, if the `limit_per` header has
+        // changed.
         let old = key::unthrottled(id, &tenant.next);
         if !tenant.next.is_empty() && row::get_u64(&tx.rows, &old)? == Some(number) {
             tx.rows.delete(&old)?;

@@ -3,7 +3,9 @@
 //! tracks their states and [`lanes`] the per-key order. [`capacity`] and [`retain`] decide what
 //! must be dropped, and [`sweep`] enforces retention. [`chunks`] are deleted when no subscription
 //! needs them. [`skip`] skips positions after data loss. [`trace`] records message events if the
-//! queue enables it, and [`forward`] collects the messages to forward. If a subscription has rate or concurrency [`limits`], [`throttle`] leases its messages instead. [`status`] keeps outcomes by id.
+//! queue enables it, and [`forward`] collects the messages to forward. If a subscription has rate
+//! or concurrency [`limits`], [`throttle`] leases its messages instead. [`status`] keeps outcomes
+//! by id.
 
 pub(crate) mod assign;
 pub(crate) mod capacity;

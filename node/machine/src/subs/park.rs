@@ -102,7 +102,8 @@ fn take<S: Store>(
     Ok(part)
 }
 
-/// Makes parked messages ready again, and unparks their keys. Returns how many messages are no longer parked.
+/// Makes parked messages ready again, and unparks their keys. Returns how many messages are no
+/// longer parked.
 pub(crate) fn redrive<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,

@@ -25,7 +25,8 @@ const CONSUMERS_COUNTED: usize = 64;
 /// The maximum runs that are searched for the oldest ready message of an ordered subscription.
 const RUNS_SEARCHED: usize = 1024;
 
-/// A queue's limits on ready messages and their bytes, if it has any and its overflow policy is `on_full`.
+/// A queue's limits on ready messages and their bytes, if it has any and its overflow policy is
+/// `on_full`.
 fn limits(queue: &Queue, on_full: OnFull) -> Option<(u64, u64)> {
     let ready = queue
         .ready_limit
@@ -64,7 +65,8 @@ pub(crate) fn record_sizes<S: Store>(
     )
 }
 
-// The next two functions charge no reads to the work budget for a queue without stored sizes, because entries of earlier versions made no such reads.
+// The next two functions charge no reads to the work budget for a queue without stored sizes,
+// because entries of earlier versions made no such reads.
 
 pub(crate) fn remove_sizes<S: Store>(
     tx: &mut Tx<'_, S>,
@@ -130,7 +132,8 @@ fn free_credit<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<u64, StoreErro
     Ok(free)
 }
 
-/// Refuses messages with bodies of these sizes, if the queue rejects when full and one of them would not fit.
+/// Refuses messages with bodies of these sizes, if the queue rejects when full and one of them
+/// would not fit.
 pub(crate) fn check_capacity<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -213,7 +216,8 @@ pub(crate) fn mark<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Whether a single active consumer has given up its credit while another waits. The active one is about to detach, and the standby will take the messages that it has requeued.
+/// Whether a single active consumer has given up its credit while another waits. The active one is
+/// about to detach, and the standby will take the messages that it has requeued.
 fn is_handing_over<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<bool, StoreError> {
     let sub = *tx.sub(id)?;
     let all = key::of_sub(
@@ -256,7 +260,8 @@ pub(crate) fn trim_marked<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError
 }
 
 /// Drops ready messages while the subscription is over its limit: `at_least` regardless of the
-/// budget, then more until the entry has touched `until` rows. Returns how many it dropped, and whether the subscription is now within its limit.
+/// budget, then more until the entry has touched `until` rows. Returns how many it dropped, and
+/// whether the subscription is now within its limit.
 fn trim<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -282,7 +287,8 @@ fn trim<S: Store>(
     Ok((dropped, true))
 }
 
-/// If the subscription is over its limit, returns the run to drop from first and the minimum number of messages to drop.
+/// If the subscription is over its limit, returns the run to drop from first and the minimum number
+/// of messages to drop.
 fn surplus<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<Option<(Run, u64)>, StoreError> {
     let Some((max_length, max_bytes)) = limits(tx.queue(id.queue)?, OnFull::DropOldest) else {
         return Ok(None);
@@ -304,7 +310,8 @@ fn head<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<Option<Run>, StoreErr
     let is_ready = |run: &Run| matches!(run.state, State::Ready | State::Waiting);
     if sub.returned + sub.queued > 0 {
         let mut from = 0;
-        // Rate and concurrency limits move ready runs out of the ready index, and some may stay out after the limits are removed. So search the runs themselves.
+        // Rate and concurrency limits move ready runs out of the ready index, and some may stay out
+        // after the limits are removed. So search the runs themselves.
         for _ in 0..if sub.is_total() || sub.is_keyed() || sub.limits_revision > 0 {
             RUNS_SEARCHED
         } else {

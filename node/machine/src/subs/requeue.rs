@@ -65,7 +65,8 @@ pub(crate) fn fail<S: Store>(
             behind,
         );
     }
-    // Record the reason only if it can be seen later. For a discarded message, it is visible only in a forwarded copy or a status.
+    // Record the reason only if it can be seen later. For a discarded message, it is visible only
+    // in a forwarded copy or a status.
     if failed.again == RetryTime::Expired
         && (settings.on_exhausted() != OnExhausted::Discard || is_reported)
     {
@@ -224,7 +225,8 @@ fn unlease<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, part: &Run) -> Result<(), S
     Ok(())
 }
 
-/// Revokes the leases that `consumer` holds after requeued messages. A revoked lease counts no attempt, unless `expiring` is set and that lease has expired too.
+/// Revokes the leases that `consumer` holds after requeued messages. A revoked lease counts no
+/// attempt, unless `expiring` is set and that lease has expired too.
 pub(crate) fn revoke_behind<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -310,7 +312,8 @@ fn handle_expired<S: Store>(
     match tx.find_consumer(consumer)?.map(|row| row.away()) {
         Some(Away::No) => fail(tx, sub, taken, EXPIRED, behind),
         Some(Away::Lost) => handle_death(tx, sub, taken, behind),
-        // Count neither an attempt nor a death. Either it is unknown whether the consumer is alive, or its session has ended and this lease was not released yet.
+        // Count neither an attempt nor a death. Either it is unknown whether the consumer is alive,
+        // or its session has ended and this lease was not released yet.
         Some(Away::Unheard) | None => requeue_or_expire(tx, sub, taken, State::Ready, behind),
     }
 }

@@ -17,7 +17,8 @@ use crate::tables::{QueueId, key};
 use crate::tx::Tx;
 use crate::versions::JOINS;
 
-/// How many superseded messages a large chunk or a full entry handles at once; ticks handle the rest. The limit is needed because each may be in a different chunk.
+/// How many superseded messages a large chunk or a full entry handles at once; ticks handle the
+/// rest. The limit is needed because each may be in a different chunk.
 const UNCOUNTED_AT_ONCE: usize = 256;
 const LARGE_CHUNK: u64 = 2048;
 
@@ -36,7 +37,9 @@ pub(crate) fn keeps<S: Store>(
     Ok(!retain.latest_per_key || tx.rows.get(&key::latest_in(queue, chunk.first))?.is_some())
 }
 
-/// Whether a chunk is outside the size or count limit, or outside the age limit at `time_ms`. If its [log metadata](size::record_if_measured) is given, the chunk must be the oldest retained one.
+/// Whether a chunk is outside the size or count limit, or outside the age limit at `time_ms`. If
+/// its [log metadata](size::record_if_measured) is given, the chunk must be the oldest retained
+/// one.
 pub(crate) fn is_beyond(
     queue: &Queue,
     chunk: &Chunk,
@@ -58,7 +61,8 @@ pub(crate) fn is_beyond(
         || retain.for_ms != 0 && too_old_ms(queue, chunk, info) <= time_ms
 }
 
-/// The time at which a chunk exceeds the age limit. As in Kafka, its age counts from its event time if that is later than its publish time.
+/// The time at which a chunk exceeds the age limit. As in Kafka, its age counts from its event time
+/// if that is later than its publish time.
 pub(crate) fn too_old_ms(queue: &Queue, chunk: &Chunk, info: Option<&LogChunk>) -> u64 {
     chunk
         .published_at_ms()
@@ -66,7 +70,9 @@ pub(crate) fn too_old_ms(queue: &Queue, chunk: &Chunk, info: Option<&LogChunk>) 
         .saturating_add(queue.settings.retain.for_ms)
 }
 
-/// Updates the latest-per-key index, so that each key in a new chunk points to its newest message. Returns the positions of the superseded messages in ascending order. If there are too many, the rest are stored for [`uncount_superseded`] to handle in a later tick.
+/// Updates the latest-per-key index, so that each key in a new chunk points to its newest message.
+/// Returns the positions of the superseded messages in ascending order. If there are too many, the
+/// rest are stored for [`uncount_superseded`] to handle in a later tick.
 pub(crate) fn index_latest<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -125,7 +131,8 @@ pub(crate) fn listed(list: &[u8]) -> impl Iterator<Item = u64> {
     list.as_chunks().0.iter().copied().map(u64::from_be_bytes)
 }
 
-/// Subtracts the superseded messages that [`index_latest`] deferred from their chunks' counts of latest messages. Returns the positions of those that are still stored.
+/// Subtracts the superseded messages that [`index_latest`] deferred from their chunks' counts of
+/// latest messages. Returns the positions of those that are still stored.
 pub(crate) fn uncount_superseded<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

@@ -33,7 +33,8 @@ pub(crate) struct Run {
     pub(crate) deaths: u32,
     /// How often the messages were leased, capped at 2. Counted since version 5.
     pub(crate) leases: u32,
-    /// For a leased run, the tenant that it counts against. For a ready run, the tenant whose limit throttles it. 0 in other states, or if there is no such tenant.
+    /// For a leased run, the tenant that it counts against. For a ready run, the tenant whose limit
+    /// throttles it. 0 in other states, or if there is no such tenant.
     pub(crate) tenant: u64,
 }
 
@@ -56,7 +57,8 @@ pub(crate) enum State {
     Parked,
     /// Parked in place, so later messages wait.
     Blocked,
-    /// In order `key`: ready, but behind other messages of the same key, or held because the key is parked.
+    /// In order `key`: ready, but behind other messages of the same key, or held because the key is
+    /// parked.
     Waiting,
 }
 
@@ -301,7 +303,9 @@ pub(crate) fn at_or_after(
     }
 }
 
-/// The next ready run: the lowest position with the highest priority. Order `total` has no priorities: there it is the first unleased run from the position `from` on, and may be retrying or blocked.
+/// The next ready run: the lowest position with the highest priority. Order `total` has no
+/// priorities: there it is the first unleased run from the position `from` on, and may be retrying
+/// or blocked.
 pub(crate) fn first_ready(
     rows: &impl Read,
     sub: SubId,

@@ -53,7 +53,8 @@ pub(crate) fn scan_new_chunk<S: Store>(
         tx.touch(id);
         let sub = tx.sub(id)?;
         if is_undecided && sub.unseen_from == 0 {
-            // The chunk is in or behind an open Kafka transaction. Ending that transaction schedules the scan.
+            // The chunk is in or behind an open Kafka transaction. Ending that transaction
+            // schedules the scan.
             sub.unseen_from = chunk.first;
         }
         if sub.unseen_from != 0 {
@@ -251,8 +252,9 @@ pub(crate) fn make_ready<S: Store>(
     place(tx, from, run.end())
 }
 
-/// Continues the scans of subscriptions that are behind, within the work budget. At least one scan advances. The subscriptions take turns, because one with a long backlog would otherwise stall deliveries for all
-/// after it.
+/// Continues the scans of subscriptions that are behind, within the work budget. At least one scan
+/// advances. The subscriptions take turns, because one with a long backlog would otherwise stall
+/// deliveries for all after it.
 pub(crate) fn resume<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     let all = key::all_looking();
     let turn = key::looking_turn();

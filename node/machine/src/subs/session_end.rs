@@ -40,7 +40,8 @@ pub(crate) fn begin<S: Store>(
     Ok(())
 }
 
-/// Continues releasing the leases of ended sessions, within the work budget. At least one session makes progress. Returns true if none is left.
+/// Continues releasing the leases of ended sessions, within the work budget. At least one session
+/// makes progress. Returns true if none is left.
 pub(crate) fn resume<S: Store>(tx: &mut Tx<'_, S>) -> Result<bool, StoreError> {
     let all = key::all_leaving();
     let mut has_progressed = false;
@@ -65,7 +66,8 @@ pub(crate) fn resume<S: Store>(tx: &mut Tx<'_, S>) -> Result<bool, StoreError> {
     Ok(true)
 }
 
-/// Releases a consumer's leases within the work budget. Returns the first position that the consumer still holds.
+/// Releases a consumer's leases within the work budget. Returns the first position that the
+/// consumer still holds.
 fn release<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,

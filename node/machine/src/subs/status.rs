@@ -1,6 +1,7 @@
 //! Keeps the outcome of each message with an id for a while, in subscriptions that ask for it.
 //!
-//! An unfinished message needs no row here: its id gives its position, and the position gives its run.
+//! An unfinished message needs no row here: its id gives its position, and the position gives its
+//! run.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -54,7 +55,8 @@ pub(crate) fn set_retention<S: Store>(
     Ok(())
 }
 
-/// Deletes the statuses for an id that a new message has reused, so that they are not mistaken for the new message's.
+/// Deletes the statuses for an id that a new message has reused, so that they are not mistaken for
+/// the new message's.
 pub(crate) fn supersede<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -159,7 +161,8 @@ pub(crate) fn set_result<S: Store>(
     )?)
 }
 
-/// Records the relay number of a waiter's message in the status of its cancelled timer, if that status is kept.
+/// Records the relay number of a waiter's message in the status of its cancelled timer, if that
+/// status is kept.
 pub(crate) fn set_relayed<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -245,7 +248,8 @@ pub(crate) fn remove<S: Store>(tx: &mut Tx<'_, S>, place: &Key) -> Result<(), St
     tx.rows.remove(place, &value)
 }
 
-/// Adds a status to the byte counts, or subtracts it. The statuses of a deleted queue are no longer counted.
+/// Adds a status to the byte counts, or subtracts it. The statuses of a deleted queue are no longer
+/// counted.
 fn count<S: Store>(
     tx: &mut Tx<'_, S>,
     place: &Key,

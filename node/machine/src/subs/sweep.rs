@@ -53,7 +53,8 @@ fn evict_superseded<S: Store>(
     if !tx.queue(queue)?.settings.retain.until_done
         && let Some(left) = drop_superseded(tx, queue, superseded, until)?
     {
-        // Resume at the first position: the chunks of the messages dropped so far still have to be deleted.
+        // Resume at the first position: the chunks of the messages dropped so far still have to be
+        // deleted.
         return Ok(Some(if tx.version >= JOINS {
             superseded[0]
         } else {
@@ -215,7 +216,8 @@ fn first_unfinished<S: Store>(
     Ok(first)
 }
 
-/// Enforces retention after compaction has split a chunk. The first parts may be outside the limits, even though the whole chunk was not.
+/// Enforces retention after compaction has split a chunk. The first parts may be outside the
+/// limits, even though the whole chunk was not.
 pub(crate) fn after_split<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -285,7 +287,8 @@ pub(crate) fn sweep<S: Store>(
         } else if !retain.latest_per_key {
             return Ok(true); // this chunk and all later ones are retained
         } else if !retain.until_done {
-            // Look up only part of the chunk. A whole chunk could use up each tick's budget before any message is dropped.
+            // Look up only part of the chunk. A whole chunk could use up each tick's budget before
+            // any message is dropped.
             let from = from.max(chunk.first);
             let to = if tx.version >= JOINS {
                 chunk.end().min(from + LOOKUP_MESSAGES)
@@ -350,7 +353,8 @@ fn set_age_timer<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), Sto
         .map(|chunk| size::record_if_measured(tx, queue, chunk))
         .transpose()?
         .flatten();
-    // Recheck periodically if the chunk's event time is far in the future. The chunk may be deleted for another reason, and its timer must not delay the next chunk's expiry.
+    // Recheck periodically if the chunk's event time is far in the future. The chunk may be deleted
+    // for another reason, and its timer must not delay the next chunk's expiry.
     let recheck_ms = tx.now_ms.saturating_add(RETAIN_RECHECK_MS);
     let row = tx.queue(queue)?;
     let new = oldest.map_or(0, |chunk| {

@@ -2,8 +2,9 @@
 //!
 //! Messages are leased one at a time: the next consumer gets the first message in delivery order
 //! whose tenant is within its limits. A ready message of a tenant at its limit is *throttled*: it
-//! stays ready, but moves to the tenant's own index, so that assignment does not examine it again. A key has one
-//! lease at a time, and a suspect message holds up the others until a consumer is idle.
+//! stays ready, but moves to the tenant's own index, so that assignment does not examine it again.
+//! A key has one lease at a time, and a suspect message holds up the others until a consumer is
+//! idle.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -189,7 +190,8 @@ fn next_consumer<S: Store>(
 /// Reads the tenants of messages.
 pub(crate) struct Tenants {
     id: SubId,
-    /// The header that names a message's tenant; empty if the limits apply to the whole subscription.
+    /// The header that names a message's tenant; empty if the limits apply to the whole
+    /// subscription.
     pub(crate) header: String,
     /// The chunk and body that were read last: consecutive messages mostly share them.
     last: Option<(Chunk, Body)>,

@@ -1,4 +1,5 @@
-//! The rows of [`Table::BodySizes`]. They hold running totals, so computing the size of any range reads at most two rows.
+//! The rows of [`Table::BodySizes`]. They hold running totals, so computing the size of any range
+//! reads at most two rows.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 
@@ -8,7 +9,8 @@ use crate::store::{Read, StoreError};
 const HEAD_BYTES: usize = 8;
 const TOTAL_BYTES: usize = 4;
 
-/// Encodes the row for a chunk whose message bodies have these sizes. `before` is the total of the queue's earlier rows.
+/// Encodes the row for a chunk whose message bodies have these sizes. `before` is the total of the
+/// queue's earlier rows.
 pub(crate) fn encode(before: u64, sizes: &[u32]) -> Bytes {
     let mut row = before.to_be_bytes().to_vec();
     let mut total = 0u32;
@@ -52,7 +54,8 @@ impl Sizes {
     }
 }
 
-/// Size of the bodies of the stored messages `from..to`. Messages published before the queue had a limit on ready messages count as 0.
+/// Size of the bodies of the stored messages `from..to`. Messages published before the queue had a
+/// limit on ready messages count as 0.
 pub(crate) fn total(
     rows: &impl Read,
     queue: QueueId,

@@ -4,10 +4,10 @@
 //! Layout: flags (1 byte: the bits of [`crate::message::attributes`], [`SAME_EXPIRY`],
 //! [`KEY_HASHES`] and [`FORWARDED`]), publish time (u64, ms), xxh3-128 of the body row, and encoded
 //! bytes published to the queue before this chunk (u64, with the bits [`SAVED`] and
-//! [`COMPRESSED`]). The following fields are present only if flagged: the shared expiry time (u64, ms), the bytes that
-//! compression saved before this chunk (u64), and the length of the compressed body row (u32). Then
-//! comes each message's end offset (u32) in the plain body. Storing end offsets makes the size of
-//! any range one subtraction.
+//! [`COMPRESSED`]). The following fields are present only if flagged: the shared expiry time (u64,
+//! ms), the bytes that compression saved before this chunk (u64), and the length of the compressed
+//! body row (u32). Then comes each message's end offset (u32) in the plain body. Storing end
+//! offsets makes the size of any range one subtraction.
 //!
 //! Last are the per-message arrays, each present only if flagged: key hash (u64, 0: none), due time
 //! (u64, ms), expiry time (u64, ms, 0: never), priority (1 byte), id hash (u128, 0: none), xxh3-128
@@ -26,7 +26,8 @@ const HEAD_BYTES: usize = 1 + 8 + 16 + 8;
 const END_BYTES: usize = 4;
 const TIME_BYTES: usize = 8;
 const HASH_BYTES: usize = 16;
-/// Messages below this size are copied for callers that keep them, because a slice would pin the whole log entry of up to 17 MiB.
+/// Messages below this size are copied for callers that keep them, because a slice would pin the
+/// whole log entry of up to 17 MiB.
 const COPY_BELOW_BYTES: usize = 4 * 1024 * 1024;
 
 /// Flag: all messages expire at the same time, which is stored once.
@@ -35,9 +36,11 @@ const SAME_EXPIRY: u8 = 1 << 4;
 const KEY_HASHES: u8 = 1 << 6;
 /// Flag: a forward rule published the messages. Since version 2.
 const FORWARDED: u8 = 1 << 7;
-/// Set if the body row is compressed. This bit is in the `bytes_before` field, because the flags byte is full. Since version 6.
+/// Set if the body row is compressed. This bit is in the `bytes_before` field, because the flags
+/// byte is full. Since version 6.
 const COMPRESSED: u64 = 1 << 63;
-/// Set in the `bytes_before` field if compression has saved bytes in earlier chunks of the queue. Since version 6.
+/// Set in the `bytes_before` field if compression has saved bytes in earlier chunks of the queue.
+/// Since version 6.
 const SAVED: u64 = 1 << 62;
 const BYTES_BEFORE_AT: usize = 25;
 
@@ -50,7 +53,8 @@ pub(crate) struct Columns {
     pub(crate) expires_ms: Vec<u64>,
     pub(crate) priorities: Vec<u8>,
     pub(crate) ids: Vec<u128>,
-    /// The expiry time shared by all messages, or 0 if there is none. If it is set, `expires_ms` is empty.
+    /// The expiry time shared by all messages, or 0 if there is none. If it is set, `expires_ms` is
+    /// empty.
     pub(crate) all_expire_ms: u64,
     pub(crate) key_hashes: Vec<u128>,
     pub(crate) forwarded: bool,
@@ -87,7 +91,8 @@ fn columns_width(flags: u8) -> usize {
         .sum()
 }
 
-/// The length of the row's header, which precedes the end offsets. `None` if the row is too short to tell.
+/// The length of the row's header, which precedes the end offsets. `None` if the row is too short
+/// to tell.
 fn head_bytes(row: &[u8]) -> Option<usize> {
     let bits = u64::from_be_bytes(*row.get(BYTES_BEFORE_AT..)?.first_chunk()?);
     let optional = [
@@ -204,7 +209,8 @@ impl Chunk {
         (u32::from(self.row[0]) | same) & attributes != 0
     }
 
-    /// Whether the chunk has a single message whose body is shared, and so is omitted from the body row.
+    /// Whether the chunk has a single message whose body is shared, and so is omitted from the body
+    /// row.
     pub(crate) fn is_linked(&self, body: &[u8]) -> bool {
         self.count == 1 && self.compressed_bytes().is_none() && body.len() < self.offset(self.end())
     }
@@ -363,7 +369,8 @@ impl Chunk {
         row.freeze()
     }
 
-    /// The offset of the message at `position` in the uncompressed body. For a position past the chunk, this is the end of the last message.
+    /// The offset of the message at `position` in the uncompressed body. For a position past the
+    /// chunk, this is the end of the last message.
     pub(crate) fn offset(&self, position: u64) -> usize {
         let index = position.saturating_sub(self.first).min(self.count()) as usize;
         if index == 0 {
@@ -398,7 +405,8 @@ impl Chunk {
         body.plain(self.offset(from)..self.offset(to))
     }
 
-    /// Returns a message that does not pin much other memory, so that the caller can keep it, for example in a client's send queue.
+    /// Returns a message that does not pin much other memory, so that the caller can keep it, for
+    /// example in a client's send queue.
     pub(crate) fn kept_message(&self, body: &Body, position: u64) -> Result<Bytes, StoreError> {
         Ok(copy_if_short(
             body,
@@ -494,7 +502,8 @@ pub(crate) fn bytes_of(
     Ok(last.bytes_up_to(to).saturating_sub(first.bytes_up_to(from)))
 }
 
-/// The number of messages, starting at `first`, that are needed to add up to `bytes`: at least one, and at most `count`.
+/// The number of messages, starting at `first`, that are needed to add up to `bytes`: at least one,
+/// and at most `count`.
 pub(crate) fn count_until(
     rows: &impl Read,
     queue: QueueId,

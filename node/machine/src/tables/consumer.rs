@@ -15,7 +15,8 @@ pub(crate) struct Consumer {
     pub namespace: u32,
     #[prost(uint64, tag = "2")]
     pub queue: u64,
-    /// The subscription id under which the consumer holds its leases. After the subscription gets a new id, this is the old id until the consumer is moved.
+    /// The subscription id under which the consumer holds its leases. After the subscription gets a
+    /// new id, this is the old id until the consumer is moved.
     #[prost(uint32, tag = "3")]
     pub sub: u32,
     #[prost(bytes = "bytes", tag = "4")]

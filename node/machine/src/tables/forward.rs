@@ -18,7 +18,8 @@ pub(crate) struct Forwarding {
     pub owner: Option<Owner>,
 }
 
-/// Copies that are waiting to be published. The originals are either staged messages or messages at consecutive positions of one chunk. See [`super::Table::Garbage`] and [`super::Table::Pending`].
+/// Copies that are waiting to be published. The originals are either staged messages or messages at
+/// consecutive positions of one chunk. See [`super::Table::Garbage`] and [`super::Table::Pending`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Unsent {
     #[prost(uint32, tag = "1")]
@@ -34,7 +35,8 @@ pub(crate) struct Unsent {
     /// The length of each message, in bytes.
     #[prost(uint32, repeated, tag = "6")]
     pub lengths: Vec<u32>,
-    /// The first position of the originals' chunk, which locates the body row. The chunk row itself may already be deleted.
+    /// The first position of the originals' chunk, which locates the body row. The chunk row itself
+    /// may already be deleted.
     #[prost(uint64, tag = "7")]
     pub chunk: u64,
     /// The offset of the first message in the body row.
@@ -69,7 +71,8 @@ pub(crate) struct Unsent {
     /// The source queue's purge count when the copies entered their outbox.
     #[prost(uint64, tag = "19")]
     pub purges: u64,
-    /// The id of the shared body that holds the messages, if an exchange has already routed them; otherwise 0.
+    /// The id of the shared body that holds the messages, if an exchange has already routed them;
+    /// otherwise 0.
     #[prost(uint64, tag = "20")]
     pub staged: u64,
     /// The staged messages that each queue still lacks. Each target counts as one copy.
@@ -78,14 +81,15 @@ pub(crate) struct Unsent {
     /// If set, the copies were moved to the separate outbox for this class.
     #[prost(message, optional, tag = "22")]
     pub class: Option<Class>,
-    /// Set if only stopped bindings led to the targets, so each attempt has to route the dead letter
-    /// again.
+    /// Set if only stopped bindings led to the targets, so each attempt has to route the dead
+    /// letter again.
     #[prost(bool, tag = "23")]
     pub stopped: bool,
 }
 
-/// A group of copies that are blocked because of their own content. Each class has its own outbox, so that it
-/// does not hold up the others. The default class is for copies that a queue rejects as unsuitable.
+/// A group of copies that are blocked because of their own content. Each class has its own outbox,
+/// so that it does not hold up the others. The default class is for copies that a queue rejects as
+/// unsuitable.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Class {
     /// The hash of a dead letter's routing keys and of the headers that bindings match on.
@@ -156,7 +160,8 @@ impl Unsent {
         }
     }
 
-    /// The size of the originals of the first `count` copies. This is 0 for a fan-out, which stores its messages only once.
+    /// The size of the originals of the first `count` copies. This is 0 for a fan-out, which stores
+    /// its messages only once.
     pub(crate) fn bytes(&self, count: usize) -> u64 {
         self.lengths
             .iter()

@@ -3,8 +3,8 @@
 
 use twox_hash::{XxHash3_64, XxHash3_128};
 
-/// The hash of a key; 0 only for an empty one. Messages with colliding keys are ordered as if they had one key, which costs
-/// parallelism but is still correct.
+/// The hash of a key; 0 only for an empty one. Messages with colliding keys are ordered as if they
+/// had one key, which costs parallelism but is still correct.
 pub(crate) fn lane_of(key: &[u8]) -> u64 {
     if key.is_empty() {
         0

@@ -78,7 +78,8 @@ impl Deref for Key {
     }
 }
 
-// These builder methods take the key by value. They are inlined because a real call would copy the whole buffer.
+// These builder methods take the key by value. They are inlined because a real call would copy the
+// whole buffer.
 impl Key {
     #[inline(always)]
     fn table(table: Table) -> Self {
@@ -484,7 +485,9 @@ pub(crate) fn all_leaving() -> Key {
     Key::table(Table::Garbage).u8(7)
 }
 
-/// Marks a subscription with deliverable messages and consumers that could take them. `reached` means that the subscription has already had a turn, so it sorts after subscriptions that have not.
+/// Marks a subscription with deliverable messages and consumers that could take them. `reached`
+/// means that the subscription has already had a turn, so it sorts after subscriptions that have
+/// not.
 pub(crate) fn unassigned(reached: bool, id: SubId) -> Key {
     Key::table(Table::Garbage).u8(8).u8(reached.into()).sub(id)
 }

@@ -5,7 +5,8 @@ use bytes::BufMut as _;
 
 use crate::store::StoreError;
 
-/// The maximum size of a page; longer pages are split. LMDB stores a value of this size without an overflow page. The limit is part of the stored format.
+/// The maximum size of a page; longer pages are split. LMDB stores a value of this size without an
+/// overflow page. The limit is part of the stored format.
 pub(crate) const BYTES_MAX: usize = 1920;
 const HEAD_BYTES: usize = 10;
 
@@ -86,7 +87,8 @@ pub(crate) fn edited(
     Ok(edited)
 }
 
-/// Splits a half-full page off the front of a page that is too long. Returns the new page's last hash and its records.
+/// Splits a half-full page off the front of a page that is too long. Returns the new page's last
+/// hash and its records.
 pub(crate) fn split_off<'a>(page: &mut &'a [u8]) -> Result<Option<(u64, &'a [u8])>, StoreError> {
     let whole = *page;
     let mut rest = *page;

@@ -21,7 +21,8 @@ pub(crate) struct Tenant {
     pub leased: u64,
     #[prost(uint64, tag = "2")]
     pub throttled: u64,
-    /// The key suffix of the tenant's row in [`super::Table::Unthrottled`]; empty if it has no such row.
+    /// The key suffix of the tenant's row in [`super::Table::Unthrottled`]; empty if it has no such
+    /// row.
     #[prost(bytes = "bytes", tag = "3")]
     pub next: Bytes,
 }
@@ -31,14 +32,15 @@ pub(crate) struct Tenant {
 pub(crate) struct Bucket {
     #[prost(uint64, tag = "1")]
     pub full_at_ns: u64,
-    /// Whether the bucket is out of tokens. Only the bucket's timer clears this flag, so that deliveries do not depend on which entry reads the bucket
-    /// first.
+    /// Whether the bucket is out of tokens. Only the bucket's timer clears this flag, so that
+    /// deliveries do not depend on which entry reads the bucket first.
     #[prost(bool, tag = "2")]
     pub is_empty: bool,
     /// The time of its row in [`super::Table::Deadline`].
     #[prost(uint64, tag = "3")]
     pub due_ms: u64,
-    /// The revision of the subscription's limits when the bucket was written. If the limits have changed since, the bucket counts as full.
+    /// The revision of the subscription's limits when the bucket was written. If the limits have
+    /// changed since, the bucket counts as full.
     #[prost(uint64, tag = "4")]
     pub revision: u64,
 }

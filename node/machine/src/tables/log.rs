@@ -37,7 +37,8 @@ impl Queue {
     /// The queue's offset bounds, given that `first` is its lowest readable position.
     pub(crate) fn log_bounds(&self, first: u64) -> LogBounds {
         let base = self.base();
-        // Report all offsets as 0 until the first record is appended. Otherwise Kafka Streams would mistake a jump in an empty log's offsets for a backlog.
+        // Report all offsets as 0 until the first record is appended. Otherwise Kafka Streams would
+        // mistake a jump in an empty log's offsets for a backlog.
         if self.published_from(self.former_last + 1) == 0 {
             return LogBounds {
                 base,
@@ -93,7 +94,8 @@ pub(crate) struct Log {
     /// The keys of all messages below this position are in the compaction index.
     #[prost(uint64, tag = "6")]
     pub indexed_to: u64,
-    /// The tombstones below this position are deleted, except in chunks that a subscription still needs.
+    /// The tombstones below this position are deleted, except in chunks that a subscription still
+    /// needs.
     #[prost(uint64, tag = "7")]
     pub purged_to: u64,
     /// The time of its compaction timer; 0: it has none.
@@ -128,7 +130,8 @@ pub(crate) struct LogSize {
     pub segment_ms: u64,
     #[prost(uint64, tag = "5")]
     pub segment_bytes: u64,
-    /// The size of the messages that compaction has marked as deleted in counted chunks. These bytes are freed when the chunks are rewritten.
+    /// The size of the messages that compaction has marked as deleted in counted chunks. These
+    /// bytes are freed when the chunks are rewritten.
     #[prost(uint64, tag = "6")]
     pub replaced_bytes: u64,
 }
@@ -153,7 +156,8 @@ pub(crate) struct LogChunk {
     pub indexed_at_ms: u64,
     #[prost(bool, tag = "6")]
     pub has_tombstones: bool,
-    /// The fixed-point weight with which each of the chunk's bytes counts towards the log's size; 0 before version 7.
+    /// The fixed-point weight with which each of the chunk's bytes counts towards the log's size; 0
+    /// before version 7.
     #[prost(uint64, tag = "7")]
     pub byte_weight: u64,
     /// Whether [`LogSize::replaced_bytes`] includes this chunk although its `byte_weight` is 0.

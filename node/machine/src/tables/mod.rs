@@ -40,12 +40,15 @@ pub enum Table {
     /// Single rows. Key: 1 = replicated time (u64, ms); 2 = counters for ids (`row::Ids`); 3 = the
     /// digest (u128); 4 = the active version (u32), absent while version 1 is active; 5 = how many
     /// users there are (`row::Access`), absent while there are none; 6 = how many namespaces there
-    /// are besides `default` (`row::Namespaces`), absent until the first such namespace is created; 7 = the key of the subscription that the next tick scans first, absent if the tick starts with the first subscription that has messages to scan; 8 = `catalogue::Progress` and 9 = `command::Layout`, both absent until the
-    /// cluster has a catalogue.
+    /// are besides `default` (`row::Namespaces`), absent until the first such namespace is created;
+    /// 7 = the key of the subscription that the next tick scans first, absent if the tick starts
+    /// with the first subscription that has messages to scan; 8 = `catalogue::Progress` and 9 =
+    /// `command::Layout`, both absent until the cluster has a catalogue.
     Meta = 1,
     /// Key: namespace. Value: `row::Namespace`, its counters and quotas. Absent while all are zero.
     Namespace = 2,
-    /// Key: namespace, name. Value: queue (u64), and its number of partitions (u32) if it is partitioned.
+    /// Key: namespace, name. Value: queue (u64), and its number of partitions (u32) if it is
+    /// partitioned.
     QueueName = 3,
     /// Key: namespace, queue. Value: `row::Queue`.
     Queue = 4,
@@ -119,7 +122,8 @@ pub enum Table {
     /// - 12, a trace over its size limit: namespace, queue.
     /// - 13, the message ids of a deleted chunk: namespace, queue, first position.
     /// - 14, messages to forward: a number (u64) that grows by one per message.
-    /// - 15, a deleted chunk's body, which messages to forward may still need: namespace, queue, first position.
+    /// - 15, a deleted chunk's body, which messages to forward may still need: namespace, queue,
+    ///   first position.
     /// - 16, a subscription over its limit on ready messages: namespace, queue, subscription.
     ///
     /// The value is the key at which the sweep continues, or empty before it starts. Exceptions:
@@ -137,8 +141,8 @@ pub enum Table {
     /// lanes are stored in pages. Key: namespace, queue, subscription, 2^64 - 1, the highest hash
     /// that the page covers. Value: see `lane_page`.
     Lane = 22,
-    /// The messages of a key that are neither leased nor offered for delivery. Key: as in [`Table::Lane`],
-    /// position. No value.
+    /// The messages of a key that are neither leased nor offered for delivery. Key: as in
+    /// [`Table::Lane`], position. No value.
     Queued = 23,
     /// The messages that are deliverable now, but only to the holder of their key. Key: namespace,
     /// queue, subscription, consumer, position. Value: hash of the key (u64).
@@ -154,11 +158,11 @@ pub enum Table {
     /// The last message with an id. Key: namespace, queue, xxh3-128 of the id. Value: position
     /// (u64).
     MessageId = 29,
-    /// The latest stored message of each key, in a queue that retains only the latest message per key. Key: namespace,
-    /// queue, xxh3-128 of the message's key. Value: its position (u64).
+    /// The latest stored message of each key, in a queue that retains only the latest message per
+    /// key. Key: namespace, queue, xxh3-128 of the message's key. Value: its position (u64).
     Latest = 30,
-    /// How many of a chunk's messages are the latest message for their key; absent if none is. Key: as in
-    /// [`Table::Chunk`]. Value: the count (u32).
+    /// How many of a chunk's messages are the latest message for their key; absent if none is. Key:
+    /// as in [`Table::Chunk`]. Value: the count (u32).
     LatestIn = 31,
     /// The KV of namespaces. Key: namespace, key. Value: `row::Value`.
     Kv = 32,
@@ -175,7 +179,8 @@ pub enum Table {
     /// Key: namespace, name. Value: `row::Tombstone`. Absent if the queue's positions and tokens
     /// never passed the floors in `row::Namespace`.
     Tombstone = 36,
-    /// The names in [`Table::Tombstone`], in order of deletion. Key: namespace, number (u64). Value: the name.
+    /// The names in [`Table::Tombstone`], in order of deletion. Key: namespace, number (u64).
+    /// Value: the name.
     TombstoneOrder = 37,
     /// Key: name. Value: `row::User`.
     User = 38,
@@ -206,30 +211,34 @@ pub enum Table {
     /// target (u128), hash of the binding (u128). Value: its key in [`Table::Binding`].
     Bound = 48,
     /// Key: namespace, source queue, hash of the target (u128). Value: `row::Outbox`. Absent while
-    /// empty. After its queue is deleted, an outbox remains until each copy has been tried once more.
+    /// empty. After its queue is deleted, an outbox remains until each copy has been tried once
+    /// more.
     Outbox = 49,
     /// The copies in an outbox, in order. Key: outbox (u64), number (u64). Value: `row::Unsent`.
     Pending = 50,
     /// The bodies that pending copies or links refer to. Key: as in [`Table::Body`]. Value:
     /// `row::Pin`.
     Pin = 51,
-    /// The chunks that consist of a single message with a shared body. Key: as in [`Table::Body`]. Value:
-    /// `row::Link`.
+    /// The chunks that consist of a single message with a shared body. Key: as in [`Table::Body`].
+    /// Value: `row::Link`.
     Link = 52,
-    /// Sizes of message bodies, in queues that limit the total body size of their ready messages. Key: as in
-    /// [`Table::Chunk`]. Value: the total of the queue's earlier rows (u64), then for each message
-    /// the total up to its end in this row (u32).
+    /// Sizes of message bodies, in queues that limit the total body size of their ready messages.
+    /// Key: as in [`Table::Chunk`]. Value: the total of the queue's earlier rows (u64), then for
+    /// each message the total up to its end in this row (u32).
     BodySizes = 53,
-    /// How many rows of [`Table::Binding`] or [`Table::Bound`] share a key prefix. Present only for prefixes with many rows. Key: the prefix. Value: the count (u64).
+    /// How many rows of [`Table::Binding`] or [`Table::Bound`] share a key prefix. Present only for
+    /// prefixes with many rows. Key: the prefix. Value: the count (u64).
     BindingCount = 54,
-    /// Records which user inherited a deleted user's topology. Key: id of the deleted user. Value: `row::Heir`.
+    /// Records which user inherited a deleted user's topology. Key: id of the deleted user. Value:
+    /// `row::Heir`.
     Heir = 55,
     /// Key: namespace, queue, subscription. Value: `command::SubOptions`. Absent if it has none.
     SubOptions = 56,
     /// Key: namespace, queue, subscription, tenant (u64). Value: `row::Tenant`. Absent while empty.
     Tenant = 57,
     /// The ready runs that were set aside because of their tenant's limit. Key: as in
-    /// [`Table::Tenant`], then the priority byte and first position, as in [`Table::ReadyRun`]. No value.
+    /// [`Table::Tenant`], then the priority byte and first position, as in [`Table::ReadyRun`]. No
+    /// value.
     Throttled = 58,
     /// The first throttled run of each tenant that is within its limits again. Key: as in
     /// [`Table::ReadyRun`]. Value: tenant (u64).
@@ -245,7 +254,8 @@ pub enum Table {
     /// Outboxes to other partitions. Key: namespace, queue or 0, cargo (1 byte), hash of the
     /// queue's name (u128), target (u32). Value: `row::Transit`. Absent while empty.
     Transit = 63,
-    /// The parcels of each outbox to another partition, in order. Key: as in [`Table::Transit`], first number (u64). No value.
+    /// The parcels of each outbox to another partition, in order. Key: as in [`Table::Transit`],
+    /// first number (u64). No value.
     TransitOrder = 64,
     /// Key: first number (u64). Value: `row::StoredParcel`.
     Parcel = 65,
@@ -256,14 +266,15 @@ pub enum Table {
     /// queue, kind (1 byte), and more as `key::LogRow` describes.
     Log = 67,
     /// How far partition 0 has received another partition's unplaced messages. Key: namespace,
-    /// source partition (u32), hash of the queue's name (u128). Value: the next number (u64).
-    /// If the key has no hash, the value is the source's `Relay::floor`, which supersedes all of that source's rows whose value is at or below the floor.
+    /// source partition (u32), hash of the queue's name (u128). Value: the next number (u64). If
+    /// the key has no hash, the value is the source's `Relay::floor`, which supersedes all of that
+    /// source's rows whose value is at or below the floor.
     Passed = 68,
     /// The parcels that this partition created from relayed ones. Key: namespace, source partition
     /// (u32), the source's number (u64), this partition's number (u64). No value.
     Onward = 69,
-    /// Incomplete fan-ins, and the waiters that have a timer and whose message goes to another partition. Key: namespace, hash
-    /// of the name of their queue (u64), their KV key. No value.
+    /// Incomplete fan-ins, and the waiters that have a timer and whose message goes to another
+    /// partition. Key: namespace, hash of the name of their queue (u64), their KV key. No value.
     OpenJoin = 70,
     /// Key: namespace. Value: `command::AvoidPartitions`. Absent while no partition is avoided.
     Avoided = 71,

@@ -26,7 +26,8 @@ pub(crate) struct Namespace {
     /// The number of the most recent queue tombstone.
     #[prost(uint64, tag = "7")]
     pub last_former: u64,
-    /// The first position of a new queue whose name has no row in [`super::Table::Tombstone`]; 0 means 1.
+    /// The first position of a new queue whose name has no row in [`super::Table::Tombstone`]; 0
+    /// means 1.
     #[prost(uint64, tag = "8")]
     pub floor_position: u64,
     /// The same for tokens.
@@ -37,7 +38,8 @@ pub(crate) struct Namespace {
     pub subscriptions: u64,
     #[prost(uint64, tag = "11")]
     pub consumers: u64,
-    /// The encoded size of all stored messages. Messages of deleted queues count until they are swept.
+    /// The encoded size of all stored messages. Messages of deleted queues count until they are
+    /// swept.
     #[prost(uint64, tag = "12")]
     pub bytes: u64,
     /// The revision of the quotas. 0 means 1, for `default` before its first change. A deleted
@@ -55,7 +57,8 @@ pub(crate) struct Namespace {
     /// Exchanges that are not built in.
     #[prost(uint64, tag = "17")]
     pub exchanges: u64,
-    /// Bindings to auto-delete exchanges. Their number is limited, to bound the work of a cascading deletion.
+    /// Bindings to auto-delete exchanges. Their number is limited, to bound the work of a cascading
+    /// deletion.
     #[prost(uint64, tag = "18")]
     pub cascading: u64,
     /// Size of the bodies that are shared, or stored only for pending copies.
@@ -67,7 +70,8 @@ pub(crate) struct Namespace {
     /// The sum of `inbound` over its queues, deleted ones included.
     #[prost(uint64, tag = "21")]
     pub inbound: u64,
-    /// The number of idempotency key records. They are stored in the KV, but not counted in `kv_keys`.
+    /// The number of idempotency key records. They are stored in the KV, but not counted in
+    /// `kv_keys`.
     #[prost(uint64, tag = "22")]
     pub records: u64,
     /// The size of the idempotency key records.
@@ -79,14 +83,15 @@ pub(crate) struct Namespace {
     /// The number of partitioned queues.
     #[prost(uint64, tag = "25")]
     pub partitioned_queues: u64,
-    /// A transaction may combine local KV keys with a queue's leases only if the queue has this many partitions.
+    /// A transaction may combine local KV keys with a queue's leases only if the queue has this
+    /// many partitions.
     #[prost(uint32, tag = "26")]
     pub key_partitions: u32,
     /// Whether all of the namespace's partitioned queues date from version 7 or later.
     #[prost(bool, tag = "27")]
     pub is_partitioned_since_joins: bool,
-    /// Set if `key_partitions` comes only from Kafka topics without subscriptions, so another queue may take over the local keys. Since
-    /// version 7.
+    /// Set if `key_partitions` comes only from Kafka topics without subscriptions, so another queue
+    /// may take over the local keys. Since version 7.
     #[prost(bool, tag = "28")]
     pub has_unclaimed_keys: bool,
     /// The sum of `counted_bytes` over the producers of `Append`. Since version 7.
@@ -116,7 +121,8 @@ impl Namespace {
         .fold(self.bytes, u64::saturating_add)
     }
 
-    /// The key and byte counters for idempotency key records if `of_records` is set, and otherwise for the rest of the KV.
+    /// The key and byte counters for idempotency key records if `of_records` is set, and otherwise
+    /// for the rest of the KV.
     pub(crate) fn kv_counters(&mut self, of_records: bool) -> (&mut u64, &mut u64) {
         match of_records {
             true => (&mut self.records, &mut self.record_bytes),

@@ -24,8 +24,8 @@ pub(crate) struct Outbox {
     /// The time of its row in [`super::Table::Deadline`].
     #[prost(uint64, tag = "7")]
     pub due_ms: u64,
-    /// The outbox's pending rows below this number have waited for an exchange, and so are never dropped as
-    /// unroutable.
+    /// The outbox's pending rows below this number have waited for an exchange, and so are never
+    /// dropped as unroutable.
     #[prost(uint64, tag = "8")]
     pub waited_below: u64,
 }
@@ -36,7 +36,8 @@ pub(crate) struct Pin {
     /// Rows of pending copies, links and other pins that refer to the body.
     #[prost(uint64, tag = "1")]
     pub rows: u64,
-    /// The body's length, if it has no chunk. Such a body is deleted when its last reference is removed.
+    /// The body's length, if it has no chunk. Such a body is deleted when its last reference is
+    /// removed.
     #[prost(uint64, optional, tag = "2")]
     pub orphan_bytes: Option<u64>,
     /// For a shared body: its xxh3-64 hash. The state's digest covers the body through this hash.

@@ -82,10 +82,12 @@ pub(crate) struct Value {
     /// When the key expires; 0: never.
     #[prost(uint64, tag = "3")]
     pub expires_ms: u64,
-    /// Whether the value records an idempotency key. It then counts against the idempotency key quota instead of the KV quota.
+    /// Whether the value records an idempotency key. It then counts against the idempotency key
+    /// quota instead of the KV quota.
     #[prost(bool, tag = "4")]
     pub is_record: bool,
-    /// Whether the state machine wrote this value as a join's record. Only such records have index rows and can publish a message on their own.
+    /// Whether the state machine wrote this value as a join's record. Only such records have index
+    /// rows and can publish a message on their own.
     #[prost(bool, tag = "5")]
     pub is_join: bool,
 }
@@ -113,17 +115,19 @@ pub(crate) struct Queue {
     #[prost(uint64, tag = "7")]
     pub revision: u64,
     /// The first position that may be within the retention limits on age, size and count. Earlier
-    /// chunks are stored only while they are still needed. This position never decreases unless the limits change.
+    /// chunks are stored only while they are still needed. This position never decreases unless the
+    /// limits change.
     #[prost(uint64, tag = "8")]
     pub kept_from: u64,
-    /// The time of the queue's retention timer in [`super::Table::Deadline`]; 0 if it has none. The timer fires no later than when the oldest retained batch expires.
+    /// The time of the queue's retention timer in [`super::Table::Deadline`]; 0 if it has none. The
+    /// timer fires no later than when the oldest retained batch expires.
     #[prost(uint64, tag = "9")]
     pub retain_due_ms: u64,
     /// The highest value that `kept_from` has ever had.
     #[prost(uint64, tag = "10")]
     pub passed_to: u64,
-    /// The first token of a new subscription. It is above all tokens that deleted subscriptions issued, in
-    /// this queue or an earlier one of the same name.
+    /// The first token of a new subscription. It is above all tokens that deleted subscriptions
+    /// issued, in this queue or an earlier one of the same name.
     #[prost(uint64, tag = "11")]
     pub first_token: u64,
     /// The seats of the subscriptions, in the order of `subs`.
@@ -168,7 +172,8 @@ pub(crate) struct Queue {
     /// Size of its rows in [`super::Table::Status`].
     #[prost(uint64, tag = "25")]
     pub status_bytes: u64,
-    /// The headers that classify its waiting dead letters. While the queue has outboxes, headers are only added to this list.
+    /// The headers that classify its waiting dead letters. While the queue has outboxes, headers
+    /// are only added to this list.
     #[prost(string, repeated, tag = "26")]
     pub class_headers: Vec<String>,
     /// The [`Sub::status_set`] of each subscription that keeps statuses.
@@ -185,10 +190,12 @@ pub(crate) struct Queue {
     /// The bytes that compression saved out of `bytes_published`.
     #[prost(uint64, tag = "31")]
     pub bytes_saved: u64,
-    /// How many times the queue was purged since version 7. Event waiters without a timer use this count to detect a purge.
+    /// How many times the queue was purged since version 7. Event waiters without a timer use this
+    /// count to detect a purge.
     #[prost(uint64, tag = "32")]
     pub waiter_purges: u64,
-    /// Whether the queue may replace a lost queue whose consumers are still running. Its offsets then count from position 1, so that they start above those consumers' offsets.
+    /// Whether the queue may replace a lost queue whose consumers are still running. Its offsets
+    /// then count from position 1, so that they start above those consumers' offsets.
     #[prost(bool, tag = "33")]
     pub may_replace_lost: bool,
 }
@@ -287,7 +294,8 @@ pub(crate) struct Run {
     pub time_ms: u64,
     #[prost(uint32, tag = "7")]
     pub priority: u32,
-    /// Whether the messages are exempt from expiry. This is set when they are parked, or when their time to live ends while their key is parked.
+    /// Whether the messages are exempt from expiry. This is set when they are parked, or when their
+    /// time to live ends while their key is parked.
     #[prost(bool, tag = "8")]
     pub kept: bool,
     /// Whether any of the messages may have a row in [`super::Table::Failures`].
@@ -299,7 +307,8 @@ pub(crate) struct Run {
     /// How many times the messages were leased since version 5, capped at 2.
     #[prost(uint32, tag = "11")]
     pub leases: u32,
-    /// Leased: the tenant whose limits the run counts against. Ready: the tenant whose limit throttles the run.
+    /// Leased: the tenant whose limits the run counts against. Ready: the tenant whose limit
+    /// throttles the run.
     #[prost(uint64, tag = "12")]
     pub tenant: u64,
 }
@@ -313,7 +322,8 @@ pub(crate) struct Lane {
     /// The positions of the key's leased messages, ascending.
     #[prost(uint64, repeated, tag = "2")]
     pub leased: Vec<u64>,
-    /// The position of the message that is offered for delivery; 0: none. The message [may have been leased since](crate::subs::lanes).
+    /// The position of the message that is offered for delivery; 0: none. The message [may have
+    /// been leased since](crate::subs::lanes).
     #[prost(uint64, tag = "3")]
     pub offered: u64,
     /// Rows in [`super::Table::Queued`].
@@ -365,7 +375,8 @@ pub(crate) struct Job {
     /// The time of its row in [`super::Table::Deadline`].
     #[prost(uint64, tag = "11")]
     pub due_ms: u64,
-    /// The hash of the parked key that the job has reached. Set once the job has finished the parked runs.
+    /// The hash of the parked key that the job has reached. Set once the job has finished the
+    /// parked runs.
     #[prost(uint64, optional, tag = "12")]
     pub lane: Option<u64>,
 }
@@ -387,7 +398,8 @@ pub(crate) struct Producer {
     pub ttl_ms: u64,
     #[prost(uint64, tag = "7")]
     pub used_at_ms: u64,
-    /// The time of its row in [`super::Table::Deadline`]. This may be before `used_at_ms + ttl_ms`, since a publish does not reschedule the timer.
+    /// The time of its row in [`super::Table::Deadline`]. This may be before `used_at_ms + ttl_ms`,
+    /// since a publish does not reschedule the timer.
     #[prost(uint64, tag = "8")]
     pub idle_check_ms: u64,
     /// The client that last opened the session. Only this client may resume it.

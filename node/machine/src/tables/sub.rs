@@ -35,7 +35,8 @@ pub(crate) struct Sub {
     /// Attached consumers that have credit left.
     #[prost(uint32, tag = "9")]
     pub waiting: u32,
-    /// The consumer that was served last. The next round of deliveries starts with the consumer after it.
+    /// The consumer that was served last. The next round of deliveries starts with the consumer
+    /// after it.
     #[prost(uint64, tag = "10")]
     pub last_served: u64,
     /// The revision of the settings and filter; starts at 1.
@@ -63,7 +64,8 @@ pub(crate) struct Sub {
     pub queued_parked: u64,
     #[prost(message, required, tag = "19")]
     pub counts: Counts,
-    /// The subscription's first id. Consumers are listed under this id, so that their rows stay in place when the subscription gets a new id.
+    /// The subscription's first id. Consumers are listed under this id, so that their rows stay in
+    /// place when the subscription gets a new id.
     #[prost(uint32, tag = "20")]
     pub seat: u32,
     /// Suspected poison messages in ready runs, which are delivered alone. Not counted in order
@@ -94,13 +96,14 @@ pub(crate) struct Sub {
     /// Some of its consumers may have a priority.
     #[prost(bool, tag = "29")]
     pub ranked: bool,
-    /// The total body size of the messages in ready and waiting runs, according to [`super::Table::BodySizes`].
+    /// The total body size of the messages in ready and waiting runs, according to
+    /// [`super::Table::BodySizes`].
     #[prost(uint64, tag = "30")]
     pub ready_body_bytes: u64,
-    /// From its options.
+    /// Copied from the subscription's options.
     #[prost(uint64, tag = "31")]
     pub keep_status_ms: u64,
-    /// From its options.
+    /// Copied from the subscription's options.
     #[prost(message, optional, tag = "32")]
     pub limits: Option<Limits>,
     /// How often its limits have changed.
@@ -109,10 +112,13 @@ pub(crate) struct Sub {
     /// Messages in ready runs that are throttled. They are not counted in `suspects`.
     #[prost(uint64, tag = "34")]
     pub throttled: u64,
-    /// Set after the limits have changed. All throttled runs then become ordinary ready runs again before anything is delivered.
+    /// Set after the limits have changed. All throttled runs then become ordinary ready runs again
+    /// before anything is delivered.
     #[prost(bool, tag = "35")]
     pub is_rethrottling: bool,
-    /// The id that replaces the subscription id in the keys of its status rows; 0 if it keeps no statuses. These ids count down from `u32::MAX`, so that a status set can be swept like a subscription but never collides with a subscription id.
+    /// The id that replaces the subscription id in the keys of its status rows; 0 if it keeps no
+    /// statuses. These ids count down from `u32::MAX`, so that a status set can be swept like a
+    /// subscription but never collides with a subscription id.
     #[prost(uint32, tag = "36")]
     pub status_set: u32,
 }
@@ -149,7 +155,8 @@ impl Sub {
         self.consumers.saturating_sub(self.passive)
     }
 
-    /// Updates the counters for a consumer's change of role. Pass `Shared` as `from` when a consumer attaches, and as `to` when it detaches.
+    /// Updates the counters for a consumer's change of role. Pass `Shared` as `from` when a
+    /// consumer attaches, and as `to` when it detaches.
     pub(crate) fn change_role(&mut self, from: Role, to: Role) {
         self.passive = (self.passive + u32::from(to == Role::Passive))
             .saturating_sub((from == Role::Passive).into());

@@ -27,7 +27,7 @@ pub(crate) struct OwnedExchange {
     /// Messages go to the alternate exchange on behalf of this user.
     #[prost(message, optional, tag = "2")]
     pub owner: Option<Owner>,
-    /// What it counts against the byte quota; 0 if it was created before version 6.
+    /// The bytes charged to the namespace's quota; 0 if it was created before version 6.
     #[prost(uint64, tag = "3")]
     pub charged_bytes: u64,
 }
@@ -39,10 +39,11 @@ pub(crate) struct OwnedBinding {
     pub binding: Binding,
     #[prost(message, optional, tag = "2")]
     pub owner: Option<Owner>,
-    /// Whether the target is an auto-delete exchange. Such bindings are counted in the namespace's `cascading`.
+    /// Whether the target is an auto-delete exchange. Such bindings are counted in the namespace's
+    /// `cascading`.
     #[prost(bool, tag = "3")]
     pub cascades: bool,
-    /// What it counts against the byte quota; 0 if it was created before version 6.
+    /// The bytes charged to the namespace's quota; 0 if it was created before version 6.
     #[prost(uint64, tag = "4")]
     pub charged_bytes: u64,
 }

@@ -87,7 +87,8 @@ pub enum EventKind {
 }
 
 impl Event {
-    /// Whether this event's positions directly follow those of `last` and the events are otherwise equal, so that the two can be merged.
+    /// Whether this event's positions directly follow those of `last` and the events are otherwise
+    /// equal, so that the two can be merged.
     pub(crate) fn continues(&self, last: &Self) -> bool {
         let token = if last.first_token == 0 {
             0

@@ -1,4 +1,5 @@
-//! Row types for partitioned queues, and for the parcels that are waiting to be relayed to other partitions.
+//! Row types for partitioned queues, and for the parcels that are waiting to be relayed to other
+//! partitions.
 
 use bytes::Bytes;
 
@@ -47,7 +48,8 @@ pub(crate) struct Transit {
     pub cargo: i32,
     #[prost(string, tag = "5")]
     pub queue: String,
-    /// For placed messages: the queue's id in the source partition. The messages are discarded once that queue is deleted.
+    /// For placed messages: the queue's id in the source partition. The messages are discarded once
+    /// that queue is deleted.
     #[prost(uint64, tag = "6")]
     pub queue_id: u64,
     #[prost(uint64, tag = "7")]
@@ -71,7 +73,8 @@ pub(crate) struct StoredParcel {
     /// The key of the parcel's outbox in [`super::Table::Transit`].
     #[prost(bytes = "bytes", tag = "3")]
     pub outbox: Bytes,
-    /// For a definition: it is sent to the partitions `1..targets_end`. A definition that another partition sends back goes to partition 0.
+    /// For a definition: it is sent to the partitions `1..targets_end`. A definition that another
+    /// partition sends back goes to partition 0.
     #[prost(uint32, tag = "4")]
     pub targets_end: u32,
     /// For a definition: its queue.
@@ -94,13 +97,15 @@ pub(crate) struct Via {
     pub number: u64,
 }
 
-/// How much of another partition's outbox this partition has received. See [`super::Table::Relayed`].
+/// How much of another partition's outbox this partition has received. See
+/// [`super::Table::Relayed`].
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub(crate) struct Relayed {
     /// All messages below this number have been received.
     #[prost(uint64, tag = "1")]
     pub next: u64,
-    /// Before version 7: the numbers under which this partition passed on messages from parcels that the source may send again.
+    /// Before version 7: the numbers under which this partition passed on messages from parcels
+    /// that the source may send again.
     #[prost(message, optional, tag = "2")]
     pub onward: Option<Span>,
 }

@@ -36,7 +36,8 @@ pub(crate) struct Access {
     pub admins: u64,
 }
 
-/// The user who set a forward rule or a route. The rule or route works only while that user has the required permissions.
+/// The user who set a forward rule or a route. The rule or route works only while that user has the
+/// required permissions.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Owner {
     #[prost(uint64, tag = "1")]
@@ -56,7 +57,8 @@ pub(crate) struct Heir {
     /// The user who performed the deletion; 0 if the user deleted their own account.
     #[prost(uint64, tag = "1")]
     pub user: u64,
-    /// The deleted user's last grants. They are kept so that deleting a user does not restart topology that a revoked grant had stopped.
+    /// The deleted user's last grants. They are kept so that deleting a user does not restart
+    /// topology that a revoked grant had stopped.
     #[prost(message, repeated, tag = "2")]
     pub grants: Vec<command::Grant>,
 }

@@ -8,7 +8,8 @@ use crate::limits::{GRANTS_MAX, LAYOUT_BYTES_MAX, SYNC_RECORDS_MAX};
 use crate::names::Name;
 use crate::reply::Refusal;
 
-/// The limit for ids, positions and tokens. It is far above any real value, and far from overflowing.
+/// The limit for ids, positions and tokens. It is far above any real value, and far from
+/// overflowing.
 const NUMBER_MAX: u64 = 1 << 62;
 
 pub(crate) fn layout(layout: &Layout) -> Result<(), Refusal> {

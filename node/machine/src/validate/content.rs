@@ -15,7 +15,8 @@ use crate::limits::{
 use crate::message::{Header, Message, attributes};
 use crate::reply::Refusal;
 
-/// Messages up to this size are decoded without counting their fields first, because they have too few fields to be costly.
+/// Messages up to this size are decoded without counting their fields first, because they have too
+/// few fields to be costly.
 const UNCOUNTED_BYTES_MAX: usize = 4096;
 /// The maximum number of fields in a message, besides the headers that count against `HEADERS_MAX`.
 const FIELDS_MAX: usize =

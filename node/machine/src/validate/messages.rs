@@ -53,7 +53,8 @@ pub(super) fn plain_size(lengths: &[u32], messages: &Bytes) -> Result<u64, Refus
     Ok(bytes)
 }
 
-/// Checks only the counts and the reasons. Each range is checked when it is applied, since one range can be refused without the others.
+/// Checks only the counts and the reasons. Each range is checked when it is applied, since one
+/// range can be refused without the others.
 pub(crate) fn settle(command: &Settle) -> Result<(), Refusal> {
     ranges("ranges", command.ranges.iter())?;
     reasons(&command.reasons)

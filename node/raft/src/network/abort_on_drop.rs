@@ -17,7 +17,8 @@ use parking_lot::Mutex;
 /// A request stream that ends when its [`AbortOnDrop`] is dropped.
 pub(super) struct Abortable<S>(Arc<RequestSlot<S>>);
 
-/// A guard that drops the request stream when it is dropped itself, even if tonic still holds the stream.
+/// A guard that drops the request stream when it is dropped itself, even if tonic still holds the
+/// stream.
 pub(super) struct AbortOnDrop<S>(Arc<RequestSlot<S>>);
 
 struct RequestSlot<S> {

@@ -27,7 +27,8 @@ pub(super) fn message_bytes(request: &AppendEntriesRequest<Types>) -> usize {
         .sum()
 }
 
-/// Passes `answers` through until a reset is requested, then yields an error, which makes openraft discard its in-flight entries.
+/// Passes `answers` through until a reset is requested, then yields an error, which makes openraft
+/// discard its in-flight entries.
 pub(super) fn until_reset<S: Stream<Item = StreamItem> + Send + Unpin>(
     mut answers: S,
     asked: impl Future<Output = ()> + Send,
@@ -44,9 +45,9 @@ pub(super) fn until_reset<S: Stream<Item = StreamItem> + Send + Unpin>(
     })
 }
 
-/// Ends `input` once this node has voted in a term later than `term`. openraft stops its replication task
-/// slightly later. Meanwhile the task could continue from an entry that the new leader has
-/// replaced, which trips openraft's debug assertions.
+/// Ends `input` once this node has voted in a term later than `term`. openraft stops its
+/// replication task slightly later. Meanwhile the task could continue from an entry that the new
+/// leader has replaced, which trips openraft's debug assertions.
 pub(super) fn until_deposed<S: Stream + Unpin>(
     mut input: S,
     term: u64,

@@ -47,7 +47,8 @@ pub(super) fn incomplete(what: &str) -> RPCError<Types> {
     RPCError::Network(NetworkError::new(&AnyError::error(what)))
 }
 
-/// Converts a gRPC status to openraft's error. An unreachable peer triggers backoff at once; other failures are retried sooner.
+/// Converts a gRPC status to openraft's error. An unreachable peer triggers backoff at once; other
+/// failures are retried sooner.
 pub(super) fn rpc_error(status: &Status) -> RPCError<Types> {
     match status.code() {
         Code::Unavailable | Code::FailedPrecondition => {

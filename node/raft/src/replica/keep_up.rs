@@ -10,9 +10,11 @@ use super::{HAND_OVER_TIMEOUT, Replica};
 use crate::throttle::Throttle;
 use crate::upkeep::{Last, SoFar, Upkeep, Work};
 
-/// How long a poll waits for completion. This must be shorter than the delay after which a client also tries another node.
+/// How long a poll waits for completion. This must be shorter than the delay after which a client
+/// also tries another node.
 const WAIT_TIMEOUT: Duration = Duration::from_millis(200);
-/// A scrub that has not been polled for this long may be replaced by another job. At a low rate, a scrub would otherwise block other jobs for days.
+/// A scrub that has not been polled for this long may be replaced by another job. At a low rate, a
+/// scrub would otherwise block other jobs for days.
 const ABANDONED_AFTER: Duration = Duration::from_secs(3);
 
 fn running(last: &Last) -> Option<Upkeep> {
@@ -23,7 +25,8 @@ fn running(last: &Last) -> Option<Upkeep> {
 }
 
 impl Replica {
-    /// Starts the job `asked`, or only polls it if it is already the latest job. Waits briefly, then returns its progress.
+    /// Starts the job `asked`, or only polls it if it is already the latest job. Waits briefly,
+    /// then returns its progress.
     ///
     /// # Errors
     /// The reason for the failure, phrased to follow this node's name.
@@ -86,8 +89,9 @@ impl Replica {
         });
     }
 
-    /// Compacts the state and returns the bytes freed. Hands over leadership first, because entries may not be applied during compaction. The log keeps accepting
-    /// entries and still counts towards the quorum.
+    /// Compacts the state and returns the bytes freed. Hands over leadership first, because entries
+    /// may not be applied during compaction. The log keeps accepting entries and still counts
+    /// towards the quorum.
     async fn compact(&self) -> Result<u64, Error> {
         self.0.health.set_compacting(true);
         self.hand_over(HAND_OVER_TIMEOUT).await;

@@ -140,7 +140,8 @@ fn check_version(state: &State, gate: &Gate) -> Result<(), Error> {
     Ok(())
 }
 
-/// Builds the error for a failed start. If the gate has recorded corrupt or unreadable data, reports that instead of openraft's vaguer error.
+/// Builds the error for a failed start. If the gate has recorded corrupt or unreadable data,
+/// reports that instead of openraft's vaguer error.
 fn startup_error(gate: &Gate, e: &impl ToString) -> Error {
     match gate.end().why() {
         Some(Fatal::Damaged(e)) => Error::Damaged(e),

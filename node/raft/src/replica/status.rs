@@ -104,7 +104,8 @@ impl Replica {
         (self.0.wall_ms)()
     }
 
-    /// The time according to the voters' clocks, which this node learns only while it is a candidate or the leader.
+    /// The time according to the voters' clocks, which this node learns only while it is a
+    /// candidate or the leader.
     pub fn agreed_time(&self) -> AgreedTime {
         let voters = self
             .0

@@ -28,8 +28,8 @@ pub(super) fn new_node(request: wire::JoinRequest) -> Result<NewNode, Status> {
     })
 }
 
-/// Converts a vote request from the wire format. Candidates of older releases do not name the leader that handed over to them, so the voter's
-/// `own` vote is used instead.
+/// Converts a vote request from the wire format. Candidates of older releases do not name the
+/// leader that handed over to them, so the voter's `own` vote is used instead.
 pub(super) fn vote_request(
     request: wire::VoteRequest,
     own: Option<Vote>,

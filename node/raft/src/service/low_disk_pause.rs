@@ -2,8 +2,9 @@
 //!
 //! The leader stops sending when the disk report arrives with the next heartbeat. Until then a fast
 //! stream could use up the remaining space, and a new leader has no report at all. A completely
-//! full follower cannot receive the snapshot that it needs to catch up, so a follower pauses before it gets that full. If the stream
-//! is still open after the leader has had the report, the leader needs this follower.
+//! full follower cannot receive the snapshot that it needs to catch up, so a follower pauses before
+//! it gets that full. If the stream is still open after the leader has had the report, the leader
+//! needs this follower.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -49,7 +50,8 @@ impl LowDiskPause {
         }
         let unappended = self.add(request, bytes as u64);
         let mut then = self.replica.health().report();
-        // Only a pause during which the disk report shows the shortage tells the leader anything, so requests keep pausing until there has been one.
+        // Only a pause during which the disk report shows the shortage tells the leader anything,
+        // so requests keep pausing until there has been one.
         let is_reported = then.is_nearly_full(false);
         then.free_bytes = then.free_bytes.saturating_sub(unappended);
         let is_nearly_full = then.is_nearly_full(false);
@@ -59,7 +61,8 @@ impl LowDiskPause {
         }
     }
 
-    /// Records an admitted request. Returns the total size of the admitted requests that are not in the log yet, including this one.
+    /// Records an admitted request. Returns the total size of the admitted requests that are not in
+    /// the log yet, including this one.
     fn add(&self, request: &wire::AppendRequest, bytes: u64) -> u64 {
         let appended = self.replica.log().last().map(|id| id.index);
         let last = request

@@ -1,5 +1,6 @@
 //! The HTTP/2 server of the peer port. Unlike tonic's, it runs connections and replication streams
-//! as [chained tasks](quorate_chain), and passes HTTP/2 frames to those streams without copying them.
+//! as [chained tasks](quorate_chain), and passes HTTP/2 frames to those streams without copying
+//! them.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -34,7 +35,8 @@ use crate::peers::{
 use crate::runtime::Executor;
 use crate::transport::BoxedIo;
 
-/// The limit on concurrent calls per peer connection. A peer needs only one stream and a few unary calls.
+/// The limit on concurrent calls per peer connection. A peer needs only one stream and a few unary
+/// calls.
 const STREAMS_PER_CONNECTION_MAX: u32 = 64;
 
 /// The services of the peer port.
@@ -74,7 +76,8 @@ impl Port {
         })
     }
 
-    /// Serves one connection. Errors are ignored, because the peer notices a failed connection and opens another.
+    /// Serves one connection. Errors are ignored, because the peer notices a failed connection and
+    /// opens another.
     async fn serve_connection(self, io: BoxedIo, stop: CancellationToken) {
         let connection = http2::Builder::new(Executor)
             .timer(TokioTimer::new())

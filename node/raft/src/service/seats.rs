@@ -23,7 +23,8 @@ pub(super) struct PeerApiState {
     is_drained: AtomicBool,
 }
 
-/// This node's identity and replica in one shard. A data node has an identity in shard 0, but no replica.
+/// This node's identity and replica in one shard. A data node has an identity in shard 0, but no
+/// replica.
 #[derive(Clone)]
 pub(super) struct Seat {
     pub(super) incarnation: [u8; 16],
@@ -106,7 +107,8 @@ impl PeerApi {
         self.0.is_drained.load(Ordering::Relaxed)
     }
 
-    /// Calls [`Replica::drain`] on every replica. The setting also applies to replicas that start later.
+    /// Calls [`Replica::drain`] on every replica. The setting also applies to replicas that start
+    /// later.
     pub async fn drain_all(&self, drained: bool) {
         self.0.is_drained.store(drained, Ordering::Relaxed);
         join_all(self.replicas().iter().map(|replica| replica.drain(drained))).await;
@@ -179,7 +181,9 @@ impl PeerApi {
     }
 }
 
-/// Whether a recovery may have excluded this sender, which is not a known member. The sender could also be a member that this node has not heard of yet. But such a member would have a higher id than all known ones, and cannot be leading if this node is the only voter.
+/// Whether a recovery may have excluded this sender, which is not a known member. The sender could
+/// also be a member that this node has not heard of yet. But such a member would have a higher id
+/// than all known ones, and cannot be leading if this node is the only voter.
 fn is_excluded_by_recovery(replica: &Replica, sender: u64) -> bool {
     let membership = replica.membership();
     let is_sole_voter =

@@ -11,7 +11,8 @@ use crate::cluster::planner::{Blocked, View, replace};
 use crate::config::REPLICAS_PER_NODE_MAX;
 use crate::shards::ShardId;
 
-/// How long to wait for a recovered replica to become leader. The recovery call returns before the election.
+/// How long to wait for a recovered replica to become leader. The recovery call returns before the
+/// election.
 const RECOVERY_WAIT: Duration = Duration::from_secs(3);
 
 impl Directory {
@@ -76,7 +77,8 @@ impl Directory {
         self.edit(change).await
     }
 
-    /// Starts or stops moving all replicas off a node. Returns how many shards may still need the node.
+    /// Starts or stops moving all replicas off a node. Returns how many shards may still need the
+    /// node.
     pub async fn set_leaving(&self, name: &str, is_leaving: bool) -> Result<usize, CatalogueError> {
         let change = |layout: &mut Layout| {
             let entry = NodeEntry {
@@ -94,7 +96,8 @@ impl Directory {
                     "cannot leave: it is the last voting member",
                 ));
             }
-            // Check the node's report too: the layout names only one source of a move, but a repair during the move can replace more voters.
+            // Check the node's report too: the layout names only one source of a move, but a repair
+            // during the move can replace more voters.
             let view = View::reported(self, layout, None);
             let may_need = |entry: &&ShardEntry| {
                 entry.uses(name)
@@ -106,7 +109,8 @@ impl Directory {
         self.edit(change).await
     }
 
-    /// Finds a shard whose replica cannot move off the named node, and the reason. Always `None` unless this node leads shard 0.
+    /// Finds a shard whose replica cannot move off the named node, and the reason. Always `None`
+    /// unless this node leads shard 0.
     pub fn obstacle_to_leaving(&self, name: &str) -> Option<(ShardId, Blocked)> {
         let layout = &self.catalogue().layout;
         let mut all = View::of_leader(self, layout)?.blocked(layout).into_iter();
@@ -185,7 +189,8 @@ impl Directory {
         self.edit(change).await
     }
 
-    /// Whether the named node still has a replica of the shard's lost Raft group, and does not lead it. Such a replica would keep waiting for the lost members.
+    /// Whether the named node still has a replica of the shard's lost Raft group, and does not lead
+    /// it. Such a replica would keep waiting for the lost members.
     async fn has_unrecovered_replica(&self, name: &str, id: ShardId) -> bool {
         let group = self
             .catalogue()

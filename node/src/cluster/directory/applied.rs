@@ -10,14 +10,17 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::{CatalogueError, Directory, LastReport};
 use crate::shards::{Shard, ShardId};
 
-/// How long to wait for a catalogue change to reach the nodes that are up. It is below the one second after which clients retry a call.
+/// How long to wait for a catalogue change to reach the nodes that are up. It is below the one
+/// second after which clients retry a call.
 const SPREAD_TIMEOUT: Duration = Duration::from_millis(700);
-/// How long to wait for all shards to confirm a revocation. It counts from the first call that had to wait, so that a retried call gets a result.
+/// How long to wait for all shards to confirm a revocation. It counts from the first call that had
+/// to wait, so that a retried call gets a result.
 const REVOKE_TIMEOUT: Duration = Duration::from_secs(5);
 const VERSION_TIMEOUT: Duration = Duration::from_millis(1500);
 
 impl Directory {
-    /// Waits until every node that is up has the catalogue of `first` (shard 0), or for [`SPREAD_TIMEOUT`].
+    /// Waits until every node that is up has the catalogue of `first` (shard 0), or for
+    /// [`SPREAD_TIMEOUT`].
     pub async fn await_spread(&self, first: &Shard) {
         let revision = self.catalogue_with(first).revision;
         let mut reports = self.reports();
@@ -28,7 +31,8 @@ impl Directory {
         drop(timeout(SPREAD_TIMEOUT, reports.wait_for(has_spread)).await);
     }
 
-    /// Records the active version in the layout, and waits briefly for the data shards to raise their versions to match. A shard that is down does so later.
+    /// Records the active version in the layout, and waits briefly for the data shards to raise
+    /// their versions to match. A shard that is down does so later.
     pub async fn spread_version(&self, first: &Shard) {
         let mut reports = self.reports();
         if self.edit(|_| Ok(())).await.is_ok() {
@@ -43,7 +47,8 @@ impl Directory {
         }
     }
 
-    /// Waits until every data shard has committed the catalogue of `first` (shard 0), which makes a revocation effective everywhere. Fails with the lagging shards after a timeout.
+    /// Waits until every data shard has committed the catalogue of `first` (shard 0), which makes a
+    /// revocation effective everywhere. Fails with the lagging shards after a timeout.
     pub async fn await_revoked(&self, first: &Shard) -> Result<(), CatalogueError> {
         let catalogue = self.catalogue_with(first);
         if catalogue.revision == 0 || planted(Bug::RevokeReturnsEarly) {
@@ -75,7 +80,8 @@ impl Directory {
         Ok(())
     }
 
-    /// Whether an earlier revocation may still be waiting for a shard. A new leader does not know of earlier revocations, so any lagging shard counts.
+    /// Whether an earlier revocation may still be waiting for a shard. A new leader does not know
+    /// of earlier revocations, so any lagging shard counts.
     pub fn is_revoking(&self) -> bool {
         !self.lagging_shards().is_empty()
     }

@@ -15,7 +15,8 @@ use super::sync::copy_into;
 use super::{CatalogueError, Directory};
 use crate::shards::{FIRST, Shard};
 
-/// How many shard ids to skip after a data loss in shard 0, because its lost history may have used them.
+/// How many shard ids to skip after a data loss in shard 0, because its lost history may have used
+/// them.
 const SHARD_IDS_LOST_MAX: u32 = 1000;
 const COLLECT_TIMEOUT: Duration = Duration::from_secs(1);
 

@@ -1,4 +1,5 @@
-//! Finds a shard's leader. A node with a replica knows the leader from Raft; any other node asks the nodes that have a replica.
+//! Finds a shard's leader. A node with a replica knows the leader from Raft; any other node asks
+//! the nodes that have a replica.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,7 +42,8 @@ pub struct Host {
 }
 
 impl Directory {
-    /// Finds the shard's leader, if that is another node. If this node has no replica and finds no leader, returns any responding node that has a replica.
+    /// Finds the shard's leader, if that is another node. If this node has no replica and finds no
+    /// leader, returns any responding node that has a replica.
     pub async fn find_host(&self, id: ShardId) -> Option<Host> {
         let Some(shard) = self.replica(id) else {
             return self.ask_hosts(id).await;
@@ -91,7 +93,8 @@ impl Directory {
         }
     }
 
-    /// Like [`Shard::await_leader`], but a replica that is still joining asks the shard's other nodes who leads.
+    /// Like [`Shard::await_leader`], but a replica that is still joining asks the shard's other
+    /// nodes who leads.
     pub(crate) async fn await_leader(&self, shard: &Shard) -> Result<(), Unavailable> {
         match shard.await_leader().await {
             Err(Unavailable::NoQuorum) if is_joining(shard) => {
@@ -101,7 +104,8 @@ impl Directory {
         }
     }
 
-    /// Asks the shard's other nodes which of them leads. If none does, returns any node that responded.
+    /// Asks the shard's other nodes which of them leads. If none does, returns any node that
+    /// responded.
     pub async fn ask_hosts(&self, id: ShardId) -> Option<Host> {
         let catalogue = self.catalogue();
         let me = self.me().ok()?;
@@ -264,7 +268,8 @@ impl Directory {
     }
 }
 
-/// Whether this is a data shard's replica that does not vote yet. It may not know the leader's address, which arrives only with the log or the snapshot.
+/// Whether this is a data shard's replica that does not vote yet. It may not know the leader's
+/// address, which arrives only with the log or the snapshot.
 fn is_joining(shard: &Shard) -> bool {
     shard.id() != FIRST && !shard.replica.membership().is_voter(shard.replica.node_id())
 }

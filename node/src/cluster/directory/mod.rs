@@ -4,9 +4,11 @@
 //! The catalogue comes from the state of a local replica, or from the leader of shard 0, to which
 //! every node reports (`report`). That leader changes the layout (`edit`, `admin`) and waits for
 //! changes to spread (`applied`). A data shard's leader copies the catalogue into its shard
-//! (`sync`). `leaders` finds a shard's leader, even without a local replica, and `placements` manages the namespaces in data shards.
+//! (`sync`). `leaders` finds a shard's leader, even without a local replica, and `placements`
+//! manages the namespaces in data shards.
 //!
-//! A cluster that has never had a data shard or a data node is at catalogue revision 0, and its nodes send no reports.
+//! A cluster that has never had a data shard or a data node is at catalogue revision 0, and its
+//! nodes send no reports.
 
 mod admin;
 mod applied;
@@ -88,7 +90,8 @@ struct Inner {
     report_changed: watch::Sender<()>,
     /// On the leader of shard 0: the last report of each node.
     reports: watch::Sender<BTreeMap<String, LastReport>>,
-    /// The disk and shard sizes that the leader of shard 0 sent in its last response. Unused on that leader.
+    /// The disk and shard sizes that the leader of shard 0 sent in its last response. Unused on
+    /// that leader.
     sizes: Mutex<Sizes>,
     leaders: leaders::Cache,
     /// Held while the layout is changed.
@@ -216,7 +219,8 @@ impl Directory {
         confirmed.unwrap_or(self.0.started).elapsed()
     }
 
-    /// Whether data shards have to refuse requests, because the catalogue is too old and may lack revocations.
+    /// Whether data shards have to refuse requests, because the catalogue is too old and may lack
+    /// revocations.
     pub fn is_outdated(&self) -> bool {
         self.settings()
             .catalogue_max_age
@@ -273,7 +277,8 @@ impl Directory {
             .map_or(0, |entry| entry.numbers_from)
     }
 
-    /// Whether a replica's state lacks its shard's last recorded recovery. Writes confirmed by such a replica's group would be lost when the recovered replica returns.
+    /// Whether a replica's state lacks its shard's last recorded recovery. Writes confirmed by such
+    /// a replica's group would be lost when the recovered replica returns.
     pub fn lacks_recovery(&self, replica: &quorate_raft::Replica) -> bool {
         let recorded = self.last_recovery(replica.me().shard);
         recorded > 0 && read::numbers_from(&replica.state().read()).is_ok_and(|own| own < recorded)

@@ -125,7 +125,8 @@ impl Directory {
         found.ok()?.0
     }
 
-    /// For a namespace that is being deleted, records in shard 0 whether its data shard deleted or kept it. Does nothing until the data shard has attempted the deletion.
+    /// For a namespace that is being deleted, records in shard 0 whether its data shard deleted or
+    /// kept it. Does nothing until the data shard has attempted the deletion.
     pub async fn close_placement(&self, first: &Shard, placement: &Placement) -> Option<()> {
         let Placement {
             name,
@@ -153,7 +154,8 @@ impl Directory {
         Some(())
     }
 
-    /// Streams a shard's part of a backup from the shard's leader on another node. Each `true` in `steps` asks the leader to continue, and each `false` is a keepalive.
+    /// Streams a shard's part of a backup from the shard's leader on another node. Each `true` in
+    /// `steps` asks the leader to continue, and each `false` is a keepalive.
     pub async fn backup_of(
         &self,
         id: ShardId,

@@ -44,7 +44,9 @@ impl LastReport {
 }
 
 impl Directory {
-    /// Keeps sending this node's reports to the leader of shard 0. Returns only when a data node learns that it was removed; members of shard 0 learn of their removal from the Raft membership instead. `root` is the node's data directory.
+    /// Keeps sending this node's reports to the leader of shard 0. Returns only when a data node
+    /// learns that it was removed; members of shard 0 learn of their removal from the Raft
+    /// membership instead. `root` is the node's data directory.
     pub async fn keep_reporting(&self, me: &Me, root: &Path) -> Fatal {
         let mut report_changed = self.0.report_changed.subscribe();
         let mut hint = None;
@@ -114,7 +116,8 @@ impl Directory {
         }
     }
 
-    /// Marks this data node's directory, so that the node rejoins with its replicas. This is needed after shard 0 was recovered from a member that did not know the node.
+    /// Marks this data node's directory, so that the node rejoins with its replicas. This is needed
+    /// after shard 0 was recovered from a member that did not know the node.
     fn mark_left_out(&self, root: &Path, leader_addr: String) {
         let seeds = [vec![leader_addr], self.seeds(FIRST)].concat();
         let mark = |ids: Vec<u32>| {
@@ -129,7 +132,8 @@ impl Directory {
         }
     }
 
-    /// The latest known free disk space and shard sizes, as the leader of shard 0 uses them for planning.
+    /// The latest known free disk space and shard sizes, as the leader of shard 0 uses them for
+    /// planning.
     pub fn sizes(&self) -> Sizes {
         match View::of_leader(self, &self.catalogue().layout) {
             Some(view) => view.sizes(),
@@ -207,7 +211,8 @@ impl Directory {
         }
     }
 
-    /// Waits briefly for the leader of shard 0 to confirm that the catalogue is current, unless it did so recently.
+    /// Waits briefly for the leader of shard 0 to confirm that the catalogue is current, unless it
+    /// did so recently.
     pub async fn await_current(&self) {
         let limit = REPORT_INTERVAL * 3 / 2;
         // In a long outage, waiting would only delay every rejection.
@@ -292,7 +297,8 @@ impl Directory {
         }
     }
 
-    /// The peer address of shard 0's leader, if the local replica knows the leader and it is another node.
+    /// The peer address of shard 0's leader, if the local replica knows the leader and it is
+    /// another node.
     fn local_leader_addr(&self) -> Option<String> {
         self.replica(FIRST)?
             .other_leader()
@@ -310,7 +316,8 @@ impl Directory {
 
 pub(super) fn replica_report(shard: &Shard) -> ReplicaReport {
     let mut leadership = shard.leadership.borrow().clone();
-    // A leader without a majority is reported as a follower. It could not commit a move, so the planner must not start one.
+    // A leader without a majority is reported as a follower. It could not commit a move, so the
+    // planner must not start one.
     leadership.mine &= shard.replica.is_in_touch();
     let revision = read::catalogue_progress(&shard.state().read()).map_or(0, |copy| copy.complete);
     let numbers_from = read::numbers_from(&shard.state().read()).unwrap_or(0);

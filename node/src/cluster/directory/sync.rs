@@ -1,4 +1,6 @@
-//! A data shard's leader copies its node's catalogue into the shard's log, and serves no request that needs a newer catalogue than that copy. Applying a command reads users, so they have to be in the shard's own state.
+//! A data shard's leader copies its node's catalogue into the shard's log, and serves no request
+//! that needs a newer catalogue than that copy. Applying a command reads users, so they have to be
+//! in the shard's own state.
 
 use std::time::Duration;
 
@@ -23,8 +25,8 @@ const COPY_TIMEOUT: Duration = Duration::from_secs(2);
 const COPY_POLL: Duration = Duration::from_millis(2);
 
 impl Directory {
-    /// Keeps a data shard's copy of the catalogue current while this node leads the shard, and signals changes to the
-    /// replica's report.
+    /// Keeps a data shard's copy of the catalogue current while this node leads the shard, and
+    /// signals changes to the replica's report.
     pub async fn keep_copy(self, shard: Shard) {
         let mut known = self.subscribe();
         let mut leadership = shard.leadership.clone();
@@ -43,7 +45,8 @@ impl Directory {
             let leads = shard.leads();
             let mut is_busy = false;
             if leads && self.lacks_recovery(&shard.replica) {
-                // Withhold the current catalogue, so that the replica serves nothing. Check again soon, since the recovery may be in the part of its log that is not applied yet.
+                // Withhold the current catalogue, so that the replica serves nothing. Check again
+                // soon, since the recovery may be in the part of its log that is not applied yet.
                 is_busy = true;
                 if !std::mem::replace(&mut has_warned, true) {
                     tracing::warn!(
@@ -74,14 +77,16 @@ impl Directory {
         }
     }
 
-    /// Waits until the data shard can be served: this node leads it, its copy of the catalogue has reached `revision`, and the catalogue has recorded its last recovery.
+    /// Waits until the data shard can be served: this node leads it, its copy of the catalogue has
+    /// reached `revision`, and the catalogue has recorded its last recovery.
     pub async fn await_copy(&self, shard: &Shard, revision: u64) -> Result<(), Unavailable> {
         let deadline = Instant::now() + COPY_TIMEOUT;
         loop {
             shard.await_leader().await?;
             let copy =
                 read::catalogue_progress(&shard.state().read()).map_or(0, |copy| copy.complete);
-            // Wait for an entry of the current term, because a new leader's log may hold a recovery that is not applied yet.
+            // Wait for an entry of the current term, because a new leader's log may hold a recovery
+            // that is not applied yet.
             let term = shard.leadership.borrow().term;
             let has_applied = shard
                 .state()

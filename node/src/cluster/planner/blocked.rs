@@ -95,7 +95,8 @@ impl View {
             });
         }
         if entry.is_moving() {
-            // The target's free space falls as the replica arrives, so it counts as full only once it is down to its disk reserve.
+            // The target's free space falls as the replica arrives, so it counts as full only once
+            // it is down to its disk reserve.
             let is_stuck =
                 |name: &&String| !self.node(name).is_up || self.node(name).free_bytes == 0;
             let target = Some(&entry.to)
@@ -114,7 +115,8 @@ impl View {
         let target_obstacle = |node: &NodeEntry| self.target_obstacle(layout, &node.name, entry.id);
         let mut problems: Vec<Blocked> = others.map(target_obstacle).collect::<Option<_>>()?;
         problems.sort_by_key(|problem| problem.cause);
-        // Unless a node is leaving, do not report a repair that is blocked only by unreachable nodes, which have their own alerts.
+        // Unless a node is leaving, do not report a repair that is blocked only by unreachable
+        // nodes, which have their own alerts.
         let cause = Some(problems.first()?.cause)
             .filter(|it| leaving.is_some() || *it != Cause::Unreachable)?;
         let named: Vec<String> = problems

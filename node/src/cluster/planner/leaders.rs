@@ -1,4 +1,5 @@
-//! Evens out leader counts. A leadership can only go to a node with a replica, so an overloaded node may have to hand a shard to a second node, which hands a different shard to a third.
+//! Evens out leader counts. A leadership can only go to a node with a replica, so an overloaded
+//! node may have to hand a shard to a second node, which hands a different shard to a third.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -56,7 +57,8 @@ impl View {
         loads
     }
 
-    /// Finds the shortest chain of leadership transfers from `start` to a node that leads at least two fewer shards.
+    /// Finds the shortest chain of leadership transfers from `start` to a node that leads at least
+    /// two fewer shards.
     fn find_chain(
         &self,
         layout: &Layout,

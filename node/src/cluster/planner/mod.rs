@@ -3,8 +3,8 @@
 //!
 //! The decisions are pure functions of the layout and a [`View`] of the nodes. By priority, the
 //! planner replaces replicas of lost and leaving nodes, adds missing ones, keeps any zone from
-//! holding a majority, evens out replica counts (`replicas`), and then evens out leader counts (`leaders`).
-//! It never moves shard 0. `blocked` explains the moves that it cannot make.
+//! holding a majority, evens out replica counts (`replicas`), and then evens out leader counts
+//! (`leaders`). It never moves shard 0. `blocked` explains the moves that it cannot make.
 
 mod blocked;
 mod leaders;
@@ -22,7 +22,8 @@ use crate::shards::ShardId;
 pub use blocked::{Blocked, Cause};
 pub use task::keep_planning;
 
-/// The load that a data shard's replica or leadership adds to a node; shard 0 adds 1. With these weights, the counts of balanced nodes differ by at most one, whether or not shard 0 is counted.
+/// The load that a data shard's replica or leadership adds to a node; shard 0 adds 1. With these
+/// weights, the counts of balanced nodes differ by at most one, whether or not shard 0 is counted.
 const WEIGHT: usize = 2;
 
 /// A plan is cut off after about this many moves, which bounds the work for one request.
@@ -61,7 +62,8 @@ pub struct ShardView {
     pub bytes: u64,
 }
 
-/// The free disk space and shard sizes in a [`View`]. Only the leader of shard 0 receives them from all nodes.
+/// The free disk space and shard sizes in a [`View`]. Only the leader of shard 0 receives them from
+/// all nodes.
 #[derive(Clone, Debug, Default)]
 pub struct Sizes {
     /// [`NodeView::free_bytes`] of the nodes that are up.
@@ -70,7 +72,8 @@ pub struct Sizes {
     pub shard_bytes: BTreeMap<ShardId, u64>,
 }
 
-/// The move of a replica or a leadership between nodes. `from` is empty if the shard grows, and `to` is empty if it shrinks.
+/// The move of a replica or a leadership between nodes. `from` is empty if the shard grows, and
+/// `to` is empty if it shrinks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {
     /// The shard.
@@ -104,7 +107,8 @@ impl View {
         }
     }
 
-    /// Predicts the moves that follow the current ones, assuming that nothing fails and balancing is not paused.
+    /// Predicts the moves that follow the current ones, assuming that nothing fails and balancing
+    /// is not paused.
     pub fn plan(mut self, mut layout: Layout) -> Vec<Move> {
         let mut all = Vec::new();
         layout.is_paused = false;
@@ -151,7 +155,8 @@ impl View {
     }
 }
 
-/// Replaces `from` with `to` among the nodes assigned to a shard, and records the move. Either name may be empty.
+/// Replaces `from` with `to` among the nodes assigned to a shard, and records the move. Either name
+/// may be empty.
 pub(super) fn replace(entry: &mut ShardEntry, from: &str, to: &str) {
     entry.nodes.retain(|name| name != from);
     entry.nodes.extend((!to.is_empty()).then(|| to.to_owned()));

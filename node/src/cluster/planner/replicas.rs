@@ -27,7 +27,8 @@ struct Round<'a> {
 }
 
 impl View {
-    /// Chooses the nodes of a new shard, with its founder first. Returns `None` if too few nodes are available to form a majority.
+    /// Chooses the nodes of a new shard, with its founder first. Returns `None` if too few nodes
+    /// are available to form a majority.
     pub fn place(&self, layout: &Layout) -> Option<Vec<String>> {
         let mut round = Round::new(self, layout);
         round.busy.clear();
@@ -131,8 +132,8 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Stops shrinking a shard once the leaving node's removal is cancelled. If the remaining voters
-    /// have no quorum, the shrink would never finish.
+    /// Stops shrinking a shard once the leaving node's removal is cancelled. If the remaining
+    /// voters have no quorum, the shrink would never finish.
     fn cancel_shrink(&mut self, entry: &mut ShardEntry) {
         let is_back = self.staying.contains_key(&entry.from) && self.view.node(&entry.from).is_up;
         if is_back
@@ -145,7 +146,8 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Replaces a node that is lost or leaving. If the node is down, it is replaced even while the shard has another move under way, because that move might be waiting for the node.
+    /// Replaces a node that is lost or leaving. If the node is down, it is replaced even while the
+    /// shard has another move under way, because that move might be waiting for the node.
     fn repair(&mut self, entry: &mut ShardEntry, nodes: &[NodeEntry]) {
         let going = entry
             .nodes
@@ -199,7 +201,8 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Starts the move that narrows the widest gap in load between two nodes. Returns whether it started a move.
+    /// Starts the move that narrows the widest gap in load between two nodes. Returns whether it
+    /// started a move.
     fn balance_replicas(&mut self, shards: &mut [&mut ShardEntry]) -> bool {
         let loads = || {
             self.staying
@@ -255,7 +258,8 @@ impl<'a> Round<'a> {
                 )));
             }
         }
-        // If the best move involves a busy node, wait for it. A worse move could mean moving a replica twice.
+        // If the best move involves a busy node, wait for it. A worse move could mean moving a
+        // replica twice.
         let Some((_, true, _, at, from, to)) = best else {
             return false;
         };
@@ -312,7 +316,8 @@ impl<'a> Round<'a> {
             .sum()
     }
 
-    /// Whether a shard may be moved for balance: it must be complete, healthy and not moving. As a result, a node restart triggers no moves, and a shard gets its missing replicas first.
+    /// Whether a shard may be moved for balance: it must be complete, healthy and not moving. As a
+    /// result, a node restart triggers no moves, and a shard gets its missing replicas first.
     fn can_rebalance(&self, entry: &ShardEntry) -> bool {
         let is_healthy =
             |name: &String| self.view.node(name).is_up && self.staying.contains_key(name);

@@ -22,9 +22,11 @@ const PAUSE: Duration = Duration::from_millis(25);
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 /// A new leader collects reports for this long before it moves anything.
 const WARM_UP: Duration = Duration::from_secs(3);
-/// A shard is abandoned if it has not formed within this time, or if one of its nodes goes down before it has formed.
+/// A shard is abandoned if it has not formed within this time, or if one of its nodes goes down
+/// before it has formed.
 const FORM_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long to wait after a change before balancing leaders, so that the reports reflect the change.
+/// How long to wait after a change before balancing leaders, so that the reports reflect the
+/// change.
 const SETTLE_DELAY: Duration = Duration::from_secs(2);
 
 struct Planner {
@@ -86,7 +88,8 @@ impl Planner {
                 Ok(())
             };
         }
-        // Try the round on a copy of the layout first. Most rounds change nothing, and can skip the read barrier in `edit`.
+        // Try the round on a copy of the layout first. Most rounds change nothing, and can skip the
+        // read barrier in `edit`.
         let catalogue = directory.catalogue_with(&first);
         let mut layout = directory.with_current_nodes(&first, catalogue.layout.clone());
         self.advance(&mut layout);
@@ -133,7 +136,8 @@ impl Planner {
         self.leads_since.elapsed() >= WARM_UP
     }
 
-    /// Records the shards' reported progress in `layout`, then starts the next moves and returns them.
+    /// Records the shards' reported progress in `layout`, then starts the next moves and returns
+    /// them.
     fn advance(&mut self, layout: &mut Layout) -> Vec<Move> {
         let reports = self.directory.reports().borrow().clone();
         let revision = layout.revision;
@@ -244,7 +248,9 @@ impl View {
     }
 }
 
-/// Finds a shard's leader and its report: the leader with the highest term since the last recorded recovery. The leader of a newer, unrecorded recovery has not served yet, so it counts only while the former majority has no leader.
+/// Finds a shard's leader and its report: the leader with the highest term since the last recorded
+/// recovery. The leader of a newer, unrecorded recovery has not served yet, so it counts only while
+/// the former majority has no leader.
 fn leader_of<'a>(
     entry: &ShardEntry,
     reports: &'a BTreeMap<String, LastReport>,
@@ -270,7 +276,8 @@ fn leader_of<'a>(
         })
 }
 
-/// The founder's report of its replica of a new shard, if there is one. `revision` is the current catalogue revision.
+/// The founder's report of its replica of a new shard, if there is one. `revision` is the current
+/// catalogue revision.
 fn founded_replica<'a>(
     entry: &ShardEntry,
     reports: &'a BTreeMap<String, LastReport>,
@@ -280,7 +287,8 @@ fn founded_replica<'a>(
         .get(entry.nodes.first()?)
         .filter(|one| one.is_up())?
         .report;
-    // A report with an older revision may be from before the node's restart, and name the group that was lost.
+    // A report with an older revision may be from before the node's restart, and name the group
+    // that was lost.
     if entry.was_lost && report.revision < revision {
         return None;
     }

@@ -1,7 +1,8 @@
 //! Turns a connection to the leader's peer port into a client connection.
 //!
 //! The follower sends the following, big-endian, and the leader confirms with the byte 1. HTTP/2
-//! follows. The receiving node closes the connection if it does not support forwarding, or is not the addressed member.
+//! follows. The receiving node closes the connection if it does not support forwarding, or is not
+//! the addressed member.
 //!
 //! ```text
 //! 0 "FWD1" | 4 cluster id | 20 the leader's node id, u64 | 28 length, u16 | 30 the certificate's user
@@ -25,12 +26,14 @@ use crate::edge::listen::{Guarded, HTTP2_PREFACE_BYTES};
 use crate::service::Service;
 use crate::service::leader::MemberId;
 
-/// The first bytes of a handshake, for each [`Protocol`]. Raft's connections begin with the HTTP/2 preface, whose first byte is different.
+/// The first bytes of a handshake, for each [`Protocol`]. Raft's connections begin with the HTTP/2
+/// preface, whose first byte is different.
 const MAGIC: [[u8; 4]; 2] = [*b"FWD1", *b"FWH1"];
 const CONFIRMED: u8 = 1;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Performs the follower's side of the handshake. `user` is the user named by the client's certificate.
+/// Performs the follower's side of the handshake. `user` is the user named by the client's
+/// certificate.
 pub(super) async fn request(
     io: &mut BoxedIo,
     protocol: Protocol,
@@ -56,7 +59,9 @@ pub(super) async fn request(
     }
 }
 
-/// Splits the peer port's connections into a stream of Raft connections, and a stream of forwarded connections for each [`Protocol`]. A forwarded connection takes a slot from `clients`. The forwarded streams advance only while the Raft stream is polled.
+/// Splits the peer port's connections into a stream of Raft connections, and a stream of forwarded
+/// connections for each [`Protocol`]. A forwarded connection takes a slot from `clients`. The
+/// forwarded streams advance only while the Raft stream is polled.
 pub fn split(
     incoming: impl Stream<Item = Guarded>,
     service: Service,

@@ -31,8 +31,8 @@ use crate::service::reason::Reason;
 /// connection.
 const STREAM_WINDOW_BYTES: u32 = 256 * 1024;
 const CONNECTION_WINDOW_BYTES: u32 = 2 * 1024 * 1024;
-/// The keep-alive interval and timeout together bound the wait for a silent leader. An idle link sends no
-/// pings.
+/// The keep-alive interval and timeout together bound the wait for a silent leader. An idle link
+/// sends no pings.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a stopping node still relays the answers to requests in flight.

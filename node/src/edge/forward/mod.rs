@@ -1,7 +1,8 @@
 //! Forwards requests to their shard's leader, so that clients can use any node.
 //!
 //! The node opens one connection to the leader's peer port per client connection and shard, on
-//! demand. After a [`handshake`], the leader serves that connection like a client's own, so the leader's limits and quotas apply unchanged. See `docs/adr/015-forwarding.md`.
+//! demand. After a [`handshake`], the leader serves that connection like a client's own, so the
+//! leader's limits and quotas apply unchanged. See `docs/adr/015-forwarding.md`.
 
 pub mod handshake;
 mod link;
@@ -25,9 +26,11 @@ pub use link::{Lost, Relayed, Upstream};
 
 /// The timeout for finding the leader and connecting to it.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long to wait for a new leader after failing to connect to the current one, which has probably failed.
+/// How long to wait for a new leader after failing to connect to the current one, which has
+/// probably failed.
 const SUCCESSOR_WAIT: Duration = Duration::from_millis(250);
-/// The limit on concurrent handshakes. Each takes a slot on the leader's peer port, and a burst of them must not evict Raft's connections there.
+/// The limit on concurrent handshakes. Each takes a slot on the leader's peer port, and a burst of
+/// them must not evict Raft's connections there.
 const HANDSHAKES_MAX: usize = 16;
 /// Marks a request that was forwarded by a node without a replica, which can only guess the leader.
 const GUESSED_HEADER: &str = "x-quorate-leader-guessed";
@@ -63,8 +66,8 @@ pub enum Forwarded {
 }
 
 impl Forwarder {
-    /// Creates a forwarder for gRPC, which connects to other members through `peers`. Each connection to the leader takes one of the clients'
-    /// `slots`.
+    /// Creates a forwarder for gRPC, which connects to other members through `peers`. Each
+    /// connection to the leader takes one of the clients' `slots`.
     pub fn new(service: Service, peers: Arc<dyn Transport>, slots: Slots) -> Self {
         let handshakes = Semaphore::new(HANDSHAKES_MAX);
         Self(
@@ -98,14 +101,16 @@ impl Forwarder {
         self.0.service.has_replica(shard)
     }
 
-    /// Sends a request to a shard's leader. If `only_to` is set, the request is sent only if it matches the leader's client address.
+    /// Sends a request to a shard's leader. If `only_to` is set, the request is sent only if it
+    /// matches the leader's client address.
     pub async fn forward(
         &self,
         mut request: Request<Body>,
         shard: u32,
         only_to: Option<String>,
     ) -> Forwarded {
-        // Two nodes that each believe the other leads must not loop. So a request is forwarded only once, or twice if the first node had no replica and guessed the leader.
+        // Two nodes that each believe the other leads must not loop. So a request is forwarded only
+        // once, or twice if the first node had no replica and guessed the leader.
         let was_guessed = request.headers_mut().remove(GUESSED_HEADER).is_some();
         let connection = request
             .extensions()

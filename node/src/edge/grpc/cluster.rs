@@ -401,8 +401,8 @@ impl Cluster for Api {
     }
 }
 
-/// Converts the replicas that a node reports. Replicas that the node should have but does not report are
-/// listed as unreachable.
+/// Converts the replicas that a node reports. Replicas that the node should have but does not
+/// report are listed as unreachable.
 fn replicas_out(node: &NodeStatus, all: &[NodeStatus], layout: &Layout) -> Vec<v1::ReplicaStatus> {
     let name = &node.name;
     let is_down = node.replicas.is_none();

@@ -96,7 +96,8 @@ impl Api {
         })
     }
 
-    /// Commits one transaction of a request. Admitting the request covered only its first transaction, so each later one is admitted here and counts against the rate limit.
+    /// Commits one transaction of a request. Admitting the request covered only its first
+    /// transaction, so each later one is admitted here and counts against the rate limit.
     async fn commit_one(
         &self,
         admitted: &Result<Context, Failure>,

@@ -67,7 +67,8 @@ fn attach_in(attach: v1::Attach) -> Attach {
         role,
         ..
     } = attach;
-    // Copy the session name, because a slice would keep the whole request in memory for as long as the stream is open.
+    // Copy the session name, because a slice would keep the whole request in memory for as long as
+    // the stream is open.
     let session = Bytes::copy_from_slice(&session);
     Attach {
         queue,

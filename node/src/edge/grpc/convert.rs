@@ -57,7 +57,8 @@ pub fn range_in(range: v1::SettleRange) -> Range {
     }
 }
 
-/// Converts a settle outcome. An unknown value becomes `Unspecified`, which the state machine rejects for that range only.
+/// Converts a settle outcome. An unknown value becomes `Unspecified`, which the state machine
+/// rejects for that range only.
 fn outcome_in(outcome: i32) -> Outcome {
     match v1::Outcome::try_from(outcome) {
         Ok(v1::Outcome::Ack) => Outcome::Ack,

@@ -101,7 +101,8 @@ where
     }
 }
 
-/// A relayed response body that ends with a gRPC status in its trailers if the leader is lost. Returning a body error would reset the stream without giving a reason.
+/// A relayed response body that ends with a gRPC status in its trailers if the leader is lost.
+/// Returning a body error would reset the stream without giving a reason.
 struct WithStatus(Option<Relayed>);
 
 impl http_body::Body for WithStatus {

@@ -60,7 +60,8 @@ use status::Failure;
 
 /// The request size limit of services that receive no queue messages, in bytes.
 const SETTINGS_BYTES_MAX: usize = 1024 * 1024;
-/// The size limit of a reflection request, in bytes. A reflection stream keeps a buffer as large as its largest request.
+/// The size limit of a reflection request, in bytes. A reflection stream keeps a buffer as large as
+/// its largest request.
 const REFLECTION_BYTES_MAX: usize = 8 * 1024;
 /// HTTP/2 flow-control windows per call and per connection. They bound the unread bytes buffered
 /// here.
@@ -150,7 +151,8 @@ impl Api {
         Ok(response)
     }
 
-    /// Counts a stream's connection against the connection limits of its user and namespace, until the result is dropped.
+    /// Counts a stream's connection against the connection limits of its user and namespace, until
+    /// the result is dropped.
     fn count_connection(
         &self,
         context: &Context,

@@ -444,7 +444,8 @@ pub(super) fn queue_out(queue: QueueInfo) -> v1::Queue {
     }
 }
 
-/// Converts a subscription's statistics. Pass 0 as `applied_index` if the enclosing response carries the index itself.
+/// Converts a subscription's statistics. Pass 0 as `applied_index` if the enclosing response
+/// carries the index itself.
 pub(super) fn stat_out(stat: &Stat, applied_index: u64) -> v1::StatResponse {
     v1::StatResponse {
         length: stat.length,

@@ -277,7 +277,8 @@ impl Subscriptions for Api {
         let action = match v1::UnparkAction::try_from(request.action) {
             Ok(v1::UnparkAction::Redrive) => Action::Redrive,
             Ok(v1::UnparkAction::Discard) => Action::Discard,
-            Ok(v1::UnparkAction::Unspecified) | Err(_) => Action::Unspecified, // rejected by the state machine
+            // Rejected by the state machine.
+            Ok(v1::UnparkAction::Unspecified) | Err(_) => Action::Unspecified,
         };
         let v1::Selector {
             from_position,

@@ -104,7 +104,8 @@ fn counts(request: &v1::TransactRequest) -> Counts {
 }
 
 fn transaction_in(mut request: v1::TransactRequest) -> Result<Transaction, Failure> {
-    // Drop the trailing `Joins` requirement, which exists only to make older servers reject the request.
+    // Drop the trailing `Joins` requirement, which exists only to make older servers reject the
+    // request.
     request
         .require
         .pop_if(|last| matches!(last.condition, Some(Wanted::Joins(_))));

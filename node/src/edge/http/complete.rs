@@ -22,7 +22,8 @@ pub(super) struct CheckedBody {
     /// The wrapped body; `None` once it has ended.
     body: Option<Incoming>,
     is_http2: bool,
-    /// Whether the client is waiting for `100 Continue`, and so sends nothing until the body is first read.
+    /// Whether the client is waiting for `100 Continue`, and so sends nothing until the body is
+    /// first read.
     awaits_continue: bool,
 }
 

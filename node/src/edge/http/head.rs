@@ -1,6 +1,7 @@
 //! Closes a connection whose request head arrives too slowly.
 //!
-//! hyper's own timeout also runs while a keep-alive connection is idle. This timeout starts with the request's first byte.
+//! hyper's own timeout also runs while a keep-alive connection is idle. This timeout starts with
+//! the request's first byte.
 
 use std::io;
 use std::pin::Pin;
@@ -14,7 +15,8 @@ use tokio::time::{Instant, Sleep};
 
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Counts the starts and ends of a connection's requests, so the count is odd while a request is being handled.
+/// Counts the starts and ends of a connection's requests, so the count is odd while a request is
+/// being handled.
 #[derive(Clone, Default)]
 pub(super) struct HeadTracker(Arc<AtomicU64>);
 
@@ -76,7 +78,8 @@ impl<T: AsyncRead + Unpin> AsyncRead for HeadTimeoutIo<T> {
             this.timer = None;
         }
         let read = Pin::new(&mut this.io).poll_read(cx, buf);
-        // Time out only if no bytes are ready, so that a busy node's delay in reading is not blamed on the client.
+        // Time out only if no bytes are ready, so that a busy node's delay in reading is not blamed
+        // on the client.
         if let Some((_, since)) = this.begun.filter(|_| read.is_pending()) {
             let timer = this
                 .timer

@@ -1,7 +1,7 @@
 //! HTTP endpoints for health probes and metrics.
 //!
-//! * `/livez`: the process responds. It never depends on other nodes or the disk, because that would put a
-//!   slow cluster into a restart loop.
+//! * `/livez`: the process responds. It never depends on other nodes or the disk, because that
+//!   would put a slow cluster into a restart loop.
 //! * `/startupz`: the node is a cluster member and has recovered its state.
 //! * `/readyz`: the node can serve requests, and it is safe to stop another node. It has started
 //!   and caught up, is in contact with the leader (or, as leader, with a majority), and is neither
@@ -36,7 +36,8 @@ struct HealthState {
     service: Service,
     /// The connection slots of all ports.
     connections: Vec<Slots>,
-    /// Whether queue metrics require a token. Set if clients need a certificate, because a scraper connects without one.
+    /// Whether queue metrics require a token. Set if clients need a certificate, because a scraper
+    /// connects without one.
     only_by_token: bool,
     acceptors: Vec<Arc<Acceptor>>,
 }
@@ -77,7 +78,8 @@ async fn readyz(State(HealthState { service, .. }): State<HealthState>) -> Answe
     probe_response(&service.readiness())
 }
 
-/// Serves node metrics to anyone. With credentials, adds the metrics of the queues that the user may see.
+/// Serves node metrics to anyone. With credentials, adds the metrics of the queues that the user
+/// may see.
 async fn metrics(State(state): State<HealthState>, headers: HeaderMap) -> Response {
     let given = headers
         .get(AUTHORIZATION)

@@ -37,7 +37,9 @@ const WINDOW_BYTES: u32 = 1024 * 1024;
 const STREAMS_MAX: u32 = 16;
 const KEEP_ALIVE_INTERVAL: std::time::Duration = std::time::Duration::from_secs(5);
 
-/// Accepts connections on the HTTP port. When its `own` slots are full, it borrows from `clients` while under half of those slots are taken, so that new connections in a burst do not evict each other before their first requests are read.
+/// Accepts connections on the HTTP port. When its `own` slots are full, it borrows from `clients`
+/// while under half of those slots are taken, so that new connections in a burst do not evict each
+/// other before their first requests are read.
 pub fn incoming(
     listener: Box<dyn Listener>,
     own: Slots,
@@ -83,8 +85,8 @@ pub fn serve(
     })
 }
 
-/// Serves HTTP/1.1 and HTTP/2; followers use HTTP/2 to forward requests. Connection errors are ignored,
-/// since they concern only the client.
+/// Serves HTTP/1.1 and HTTP/2; followers use HTTP/2 to forward requests. Connection errors are
+/// ignored, since they concern only the client.
 async fn serve_connection(
     io: Guarded,
     router: Router,

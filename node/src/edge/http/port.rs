@@ -63,7 +63,8 @@ pub struct Port {
 }
 
 impl Port {
-    /// Moves the connection to a client slot, and marks it as busy until the result is dropped. Returns `None` if the client connection limit is reached.
+    /// Moves the connection to a client slot, and marks it as busy until the result is dropped.
+    /// Returns `None` if the client connection limit is reached.
     pub fn begin_call(&self, connection: &mut Connection) -> Option<Call> {
         connection.slot = self.clients.adopt(&connection.slot)?;
         Some(connection.slot.call())

@@ -85,7 +85,10 @@ impl TrackedBody {
         })
     }
 
-    /// Yields the next frame, or the next piece of a large frame; the pieces let the node see the client's progress. Polling the inner body releases the previous frame's budget, and hyper polls as soon as it has queued a frame of any size. So this waits until a large frame is written before it polls the inner body again.
+    /// Yields the next frame, or the next piece of a large frame; the pieces let the node see the
+    /// client's progress. Polling the inner body releases the previous frame's budget, and hyper
+    /// polls as soon as it has queued a frame of any size. So this waits until a large frame is
+    /// written before it polls the inner body again.
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         if self.rest.is_empty() {
             if let Some(written) = &mut self.written {

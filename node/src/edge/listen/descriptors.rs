@@ -8,8 +8,8 @@ use super::slots::Slots;
 pub const RESERVED: u64 = (PEER_CONNECTIONS_MAX + HTTP_CONNECTIONS_MAX) as u64 + 128;
 /// The limit on peer connections without data shards. Each member opens up to six.
 pub const PEER_CONNECTIONS_MAX: usize = 192;
-/// The limit on HTTP connections for health checks. A connection that uses the HTTP API counts as a client
-/// connection instead.
+/// The limit on HTTP connections for health checks. A connection that uses the HTTP API counts as a
+/// client connection instead.
 pub const HTTP_CONNECTIONS_MAX: usize = 64;
 /// Below this open file limit, the node logs a warning.
 const LOW_OPEN_FILES: u64 = 4096;
@@ -19,7 +19,8 @@ const _: () = assert!(RESERVED < 512);
 
 /// What each replica of a data shard adds: inbound peer connections, and total descriptors.
 const PER_REPLICA: (usize, usize) = (12, 48);
-/// What each node of a cluster with data shards adds: inbound peer connections, and total descriptors.
+/// What each node of a cluster with data shards adds: inbound peer connections, and total
+/// descriptors.
 const PER_NODE: (usize, usize) = (2, 4);
 
 /// Divides a node's descriptors between its clients and its replicas.

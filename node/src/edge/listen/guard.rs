@@ -72,7 +72,8 @@ impl Guarded {
         }
     }
 
-    /// Moves the connection to `slot`, and marks it as forwarded on behalf of a client whose certificate names `user`.
+    /// Moves the connection to `slot`, and marks it as forwarded on behalf of a client whose
+    /// certificate names `user`.
     pub(in crate::edge) fn into_forwarded(
         self,
         slot: Arc<Slot>,

@@ -3,12 +3,14 @@
 //! The server buffers each gRPC message until it is complete. An incomplete message reserves its
 //! full length, taken from its header, from a node-wide budget. When the budget is exhausted,
 //! reading pauses and the message is rejected after a timeout, or immediately if another message on
-//! the same connection is already waiting. A started message must complete by a deadline, and a call's first message also has a deadline to start. This bounds memory use and prevents a stalled sender
-//! from blocking others indefinitely. Small messages have a separate budget, so large publishes do
-//! not block acks and reads.
+//! the same connection is already waiting. A started message must complete by a deadline, and a
+//! call's first message also has a deadline to start. This bounds memory use and prevents a stalled
+//! sender from blocking others indefinitely. Small messages have a separate budget, so large
+//! publishes do not block acks and reads.
 //!
 //! An HTTP request uses its namespace's share of the budget. The namespace of an incomplete gRPC
-//! message is unknown, so gRPC messages get one share for each combination of credentials and size class.
+//! message is unknown, so gRPC messages get one share for each combination of credentials and size
+//! class.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::pin::Pin;
@@ -66,9 +68,10 @@ struct Budgets {
 }
 
 impl HalfRead {
-    /// Creates the budgets. Large partially received messages hold at most `bytes_max` in total. A message larger than
-    /// `message_bytes_max` reserves nothing, since its service rejects it. `send_budget` tracks how
-    /// clients read responses, and `on_response` observes each response's headers.
+    /// Creates the budgets. Large partially received messages hold at most `bytes_max` in total. A
+    /// message larger than `message_bytes_max` reserves nothing, since its service rejects it.
+    /// `send_budget` tracks how clients read responses, and `on_response` observes each response's
+    /// headers.
     pub fn new(
         bytes_max: usize,
         message_bytes_max: usize,
@@ -199,7 +202,8 @@ struct MessageCursor {
 }
 
 impl MessageCursor {
-    /// Advances over `data`. If `data` completes a message's header but not its body, returns the offset in `data` at which that message begins, or 0 if it began in earlier data.
+    /// Advances over `data`. If `data` completes a message's header but not its body, returns the
+    /// offset in `data` at which that message begins, or 0 if it began in earlier data.
     fn scan(&mut self, data: &[u8]) -> Option<usize> {
         let whole = data.len();
         let mut data = data;
@@ -256,7 +260,8 @@ impl BudgetedBody {
         }
     }
 
-    /// Charges received data to the budget. Returns the data, except for any part that must wait for a permit.
+    /// Charges received data to the budget. Returns the data, except for any part that must wait
+    /// for a permit.
     fn receive(&mut self, mut data: Bytes) -> Option<Bytes> {
         let before = self.message.number;
         let begins = self.message.scan(&data);
@@ -323,7 +328,8 @@ impl BudgetedBody {
         Poll::Ready(self.waiting.take().map(|waiting| waiting.data))
     }
 
-    /// Polls the deadline while no data is available. Yields the failure once the deadline has passed.
+    /// Polls the deadline while no data is available. Yields the failure once the deadline has
+    /// passed.
     fn poll_deadline(&mut self, cx: &mut Context<'_>) -> Poll<Failure> {
         if self.message.number > 0 && self.message.is_complete() && self.waiting.is_none() {
             return Poll::Pending; // there is no deadline between messages

@@ -225,14 +225,16 @@ impl Slot {
         self.close_signal.is_closing.load(Ordering::Acquire)
     }
 
-    /// Whether the connection must close. Also registers the task to be woken by a later close signal.
+    /// Whether the connection must close. Also registers the task to be woken by a later close
+    /// signal.
     pub(super) fn poll_closing(&self, cx: &mut Context<'_>) -> bool {
         self.close_signal.waker.register(cx.waker());
         self.is_closing()
     }
 
     /// Grants one message per connection permission to wait for the budget. A waiting message's
-    /// unread data fills half of the connection's flow-control window, so two waiting messages would starve the connection's other calls.
+    /// unread data fills half of the connection's flow-control window, so two waiting messages
+    /// would starve the connection's other calls.
     pub(super) fn wait(self: &Arc<Self>) -> Option<WaitGuard> {
         (!self.waits.swap(true, Ordering::AcqRel)).then(|| WaitGuard(Arc::clone(self)))
     }

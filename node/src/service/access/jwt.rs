@@ -20,7 +20,8 @@ use super::credentials::Secret;
 const SKEW_SECONDS: u64 = 60;
 /// The maximum number of cached tokens.
 const CACHED_TOKENS_MAX: usize = 4096;
-/// The accepted signature algorithms. All are asymmetric: with a symmetric one, anyone who can verify could also sign.
+/// The accepted signature algorithms. All are asymmetric: with a symmetric one, anyone who can
+/// verify could also sign.
 const ALGORITHMS: [Algorithm; 9] = [
     Algorithm::ES256,
     Algorithm::ES384,
@@ -68,7 +69,8 @@ struct Fetches {
     begun: u64,
     /// The sequence number of the last successful fetch.
     succeeded: u64,
-    /// Hashes of tokens that no key verified, each with the value of `begun` when the token was first used.
+    /// Hashes of tokens that no key verified, each with the value of `begun` when the token was
+    /// first used.
     waiting: BTreeMap<[u8; 32], u64>,
 }
 
@@ -87,7 +89,8 @@ impl Fetched {
         self.fetches.lock().begun += 1;
     }
 
-    /// Decides how to reject a token that no key verifies. The token is invalid only if the keys were fetched after its first use; otherwise this requests a new fetch.
+    /// Decides how to reject a token that no key verifies. The token is invalid only if the keys
+    /// were fetched after its first use; otherwise this requests a new fetch.
     fn classify_unverified(&self, token: [u8; 32]) -> Rejected {
         let mut fetches = self.fetches.lock();
         if fetches.waiting.len() >= CACHED_TOKENS_MAX && !fetches.waiting.contains_key(&token) {

@@ -68,7 +68,8 @@ pub struct Proofs {
     /// Hashes and verifies passwords.
     pub passwords: Passwords,
     /// The hash of the bootstrap token. While there are no users, this token grants full access and
-    /// all other requests are rejected. With `None`, everyone has full access until the first user is created.
+    /// all other requests are rejected. With `None`, everyone has full access until the first user
+    /// is created.
     pub first_token: Option<[u8; 32]>,
     /// Verifies JWTs from an external issuer.
     pub jwt: Option<Jwt>,

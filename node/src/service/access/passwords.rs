@@ -35,7 +35,8 @@ pub struct Passwords {
     random_bytes: Box<dyn Fn() -> [u8; 16] + Send + Sync>,
     running: Semaphore,
     waiting: Semaphore,
-    /// Caches each password that was once correct, with the stored hash that it was last verified against and the result.
+    /// Caches each password that was once correct, with the stored hash that it was last verified
+    /// against and the result.
     cache: Mutex<BTreeMap<CacheKey, (Option<String>, bool)>>,
     key: [u8; 16],
 }
@@ -45,7 +46,8 @@ pub struct Passwords {
 pub struct Busy;
 
 impl Passwords {
-    /// Creates the hasher. `runner` runs each hash on its own thread; `random_bytes` supplies the salts and the cache's private key.
+    /// Creates the hasher. `runner` runs each hash on its own thread; `random_bytes` supplies the
+    /// salts and the cache's private key.
     pub fn new(
         runner: Arc<dyn DiskRunner>,
         random_bytes: impl Fn() -> [u8; 16] + Send + Sync + 'static,
@@ -64,7 +66,8 @@ impl Passwords {
         }
     }
 
-    /// Whether `password` matches `hash`. A `hash` of `None` means that the user does not exist; the check then takes just as long.
+    /// Whether `password` matches `hash`. A `hash` of `None` means that the user does not exist;
+    /// the check then takes just as long.
     ///
     /// # Errors
     /// Too many password operations are pending.
@@ -99,7 +102,8 @@ impl Passwords {
         }
         let _waiting = waiting.try_acquire().map_err(|_| Busy)?;
         let _running = running.acquire().await.map_err(|_| Busy)?;
-        // Check the cache again: when a user changes, all its connections authenticate at once, and another one may have just verified this password.
+        // Check the cache again: when a user changes, all its connections authenticate at once, and
+        // another one may have just verified this password.
         if let Some(is_right) = cached() {
             return Ok(is_right);
         }
@@ -117,7 +121,8 @@ impl Passwords {
             return Ok(false);
         };
         let mut cache = cache.lock();
-        // Cache a wrong password only if it was once correct. Caching other wrong passwords would reveal through timing which users exist.
+        // Cache a wrong password only if it was once correct. Caching other wrong passwords would
+        // reveal through timing which users exist.
         if is_right || cache.contains_key(&cache_key) {
             if cache.len() >= CACHED_MAX {
                 cache.pop_first(); // evicts the oldest user, whose next login is hashed again

@@ -118,7 +118,8 @@ impl Principal {
             Access::Session => Ok(()),
             Access::ClusterAdmin => self.permit(namespace, Need::Admin),
         }?;
-        // A route copies other users' messages into the queue, so it needs `consume` on its subjects.
+        // A route copies other users' messages into the queue, so it needs `consume` on its
+        // subjects.
         let routes = |routes: &[String]| {
             routes.iter().try_for_each(|route| {
                 self.permit_on(namespace, Permission::Consume, Subject::Subjects(route))
@@ -259,7 +260,8 @@ impl Principal {
                 self.permit_on(namespace, Permission::Publish, Subject::Queue(&join.queue))?;
             }
         }
-        // Using a producer session needs `publish`: taking the session's next sequence number would make its holder's next transaction look like a duplicate.
+        // Using a producer session needs `publish`: taking the session's next sequence number would
+        // make its holder's next transaction look like a duplicate.
         match transaction.producer {
             0 => Ok(()),
             _ => self.permit_on(namespace, Permission::Publish, Subject::Some),
@@ -284,7 +286,8 @@ impl Identified {
             Need::To(_, Subject::Key(AMQP_POLICIES_KEY)) => {
                 here.any(|grant| grant.gives(Permission::Admin))
             }
-            // On another user's reply queue, a non-administrator may only publish replies and check whether the owner is still waiting.
+            // On another user's reply queue, a non-administrator may only publish replies and check
+            // whether the owner is still waiting.
             Need::Any(queue) | Need::To(Permission::Publish, Subject::Queue(queue))
                 if self.is_foreign_reply_queue(queue) =>
             {

@@ -1,4 +1,5 @@
-//! Removes forged AMQP `user-id` properties. AMQP consumers trust a message's `user-id` property, whichever protocol published the message.
+//! Removes forged AMQP `user-id` properties. AMQP consumers trust a message's `user-id` property,
+//! whichever protocol published the message.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -27,7 +28,9 @@ struct Header {
 }
 
 impl Principal {
-    /// Removes each `user-id` that names somebody else, unless an administrator publishes. Rejecting such messages instead would break workers that copy the headers of a received message to a new one.
+    /// Removes each `user-id` that names somebody else, unless an administrator publishes.
+    /// Rejecting such messages instead would break workers that copy the headers of a received
+    /// message to a new one.
     pub(in crate::service) fn remove_false_user_ids(
         &self,
         namespace: &str,
@@ -66,7 +69,8 @@ impl Principal {
     }
 }
 
-/// Returns the encoded properties without their `user-id` if it differs from `user`, and otherwise `None`.
+/// Returns the encoded properties without their `user-id` if it differs from `user`, and otherwise
+/// `None`.
 fn without_other_user(properties: &[u8], user: &str) -> Option<Bytes> {
     let flags = u16::from_be_bytes(*properties.first_chunk()?);
     let has = |at: usize| flags & 0x8000 >> at != 0;

@@ -17,7 +17,8 @@ pub enum Request {
         id: u64,
         /// The leases to settle; if empty, the request only asks for the time.
         ranges: Vec<Range>,
-        /// [`Urgency::AtOnce`] if the client waits for the response. Settles of an ordered subscription are always urgent, because later messages may be waiting for them.
+        /// [`Urgency::AtOnce`] if the client waits for the response. Settles of an ordered
+        /// subscription are always urgent, because later messages may be waiting for them.
         urgency: Urgency,
     },
     /// Replaces the credit.

@@ -1,6 +1,8 @@
 //! Stores the state of Kafka's coordinators under reserved keys of a namespace's KV.
 //!
-//! The gateway checks the grants for groups and transactional ids itself. A write names the key versions that it depends on, so the state machine refuses writes from a replaced coordinator or an earlier generation.
+//! The gateway checks the grants for groups and transactional ids itself. A write names the key
+//! versions that it depends on, so the state machine refuses writes from a replaced coordinator or
+//! an earlier generation.
 
 use quorate_machine::command::{Condition, Put, QuotaUse, Require, RequireVersion, Transact};
 use quorate_machine::limits::PAGE_MAX;
@@ -31,11 +33,13 @@ pub struct LedgerWrite {
     pub requires: Vec<(String, u64)>,
     /// Writes and deletions.
     pub puts: Vec<Put>,
-    /// Whether the write commits or aborts a Kafka transaction. Such a write waits while a backup opens its snapshots, so that the snapshots are consistent.
+    /// Whether the write commits or aborts a Kafka transaction. Such a write waits while a backup
+    /// opens its snapshots, so that the snapshots are consistent.
     pub is_decision: bool,
     /// Whether the write adds state, and so needs disk space.
     pub needs_space: bool,
-    /// How the namespace's quotas apply to the write. Before format version 7, they always apply in full.
+    /// How the namespace's quotas apply to the write. Before format version 7, they always apply in
+    /// full.
     pub quota_use: QuotaUse,
 }
 
@@ -76,7 +80,8 @@ impl Service {
         Ok(first.into_iter().find(|entry| entry.key == key))
     }
 
-    /// Whether deleting a namespace also deletes the keys in which the gateway records refused topic creations. That requires format version 7.
+    /// Whether deleting a namespace also deletes the keys in which the gateway records refused
+    /// topic creations. That requires format version 7.
     pub fn deletes_refused_topics(&self, context: &Context) -> bool {
         context
             .served()
@@ -139,7 +144,8 @@ impl Service {
             .unwrap_or(0))
     }
 
-    /// The namespaces in a shard that have keys with a prefix; all namespaces if the prefix is empty.
+    /// The namespaces in a shard that have keys with a prefix; all namespaces if the prefix is
+    /// empty.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -168,7 +174,8 @@ impl Service {
         }
     }
 
-    /// The Raft term in which this node leads the context's shard. A coordinator's in-memory state is valid for only one term.
+    /// The Raft term in which this node leads the context's shard. A coordinator's in-memory state
+    /// is valid for only one term.
     ///
     /// # Errors
     /// This node is not the leader.

@@ -1,7 +1,7 @@
 //! Serves queues as logs of records with offsets, for the Kafka gateway.
 //!
-//! `ledger` stores the state of the gateway's coordinators, and `peers` connects the gateways of all
-//! nodes.
+//! `ledger` stores the state of the gateway's coordinators, and `peers` connects the gateways of
+//! all nodes.
 
 mod ledger;
 mod peers;
@@ -46,7 +46,8 @@ impl Service {
             .in_namespace(namespace))
     }
 
-    /// Derives a context for one partition of the request's namespace; `None` if that partition is in another shard.
+    /// Derives a context for one partition of the request's namespace; `None` if that partition is
+    /// in another shard.
     pub fn in_partition(&self, context: &Context, partition: u32) -> Option<Context> {
         let namespace = bind(context.namespace(), partition);
         (self.0.directory.catalogue().shard_of(&namespace) == context.shard())
@@ -63,7 +64,8 @@ impl Service {
             .map(drop)
     }
 
-    /// Reads this node's applied state. Calling [`Self::catch_up`] first makes the read linearizable.
+    /// Reads this node's applied state. Calling [`Self::catch_up`] first makes the read
+    /// linearizable.
     fn read_applied<T>(
         &self,
         context: &Context,
@@ -379,7 +381,8 @@ impl Service {
         .await
     }
 
-    /// If `done` reports that a queue change is still in transit, waits until the change reaches all partitions or the deadline passes.
+    /// If `done` reports that a queue change is still in transit, waits until the change reaches
+    /// all partitions or the deadline passes.
     ///
     /// # Errors
     /// The change's own error, or [`CommandError::InTransit`] after the deadline.
@@ -434,7 +437,8 @@ impl Service {
         .await
     }
 
-    /// Deletes the records below `offset`, or all records if it is `None`. Returns the log's new first offset.
+    /// Deletes the records below `offset`, or all records if it is `None`. Returns the log's new
+    /// first offset.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -455,7 +459,8 @@ impl Service {
         .await
     }
 
-    /// Creates the subscription of a share group. This needs only the `consume` permission. Returns whether the subscription is new.
+    /// Creates the subscription of a share group. This needs only the `consume` permission. Returns
+    /// whether the subscription is new.
     ///
     /// # Errors
     /// See [`CommandError`].

@@ -17,7 +17,8 @@ use crate::service::error::{CommandError, QueryError};
 use crate::service::{Context, FIRST, Service};
 use crate::shards::ShardId;
 
-/// The interface through which the service and other nodes call this node's gateway. The service does not interpret the bytes of a call.
+/// The interface through which the service and other nodes call this node's gateway. The service
+/// does not interpret the bytes of a call.
 pub trait Gateway: Send + Sync {
     /// Answers a call.
     fn answer(self: Arc<Self>, call: Bytes) -> BoxFuture<'static, Bytes>;
@@ -90,8 +91,8 @@ impl Service {
         *self.0.gateway.write() = Some(gateway);
     }
 
-    /// Runs a task that ends once the node is stopping. The node waits for the task before it closes its
-    /// files.
+    /// Runs a task that ends once the node is stopping. The node waits for the task before it
+    /// closes its files.
     pub fn spawn_for_gateway(&self, task: impl Future<Output: Send + 'static> + Send + 'static) {
         self.0.streams.spawn(task);
     }
@@ -105,7 +106,8 @@ impl Service {
             .await
     }
 
-    /// The offsets of one group, or of all groups that the caller may see, and whether there are more.
+    /// The offsets of one group, or of all groups that the caller may see, and whether there are
+    /// more.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -148,7 +150,8 @@ impl Service {
         }
     }
 
-    /// Aborts the transaction of a transactional id, as if it had timed out. Returns whether a transaction was open.
+    /// Aborts the transaction of a transactional id, as if it had timed out. Returns whether a
+    /// transaction was open.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -183,7 +186,8 @@ impl Service {
         .await;
     }
 
-    /// Returns this node's gateway, after a linearizable read. Without a gateway, it fails if the namespace has transactional ids, and otherwise returns `None`.
+    /// Returns this node's gateway, after a linearizable read. Without a gateway, it fails if the
+    /// namespace has transactional ids, and otherwise returns `None`.
     async fn current_gateway(
         &self,
         context: &Context,

@@ -18,7 +18,8 @@ pub use meters::Meters;
 pub use samples::{Gathered, Sample, Samples, Value};
 
 impl Service {
-    /// Collects the node's metrics and, on the leader, the metrics of the queues that the caller may see. If `credentials` is `None`, queue metrics are omitted.
+    /// Collects the node's metrics and, on the leader, the metrics of the queues that the caller
+    /// may see. If `credentials` is `None`, queue metrics are omitted.
     ///
     /// # Errors
     /// The credentials are invalid.

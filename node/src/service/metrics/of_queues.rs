@@ -285,7 +285,8 @@ impl Totals {
 fn stats(shard: &Shard, namespace: &str, queue: &str) -> Result<Vec<(String, Stat)>, ReadError> {
     let state = shard.replica.state().read();
     let subscriptions = read::subs(&state, namespace, queue)?.into_iter();
-    // Unlike in a client's read, the time since the last entry is not capped here: an alert on message age must also fire while no entries commit.
+    // Unlike in a client's read, the time since the last entry is not capped here: an alert on
+    // message age must also fire while no entries commit.
     let unstamped_ms = shard.time.now_ms().saturating_sub(read::now_ms(&state)?);
     Ok(subscriptions
         .map(|sub| (sub.name, sub.stat.older_by(unstamped_ms)))

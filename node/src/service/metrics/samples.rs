@@ -65,8 +65,8 @@ impl Samples {
 
 /// The cache of queue metrics, and the settings for collecting metrics.
 pub struct Gathered {
-    /// The most recently collected queue metrics, with the collection time and the caller. Concurrent scrapes wait on the lock during
-    /// collection.
+    /// The most recently collected queue metrics, with the collection time and the caller.
+    /// Concurrent scrapes wait on the lock during collection.
     pub(super) last: Mutex<Option<(Instant, Principal, Samples)>>,
     pub(super) subscriptions_max: usize,
     /// The labels of the version metric.
@@ -74,7 +74,9 @@ pub struct Gathered {
 }
 
 impl Gathered {
-    /// Creates an empty cache. Only the `subscriptions_max` subscriptions with the largest backlogs get their own series. Without that limit, a monitoring system would store series for every queue of every cluster.
+    /// Creates an empty cache. Only the `subscriptions_max` subscriptions with the largest backlogs
+    /// get their own series. Without that limit, a monitoring system would store series for every
+    /// queue of every cluster.
     pub fn new(subscriptions_max: usize) -> Self {
         Self {
             last: Mutex::default(),

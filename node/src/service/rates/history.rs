@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use quorate_machine::read::Stat;
 
-/// The maximum number of subscriptions in one step of the history. The busiest are kept first, then those with the largest backlogs.
+/// The maximum number of subscriptions in one step of the history. The busiest are kept first, then
+/// those with the largest backlogs.
 const SUBSCRIPTIONS_PER_STEP: usize = 200;
 /// Current rates are a moving average with this time constant.
 const SMOOTHING_MS: f64 = 4000.0;
@@ -188,7 +189,8 @@ impl Step {
         }
     }
 
-    /// Sums the step over the wanted subscriptions. A queue's publishes count once, however many subscriptions it has.
+    /// Sums the step over the wanted subscriptions. A queue's publishes count once, however many
+    /// subscriptions it has.
     pub(super) fn point(&self, is_wanted: impl Fn(&Name) -> bool) -> Point {
         let mut sum = Point {
             time_ms: self.time_ms,

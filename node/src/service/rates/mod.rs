@@ -19,8 +19,8 @@ use history::{Counters, History, Name, Sample};
 pub use history::{Point, Rates, Span};
 
 const INTERVAL: Duration = Duration::from_secs(2);
-/// The sampling interval grows by `INTERVAL` for every this many subscriptions, so that sampling takes about the same share of a
-/// core.
+/// The sampling interval grows by `INTERVAL` for every this many subscriptions, so that sampling
+/// takes about the same share of a core.
 const SUBSCRIPTIONS_PER_INTERVAL: usize = 2000;
 /// Subscriptions beyond this many have no rates.
 const SUBSCRIPTIONS_MAX: usize = 100_000;
@@ -54,7 +54,8 @@ impl Service {
         }
     }
 
-    /// The rate history of one subscription, or the sum over all subscriptions that the caller may see, oldest point first.
+    /// The rate history of one subscription, or the sum over all subscriptions that the caller may
+    /// see, oldest point first.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -137,7 +138,8 @@ async fn read_counters(shard: &Shard) -> Result<Vec<(Arc<Name>, Counters)>, Read
                 found.len() < SUBSCRIPTIONS_MAX
             };
             match walk(shard, &namespace.name, "", add).await {
-                Err(ReadError::Refused(_)) | Ok(()) => {} // the namespace may have been deleted meanwhile
+                // The namespace may have been deleted meanwhile.
+                Err(ReadError::Refused(_)) | Ok(()) => {}
                 Err(error) => return Err(error),
             }
             if found.len() >= SUBSCRIPTIONS_MAX {

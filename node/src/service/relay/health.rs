@@ -1,7 +1,7 @@
 //! Records which partitions are down, so that messages without a key go to the others.
 //!
-//! Only partition 0 distributes such messages round-robin, so the leader of its shard monitors the namespace's other
-//! shards.
+//! Only partition 0 distributes such messages round-robin, so the leader of its shard monitors the
+//! namespace's other shards.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -73,7 +73,8 @@ impl Service {
         }
     }
 
-    /// Whether the partition's shard serves a linearizable read in time. A weaker check would not do: a leader that has lost its majority still calls itself leader.
+    /// Whether the partition's shard serves a linearizable read in time. A weaker check would not
+    /// do: a leader that has lost its majority still calls itself leader.
     async fn is_up(&self, partition: &str) -> bool {
         let question = Relay {
             namespace: partition.into(),
@@ -91,10 +92,12 @@ impl Service {
     }
 }
 
-/// Stores each namespace's list of partitions that are down. Returns whether all lists are now up to date.
+/// Stores each namespace's list of partitions that are down. Returns whether all lists are now up
+/// to date.
 async fn record(served: &Served, remote: &Remote, down: &BTreeSet<ShardId>) -> bool {
     let shard = &served.shard;
-    // Wait for a read barrier, because a new leader may not have applied its predecessor's lists yet.
+    // Wait for a read barrier, because a new leader may not have applied its predecessor's lists
+    // yet.
     if shard.read(|_| ()).await.is_err() {
         return false;
     }

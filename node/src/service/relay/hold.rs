@@ -1,6 +1,10 @@
-//! Holds back the message of a relayed fan-in or event step in partition 0, until the step's source partition has relayed its earlier messages.
+//! Holds back the message of a relayed fan-in or event step in partition 0, until the step's source
+//! partition has relayed its earlier messages.
 //!
-//! A held message also delays the rest of its outbox. It therefore waits for earlier messages only if whatever blocks them would block that outbox too. It does not wait for a source that is down, or for messages that are blocked by the byte quota, because the held message is exempt from that quota.
+//! A held message also delays the rest of its outbox. It therefore waits for earlier messages only
+//! if whatever blocks them would block that outbox too. It does not wait for a source that is down,
+//! or for messages that are blocked by the byte quota, because the held message is exempt from that
+//! quota.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -16,11 +20,13 @@ use crate::service::Service;
 use crate::service::error::CommandError;
 use crate::service::served::Served;
 
-/// A probe's `source` if the held message has no target partition yet. Only unplaced messages then count as earlier.
+/// A probe's `source` if the held message has no target partition yet. Only unplaced messages then
+/// count as earlier.
 const UNPLACED: u32 = u32::MAX;
 
 impl Served {
-    /// Lists a partition's message outboxes, each with the number of the first parcel that the target has not accepted. Skips outboxes that are blocked by a quota.
+    /// Lists a partition's message outboxes, each with the number of the first parcel that the
+    /// target has not accepted. Skips outboxes that are blocked by a quota.
     fn oldest_unsent(&self, namespace: &str) -> Vec<(Outbound, u64)> {
         let state = self.shard.state().read();
         let mut outboxes = read::outboxes(&state, Some(namespace)).unwrap_or_default();
@@ -52,7 +58,9 @@ impl Served {
         }
     }
 
-    /// Answers a probe for this partition's oldest unsent parcel for a queue. The response's `next` is the parcel's number. The probe's `source` field carries the held message's target partition.
+    /// Answers a probe for this partition's oldest unsent parcel for a queue. The response's `next`
+    /// is the parcel's number. The probe's `source` field carries the held message's target
+    /// partition.
     pub(super) async fn answer_oldest(
         &self,
         question: &Relay,
@@ -73,7 +81,8 @@ impl Served {
 }
 
 impl Service {
-    /// Truncates a relay before its first held message. If no parcel is left to send, fails with the reason for the hold.
+    /// Truncates a relay before its first held message. If no parcel is left to send, fails with
+    /// the reason for the hold.
     pub(super) async fn hold_back(
         &self,
         served: &Served,

@@ -1,6 +1,9 @@
 //! Keeps a relayed step of a fan-in or an event in order with the other messages of its partition.
 //!
-//! The step's message takes a detour through partition 0. So the step waits for earlier messages, and later transactions that publish with the same queue and key wait for the step. If the earlier messages are stuck, the step goes ahead, because other fan-ins and events would stall behind it; see [`super::hold`].
+//! The step's message takes a detour through partition 0. So the step waits for earlier messages,
+//! and later transactions that publish with the same queue and key wait for the step. If the
+//! earlier messages are stuck, the step goes ahead, because other fan-ins and events would stall
+//! behind it; see [`super::hold`].
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -19,13 +22,16 @@ use crate::service::error::CommandError;
 use crate::service::served::Served;
 use crate::service::transactions::Transaction;
 
-/// A relay without progress for this long counts as stuck. This bounds the wait for an unresponsive target, whose outbox is marked as blocked only later.
+/// A relay without progress for this long counts as stuck. This bounds the wait for an unresponsive
+/// target, whose outbox is marked as blocked only later.
 const STUCK_AFTER: Duration = Duration::from_secs(2);
-/// How long a transaction waits for earlier relayed steps. It is short because the other transactions on the same stream wait too.
+/// How long a transaction waits for earlier relayed steps. It is short because the other
+/// transactions on the same stream wait too.
 const JOIN_WAIT: Duration = Duration::from_millis(50);
 const AWAITED_MAX: usize = 4096;
 
-/// For each relayed step, by number, the time at which it first caused a transaction to be postponed.
+/// For each relayed step, by number, the time at which it first caused a transaction to be
+/// postponed.
 #[derive(Default)]
 pub(super) struct Awaited(Mutex<BTreeMap<u64, Instant>>);
 
@@ -41,7 +47,8 @@ impl Awaited {
 }
 
 impl Served {
-    /// Waits until the partition that owns the outbox `joins` has relayed its messages in the range `numbers`. Ignores blocked outboxes, and gives up if nothing moves for [`STUCK_AFTER`].
+    /// Waits until the partition that owns the outbox `joins` has relayed its messages in the range
+    /// `numbers`. Ignores blocked outboxes, and gives up if nothing moves for [`STUCK_AFTER`].
     pub(super) async fn await_earlier(&self, joins: &Outbound, numbers: Range<u64>) {
         let namespace = bind(&joins.namespace, joins.source);
         let mut changes = self.shard.hub.transit_changes();
@@ -67,7 +74,8 @@ impl Served {
                     .lock()
                     .contains_key(&(outbox.key.clone(), outbox.target))
         });
-        // Skip the parcels that partition 0 has already accepted: the step's message will queue behind them there.
+        // Skip the parcels that partition 0 has already accepted: the step's message will queue
+        // behind them there.
         let each = |outbox: &Outbound| {
             let first = self.taken(outbox).max(numbers.start).min(numbers.end);
             read::parcel_numbers(&state, &outbox.key, first..numbers.end)
@@ -75,7 +83,9 @@ impl Served {
         outboxes.iter().flat_map(each).flatten().collect()
     }
 
-    /// Waits for the relayed steps that a transaction's messages would overtake. If the steps take too long, the client has to resend the transaction. Once they count as stuck, a different refusal tells a worker to set the transaction aside and continue with other keys.
+    /// Waits for the relayed steps that a transaction's messages would overtake. If the steps take
+    /// too long, the client has to resend the transaction. Once they count as stuck, a different
+    /// refusal tells a worker to set the transaction aside and continue with other keys.
     pub(super) async fn await_joins(
         &self,
         namespace: &str,
@@ -83,7 +93,8 @@ impl Served {
     ) -> Result<(), CommandError> {
         // Ignore a failed lookup: an unknown namespace is refused later.
         let ahead = {
-            // Skip queues in which this transaction settles a lease: the earlier message may be waiting for the capacity that the settle frees.
+            // Skip queues in which this transaction settles a lease: the earlier message may be
+            // waiting for the capacity that the settle frees.
             let is_settled =
                 |queue: &String| all.settle.iter().any(|(settled, ..)| settled == queue);
             let keys = all

@@ -1,7 +1,10 @@
-//! Finds the partition that has the record of a fan-in or an event, and asks that partition whether it would accept a step.
+//! Finds the partition that has the record of a fan-in or an event, and asks that partition whether
+//! it would accept a step.
 //!
-//! The record is in partition 0, unless a client from before version 7 left it in another partition. A shard
-//! that does not answer is skipped: the step then commits, and waits for partition 0. A signal fails instead if its waiter may be in the skipped shard, because the signal would never reach the waiter.
+//! The record is in partition 0, unless a client from before version 7 left it in another
+//! partition. A shard that does not answer is skipped: the step then commits, and waits for
+//! partition 0. A signal fails instead if its waiter may be in the skipped shard, because the
+//! signal would never reach the waiter.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,7 +30,8 @@ use crate::service::{Context, Service};
 use crate::shards::{FIRST, Shard, ShardId};
 
 impl Service {
-    /// Checks the messages of a transaction's joins, and sets each join's `home` to the partition that has its record.
+    /// Checks the messages of a transaction's joins, and sets each join's `home` to the partition
+    /// that has its record.
     pub(in crate::service) async fn prepare_joins(
         &self,
         context: &Context,
@@ -50,7 +54,8 @@ impl Service {
             unassign_waiter(shard, context.namespace(), join);
         }
         if shard.replica.written_version() < JOINS {
-            // If this is a data shard that is about to raise its version to match shard 0, the client should retry. Otherwise the joins are rejected when they are proposed.
+            // If this is a data shard that is about to raise its version to match shard 0, the
+            // client should retry. Otherwise the joins are rejected when they are proposed.
             let is_raising =
                 shard.id() != FIRST && self.0.directory.catalogue().layout.version >= JOINS;
             return if is_raising {
@@ -114,7 +119,8 @@ impl Service {
         };
         let has_first_answered = first.is_some();
         let mut answer = first.unwrap_or_default();
-        // Search the other shards for an older client's record. A waiter needs no search: it runs in the partition of its message, which is also where an older signal was stored.
+        // Search the other shards for an older client's record. A waiter needs no search: it runs
+        // in the partition of its message, which is also where an older signal was stored.
         if answer.home.is_none() && join.kind() != JoinKind::Wait {
             let shards = self.other_shards(namespace);
             let each = shards
@@ -138,7 +144,8 @@ impl Service {
                 return Err(Unavailable::ShardDown(shard).into());
             }
         }
-        // A new fan-in or event also uses a key in this partition, so check the key quota. The byte quota is not checked, because the step's own ack may free enough bytes.
+        // A new fan-in or event also uses a key in this partition, so check the key quota. The byte
+        // quota is not checked, because the step's own ack may free enough bytes.
         if has_first_answered
             && answer.home.is_none()
             && let Err(ReadError::Refused(refusal @ Refusal::QuotaReached { what: "keys", .. })) =
@@ -155,7 +162,8 @@ impl Service {
         }
     }
 
-    /// Picks one partition in each of the namespace's shards, except for the shard that holds partition 0.
+    /// Picks one partition in each of the namespace's shards, except for the shard that holds
+    /// partition 0.
     pub(super) fn other_shards(&self, namespace: &str) -> BTreeMap<ShardId, u32> {
         let catalogue = self.0.directory.catalogue();
         let first = bind(namespace, 0);
@@ -235,7 +243,9 @@ impl Service {
     }
 }
 
-/// Clears a waiter's partition assignment if the waiter's queue lacks that partition, so that the waiter's id selects one instead. Clients assign a waiter without a key to the partition of its step.
+/// Clears a waiter's partition assignment if the waiter's queue lacks that partition, so that the
+/// waiter's id selects one instead. Clients assign a waiter without a key to the partition of its
+/// step.
 fn unassign_waiter(shard: &Shard, namespace: &str, join: &mut Join) {
     let (JoinKind::Wait, own @ Some(1..)) = (join.kind(), split(namespace).1) else {
         return;

@@ -1,7 +1,10 @@
-//! Relays messages and definitions between partitions, and delays a request's response until its messages have arrived.
+//! Relays messages and definitions between partitions, and delays a request's response until its
+//! messages have arrived.
 //!
-//! A shard's leader empties the outboxes of its partitions (`send`), and proposes the relays that other partitions send to them (`take`). All progress is in the state, so a new leader simply sends again. `probe`
-//! refuses a publish that partition 0 could not pass on. When partition 0 passes messages on, the source partition keeps them until they have arrived (`onward`).
+//! A shard's leader empties the outboxes of its partitions (`send`), and proposes the relays that
+//! other partitions send to them (`take`). All progress is in the state, so a new leader simply
+//! sends again. `probe` refuses a publish that partition 0 could not pass on. When partition 0
+//! passes messages on, the source partition keeps them until they have arrived (`onward`).
 
 mod health;
 mod hold;
@@ -36,7 +39,8 @@ pub use take::Purpose;
 
 /// How long a call waits for its messages to reach other partitions.
 pub(super) const CALL_WAIT: Duration = Duration::from_secs(2);
-/// How long a batch in a producer stream waits for its messages to reach other partitions. It is longer than [`CALL_WAIT`], because a timeout ends the whole stream.
+/// How long a batch in a producer stream waits for its messages to reach other partitions. It is
+/// longer than [`CALL_WAIT`], because a timeout ends the whole stream.
 pub(super) const STREAM_WAIT: Duration = Duration::from_secs(5);
 /// An outbox that has been blocked for this long gets a warning.
 const WARN_AFTER: Duration = Duration::from_secs(1);
@@ -51,7 +55,8 @@ pub(super) struct Relays {
     at_quota: Mutex<BTreeSet<Bytes>>,
     /// Limits the relays in flight to each shard, so that a stalled shard delays no other shard.
     turns: Mutex<BTreeMap<ShardId, Arc<Semaphore>>>,
-    /// For each outbox, the number below which partition 0 has accepted all parcels and is passing them on.
+    /// For each outbox, the number below which partition 0 has accepted all parcels and is passing
+    /// them on.
     taken: Mutex<BTreeMap<Bytes, u64>>,
     probed: probe::Cache,
     awaited: join_order::Awaited,
@@ -123,7 +128,8 @@ impl Served {
 }
 
 impl Service {
-    /// Waits until a request's messages have arrived, so that nothing published after the request's response overtakes them.
+    /// Waits until a request's messages have arrived, so that nothing published after the request's
+    /// response overtakes them.
     pub(super) async fn await_transit(
         &self,
         context: &Context,
@@ -144,7 +150,8 @@ impl Service {
         context: &Context,
         queue: &str,
     ) -> Result<(), CommandError> {
-        // The lookup is refused only if the namespace was deleted, which leaves nothing to wait for.
+        // The lookup is refused only if the namespace was deleted, which leaves nothing to wait
+        // for.
         let last = read::defining(
             &self.shard(context)?.state().read(),
             context.namespace(),
@@ -154,7 +161,9 @@ impl Service {
             .await
     }
 
-    /// Before a queue is created, waits until the deletion of an earlier queue of that name has reached every partition, and fails on timeout. Otherwise messages for the new queue could be deleted with the old one.
+    /// Before a queue is created, waits until the deletion of an earlier queue of that name has
+    /// reached every partition, and fails on timeout. Otherwise messages for the new queue could be
+    /// deleted with the old one.
     pub(super) async fn await_deletion(
         &self,
         context: &Context,
@@ -194,7 +203,9 @@ impl Service {
             .sum())
     }
 
-    /// Warnings about blocked outboxes of the context's partition that affect a queue. A partitioned queue shows all outboxes, because the messages that its steps and forward rules publish to other queues cannot be attributed to it.
+    /// Warnings about blocked outboxes of the context's partition that affect a queue. A
+    /// partitioned queue shows all outboxes, because the messages that its steps and forward rules
+    /// publish to other queues cannot be attributed to it.
     pub(super) fn transit_warnings(
         &self,
         context: &Context,

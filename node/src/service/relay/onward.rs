@@ -1,6 +1,8 @@
 //! Relays parcels that the target may forward to further partitions.
 //!
-//! A publish is confirmed when its parcel is trimmed, so the source keeps an accepted parcel until all its messages have arrived. Meanwhile the source sends later parcels, which may be for other partitions.
+//! A publish is confirmed when its parcel is trimmed, so the source keeps an accepted parcel until
+//! all its messages have arrived. Meanwhile the source sends later parcels, which may be for other
+//! partitions.
 
 use std::time::Duration;
 
@@ -31,7 +33,8 @@ impl Served {
             .unwrap_or(0)
     }
 
-    /// Waits briefly for the forwarded `parcels` to arrive, except blocked ones. Returns the parcels that are still in transit.
+    /// Waits briefly for the forwarded `parcels` to arrive, except blocked ones. Returns the
+    /// parcels that are still in transit.
     pub(super) async fn await_onward(
         &self,
         outbox: &Relay,
@@ -114,7 +117,8 @@ impl Service {
         }
     }
 
-    /// Asks the target about its accepted parcels page by page, and trims the parcels that have reached their final partitions. Never returns.
+    /// Asks the target about its accepted parcels page by page, and trims the parcels that have
+    /// reached their final partitions. Never returns.
     async fn follow_taken(&self, served: &Served, outbox: &Outbound) {
         let mut first = 0;
         let mut end = 0;

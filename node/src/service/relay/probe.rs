@@ -1,6 +1,9 @@
-//! Probes partition 0 about a transaction's messages before another partition commits them. Only partition 0 has all queues, routes and exchanges.
+//! Probes partition 0 about a transaction's messages before another partition commits them. Only
+//! partition 0 has all queues, routes and exchanges.
 //!
-//! Subjects and exchanges are resolved each time, and their messages are then relayed per queue, so that a full queue delays no other. The probe for a named queue only catches misspellings: if it gets no answer, the transaction commits and its messages wait.
+//! Subjects and exchanges are resolved each time, and their messages are then relayed per queue, so
+//! that a full queue delays no other. The probe for a named queue only catches misspellings: if it
+//! gets no answer, the transaction commits and its messages wait.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -48,7 +51,8 @@ const BYTE_QUOTA: u64 = 6;
 const BACKLOG: u64 = 7;
 /// Not a refusal: the shard is relaying a step or a removal of the fan-in or event.
 pub(super) const IN_TRANSIT: u64 = 8;
-/// Not a refusal: this partition has no record of the fan-in or event, but a record from before version 7 may be in any partition.
+/// Not a refusal: this partition has no record of the fan-in or event, but a record from before
+/// version 7 may be in any partition.
 pub(super) const MAY_BE_ELSEWHERE: u64 = 9;
 /// Not a refusal: a step could still complete the fan-in or event.
 pub(super) const AWAITS_STEP: u64 = 10;
@@ -61,7 +65,8 @@ pub(in crate::service) type Routes = (Vec<SubjectRoute>, Vec<ExchangeRoute>);
 pub(super) struct Cache(Mutex<BTreeMap<(String, String, Bytes), Instant>>);
 
 impl Service {
-    /// Refuses a transaction with messages that partition 0 could not pass on. Otherwise applies the exchanges' delays to the messages, and returns their routes.
+    /// Refuses a transaction with messages that partition 0 could not pass on. Otherwise applies
+    /// the exchanges' delays to the messages, and returns their routes.
     pub(in crate::service) async fn probe(
         &self,
         context: &Context,
@@ -71,7 +76,8 @@ impl Service {
         let (_, Some(1..)) = split(context.namespace()) else {
             return Ok(Routes::default());
         };
-        // Only a transaction that both settles and publishes can overtake a relayed step. Other transactions follow a response that already waited for the step to arrive.
+        // Only a transaction that both settles and publishes can overtake a relayed step. Other
+        // transactions follow a response that already waited for the step to arrive.
         if !all.settle.is_empty() && !all.publish.is_empty() {
             served.await_joins(context.namespace(), all).await?;
         }
@@ -88,7 +94,8 @@ impl Service {
             outlines
                 .extend(each.map(|one| ((queue.clone(), Bytes::from(one.encode_to_vec())), one)));
         }
-        // The cancel of a waiter is relayed too, so probe its queue. The probe uses a message with a key, which every queue accepts.
+        // The cancel of a waiter is relayed too, so probe its queue. The probe uses a message with
+        // a key, which every queue accepts.
         for cancel in all
             .cancel
             .iter()
@@ -237,7 +244,8 @@ impl Service {
     }
 }
 
-/// Decodes a message. An invalid message becomes empty here, and is rejected when its command is built.
+/// Decodes a message. An invalid message becomes empty here, and is rejected when its command is
+/// built.
 pub(super) fn decode(encoded: &Bytes) -> Message {
     let is_admitted = quorate_machine::admit(encoded, || u64::MAX).is_ok();
     is_admitted
@@ -264,7 +272,8 @@ fn outline(queue: &str, encoded: &Bytes) -> Message {
     }
 }
 
-/// Runs a transaction's checks concurrently. The transaction is postponed if a check takes too long.
+/// Runs a transaction's checks concurrently. The transaction is postponed if a check takes too
+/// long.
 pub(super) async fn check_all(
     checks: Vec<impl Future<Output = Result<(), CommandError>>>,
 ) -> Result<(), CommandError> {
@@ -280,7 +289,8 @@ pub(super) async fn check_all(
         .await
 }
 
-/// Fails with `error`, unless an earlier attempt already committed the transaction before the error arose.
+/// Fails with `error`, unless an earlier attempt already committed the transaction before the error
+/// arose.
 pub(super) async fn unless_committed(
     shard: &Shard,
     all: &Transaction,

@@ -1,6 +1,8 @@
 //! Keeps the steps of a fan-in or an event in order with its removals (deletions and cancels).
 //!
-//! A request waits while another partition relays a step or removal of the same fan-in or event that the request must not overtake. A shard that is down is skipped, unless the request deletes a fan-in or event that a step from that shard could still complete.
+//! A request waits while another partition relays a step or removal of the same fan-in or event
+//! that the request must not overtake. A shard that is down is skipped, unless the request deletes
+//! a fan-in or event that a step from that shard could still complete.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,19 +30,22 @@ use crate::shards::ShardId;
 const WITH_STEPS: JoinKind = JoinKind::Wait;
 /// The `kind` of a probe that asks about signals and removals.
 const WITH_SIGNALS: JoinKind = JoinKind::Timeout;
-/// How long the answer to a probe waits for steps in transit to arrive. It must be well below [`probe::TIMEOUT`].
+/// How long the answer to a probe waits for steps in transit to arrive. It must be well below
+/// [`probe::TIMEOUT`].
 const ARRIVAL_WAIT: Duration = Duration::from_millis(200);
 const ARRIVAL_POLL: Duration = Duration::from_millis(5);
 
 impl Transaction {
-    /// The ids that the transaction cancels and the keys that it deletes, if they may name a fan-in or an event.
+    /// The ids that the transaction cancels and the keys that it deletes, if they may name a fan-in
+    /// or an event.
     pub(in crate::service) fn removed_names(&self) -> impl Iterator<Item = &String> {
         let deleted = self.put.iter().filter(|put| put.delete).map(|put| &put.key);
         let all = self.cancel.iter().map(|cancel| &cancel.id).chain(deleted);
         all.filter(|name| name.starts_with(EVENT_PREFIX) || name.starts_with(FAN_IN_PREFIX))
     }
 
-    /// Whether the transaction deletes the fan-in or event `key` even if it is still open, without cancelling its waiter.
+    /// Whether the transaction deletes the fan-in or event `key` even if it is still open, without
+    /// cancelling its waiter.
     fn discards(&self, key: &str) -> bool {
         !Join::is_continued(&self.joins, key) && self.cancel.iter().all(|cancel| cancel.id != key)
     }
@@ -64,7 +69,8 @@ impl Service {
         probe::unless_committed(&context.served()?.shard, all, error).await
     }
 
-    /// Checks that no step of the fan-in or event `key` is in transit, before it is removed or its waiter is rescheduled.
+    /// Checks that no step of the fan-in or event `key` is in transit, before it is removed or its
+    /// waiter is rescheduled.
     pub(in crate::service) async fn check_no_step(
         &self,
         context: &Context,
@@ -172,7 +178,8 @@ fn check_answers(
     }
 }
 
-/// Builds a probe about the fan-in or event `key`. The answer ignores the outbox of the probe's `home` partition, because a single outbox is already ordered.
+/// Builds a probe about the fan-in or event `key`. The answer ignores the outbox of the probe's
+/// `home` partition, because a single outbox is already ordered.
 fn question(key: &str) -> Join {
     Join {
         key: key.into(),
@@ -222,7 +229,9 @@ pub(super) async fn answer(
     })
 }
 
-/// Finds the last step below `end` that matches the probe and that the target has not accepted. Accepted steps are skipped, because they stay in the outbox for as long as their messages wait for a full queue.
+/// Finds the last step below `end` that matches the probe and that the target has not accepted.
+/// Accepted steps are skipped, because they stay in the outbox for as long as their messages wait
+/// for a full queue.
 fn last_untaken(
     served: &Served,
     outbox: &Outbound,

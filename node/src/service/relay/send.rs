@@ -1,4 +1,5 @@
-//! Empties a shard's outboxes. An outbox has at most one relay in flight to each target, which keeps its parcels in order.
+//! Empties a shard's outboxes. An outbox has at most one relay in flight to each target, which
+//! keeps its parcels in order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,7 +25,8 @@ use crate::service::served::Served;
 
 /// The maximum number of relays in flight from one shard to another.
 const IN_FLIGHT_MAX: usize = 32;
-/// The bounds on a blocked outbox's retry delay, which otherwise equals the time for which the outbox has been blocked.
+/// The bounds on a blocked outbox's retry delay, which otherwise equals the time for which the
+/// outbox has been blocked.
 pub(super) const RETRY_MIN: Duration = Duration::from_millis(20);
 pub(super) const RETRY_MAX: Duration = Duration::from_secs(1);
 
@@ -123,7 +125,8 @@ impl Service {
             let mut sent = tokio::select! {
                 biased;
                 sent = sending.next() => sent,
-                // Wake up for new definitions: a target that is down must not delay them for the other targets.
+                // Wake up for new definitions: a target that is down must not delay them for the
+                // other targets.
                 _ = changes.changed(), if outbox.cargo == Cargo::Definitions => None,
             };
             while let Some(Sent {
@@ -252,7 +255,8 @@ impl Service {
     }
 }
 
-/// Sorts the waiting parcels into those that have reached all their targets and, for each target, those that it still lacks.
+/// Sorts the waiting parcels into those that have reached all their targets and, for each target,
+/// those that it still lacks.
 fn sort(waiting: &[Waiting], next: &BTreeMap<u32, u64>) -> (Vec<u64>, BTreeMap<u32, Vec<u64>>) {
     let mut arrived = Vec::new();
     let mut lacking = BTreeMap::<u32, Vec<u64>>::new();

@@ -21,7 +21,8 @@ use crate::shards::proposal::Urgency;
 pub enum Purpose {
     /// The target should store the relay's parcels.
     Store,
-    /// The source only asks whether the first parcel would be accepted, or which of the target's waiting parcels is the oldest.
+    /// The source only asks whether the first parcel would be accepted, or which of the target's
+    /// waiting parcels is the oldest.
     Probe,
     /// The source asks which of these accepted parcels have not reached their final partition.
     Follow(Vec<u64>),
@@ -87,7 +88,8 @@ impl Service {
         mut command: Relay,
     ) -> Result<RelayResponse, CommandError> {
         let shard = &served.shard;
-        // Definitions skip the disk space check, because deleting a queue has to work on a full disk.
+        // Definitions skip the disk space check, because deleting a queue has to work on a full
+        // disk.
         if command.cargo() != Cargo::Definitions {
             self.check_disk_space(shard)?;
         }
@@ -119,8 +121,9 @@ impl Service {
                 "unexpected reply type from the state machine".into(),
             ));
         };
-        // Before version 7, a source trims and confirms all accepted parcels, so their messages must arrive before this responds. For a named queue, `pending` below checks the arrival instead, because the span may
-        // include the source's own parcels.
+        // Before version 7, a source trims and confirms all accepted parcels, so their messages
+        // must arrive before this responds. For a named queue, `pending` below checks the arrival
+        // instead, because the span may include the source's own parcels.
         if let Some(span) = onward.filter(|_| outbox.queue.is_empty()) {
             // Waiting for a blocked outbox would hold up the source's other relays.
             served

@@ -13,7 +13,8 @@ use crate::service::access::{Denied, Need, Principal, Proof, Subject};
 const STOPPED: &str =
     "stopped: the user who set it was deleted or may no longer publish to its queue";
 
-/// Whether the caller may see a schedule's message, as the schedule's owner or as a reader of its queue.
+/// Whether the caller may see a schedule's message, as the schedule's owner or as a reader of its
+/// queue.
 pub(super) fn may_read(context: &Context, row: &Row) -> bool {
     let may = |permission| {
         context
@@ -27,7 +28,8 @@ pub(super) fn may_read(context: &Context, row: &Row) -> bool {
     is_owner || may(Permission::Peek) || may(Permission::Consume)
 }
 
-/// Checks that the caller may read a KV entry that stores a schedule. The value contains the schedule's message, so a grant for the key is not enough.
+/// Checks that the caller may read a KV entry that stores a schedule. The value contains the
+/// schedule's message, so a grant for the key is not enough.
 pub(in crate::service) fn permit_key(context: &Context, entry: &KvEntry) -> Result<(), Denied> {
     let Some(name) = entry.key.strip_prefix(SCHEDULE_PREFIX) else {
         return Ok(());
@@ -38,7 +40,8 @@ pub(in crate::service) fn permit_key(context: &Context, entry: &KvEntry) -> Resu
     }
 }
 
-/// Checks a permission on a schedule's queue. The denial names only the schedule, because the queue may be hidden from the caller.
+/// Checks a permission on a schedule's queue. The denial names only the schedule, because the queue
+/// may be hidden from the caller.
 pub(super) fn permit(
     context: &Context,
     permission: Permission,

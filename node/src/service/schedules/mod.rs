@@ -42,7 +42,8 @@ const ATTEMPTS_MAX: u32 = 8;
 pub struct Schedule {
     /// The schedule's name, unique in its namespace.
     pub name: String,
-    /// The cron expression: minute, hour, day of month, month and day of week, optionally preceded by the second.
+    /// The cron expression: minute, hour, day of month, month and day of week, optionally preceded
+    /// by the second.
     pub cron: String,
     /// The time zone, such as `Europe/Berlin`; empty means UTC.
     pub time_zone: String,
@@ -62,7 +63,8 @@ pub struct Schedule {
     pub paused: bool,
 }
 
-/// The failed schedules, by namespace and name, each with the due time that it missed and the cause.
+/// The failed schedules, by namespace and name, each with the due time that it missed and the
+/// cause.
 type Failures = BTreeMap<(String, String), (u64, String)>;
 
 /// The state that the API shares with the leader's publishing task.
@@ -76,7 +78,8 @@ pub(super) struct SchedulerState {
 }
 
 impl Service {
-    /// Creates a schedule, or replaces one with the same name. Returns the schedule with its next due time.
+    /// Creates a schedule, or replaces one with the same name. Returns the schedule with its next
+    /// due time.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -354,7 +357,8 @@ impl Service {
         Ok((Some(row), version))
     }
 
-    /// Commits a change to a schedule, and wakes the publishing task. Fails if the schedule has changed since it was read.
+    /// Commits a change to a schedule, and wakes the publishing task. Fails if the schedule has
+    /// changed since it was read.
     async fn write_schedule(
         &self,
         context: &Context,

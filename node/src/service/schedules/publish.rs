@@ -76,7 +76,9 @@ pub(in crate::service) async fn publish_while_leader(service: Service, served: A
 }
 
 impl Service {
-    /// Publishes the messages of due schedules in a shard that this node leads, and returns the next due time, ignoring schedules that fail. A test cluster uses this to stop at each occurrence while it skips time.
+    /// Publishes the messages of due schedules in a shard that this node leads, and returns the
+    /// next due time, ignoring schedules that fail. A test cluster uses this to stop at each
+    /// occurrence while it skips time.
     ///
     /// # Errors
     /// The state cannot be read.
@@ -190,7 +192,8 @@ async fn publish_due_in(
     }
 }
 
-/// Publishes the message of a schedule and writes its next due time. Returns false if the schedule must be retried.
+/// Publishes the message of a schedule and writes its next due time. Returns false if the schedule
+/// must be retried.
 async fn publish(
     service: &Service,
     served: &Arc<Served>,
@@ -205,7 +208,8 @@ async fn publish(
         row,
     } = due;
     let now_ms = shard.time.now_ms();
-    // The timetable was valid when the schedule was stored, but another release may not know its time zone.
+    // The timetable was valid when the schedule was stored, but another release may not know its
+    // time zone.
     let timetable = Timetable::parse(&row.cron, &row.time_zone).ok();
     let due_ms = occurrence(timetable.as_ref(), &row, now_ms);
     let next_ms = timetable
@@ -278,7 +282,8 @@ async fn publish(
     false
 }
 
-/// The occurrence to publish for. A schedule that skips missed occurrences uses the latest one if it is recent, and otherwise none.
+/// The occurrence to publish for. A schedule that skips missed occurrences uses the latest one if
+/// it is recent, and otherwise none.
 fn occurrence(timetable: Option<&Timetable>, row: &Row, now_ms: u64) -> Option<u64> {
     if !row.skip_missed || now_ms - row.next_ms <= MISSED_AFTER_MS {
         return Some(row.next_ms);

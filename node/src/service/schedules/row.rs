@@ -29,10 +29,12 @@ pub(super) struct Row {
     pub(super) next_ms: u64,
     #[prost(uint64, tag = "7")]
     pub(super) last_ms: u64,
-    /// The id of the user who set the schedule; 0 if there were no users, or before format version 2.
+    /// The id of the user who set the schedule; 0 if there were no users, or before format
+    /// version 2.
     #[prost(uint64, tag = "8")]
     pub(super) owner: u64,
-    /// Whether the schedule is paused. `next_ms` is then 0, so that older nodes, which ignore this field, do not publish either.
+    /// Whether the schedule is paused. `next_ms` is then 0, so that older nodes, which ignore this
+    /// field, do not publish either.
     #[prost(bool, tag = "9")]
     pub(super) paused: bool,
 }

@@ -1,8 +1,9 @@
 //! Computes a schedule's next due time from its cron expression and time zone.
 //!
 //! When daylight saving time skips a local time, the schedule fires at the first moment after the
-//! gap. When a local time occurs twice, the schedule fires once, unless its time fields contain `*` or a step: then it fires both times. The time zone database is compiled in, so all nodes of one release
-//! agree.
+//! gap. When a local time occurs twice, the schedule fires once, unless its time fields contain `*`
+//! or a step: then it fires both times. The time zone database is compiled in, so all nodes of one
+//! release agree.
 
 use croner::Cron;
 use croner::parser::{CronParser, FixedTimeRule, Seconds};
@@ -20,7 +21,8 @@ pub(super) struct Timetable {
 }
 
 impl Timetable {
-    /// Parses a cron expression and a time zone. Fails if the time zone is unknown or the expression is invalid.
+    /// Parses a cron expression and a time zone. Fails if the time zone is unknown or the
+    /// expression is invalid.
     pub(super) fn parse(cron: &str, zone: &str) -> Result<Self, Refusal> {
         let invalid = |field, problem: String| Refusal::Invalid {
             field,

@@ -45,7 +45,8 @@ struct Session {
     lost_at: Option<Instant>,
     /// Whether deliveries are paused until the session is attached again.
     is_muted: bool,
-    /// Whether the session had a stream to this leader. If so, a missing stream means that the consumer disconnected, not that the leader changed.
+    /// Whether the session had a stream to this leader. If so, a missing stream means that the
+    /// consumer disconnected, not that the leader changed.
     was_here: bool,
 }
 
@@ -126,8 +127,8 @@ impl Hub {
         receiver
     }
 
-    /// Registers a session without a stream; the session expires unless a stream opens in time. Does nothing if
-    /// this or a later generation is already known.
+    /// Registers a session without a stream; the session expires unless a stream opens in time.
+    /// Does nothing if this or a later generation is already known.
     pub(super) fn register_absent(&self, consumer: u64, generation: u64, session_timeout_ms: u64) {
         let mut consumers = self.consumers.lock();
         if consumers

@@ -19,7 +19,8 @@ pub(super) fn is_one_shot(session: &ConsumerInfo) -> bool {
     session.session.starts_with(PREFIX)
 }
 
-/// Whether this is a one-shot session whose client may be processing its messages. The messages are sent only after the session's credit is set to 0.
+/// Whether this is a one-shot session whose client may be processing its messages. The messages are
+/// sent only after the session's credit is set to 0.
 pub(super) fn is_working(session: &ConsumerInfo) -> bool {
     is_one_shot(session) && session.credit == 0 && session.outstanding > 0
 }

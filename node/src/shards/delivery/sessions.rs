@@ -21,12 +21,14 @@ use crate::shards::proposal::Proposer;
 
 /// How often to check the timers.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// How long a session may be without a stream before its deliveries pause. Most consumers reconnect sooner.
+/// How long a session may be without a stream before its deliveries pause. Most consumers reconnect
+/// sooner.
 const MUTE_AFTER: Duration = CHECK_INTERVAL;
 /// The timeout for the read barrier after an election.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Pauses and expires disconnected sessions. Runs for the life of the replica, but acts only while the replica leads.
+/// Pauses and expires disconnected sessions. Runs for the life of the replica, but acts only while
+/// the replica leads.
 pub async fn run(replica: Replica, proposer: Proposer, hub: Arc<Hub>) {
     let mut leadership = replica.leadership();
     loop {

@@ -16,7 +16,8 @@ const TICK_INTERVAL_MIN: Duration = Duration::from_millis(5);
 /// The maximum pause between ticks. A pause lasts as long as the preceding tick took, so other
 /// commands get half of the time even if a million messages are due.
 const TICK_PAUSE_MAX: Duration = Duration::from_millis(50);
-/// The longest sleep before the ticker checks the deadline again, because replicated time may run slightly faster than the timer.
+/// The longest sleep before the ticker checks the deadline again, because replicated time may run
+/// slightly faster than the timer.
 const TICK_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
 /// Proposes ticks while this node leads.

@@ -8,7 +8,8 @@ use quorate_budget::{Budget, Permit};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
-/// The limit on watches per shard. Each namespace gets a fair share, which is 65,536 if no other namespace has watches.
+/// The limit on watches per shard. Each namespace gets a fair share, which is 65,536 if no other
+/// namespace has watches.
 const WATCHES_MAX: usize = 87_382;
 
 /// The waiters, by a key's hash or a queue's id. A collision only causes a spurious wake-up.
@@ -58,7 +59,8 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Completes when the key changes. Any change after this call counts, even one before the future is first polled.
+    /// Completes when the key changes. Any change after this call counts, even one before the
+    /// future is first polled.
     pub fn changed(&self) -> Notified<'_> {
         self.changed.notified()
     }

@@ -136,8 +136,8 @@ impl Batcher {
         Some((commands, callers))
     }
 
-    /// The next queued command. While the batch has only deferrable commands, waits for another command until
-    /// `linger_until`.
+    /// The next queued command. While the batch has only deferrable commands, waits for another
+    /// command until `linger_until`.
     async fn next_command(
         &mut self,
         linger_until: &mut Option<tokio::time::Instant>,

@@ -1,4 +1,5 @@
-//! Bounds the rows that the proposer reads for one entry, because every client of the shard waits while the proposer reads.
+//! Bounds the rows that the proposer reads for one entry, because every client of the shard waits
+//! while the proposer reads.
 
 use std::cell::Cell;
 

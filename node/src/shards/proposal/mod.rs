@@ -40,7 +40,8 @@ const SIMULATED_DELAY: Duration = Duration::from_millis(20);
 
 /// Entries below this size cost more to replicate than their commands cost to apply.
 const SMALL_BYTES: usize = 128 * 1024;
-/// While this many small entries are in flight, the proposer waits, so that new commands accumulate for the next entry.
+/// While this many small entries are in flight, the proposer waits, so that new commands accumulate
+/// for the next entry.
 const SMALL_IN_FLIGHT_MAX: usize = 2;
 
 /// The handle for submitting commands. Clones share the same proposer.
@@ -83,7 +84,9 @@ impl Proposer {
         )
     }
 
-    /// Queues a command, waiting for capacity if necessary. Once this returns, the command's order relative to other commands is fixed. The result comes later, through the returned [`Pending`].
+    /// Queues a command, waiting for capacity if necessary. Once this returns, the command's order
+    /// relative to other commands is fixed. The result comes later, through the returned
+    /// [`Pending`].
     pub async fn submit(&self, command: Measured, urgency: Urgency, permit: Permit) -> Pending {
         let (answer, receiver) = oneshot::channel();
         // If the proposer has stopped, the send below drops the reply channel, which `Pending`
@@ -177,7 +180,8 @@ pub(crate) fn first_version(replica: &Replica) -> Option<u32> {
         .ok()
         .filter(|now_ms| *now_ms == 0)?;
     if replica.me().shard != super::FIRST {
-        // A data shard starts at the first version that supports data shards, and later raises it to the catalogue's version.
+        // A data shard starts at the first version that supports data shards, and later raises it
+        // to the catalogue's version.
         return Some(OUTBOXES);
     }
     replica
@@ -189,9 +193,11 @@ pub(crate) fn first_version(replica: &Replica) -> Option<u32> {
 }
 
 impl Packer {
-    /// Compresses the message batches of an entry. `bytes` is the entry's uncompressed size, to which the size limits were applied.
+    /// Compresses the message batches of an entry. `bytes` is the entry's uncompressed size, to
+    /// which the size limits were applied.
     fn compress(&self, commands: &mut [Measured], bytes: usize) {
-        // Forced compression uses tiny blocks, which can make the entry grow, so simulations force it only for entries far below the size limit.
+        // Forced compression uses tiny blocks, which can make the entry grow, so simulations force
+        // it only for entries far below the size limit.
         let is_forced =
             8 * bytes <= self.entry_bytes && buggify("node/proposal/compress_everything");
         let policy = if is_forced {
@@ -199,7 +205,8 @@ impl Packer {
         } else {
             Policy::DEFAULT
         };
-        // Routing one batch can read thousands of rows. Once this read limit is used up, the remaining batches stay uncompressed.
+        // Routing one batch can read thousands of rows. Once this read limit is used up, the
+        // remaining batches stay uncompressed.
         let left = &Cell::new(ENTRY_ROWS);
         for command in commands {
             command.compress(policy, |to, lengths, messages| {
@@ -227,8 +234,8 @@ impl Packer {
                 None
             };
             is_new = first.is_some();
-            // A new cluster's version raise goes last, since no caller waits for its reply. It fits in the space
-            // reserved for the entry's header.
+            // A new cluster's version raise goes last, since no caller waits for its reply. It fits
+            // in the space reserved for the entry's header.
             commands.extend(
                 first.and_then(|to| Measured::of(Op::RaiseVersion(RaiseVersion { to })).ok()),
             );

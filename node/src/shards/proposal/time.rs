@@ -13,8 +13,8 @@
 //! * **A leader with no recent timestamp** consults the voters. If it has not yet applied a
 //!   timestamp from a then-current term, time steps forward to the value that a majority of their
 //!   clocks have reached. This gives a new cluster, or one that was down for days, the correct
-//!   time. The clock of a voter that elected it may be far behind, so the leader checks again when it first hears from
-//!   each other voter.
+//!   time. The clock of a voter that elected it may be far behind, so the leader checks again when
+//!   it first hears from each other voter.
 //! * **The leader writes a timestamp** at least every [`STAMP_AGE_MS_MAX`], so that its successor
 //!   has a recent one even if the cluster is idle.
 //! * **A read uses a time at most [`UNSTAMPED_MS_MAX`] past the last timestamp**, because the next
@@ -47,9 +47,11 @@ use crate::clock::Clock;
 
 /// A leader writes a timestamp at least this often.
 pub const STAMP_AGE_MS_MAX: u64 = 10_000;
-/// The furthest that a read's time may be past the last timestamp. A larger gap means that the leader's time has stepped forward, or that its entries are not committing.
+/// The furthest that a read's time may be past the last timestamp. A larger gap means that the
+/// leader's time has stepped forward, or that its entries are not committing.
 pub const UNSTAMPED_MS_MAX: u64 = 2 * STAMP_AGE_MS_MAX;
-/// How long a read waits for a new timestamp after time has stepped forward. The ticker notices a step within a second.
+/// How long a read waits for a new timestamp after time has stepped forward. The ticker notices a
+/// step within a second.
 const STAMP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time slews towards the wall clock by at most this fraction (1/n) of the elapsed time.
 const SLEW: u64 = 10;
@@ -224,7 +226,8 @@ struct Leading {
     term: u64,
     now_us: u64,
     at: Duration,
-    /// The number of voters that have not reported their clocks yet. Their reports may still step the time forward.
+    /// The number of voters that have not reported their clocks yet. Their reports may still step
+    /// the time forward.
     unheard: usize,
 }
 
@@ -306,7 +309,9 @@ impl LeaderClock {
         self.floor_us.saturating_add(passed - passed / SLEW)
     }
 
-    /// Whether a read should keep waiting for a new timestamp. All reads share one [`STAMP_TIMEOUT`], so once it expires, reads from a cluster that cannot write are no longer delayed.
+    /// Whether a read should keep waiting for a new timestamp. All reads share one
+    /// [`STAMP_TIMEOUT`], so once it expires, reads from a cluster that cannot write are no longer
+    /// delayed.
     fn awaits_stamp(&mut self, at: Duration) -> bool {
         at.saturating_sub(*self.awaited_at.get_or_insert(at)) < STAMP_TIMEOUT
     }
@@ -317,7 +322,8 @@ impl LeaderClock {
 }
 
 impl Leading {
-    /// Steps forward to the voters' agreed time, if another voter has reported and that time is far ahead. A step ends leases early, so a small difference is corrected by slewing instead.
+    /// Steps forward to the voters' agreed time, if another voter has reported and that time is far
+    /// ahead. A step ends leases early, so a small difference is corrected by slewing instead.
     fn corrected(self, AgreedTime { wall_ms, unheard }: AgreedTime) -> Self {
         let steps =
             unheard < self.unheard && wall_ms > self.now_us / 1000 + CLOCK_DIFFERENCE_MS_MAX;
@@ -566,8 +572,8 @@ mod tests {
 
     /// Simulates a leader whose time runs at `percent`, which writes occasional timestamps and then
     /// fails. A follower receives them late, checks them every [`POLL_INTERVAL`], and takes over.
-    /// Returns how far the new leader's time is ahead of the former leader's, and the time since the last
-    /// timestamp, in milliseconds.
+    /// Returns how far the new leader's time is ahead of the former leader's, and the time since
+    /// the last timestamp, in milliseconds.
     fn change_of_leaders(percent: u64, draw: &mut impl FnMut(u64) -> u64) -> (i64, u64) {
         let by_leader = |at_ms: u64| THEN + at_ms * percent / 100;
         let late_ms = 200;
@@ -629,8 +635,8 @@ mod tests {
     #[test]
     fn entry_applied_late_does_not_set_cluster_time_back_to_its_timestamp() {
         let mut leader_clock = follower();
-        // This timestamp was written after one second but applied after five: its leader was cut off, and another node
-        // led in between.
+        // This timestamp was written after one second but applied after five: its leader was cut
+        // off, and another node led in between.
         leader_clock.observe(
             AppliedStamp {
                 stamp_ms: THEN + 1000,

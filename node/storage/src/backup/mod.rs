@@ -9,12 +9,12 @@
 //! end (3)        xxh3-128 of all bytes before this frame
 //! ```
 //!
-//! A cluster with data shards writes one such section per shard. The section of shard 0 comes last, and
-//! ends the backup.
+//! A cluster with data shards writes one such section per shard. The section of shard 0 comes last,
+//! and ends the backup.
 //!
 //! Two checksums protect a backup. The final one covers the bytes. The digest in the header covers
-//! the rows; the state machine updates that digest with each entry, so it also detects rows that the disk
-//! lost before the backup.
+//! the rows; the state machine updates that digest with each entry, so it also detects rows that
+//! the disk lost before the backup.
 
 pub(crate) mod frame;
 mod head;

@@ -36,8 +36,8 @@ const MAGIC: &[u8; 4] = b"QBAT";
 const BUFFER_BYTES_KEPT: usize = 4 << 20;
 /// The most that is read ahead at once when records are small or every block is scanned.
 const WINDOW_BYTES: u64 = 2 << 20;
-/// The payload size that turns off read-ahead. After skipping such a payload, only two blocks are read, since the next payload is
-/// probably large too.
+/// The payload size that turns off read-ahead. After skipping such a payload, only two blocks are
+/// read, since the next payload is probably large too.
 const SKIP_BYTES: u64 = 32 << 10;
 
 /// A position in the chain of batches: the values that the next batch must carry.
@@ -74,7 +74,8 @@ pub(crate) struct Buffer {
 }
 
 impl Buffer {
-    /// Encodes a batch for this segment and chain position. Returns each record's offset in the batch, and the batch's checksum.
+    /// Encodes a batch for this segment and chain position. Returns each record's offset in the
+    /// batch, and the batch's checksum.
     pub fn fill(
         &mut self,
         segment: u32,

@@ -22,13 +22,16 @@ use crate::preallocate::is_full;
 
 /// A new segment's size is the log's size divided by this.
 const SEGMENT_SIZE_DIVISOR: u64 = 8;
-/// The number of segments by which a log's files exceed its size limit. The excess consists of the purged part of the first segment, the unused part of the last, the spare segment, and what is appended before the next purge.
+/// The number of segments by which a log's files exceed its size limit. The excess consists of the
+/// purged part of the first segment, the unused part of the last, the spare segment, and what is
+/// appended before the next purge.
 const OVERSHOOT_SEGMENTS: u64 = 4;
 /// Segments that are not needed yet may use at most the volume's free space divided by this.
 const VOLUME_SHARE_DIVISOR: u64 = 16;
 /// Without a spare segment, this much of the last one is reserved for operations that free space.
 const RESERVED_TAIL_BYTES: u64 = 256 << 10;
-/// The largest batch after which the next blocks are zero-filled in advance. Zero-filling saves file system metadata writes, whose cost is negligible for larger batches.
+/// The largest batch after which the next blocks are zero-filled in advance. Zero-filling saves
+/// file system metadata writes, whose cost is negligible for larger batches.
 const SHORT_BYTES: u64 = 16 << 10;
 /// A segment created for a batch of at least `LONG_BYTES` has space for `LONG_BATCHES` such
 /// batches.
@@ -157,8 +160,9 @@ impl Files {
         Ok(true)
     }
 
-    /// Erases the torn batch, if any. The next batch reuses the torn batch's number but may go to another segment. Unless the torn
-    /// one is erased, recovery would find two batches with that number.
+    /// Erases the torn batch, if any. The next batch reuses the torn batch's number but may go to
+    /// another segment. Unless the torn one is erased, recovery would find two batches with that
+    /// number.
     fn erase_torn(&mut self) -> Result<(), Failure> {
         if let Some((segment, at)) = self.torn.as_ref().filter(|_| !planted(Bug::TornBatchStays)) {
             segment.erase(*at).map_err(|e| failure(segment, &e))?;
@@ -167,7 +171,8 @@ impl Files {
         Ok(())
     }
 
-    /// The indexes of the free segments that hold at least `bytes`. Skips segments that were just released and that a reader still uses.
+    /// The indexes of the free segments that hold at least `bytes`. Skips segments that were just
+    /// released and that a reader still uses.
     fn usable_free_segments(&self, bytes: u64) -> impl Iterator<Item = usize> {
         let fits = move |(_, segment): &(usize, &Arc<Segment>)| {
             segment.len >= bytes && Arc::strong_count(segment) == 1
@@ -227,7 +232,8 @@ impl Files {
     }
 
     /// How much free segment space to keep: what the log will need before the next purge. A purge
-    /// leaves half of the log, which then overshoots its limit by a few segments. Space for that overshoot is kept too, unless the volume is low on space.
+    /// leaves half of the log, which then overshoots its limit by a few segments. Space for that
+    /// overshoot is kept too, unless the volume is low on space.
     fn free_bytes_max(&self) -> u64 {
         let held = self.live.read().bytes();
         let spare = self.room.disk_free_bytes() / VOLUME_SHARE_DIVISOR;
@@ -276,8 +282,9 @@ impl Files {
         Ok(())
     }
 
-    /// The size of a segment that holds several batches of `bytes` each; 0 unless the batches are large and disk space is ample. Sharing a segment pays off because creating a segment and writing its summary
-    /// take three syncs.
+    /// The size of a segment that holds several batches of `bytes` each; 0 unless the batches are
+    /// large and disk space is ample. Sharing a segment pays off because creating a segment and
+    /// writing its summary take three syncs.
     fn shared_len(&self, bytes: u64) -> u64 {
         let taken = self.live.read().bytes() + self.free_bytes();
         let room = self

@@ -89,7 +89,8 @@ impl Index {
     }
 
     /// Adds a written record, replacing any with the same or a later index, which were truncated.
-    /// If the new record leaves a gap, the index is cleared first, because all earlier records were purged.
+    /// If the new record leaves a gap, the index is cleared first, because all earlier records were
+    /// purged.
     pub fn push(&mut self, id: LogId, place: Place) {
         if id.index > self.end() || id.index < self.start {
             self.clear();

@@ -28,7 +28,8 @@ impl Live {
         self.last_number()
     }
 
-    /// Removes the last segment if no batch could be written to it. Keeping it would leave a gap in the segment numbers on disk.
+    /// Removes the last segment if no batch could be written to it. Keeping it would leave a gap in
+    /// the segment numbers on disk.
     pub fn pop_empty(&mut self) -> Option<Arc<Segment>> {
         if self.at == 0 {
             self.segments.pop_back().map(|(segment, _)| segment)

@@ -19,8 +19,8 @@ pub(crate) struct Memory {
     pub vote: Option<Vote>,
     /// The last record on disk.
     pub flushed: Option<LogId>,
-    /// The locations of the records on disk. Only the writer updates this index, so it may briefly include truncated or
-    /// purged records.
+    /// The locations of the records on disk. Only the writer updates this index, so it may briefly
+    /// include truncated or purged records.
     pub index: Index,
     /// Recent records without a gap, up to `last`.
     pub tail: VecDeque<Record>,
@@ -105,7 +105,8 @@ impl Memory {
         }
     }
 
-    /// Records a completed write and its `new` records, and evicts durable records while the tail is too large.
+    /// Records a completed write and its `new` records, and evicts durable records while the tail
+    /// is too large.
     pub fn flushed(&mut self, head: &Head, new: Vec<(LogId, Place)>, tail_bytes_max: u64) {
         new.into_iter()
             .for_each(|(id, place)| self.index.push(id, place));

@@ -1,4 +1,5 @@
-//! Keeps only the most recently used segment files open, so that the number of descriptors does not grow with the backlog.
+//! Keeps only the most recently used segment files open, so that the number of descriptors does not
+//! grow with the backlog.
 
 use std::fs::File;
 use std::io;
@@ -45,7 +46,8 @@ impl OpenFiles {
         Ok(handles)
     }
 
-    /// Returns a file's descriptors, reopening the file if it was closed. Fails with `NotFound` if another file has replaced it.
+    /// Returns a file's descriptors, reopening the file if it was closed. Fails with `NotFound` if
+    /// another file has replaced it.
     pub(super) fn get(&self, path: &Path, id: FileId) -> io::Result<Arc<Handles>> {
         {
             let mut open = self.0.lock();
@@ -62,7 +64,8 @@ impl OpenFiles {
         Ok(handles)
     }
 
-    /// Closes a file. Needed on deletion, because a deleted file keeps its disk space while it is open.
+    /// Closes a file. Needed on deletion, because a deleted file keeps its disk space while it is
+    /// open.
     pub(super) fn close(&self, id: FileId) {
         self.0.lock().retain(|handles| handles.id != id);
     }

@@ -10,8 +10,9 @@ pub struct LogOptions {
     pub max_bytes: u64,
     /// The size range of the segment files.
     pub segment: SegmentSize,
-    /// The total size to preallocate for the segment files, to within one segment. Preallocation starts at the first purge, if the volume has ample space. A backlog can grow the files further. With 0, they grow only
-    /// when a segment is needed.
+    /// The total size to preallocate for the segment files, to within one segment. Preallocation
+    /// starts at the first purge, if the volume has ample space. A backlog can grow the files
+    /// further. With 0, they grow only when a segment is needed.
     pub steady_bytes: u64,
     /// The number of records between interim segment summaries; at least 1. Startup scans the
     /// records after the last summary.

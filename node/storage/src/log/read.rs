@@ -11,7 +11,8 @@ use super::shared::{Core, Shard};
 use super::types::{Record, ShardId};
 use crate::error::Error;
 
-/// The maximum number of attempts for a read that races with purges. An attempt fails only if another purge happens during it.
+/// The maximum number of attempts for a read that races with purges. An attempt fails only if
+/// another purge happens during it.
 const ATTEMPTS: usize = 64;
 /// Records at most this far apart are fetched in one read.
 const GAP_BYTES_MAX: u64 = 2 * BLOCK;

@@ -46,7 +46,8 @@ pub(crate) fn encoded_bytes(record: &Record) -> u64 {
     (HEADER_BYTES + record.payload.len()) as u64
 }
 
-/// Builds the header of `record`, where `prev` is the previous record's checksum. Returns the header and the new record's checksum.
+/// Builds the header of `record`, where `prev` is the previous record's checksum. Returns the
+/// header and the new record's checksum.
 pub(crate) fn header(shard: ShardId, record: &Record, prev: u64) -> ([u8; HEADER_BYTES], u64) {
     let mut h = [0; HEADER_BYTES];
     h[..4].copy_from_slice(MAGIC);

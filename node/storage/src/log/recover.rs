@@ -115,7 +115,8 @@ pub(crate) fn recover(dir: &Path, seed: u64, open: &OpenFiles) -> Result<Recover
     })
 }
 
-/// Whether the log continues in the same segment after the batches that `summary` covers. `number` is that segment's number.
+/// Whether the log continues in the same segment after the batches that `summary` covers. `number`
+/// is that segment's number.
 fn is_continued_within(summary: &Summary, number: u32, segment: &Segment) -> Result<bool, Error> {
     let batch = Window::new(segment).batch(summary.end, summary.next.seed)?;
     let follows =

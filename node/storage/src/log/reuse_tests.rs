@@ -69,7 +69,8 @@ fn log_at_its_size_limit_reuses_its_files() {
     assert!(names.iter().all(|names| names.len() <= 14));
 }
 
-/// If the first write to a reused segment is lost, the segment keeps its old first block and looks like a released segment.
+/// If the first write to a reused segment is lost, the segment keeps its old first block and looks
+/// like a released segment.
 #[test]
 fn lost_write_at_segment_start_is_reported_as_corruption() {
     let tmp = tempfile::tempdir().unwrap();

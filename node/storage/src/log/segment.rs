@@ -166,8 +166,9 @@ impl Segment {
         file.write_all_at(&end, len)
     }
 
-    /// The offset and length of the unwritten range after `at` that should be zero-filled now, if any. Zero-filling in advance helps because a block's first write also updates file metadata, which takes longer than writing a small
-    /// batch.
+    /// The offset and length of the unwritten range after `at` that should be zero-filled now, if
+    /// any. Zero-filling in advance helps because a block's first write also updates file metadata,
+    /// which takes longer than writing a small batch.
     pub fn unwritten_ahead(&self, at: u64) -> Option<(u64, usize)> {
         let written = self.written.load(Ordering::Relaxed).max(at);
         if written >= self.len || written > at + AHEAD_BYTES / 4 {
@@ -221,7 +222,8 @@ impl Segment {
         Ok(bytes)
     }
 
-    /// Reads whole blocks into aligned memory, bypassing the page cache where the file system allows it.
+    /// Reads whole blocks into aligned memory, bypassing the page cache where the file system
+    /// allows it.
     ///
     /// # Errors
     /// [`Error::Disk`].

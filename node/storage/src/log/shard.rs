@@ -165,8 +165,8 @@ impl ShardLog {
 
     /// Appends `records`, which follow the last one without a gap (the first of an empty log may
     /// have any index). They can be read when this returns. `done` is called from the writer, in
-    /// the order of the calls, with `Ok` after the records are synced. `done` must be quick. If this returns
-    /// an error, nothing was appended and `done` is not called.
+    /// the order of the calls, with `Ok` after the records are synced. `done` must be quick. If
+    /// this returns an error, nothing was appended and `done` is not called.
     ///
     /// # Errors
     /// [`Error::Misuse`] for a gap or a record of more than 1 GiB, or why the log stopped.
@@ -366,7 +366,9 @@ impl ShardLog {
         }
     }
 
-    /// Seals the last batch by writing an extra one after it, unless that was already done. Corruption of a sealed batch cannot be mistaken for a torn write. Does not wait for the disk.
+    /// Seals the last batch by writing an extra one after it, unless that was already done.
+    /// Corruption of a sealed batch cannot be mistaken for a torn write. Does not wait for the
+    /// disk.
     pub fn seal(&self) {
         // A closed log needs no seal.
         let _ = self.send(Job::Seal);

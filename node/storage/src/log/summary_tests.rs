@@ -94,8 +94,8 @@ fn full_segment_is_scanned_only_if_it_has_no_summary() {
     assert_eq!(read(tmp.path()).unwrap(), all);
 }
 
-/// The log fills three segments and part of a fourth. Only the second and the third have summaries on both
-/// sides.
+/// The log fills three segments and part of a fourth. Only the second and the third have summaries
+/// on both sides.
 #[test]
 fn startup_skips_batch_checksums_in_segments_with_consistent_summaries() {
     let tmp = tempfile::tempdir().unwrap();
@@ -195,7 +195,8 @@ fn write_long(dir: &Path, indexes: std::ops::Range<u64>) {
     });
 }
 
-/// Flips one bit at each of the offsets `flips` in the first segment, and counts the records that can then be read.
+/// Flips one bit at each of the offsets `flips` in the first segment, and counts the records that
+/// can then be read.
 fn count_with_flips(dir: &Path, flips: &[usize]) -> Result<usize, Error> {
     let path = dir.join("log/segment-1");
     let whole = fs::read(&path).unwrap();

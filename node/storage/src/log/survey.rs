@@ -1,8 +1,10 @@
 //! Determines the order of the segments from their first batches.
 //!
 //! Verifying a batch costs one read per large record. The header of a first batch is therefore
-//! trusted without that check when checksummed summaries confirm it: the previous segment's summary points to this batch, and this segment's summary points to the next segment. Such a batch was once written completely.
-//! Later corruption is detected when a record is read, as in any other batch.
+//! trusted without that check when checksummed summaries confirm it: the previous segment's summary
+//! points to this batch, and this segment's summary points to the next segment. Such a batch was
+//! once written completely. Later corruption is detected when a record is read, as in any other
+//! batch.
 
 use std::collections::BTreeMap;
 use std::path::Path;

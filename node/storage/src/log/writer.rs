@@ -59,7 +59,8 @@ pub(crate) async fn run(mut writer: Writer) {
     let end = writer.serve().await;
     writer.core.stop(end.clone());
     writer.queue.close();
-    // Use `recv`, not `try_recv`: a job that the queue accepted before it was closed may still be on its way.
+    // Use `recv`, not `try_recv`: a job that the queue accepted before it was closed may still be
+    // on its way.
     while let Some(job) = unconstrained(writer.queue.recv()).await {
         writer.waiting.push_back(job);
     }
@@ -199,7 +200,8 @@ impl Writer {
         if buggify("storage/writer/late_callbacks") {
             self.runner.pause(LATE).await;
         }
-        // Complete all jobs in one tight loop: a pause between two completions would wake Raft's task twice.
+        // Complete all jobs in one tight loop: a pause between two completions would wake Raft's
+        // task twice.
         let votes = batch.iter().any(|job| matches!(job, Job::Vote { .. }));
         let finish = || batch.into_iter().for_each(|job| job.finish(Ok(())));
         quorate_chain::lend_thread(finish, || self.waiting.is_empty() && self.queue.is_empty());
@@ -312,7 +314,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Decides whether a batch goes through the page cache. Consumers read backlogs from the leader, so only large batches that this node writes as the leader are worth caching.
+    /// Decides whether a batch goes through the page cache. Consumers read backlogs from the
+    /// leader, so only large batches that this node writes as the leader are worth caching.
     fn cache_policy(&self, work: &Work) -> Cache {
         let leads = work
             .records

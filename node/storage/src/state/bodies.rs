@@ -20,7 +20,8 @@ pub(crate) struct Bodies {
     cache: Mutex<Cache>,
 }
 
-/// Records read from disk, the most recently used last. They cannot go stale, because an applied record is never overwritten.
+/// Records read from disk, the most recently used last. They cannot go stale, because an applied
+/// record is never overwritten.
 #[derive(Default)]
 struct Cache {
     records: VecDeque<(u64, Bytes)>,

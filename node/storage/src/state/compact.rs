@@ -95,7 +95,8 @@ impl Flusher {
     }
 
     async fn copy_part(&self, part: Part, old: &Map, fresh: &mut Fresh) -> Result<(), Error> {
-        // A transaction needs space for everything that it adds, so use small transactions in a small map.
+        // A transaction needs space for everything that it adds, so use small transactions in a
+        // small map.
         let bytes_max = GROUP_BYTES.min(old.quota(0).limit_bytes / 32);
         let mut after = Vec::new();
         while !old.has_timed_out() {

@@ -11,7 +11,8 @@ const BYTES_MAX: usize = 4 << 20;
 /// The maximum number of cached blocks, which bounds the linear search.
 const BLOCKS_MAX: usize = 64;
 
-/// Compressed blocks with their contents, the most recently used last. Lookups compare whole blocks, because a user could craft two blocks with the same checksum.
+/// Compressed blocks with their contents, the most recently used last. Lookups compare whole
+/// blocks, because a user could craft two blocks with the same checksum.
 #[derive(Default)]
 pub(crate) struct Decompressed(Mutex<VecDeque<(Box<[u8]>, Bytes)>>);
 

@@ -31,7 +31,8 @@ pub(super) struct Flusher {
     pub(super) runner: Arc<dyn DiskRunner>,
     /// The incoming snapshot.
     pub(super) fresh: Option<Fresh>,
-    /// Whether the incoming snapshot has fully arrived. From then on, its installation must not fail.
+    /// Whether the incoming snapshot has fully arrived. From then on, its installation must not
+    /// fail.
     pub(super) is_complete: bool,
 }
 
@@ -164,7 +165,8 @@ impl Flusher {
         let core = &*self.core;
         let mut needed = Needed::default();
         let before = core.levels.read_recursive().needed.bytes;
-        // A transaction needs its new pages before it frees the old ones, so use small transactions in a small map.
+        // A transaction needs its new pages before it frees the old ones, so use small transactions
+        // in a small map.
         let bytes_max = BRING_IN_BYTES.min(core.map().quota(0).limit_bytes / 32);
         let mut fill = |map: &Map, txn: &mut heed::RwTxn| {
             needed.bytes = before;
@@ -233,7 +235,8 @@ impl Flusher {
     }
 }
 
-/// Writes rows. `in_log` is the total size of the bodies that rows reference in the log. Returns the new total.
+/// Writes rows. `in_log` is the total size of the bodies that rows reference in the log. Returns
+/// the new total.
 fn put_rows<'a>(
     shard: ShardId,
     map: &Map,

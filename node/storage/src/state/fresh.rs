@@ -133,7 +133,8 @@ impl Fresh {
         }
     }
 
-    /// Switches to this environment on disk by renaming it. Returns the reopened environment and its row count.
+    /// Switches to this environment on disk by renaming it. Returns the reopened environment and
+    /// its row count.
     pub fn settle(self, core: &Core) -> Result<(Map, u64), Error> {
         let from = self.map.path().to_owned();
         let to = core.dir.state_path(core.shard, self.generation);

@@ -1,15 +1,17 @@
 //! Caches the key ranges that the current entry found empty, so that it does not scan them again.
 //!
 //! A queue's rows are added at one end and removed at the other, and a removed row remains as a
-//! tombstone until the next flush. Each search for the first row would have to skip all these tombstones, at
-//! quadratic total cost. A read therefore records the range that it skipped, and the next read
-//! starts after it. Inserting a row into a range splits the range. The cache affects only performance.
+//! tombstone until the next flush. Each search for the first row would have to skip all these
+//! tombstones, at quadratic total cost. A read therefore records the range that it skipped, and the
+//! next read starts after it. Inserting a row into a range splits the range. The cache affects only
+//! performance.
 
 use std::collections::BTreeMap;
 
 use super::key::Key;
 
-/// The minimum number of tombstones in a cached range. A range with fewer is as quick to scan as to cache. Tests cache every range.
+/// The minimum number of tombstones in a cached range. A range with fewer is as quick to scan as to
+/// cache. Tests cache every range.
 const TOMBSTONES_MIN: usize = if cfg!(test) { 1 } else { 16 };
 /// The cache is cleared when it would exceed this many ranges.
 const GAPS_MAX: usize = 1024;

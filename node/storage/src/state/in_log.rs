@@ -1,4 +1,6 @@
-//! Keeps message bodies in the Raft log instead of copying them into the state. A row only points to the body in the log. The body is thus written to disk just once, provided that the message is acknowledged before that part of the log is purged.
+//! Keeps message bodies in the Raft log instead of copying them into the state. A row only points
+//! to the body in the log. The body is thus written to disk just once, provided that the message is
+//! acknowledged before that part of the log is purged.
 //!
 //! The LMDB table `in_log` tracks the records that are still referenced. Its keys are
 //! `index u64 BE | key of the row`, and its values `length u32 LE | xxh3-64 of key and length`. It
@@ -15,7 +17,8 @@ use crate::error::Error;
 use crate::log::ShardLog;
 use crate::map::{FillError, Map};
 
-/// The smallest body that stays in the log. A smaller one is stored in its row, because a reference would take about as much space.
+/// The smallest body that stays in the log. A smaller one is stored in its row, because a reference
+/// would take about as much space.
 const BYTES_MIN: usize = 256;
 
 /// A value's location in the log.

@@ -160,7 +160,8 @@ impl Installer {
     }
 }
 
-/// A completely received snapshot. No other snapshot can start until this one is installed or dropped, because Raft changes its log beforehand and stops if the installation then fails.
+/// A completely received snapshot. No other snapshot can start until this one is installed or
+/// dropped, because Raft changes its log beforehand and stops if the installation then fails.
 pub struct Arrived(Installer);
 
 impl Arrived {

@@ -15,7 +15,8 @@ use super::shared::{Core, Levels};
 use crate::error::Error;
 use crate::map::{HeldView, Map};
 
-/// The maximum number of overlays above the disk: the current entry's, the active one, and the one being flushed.
+/// The maximum number of overlays above the disk: the current entry's, the active one, and the one
+/// being flushed.
 const LEVELS_MAX: usize = 3;
 
 /// A row as the machine reads it.
@@ -45,8 +46,8 @@ pub(crate) struct Disk<'a> {
 }
 
 impl<'a> Disk<'a> {
-    /// Creates the disk level. The caller must keep `levels` locked while this value exists, so that the merged view stays
-    /// consistent although the transaction opens later.
+    /// Creates the disk level. The caller must keep `levels` locked while this value exists, so
+    /// that the merged view stays consistent although the transaction opens later.
     pub fn new(core: &'a Core, levels: &Levels) -> Disk<'a> {
         Disk {
             core,

@@ -191,7 +191,8 @@ impl State {
     }
 
     /// Copies bodies from the records up to `upto` into their rows, as far as space allows, so that
-    /// those records can be purged. Records that an outgoing snapshot references cannot be purged until the snapshot has been sent.
+    /// those records can be purged. Records that an outgoing snapshot references cannot be purged
+    /// until the snapshot has been sent.
     ///
     /// # Errors
     /// As [`flush`](State::flush), and [`Error::Corrupt`].
@@ -229,7 +230,9 @@ impl State {
         wait.await.unwrap_or_else(|_| Err(self.closed()))
     }
 
-    /// Copies the rows into a new file and removes the old one, which returns its free pages to the file system. Reads continue meanwhile, and entries can be applied until the overlays are full. After a crash, the state is complete in either the old file or the new one.
+    /// Copies the rows into a new file and removes the old one, which returns its free pages to the
+    /// file system. Reads continue meanwhile, and entries can be applied until the overlays are
+    /// full. After a crash, the state is complete in either the old file or the new one.
     ///
     /// # Errors
     /// [`Error::NotCompacted`], [`Error::Corrupt`], or why the state stopped.
@@ -251,12 +254,14 @@ impl State {
         wait.await.unwrap_or_else(|_| Err(self.closed()))
     }
 
-    /// The size of the state's file up to the last page that was ever used, in bytes. Subtracting the used bytes of [`quota`](State::quota) gives the size of the free pages.
+    /// The size of the state's file up to the last page that was ever used, in bytes. Subtracting
+    /// the used bytes of [`quota`](State::quota) gives the size of the free pages.
     pub fn file_bytes(&self) -> u64 {
         self.core.map().file_bytes()
     }
 
-    /// Whether a flush is waiting for space or for the map to grow. Either wait may last until all outgoing snapshots have ended.
+    /// Whether a flush is waiting for space or for the map to grow. Either wait may last until all
+    /// outgoing snapshots have ended.
     pub fn is_held_up(&self) -> bool {
         self.core.map().is_held_up()
     }

@@ -12,7 +12,8 @@ pub struct StateOptions {
     /// blocks at twice that, so memory use stays within about three times as much, including the
     /// overlay being flushed.
     pub flush_bytes: u64,
-    /// The number of entries that triggers a flush, however few rows they changed, since startup replays all unflushed entries.
+    /// The number of entries that triggers a flush, however few rows they changed, since startup
+    /// replays all unflushed entries.
     pub flush_entries: u64,
     /// The bytes of the volume that [`State::room`](super::State::room) reserves for operations
     /// that free space.

@@ -20,7 +20,8 @@ pub struct Scrub {
 enum At {
     #[default]
     Beginning,
-    /// Checking the log records `next..end`. `end` is fixed when the scrub starts, because a busy cluster writes faster than a scrub reads.
+    /// Checking the log records `next..end`. `end` is fixed when the scrub starts, because a busy
+    /// cluster writes faster than a scrub reads.
     Log {
         next: u64,
         end: u64,

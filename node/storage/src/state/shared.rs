@@ -28,7 +28,8 @@ pub(crate) struct Core {
     pub runner: Arc<dyn DiskRunner>,
     pub options: StateOptions,
     pub levels: RwLock<Levels>,
-    /// Known empty ranges of the committed rows. A writer takes this cache, and puts it back when it commits.
+    /// Known empty ranges of the committed rows. A writer takes this cache, and puts it back when
+    /// it commits.
     pub gaps: Mutex<Gaps>,
     pub stopped: OnceLock<Error>,
     pub bodies: Bodies,
@@ -106,11 +107,12 @@ impl Core {
 
 /// The overlays, the environment below them, and the entries that they reflect.
 pub(crate) struct Levels {
-    /// The LMDB environment, which a snapshot or a compaction replaces. A short read transaction on it requires the lock on
-    /// the levels.
+    /// The LMDB environment, which a snapshot or a compaction replaces. A short read transaction on
+    /// it requires the lock on the levels.
     pub map: Arc<Map>,
     pub active: Overlay,
-    /// The overlay being flushed, with the last applied entry and membership at the time it was frozen.
+    /// The overlay being flushed, with the last applied entry and membership at the time it was
+    /// frozen.
     pub frozen: Option<(Arc<Overlay>, Applied)>,
     pub applied: Applied,
     pub flushed: Option<LogId>,

@@ -69,7 +69,8 @@ pub struct Snapshot {
     view: LongView,
     applied: Applied,
     bytes: u64,
-    /// The first log index that the snapshot's rows reference. The log is retained from there until the snapshot is dropped.
+    /// The first log index that the snapshot's rows reference. The log is retained from there until
+    /// the snapshot is dropped.
     holds: Option<u64>,
     at: Cursor,
 }

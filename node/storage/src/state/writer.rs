@@ -50,7 +50,8 @@ pub struct StateWriter<'a> {
     mine: Overlay,
     /// Known empty ranges, including this entry's changes. Discarded if the entry is not committed.
     gaps: RefCell<Gaps>,
-    /// The last row that was read, cached until the next write. A transaction reads a key to check it, and then reads it again.
+    /// The last row that was read, cached until the next write. A transaction reads a key to check
+    /// it, and then reads it again.
     last_read: RefCell<Option<(Key, Option<Bytes>)>>,
     // Drop order matters: the read transaction must not outlive the lock on the levels.
     disk: Disk<'a>,
@@ -76,7 +77,8 @@ impl<'a> StateWriter<'a> {
         }
     }
 
-    /// Applies the commands of an entry. The state machine is generic over its store, and this is the only place where it is instantiated for a node's state.
+    /// Applies the commands of an entry. The state machine is generic over its store, and this is
+    /// the only place where it is instantiated for a node's state.
     ///
     /// # Errors
     /// As [`quorate_machine::apply_as`].
@@ -160,7 +162,8 @@ fn needless_tombstones(
     frozen: Option<&Overlay>,
     disk: &Disk,
 ) -> Result<Vec<bool>, Error> {
-    // Most removed rows never reached the disk. One search finds the next stored key, which shows that no key before it is on disk.
+    // Most removed rows never reached the disk. One search finds the next stored key, which shows
+    // that no key before it is on disk.
     let mut stored = Some(&[][..]);
     let mut is_below = |key: &Key| {
         if let Some(value) = frozen.and_then(|frozen| frozen.get(key)) {

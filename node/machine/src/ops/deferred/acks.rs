@@ -29,7 +29,8 @@ pub(super) struct Ack {
     end: u64,
 }
 
-/// Adds a range to a command's acknowledgements, if one consumer holds the whole range under the given tokens. Returns that consumer.
+/// Adds a range to a command's acknowledgements, if one consumer holds the whole range under the
+/// given tokens. Returns that consumer.
 pub(super) fn check<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,

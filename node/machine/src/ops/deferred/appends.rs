@@ -1,7 +1,8 @@
 //! Deferred publishes. Each gets its positions in command order; those to one queue are written as
 //! one chunk. A compressed batch gets a chunk of its own.
 //!
-//! Only plain queues qualify: those in which a publish does nothing but add its own messages. They have no length limit, retention bound, filter, trace or pending copies.
+//! Only plain queues qualify: those in which a publish does nothing but add its own messages. They
+//! have no length limit, retention bound, filter, trace or pending copies.
 
 use std::collections::BTreeMap;
 
@@ -204,7 +205,8 @@ pub(super) fn write<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Concatenates `parts`. The result is a slice of the entry if they are adjacent there, and otherwise a copy with the same bytes.
+/// Concatenates `parts`. The result is a slice of the entry if they are adjacent there, and
+/// otherwise a copy with the same bytes.
 fn concatenated(entry: &Bytes, parts: &[Bytes]) -> Bytes {
     let offset = |part: &Bytes| part.as_ptr().addr().checked_sub(entry.as_ptr().addr());
     let slice = parts.first().and_then(offset).and_then(|from| {

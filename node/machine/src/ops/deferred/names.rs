@@ -1,4 +1,5 @@
-//! Caches the name lookups of deferred commands. Only commands that are not deferred can change a name, and they clear the cache.
+//! Caches the name lookups of deferred commands. Only commands that are not deferred can change a
+//! name, and they clear the cache.
 
 use crate::error::Stop;
 use crate::lookup;

@@ -1,8 +1,14 @@
-//! Applies the waits and signals of events. A waiter gets either the signal or its timeout, whichever comes first.
+//! Applies the waits and signals of events. A waiter gets either the signal or its timeout,
+//! whichever comes first.
 //!
-//! A waiter's timer is a delayed copy of the waiter's message, with the event's key as its id. The timer therefore has a status, and can be cancelled or purged. It is stored in the same partition as the event's record. If the message belongs to another partition, the state machine cancels the timer shortly before it is due, and relays the message there.
+//! A waiter's timer is a delayed copy of the waiter's message, with the event's key as its id. The
+//! timer therefore has a status, and can be cancelled or purged. It is stored in the same partition
+//! as the event's record. If the message belongs to another partition, the state machine cancels
+//! the timer shortly before it is due, and relays the message there.
 //!
-//! A timer for another partition must not use up this partition's limits or retention. If the queue has either, no timer is stored: the record holds the message, and stands in for the timer in statuses, cancels and purges.
+//! A timer for another partition must not use up this partition's limits or retention. If the queue
+//! has either, no timer is stored: the record holds the message, and stands in for the timer in
+//! statuses, cancels and purges.
 
 use quorate_terms::joins::{EVENT_HEADER, NO_EVENT, TIMEOUT_HEADER};
 
@@ -106,7 +112,9 @@ fn set_timer<S: Store>(
     let is_elsewhere = homes.is_some_and(|homes| homes.each != [home.partition]);
     let would_displace = is_elsewhere
         && (tx.queue(queue)?.settings.retain.has_bounds() || capacity::is_limited(tx, queue)?);
-    // Store no timer if it would displace other messages, or if this transaction also signals the event. That signal would need the timer to be scanned, which may happen only after the transaction.
+    // Store no timer if it would displace other messages, or if this transaction also signals the
+    // event. That signal would need the timer to be scanned, which may happen only after the
+    // transaction.
     if would_displace || home.is_paired {
         Encoded::of(&message)
             .messages()
@@ -172,7 +180,8 @@ pub(super) fn signal<S: Store>(
             let message = with_header(decode(then.message()), EVENT_HEADER, &join.event);
             let outer = tx.placing;
             if !home.is_paired {
-                // The wait was confirmed to the client, so the queue's limits can no longer refuse its message.
+                // The wait was confirmed to the client, so the queue's limits can no longer refuse
+                // its message.
                 home.is_accepted = true;
                 tx.placing = Placing::Passing;
             }
@@ -190,7 +199,8 @@ pub(super) fn signal<S: Store>(
     Ok(Decision { record, outcome })
 }
 
-/// Publishes a waiter's message. If the message is relayed, its relay number is recorded in the status of the cancelled timer.
+/// Publishes a waiter's message. If the message is relayed, its relay number is recorded in the
+/// status of the cancelled timer.
 fn replace_timer<S: Store>(
     tx: &mut Tx<'_, S>,
     home: &mut Home,
@@ -264,7 +274,8 @@ fn stored_message<S: Store>(
     Ok(decode(chunk.stretch(&body, position, position + 1)?))
 }
 
-/// Times out a waiter: cancels its timer, and sends its message to the partition where the message belongs. A later signal finds no timer, and is late.
+/// Times out a waiter: cancels its timer, and sends its message to the partition where the message
+/// belongs. A later signal finds no timer, and is late.
 pub(super) fn time_out<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -293,7 +304,9 @@ pub(super) fn time_out_without_timer<S: Store>(
     Ok(Record::Waiting(then.due_at(0)))
 }
 
-/// Detaches a waiter from its record, which is about to be deleted. If the waiter's timeout depends on the record, its message is published with a delay in the message's own partition, so that it still times out.
+/// Detaches a waiter from its record, which is about to be deleted. If the waiter's timeout depends
+/// on the record, its message is published with a delay in the message's own partition, so that it
+/// still times out.
 pub(super) fn detach_waiter<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -337,7 +350,8 @@ fn kept_message<S: Store>(
     Ok(is_current.then(|| with_header(decode(then.message()), TIMEOUT_HEADER, NO_EVENT)))
 }
 
-/// Handles a relayed waiter whose name is already taken, so that it can only time out. Its message gets no id, because the first waiter's message has that id.
+/// Handles a relayed waiter whose name is already taken, so that it can only time out. Its message
+/// gets no id, because the first waiter's message has that id.
 pub(super) fn time_out_surplus_waiter<S: Store>(
     tx: &mut Tx<'_, S>,
     home: &mut Home,
@@ -356,7 +370,8 @@ pub(super) fn time_out_surplus_waiter<S: Store>(
     )
 }
 
-/// If the message is a waiter's timer, moves the expiry and the deadline of the waiter's record to match `due_ms`. Returns the message's new due time.
+/// If the message is a waiter's timer, moves the expiry and the deadline of the waiter's record to
+/// match `due_ms`. Returns the message's new due time.
 pub(in crate::ops) fn reschedule_timer<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

@@ -74,7 +74,8 @@ impl Home {
         )?)
     }
 
-    /// Refuses a step now if the target queue would later refuse its message. Only partition 0 checks this, because only it knows every queue.
+    /// Refuses a step now if the target queue would later refuse its message. Only partition 0
+    /// checks this, because only it knows every queue.
     pub(super) fn check_target<S: Store>(
         &self,
         tx: &mut Tx<'_, S>,
@@ -123,7 +124,8 @@ impl Home {
         Joining::Exempt.during(tx, |tx| self.publish(tx, queue, message))
     }
 
-    /// Publishes a message. If the step is already accepted and the queue cannot take the message now, the message waits in an outbox.
+    /// Publishes a message. If the step is already accepted and the queue cannot take the message
+    /// now, the message waits in an outbox.
     pub(super) fn publish<S: Store>(
         &mut self,
         tx: &mut Tx<'_, S>,
@@ -175,7 +177,8 @@ impl Home {
     }
 }
 
-/// Whether the step's source partition lacks the queue and still has earlier messages for it to relay. The step's message must not overtake those.
+/// Whether the step's source partition lacks the queue and still has earlier messages for it to
+/// relay. The step's message must not overtake those.
 fn follows_unplaced<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<bool, Stop> {
     let Some(via) = tx.sent.via.filter(|_| tx.sent.is_behind) else {
         return Ok(false);

@@ -1,7 +1,8 @@
 //! Applies the steps of fan-ins and events. Since version 7.
 //!
 //! Every name has one record, in partition 0. Other partitions relay their steps there, atomically
-//! with the rest of their transaction. If an older client left a record in another partition, that fan-in or event is finished in that partition.
+//! with the rest of their transaction. If an older client left a record in another partition, that
+//! fan-in or event is finished in that partition.
 
 mod events;
 mod fan_in;
@@ -89,7 +90,8 @@ fn decide<S: Store>(
     found: Found,
 ) -> Result<(JoinOutcome, u64), Stop> {
     let record = found.fitting(join)?;
-    // Steps on an existing record need no quota, so that a join that has begun can always finish. Setting a timeout is the exception: it is optional, and adds a message to the record.
+    // Steps on an existing record need no quota, so that a join that has begun can always finish.
+    // Setting a timeout is the exception: it is optional, and adds a message to the record.
     let grows = record.is_none() || join.kind() == JoinKind::Timeout;
     let writer = Writer::Join {
         needs_quota: grows && !home.is_accepted,
@@ -114,7 +116,8 @@ fn decide<S: Store>(
     ))
 }
 
-/// Writes a record. The record of an incomplete fan-in never expires; any other expires after `waits_ms` plus `KEPT_MS`.
+/// Writes a record. The record of an incomplete fan-in never expires; any other expires after
+/// `waits_ms` plus `KEPT_MS`.
 fn write<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -137,7 +140,8 @@ fn write<S: Store>(
     put::write(tx, namespace, &put, writer)
 }
 
-/// Relays a step to the partition that has its record, and leaves a `Relayed` marker here. Returns the marker's version, or 0 in partition 0, which needs no marker.
+/// Relays a step to the partition that has its record, and leaves a `Relayed` marker here. Returns
+/// the marker's version, or 0 in partition 0, which needs no marker.
 fn relay<S: Store>(tx: &mut Tx<'_, S>, here: &Home, join: &Join) -> Result<u64, Stop> {
     let to = Transit {
         target: join.home,
@@ -207,7 +211,8 @@ fn send<S: Store>(
     .map(drop)
 }
 
-/// Assigns a step's message to the current partition if it has no key, id or partition. The transaction's other such messages stay in this partition too.
+/// Assigns a step's message to the current partition if it has no key, id or partition. The
+/// transaction's other such messages stay in this partition too.
 fn with_own_partition<S: Store>(tx: &Tx<'_, S>, here: &Home, join: &Join) -> Result<Join, Stop> {
     let mut message = Message::decode(join.message.clone()).unwrap_or_default();
     let is_placed = message.partition.is_some()
@@ -237,7 +242,8 @@ pub(super) fn take_relayed<S: Store>(
     if join.removes {
         return removal::apply_relayed(tx, namespace, join);
     }
-    // The source partition has validated the step, but may then have added a partition number that takes the message over the size limit.
+    // The source partition has validated the step, but may then have added a partition number that
+    // takes the message over the size limit.
     let is_too_long = |refusal: &Refusal| {
         matches!(
             refusal,

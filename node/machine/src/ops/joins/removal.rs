@@ -1,4 +1,5 @@
-//! Deletes a fan-in or event, or cancels a waiter, even from a partition that does not have the record.
+//! Deletes a fan-in or event, or cancels a waiter, even from a partition that does not have the
+//! record.
 
 use quorate_terms::joins::{EVENT_PREFIX, FAN_IN_PREFIX};
 
@@ -23,7 +24,8 @@ pub(in crate::ops) fn may_delete_record(put: &Put) -> bool {
     put.delete && (put.key.starts_with(FAN_IN_PREFIX) || put.key.starts_with(EVENT_PREFIX))
 }
 
-/// Applies a client's write, and returns the key's version. Deleting the key of a fan-in or event in any partition frees that name, as it does without partitions.
+/// Applies a client's write, and returns the key's version. Deleting the key of a fan-in or event
+/// in any partition frees that name, as it does without partitions.
 pub(in crate::ops) fn write_key<S: Store>(
     tx: &mut Tx<'_, S>,
     id: u32,
@@ -51,8 +53,8 @@ pub(in crate::ops) fn write_key<S: Store>(
     put::put(tx, id, put)
 }
 
-/// Cancels a waiter that has no timer here. Returns true if the caller has nothing more to cancel. Only a
-/// cancel that cannot fail is relayed, because its transaction does not learn the result.
+/// Cancels a waiter that has no timer here. Returns true if the caller has nothing more to cancel.
+/// Only a cancel that cannot fail is relayed, because its transaction does not learn the result.
 pub(in crate::ops) fn cancel_waiter<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: &str,

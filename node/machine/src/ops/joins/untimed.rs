@@ -17,7 +17,8 @@ use crate::versions::JOINS;
 
 const WRITER: Writer = Writer::Join { needs_quota: false };
 
-/// Moves the timeout of a waiter without a timer, or cancels the waiter if `due_ms` is 0. Returns whether such a waiter exists.
+/// Moves the timeout of a waiter without a timer, or cancels the waiter if `due_ms` is 0. Returns
+/// whether such a waiter exists.
 pub(in crate::ops) fn reschedule_untimed<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -50,7 +51,9 @@ pub(in crate::ops) fn reschedule_untimed<S: Store>(
     Ok(true)
 }
 
-/// If `op` may add limits or retention, removes the timers whose messages belong to other partitions, since they would displace the queue's own messages. Returns false if some timers remain for another attempt.
+/// If `op` may add limits or retention, removes the timers whose messages belong to other
+/// partitions, since they would displace the queue's own messages. Returns false if some timers
+/// remain for another attempt.
 pub(in crate::ops) fn withdraw_timers<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

@@ -75,7 +75,8 @@ pub(crate) fn all_garbage_ids(id: QueueId) -> Key {
     Key::table(Table::Garbage).u8(13).queue(id)
 }
 
-/// Lists superseded messages that have not been subtracted from their chunks' counts of latest messages yet.
+/// Lists superseded messages that have not been subtracted from their chunks' counts of latest
+/// messages yet.
 pub(crate) fn garbage_superseded(id: QueueId, first_position: u64) -> Key {
     super::garbage_chunks(id).u64(first_position)
 }
@@ -96,7 +97,8 @@ pub(crate) fn forward(id: SubId) -> Key {
     Key::table(Table::Forward).sub(id)
 }
 
-/// Messages waiting to be forwarded. `number` is the sequence number of the row's first message, counted from the oldest waiting message.
+/// Messages waiting to be forwarded. `number` is the sequence number of the row's first message,
+/// counted from the oldest waiting message.
 pub(crate) fn unsent(number: u64) -> Key {
     all_unsent().u64(number)
 }

@@ -16,11 +16,13 @@ pub(crate) enum LogRow {
     Appender = 1,
     /// An open transaction, by its first position. Value: how many of its chunks are stored (u64).
     Open = 2,
-    /// An aborted transaction that still has chunks, with the same key and value as `Open`. A transaction with neither row has committed.
+    /// An aborted transaction that still has chunks, with the same key and value as `Open`. A
+    /// transaction with neither row has committed.
     Aborted = 3,
     /// A chunk's log metadata, keyed by the chunk's first position. Value: `row::LogChunk`.
     Chunk = 4,
-    /// The compaction index, keyed by the hash of a message key (u128). Value: the latest position at which compaction has seen that key (u64).
+    /// The compaction index, keyed by the hash of a message key (u128). Value: the latest position
+    /// at which compaction has seen that key (u64).
     Latest = 5,
     /// A chunk that is worth rewriting, by its first position. No value.
     Sparse = 6,

@@ -2,7 +2,8 @@
 
 use super::{Key, SubId, Table};
 
-/// The base of the priority byte for suspected poison messages. Other messages use 255, so the two groups sort in separate ranges.
+/// The base of the priority byte for suspected poison messages. Other messages use 255, so the two
+/// groups sort in separate ranges.
 const SUSPECTS: u8 = 127;
 
 pub(crate) fn ready_run(id: SubId, priority: u8, first_position: u64) -> Key {
@@ -25,7 +26,8 @@ pub(crate) fn ready_in_company(id: SubId) -> Key {
     Key::table(Table::ReadyRun).sub(id).u8(SUSPECTS + 1)
 }
 
-/// The suffix of a key in any index of ready runs: the priority byte and the first position. Suffixes sort the same way in all these indexes.
+/// The suffix of a key in any index of ready runs: the priority byte and the first position.
+/// Suffixes sort the same way in all these indexes.
 pub(crate) fn turn_of(key: &[u8]) -> &[u8] {
     &key[key.len().saturating_sub(1 + size_of::<u64>())..]
 }

@@ -64,7 +64,8 @@ pub(crate) fn bound(namespace: u32, binding: &Binding) -> Key {
         .u128(XxHash3_128::oneshot(&binding.encode_to_vec()))
 }
 
-/// The counter of the bindings under `prefix`, which is a [`bindings_under`] or [`bindings_to`] key.
+/// The counter of the bindings under `prefix`, which is a [`bindings_under`] or [`bindings_to`]
+/// key.
 pub(crate) fn binding_count(prefix: &Key) -> Key {
     Key::table(Table::BindingCount).raw(prefix)
 }
