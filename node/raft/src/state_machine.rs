@@ -231,8 +231,8 @@ impl RaftStateMachine<Types> for StateMachine {
         data: SnapshotData,
     ) -> io::Result<()> {
         let SnapshotData::Received(received) = data else {
-            return Ok(());
-        }; // a local snapshot is already installed
+            return Ok(()); // a local snapshot is already installed
+        };
         let last = meta
             .last_log_id
             .as_ref()

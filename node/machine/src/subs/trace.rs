@@ -156,8 +156,8 @@ pub(crate) fn trim<S: Store>(
     let all = key::of_queue(Table::Trace, id);
     loop {
         let Some(queue) = tx.find_queue(id)? else {
-            return Ok(true);
-        }; // the queue's own sweep deletes everything
+            return Ok(true); // the queue's own sweep deletes everything
+        };
         if queue.traced_bytes <= queue.settings.trace_bytes {
             return Ok(true);
         }

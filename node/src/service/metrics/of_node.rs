@@ -146,8 +146,8 @@ impl Service {
 
 fn collect_replica_metrics(shard: &Shard, samples: &mut Samples) {
     let Ok(status) = shard.replica.status() else {
-        return;
-    }; // the replica has stopped
+        return; // the replica has stopped
+    };
     let log = shard.replica.log();
     let report = status.report.unwrap_or_default();
     let (elections, leader_changes) = shard.replica.meters().leadership();

@@ -38,8 +38,8 @@ async fn begin(cx: &Cx, queue: &QueuePlan, plan: &ConsumerPlan, rng: &mut Rng) -
     let timeout_ms = if rng.percent(2) {
         1
     } else {
-        plan.session_timeout_ms
-    }; // 1 ms is refused
+        plan.session_timeout_ms // 1 ms is refused
+    };
     match attach::call(cx, &queue.name, plan.credit as u32, timeout_ms).await {
         Ok(consumer) => Some(consumer),
         Err(Answer::Refused(reason)) if reason == "UNKNOWN_QUEUE" => {
