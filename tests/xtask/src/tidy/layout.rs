@@ -8,6 +8,8 @@ use super::sources::{assert_none, sources};
 const FILE_LINES_MAX: usize = 800;
 const FUNCTION_LINES_MAX: usize = 100;
 const COMMENT_COLUMNS_MAX: usize = 100;
+/// For code blocks, tables and trailing comments.
+const UNWRAPPABLE_COLUMNS_MAX: usize = 110;
 
 #[test]
 fn files_stay_small() {
@@ -23,18 +25,25 @@ fn files_stay_small() {
     );
 }
 
-/// The numbers of the lines with a comment that is too wide. Code blocks and tables cannot be
-/// wrapped.
+/// The numbers of the lines with a comment that is too wide.
 fn wide_comments(text: &str) -> Vec<usize> {
     let mut is_in_block = false;
     let mut wide = Vec::new();
     for (number, line) in (1..).zip(text.lines()) {
-        let Some(comment) = line.trim_start().strip_prefix("//") else {
-            continue;
+        let limit = match line.trim_start().strip_prefix("//") {
+            Some(comment) => {
+                let comment = comment.trim_start_matches(['/', '!', ' ']);
+                is_in_block ^= comment.starts_with("```");
+                if is_in_block || comment.starts_with('|') {
+                    UNWRAPPABLE_COLUMNS_MAX
+                } else {
+                    COMMENT_COLUMNS_MAX
+                }
+            }
+            None if line.contains(" // ") => UNWRAPPABLE_COLUMNS_MAX,
+            None => continue,
         };
-        let comment = comment.trim_start_matches(['/', '!', ' ']);
-        is_in_block ^= comment.starts_with("```");
-        if !is_in_block && !comment.starts_with('|') && line.chars().count() > COMMENT_COLUMNS_MAX {
+        if line.chars().count() > limit {
             wide.push(number);
         }
     }
@@ -169,7 +178,7 @@ fn layout_rules_detect_violations() {
         .map(|(_, _, length)| length)
         .collect();
     assert_eq!(lengths, [5, 1, 1]);
-    let wide = format!("/// {}\n", "x ".repeat(COMMENT_COLUMNS_MAX));
+    let wide = format!("/// {}\n", "x".repeat(COMMENT_COLUMNS_MAX));
     assert_eq!(
         wide_comments(&format!("/// ```\n{wide}/// ```\n{wide}")),
         [4]
