@@ -735,7 +735,7 @@ fn compare_peeks(
         }
     }
     let what = format!("messages of {name}/{sub_name} in state {state:?}");
-    same(&what, &found, &view::peek(naive, queue, sub, 0, state))
+    same(&what, &found, &view::peek(naive, (queue, sub), 0, state))
 }
 
 fn compare_exchanges(store: &impl Read, naive: &Naive) -> Same {

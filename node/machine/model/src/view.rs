@@ -222,8 +222,7 @@ pub fn state_of(sub: &Sub, row: &Row) -> State {
 /// The result of an unbounded peek. Without a state, it has all messages that are not done.
 pub fn peek(
     naive: &Naive,
-    queue: &Queue,
-    sub: &Sub,
+    (queue, sub): (&Queue, &Sub),
     from: u64,
     state: Option<State>,
 ) -> Vec<Peeked> {

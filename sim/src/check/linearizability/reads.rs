@@ -229,7 +229,7 @@ fn same_peek(
     } else {
         count as usize
     };
-    let all = view::peek(naive, queue, sub, from, state);
+    let all = view::peek(naive, (queue, sub), from, state);
     let end = match given.next_position {
         0 => all.len(),
         next => all.partition_point(|row| row.position < next),
