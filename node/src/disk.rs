@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use quorate_raft::Replica;
 use quorate_storage::log::{Log, LogOptions, SegmentSize, ShardLog};
 use quorate_storage::state::{MapSize, State, StateOptions};
 use quorate_storage::{DataDir, Error, Watch};
@@ -159,22 +158,16 @@ async fn on_disk_thread<T: Send + 'static>(
 
 /// Starts a task that refreshes the free-space statistics, and stops the node if its data directory
 /// disappears. It runs until `stop` is cancelled.
-pub(crate) fn watch(
-    dir: &DataDir,
-    replica: &Replica,
-    parts: &Components,
-    stop: CancellationToken,
-) -> Result<JoinHandle<()>, Error> {
-    let watch = Watch::start(dir, replica.log(), replica.state(), &parts.disk)?;
+pub(crate) fn watch(watch: Watch, parts: &Components, stop: CancellationToken) -> JoinHandle<()> {
     let on_fatal = parts.on_fatal.clone();
-    Ok(tokio::spawn(async move {
+    tokio::spawn(async move {
         tokio::select! {
             biased;
             () = stop.cancelled() => {}
             error = watch_until_error(&watch) => on_fatal(&error),
         }
         watch.close().await;
-    }))
+    })
 }
 
 /// Checks the data directory periodically, and returns the first error.

@@ -15,7 +15,7 @@ use quorate_raft::{End, Fatal, Formation, Founding, Joiner, Place, TakenIn};
 use quorate_simpoint::{Bug, buggify, planted};
 use quorate_storage::data_dir::{Contents, DataDir};
 use quorate_storage::identity::Identity;
-use quorate_storage::left_out;
+use quorate_storage::{Watch, left_out};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -167,8 +167,13 @@ impl Node {
                 running => Some(running?),
             }
         };
-        let keeper = Keeper::new(base.clone(), end.clone(), budget);
+        let keeper = Keeper::new(base.clone(), dir.clone(), end.clone(), budget);
         tasks.push(tokio::spawn(keeper.clone().run(keeper.open_all().await?)));
+        // On other nodes, the replica of shard 0 watches the root directory.
+        if first.is_none() {
+            let watch = Watch::start_without_replica(&dir, &base.parts.disk);
+            tasks.push(disk::watch(watch, &base.parts, base.stop.clone()));
+        }
         base.service.open();
         let shard = first.as_ref().map(|first| first.shard.clone());
         tasks.push(spawn_until(

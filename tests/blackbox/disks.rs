@@ -10,7 +10,7 @@ use crate::harness::{Cluster, SmallVolume, Stall, s, until};
 const MIB: u64 = 1 << 20;
 
 /// Removes a directory that is still being written to.
-fn remove(dir: &std::path::Path) {
+pub fn remove(dir: &std::path::Path) {
     until("the directory to be gone", s(10), || {
         let _ = fs::remove_dir_all(dir);
         (!dir.exists()).then_some(())

@@ -43,6 +43,7 @@ pub(crate) struct Keeper(Arc<Inner>);
 
 struct Inner {
     base: Base,
+    root: DataDir,
     /// Stops the node after a fatal error.
     end: End,
     descriptors: Budget,
@@ -59,9 +60,10 @@ enum Disposal {
 }
 
 impl Keeper {
-    pub(crate) fn new(base: Base, end: End, descriptors: Budget) -> Self {
+    pub(crate) fn new(base: Base, root: DataDir, end: End, descriptors: Budget) -> Self {
         Self(Arc::new(Inner {
             base,
+            root,
             end,
             descriptors,
             caught_up: Mutex::default(),
@@ -222,7 +224,13 @@ impl Keeper {
             ..
         } = &self.0.base;
         let path = shard_dirs::path(&config.data_dir, id);
-        let dir = disk::blocking(parts, move || DataDir::open_to_restore(&path)).await?;
+        let root = self.0.root.clone();
+        let open = move || {
+            // Opening would recreate a deleted root, without the node's identity.
+            root.check_exists()?;
+            DataDir::open_to_restore(&path)
+        };
+        let dir = disk::blocking(parts, open).await?;
         let incarnation = dir
             .identity()
             .map_or_else(|| parts.random.id(), |identity| identity.incarnation);

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use quorate_raft::peers::Me;
 use quorate_raft::service::PeerApi;
 use quorate_raft::{Gate, Place, Replica};
-use quorate_storage::DataDir;
 use quorate_storage::identity::Identity;
 use quorate_storage::log::Log;
+use quorate_storage::{DataDir, Watch};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -139,8 +139,9 @@ impl Running {
             time,
             ..
         } = self.shard.clone();
+        let watch = Watch::start(dir, replica.log(), replica.state(), &base.parts.disk)?;
         self.tasks
-            .push(disk::watch(dir, &replica, &base.parts, self.stop.clone())?);
+            .push(disk::watch(watch, &base.parts, self.stop.clone()));
         let parts = cluster::Parts {
             me: replica.me().clone(),
             replica,

@@ -218,9 +218,16 @@ impl DataDir {
         &self.0.path
     }
 
-    /// Fails with [`Error::Gone`] if the directory, its lock, its identity or its log was removed
-    /// or replaced. Blocks, so only disk actors may call it.
-    pub(crate) fn check_still_in_place(&self, log: FileId) -> Result<(), Error> {
+    /// Checks that the directory still exists. Blocks, so only disk actors may call it.
+    ///
+    /// # Errors
+    /// [`Error::Gone`] if the directory, its lock or its identity was removed or replaced.
+    pub fn check_exists(&self) -> Result<(), Error> {
+        self.check_still_in_place(None)
+    }
+
+    /// Like [`Self::check_exists`], and also checks the log's owner file if one is given.
+    pub(crate) fn check_still_in_place(&self, log: Option<FileId>) -> Result<(), Error> {
         let Inner {
             path, lock, number, ..
         } = &*self.0;
@@ -233,8 +240,8 @@ impl DataDir {
             ("it", path.clone(), Some(*number)),
             (LOCK, path.join(LOCK), lock),
         ];
-        let log = ("log/owner", self.log_path().join(OWNER_FILE), Some(log));
-        for (name, path, wanted) in wanted.into_iter().chain([log]) {
+        let log = log.map(|id| ("log/owner", self.log_path().join(OWNER_FILE), Some(id)));
+        for (name, path, wanted) in wanted.into_iter().chain(log) {
             match fs::metadata(&path) {
                 Ok(meta) if Some(file_id(&meta)) == wanted => {}
                 Ok(_) => return Err(gone(format!("{name} was replaced"))),

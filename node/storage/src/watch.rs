@@ -23,6 +23,10 @@ pub struct Watch {
 
 struct Watched {
     dir: DataDir,
+    replica: Option<ReplicaFiles>,
+}
+
+struct ReplicaFiles {
     /// The device and inode of the log's owner file.
     number: FileId,
     log: ShardLog,
@@ -40,11 +44,23 @@ impl Watch {
         state: &State,
         runner: &Arc<dyn DiskRunner>,
     ) -> Result<Watch, Error> {
-        let watched = Watched {
-            dir: dir.clone(),
+        let replica = ReplicaFiles {
             number: dir.log_file_id()?,
             log: log.clone(),
             state: state.clone(),
+        };
+        Ok(Self::spawn(dir, Some(replica), runner))
+    }
+
+    /// Starts monitoring a directory that has no log or state: the root of a data node.
+    pub fn start_without_replica(dir: &DataDir, runner: &Arc<dyn DiskRunner>) -> Watch {
+        Self::spawn(dir, None, runner)
+    }
+
+    fn spawn(dir: &DataDir, replica: Option<ReplicaFiles>, runner: &Arc<dyn DiskRunner>) -> Watch {
+        let watched = Watched {
+            dir: dir.clone(),
+            replica,
         };
         let (looks, mut asked) = mpsc::channel::<Answer>(1);
         let actor = async move {
@@ -52,10 +68,10 @@ impl Watch {
                 let _ = answer.send(watched.look()); // the caller may no longer be waiting
             }
         };
-        Ok(Watch {
+        Watch {
             looks,
             actor: runner.run("quorate-watch", Box::pin(actor)),
-        })
+        }
     }
 
     /// Checks the directory and refreshes [`ShardLog::room`] and [`State::room`]. Takes as long as
@@ -83,8 +99,11 @@ impl Watched {
         if planted(Bug::GoneIgnored) {
             return Ok(());
         }
-        self.dir.check_still_in_place(self.number)?;
-        let volumes: [Volume; 2] = [self.log.look(), self.state.look()];
+        let Some(ReplicaFiles { number, log, state }) = &self.replica else {
+            return self.dir.check_exists();
+        };
+        self.dir.check_still_in_place(Some(*number))?;
+        let volumes: [Volume; 2] = [log.look(), state.look()];
         match volumes.iter().any(|volume| volume.is_read_only) {
             true => {
                 let what = "its file system became read-only".into();
