@@ -305,7 +305,7 @@ impl Map {
     }
 
     /// Whether the node is about to stop.
-    pub fn has_timed_out(&self) -> bool {
+    pub fn is_stopping(&self) -> bool {
         self.retry.is_lost()
     }
 

@@ -114,6 +114,9 @@ impl Flusher {
         let flushed = applied.last;
         let mut levels = self.core.levels.write();
         self.core.gaps.lock().forget();
+        if levels.map.is_stopping() {
+            map.stop_waiting_for_space();
+        }
         *levels = Levels {
             applied,
             flushed,

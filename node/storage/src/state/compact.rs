@@ -69,7 +69,7 @@ impl Flusher {
         }
         let (map, _) = fresh.settle(&self.core).map_err(|error| self.fail(error))?;
         self.core.levels.write().map = Arc::new(map);
-        if old.has_timed_out() {
+        if old.is_stopping() {
             self.core.map().stop_waiting_for_space();
         }
         self.remove_old_environment();
@@ -99,7 +99,7 @@ impl Flusher {
         // small map.
         let bytes_max = GROUP_BYTES.min(old.quota(0).limit_bytes / 32);
         let mut after = Vec::new();
-        while !old.has_timed_out() {
+        while !old.is_stopping() {
             let mut group = Vec::new();
             let bytes = old.walk(part.of(old), &mut after, bytes_max, |key, value| {
                 if part == Part::Rows {
