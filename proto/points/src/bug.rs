@@ -359,6 +359,8 @@ bugs! {
     AbortedRecordSupersedes = "aborted-record-supersedes", "P9";
     /// Kafka transactions are decided while a backup opens its snapshots.
     DecisionDuringBackup = "decision-during-backup", "P15";
+    /// A partition that cannot reach a relay's target does not send it through partition 0.
+    NoDetour = "no-detour", "P8";
 }
 
 impl Bug {

@@ -85,6 +85,8 @@ pub(crate) enum Drill {
     ShardLoss,
     /// The recovery of shard 0 from a replica that missed a change of a partitioned queue.
     LostDefinitions,
+    /// Relays and a fan-in while the leaders of two partitions cannot reach each other.
+    BrokenLink,
     /// Kafka transactions, compaction and a group while nodes fail, then a backup and its restore.
     Kafka,
     /// A Kafka transaction's partition, and then its coordinator, is recovered from a lagging
@@ -118,6 +120,7 @@ pub(crate) fn run(
     let shape = match drill {
         Drill::Catalogue => shards::catalogue::SHAPE,
         Drill::ShardLoss | Drill::LostDefinitions | Drill::KafkaRecovery => shards::loss::SHAPE,
+        Drill::BrokenLink => shards::broken_link::SHAPE,
         Drill::Kafka => kafka::SHAPE,
         _ => Shape::ONE_SHARD,
     };
@@ -146,6 +149,7 @@ pub(crate) fn run(
         Drill::Catalogue => shards::catalogue::run(stage),
         Drill::ShardLoss => shards::loss::run(stage),
         Drill::LostDefinitions => shards::lost_definitions::run(stage),
+        Drill::BrokenLink => shards::broken_link::run(stage),
         Drill::Kafka => kafka::run(stage),
         Drill::KafkaRecovery => kafka::recovery::run(stage),
         Drill::Year => year::run(stage, days).map(|months| table = months),

@@ -5,7 +5,7 @@ use libtest_mimic::Trial;
 
 use crate::child::{sim, sim_ok, slow_test, test, text};
 
-pub const DRILLS: [(&str, &[&str]); 24] = [
+pub const DRILLS: [(&str, &[&str]); 25] = [
     ("neighbours", &["request-budget-shared"]),
     (
         "amqp",
@@ -49,6 +49,7 @@ pub const DRILLS: [(&str, &[&str]); 24] = [
         ],
     ),
     ("kafka-recovery", &["lost-numbers-reused"]),
+    ("broken-link", &["no-detour"]),
     ("shard-loss", &["lost-numbers-reused"]),
     ("lost-definitions", &["stale-definition-adopted"]),
     (

@@ -130,18 +130,24 @@ impl Rpc for Api {
             command,
             is_probe,
             taken,
+            is_detour,
         } = request.into_inner();
         self.directory(&cluster_id)?;
         let command =
             Relay::decode(command).map_err(|e| Status::invalid_argument(e.to_string()))?;
         let stopping = self.0.until_stopping();
-        let answer = stopping
-            .run_until_cancelled(self.0.answer_relay(command, Purpose::of(is_probe, taken)))
-            .await;
+        let serving = async {
+            if is_detour {
+                return self.0.serve_detour(command).await;
+            }
+            let answer = self.0.answer_relay(command, Purpose::of(is_probe, taken));
+            answer.await.map_err(|e| e.describe().message)
+        };
+        let answer = stopping.run_until_cancelled(serving).await;
         let answer = answer.ok_or_else(|| Status::unavailable("this node is stopping"))?;
         answer
             .map(Response::new)
-            .map_err(|e| Status::failed_precondition(e.describe().message))
+            .map_err(Status::failed_precondition)
     }
 
     async fn gateway(

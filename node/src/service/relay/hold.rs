@@ -4,7 +4,7 @@
 //! A held message also delays the rest of its outbox. It therefore waits for earlier messages only
 //! if whatever blocks them would block that outbox too. It does not wait for a source that is down,
 //! or for messages that are blocked by the byte quota, because the held message is exempt from that
-//! quota.
+//! quota. A source that cannot reach the target takes a [detour](super::detour).
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;

@@ -6,6 +6,7 @@
 //! sends again. `probe` refuses a publish that partition 0 could not pass on. When partition 0
 //! passes messages on, the source partition keeps them until they have arrived (`onward`).
 
+mod detour;
 mod health;
 mod hold;
 mod join_order;
@@ -58,6 +59,7 @@ pub(super) struct Relays {
     /// For each outbox, the number below which partition 0 has accepted all parcels and is passing
     /// them on.
     taken: Mutex<BTreeMap<Bytes, u64>>,
+    detours: detour::Detours,
     probed: probe::Cache,
     awaited: join_order::Awaited,
     /// The shards that failed to answer a probe about a join.

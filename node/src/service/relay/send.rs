@@ -183,8 +183,10 @@ impl Service {
             turn = turns.acquire().await;
         }
         let end = command.parcels.last().map_or(0, Parcel::end);
+        let key = (outbox.key.clone(), target);
+        let is_blocked = served.relays.blocked.lock().contains_key(&key);
         let mut answer = match ready {
-            Ok(()) => self.deliver(command, Purpose::Store).await,
+            Ok(()) => self.deliver_parcels(served, command, is_blocked).await,
             Err(why) => Err(why),
         };
         drop(turn);
@@ -206,7 +208,6 @@ impl Service {
         } else {
             served.relays.at_quota.lock().insert(outbox.key.clone());
         }
-        let key = (outbox.key.clone(), target);
         if blocked.is_empty() || numbers.get(1).is_some_and(|second| next >= *second) {
             served.relays.blocked.lock().remove(&key);
         } else {

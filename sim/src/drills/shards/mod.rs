@@ -3,8 +3,9 @@
 //! replicas.
 //!
 //! `catalogue` tests stale cluster metadata. `loss` and `lost_definitions` test the recovery of
-//! shard 0, and the restore of all shards.
+//! shard 0, and the restore of all shards. `broken_link` tests relays in a partial network outage.
 
+pub(super) mod broken_link;
 pub(super) mod catalogue;
 pub(super) mod loss;
 pub(super) mod lost_definitions;
