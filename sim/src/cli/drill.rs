@@ -14,13 +14,13 @@ use crate::{interpose, trace};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// What is practised
+    /// The drill to run
     #[arg(value_parser = names())]
     drill: String,
     /// The seed
     #[arg(long)]
     seed: u64,
-    /// How long the year is
+    /// Number of simulated days in the `year` drill
     #[arg(long, default_value_t = 300, value_parser = clap::value_parser!(u64).range(60..))]
     days: u64,
     /// Plants a deliberate bug; `quorate-sim mutants --list` names them
@@ -51,7 +51,7 @@ pub(super) fn run(args: &Args) -> ExitCode {
     };
     let scratch = match crate::scratch() {
         Ok(scratch) => scratch,
-        Err(e) => return fail(format!("no room for the disks: {e}")),
+        Err(e) => return fail(format!("cannot create a directory for the disks: {e}")),
     };
     let guard = trace::start(args.trace);
     let ended = interpose::on_a_fresh_thread(|| {

@@ -14,16 +14,16 @@ use crate::summary::Verdict;
 
 const CHUNK: usize = 1 << 16;
 
-/// Runs seeds twice and compares everything they say and leave, byte for byte.
+/// Checks determinism: runs seeds twice and compares their output and files byte for byte.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     /// The seed
     #[arg(long, conflicts_with = "seeds", required_unless_present = "seeds")]
     seed: Option<u64>,
-    /// Several seeds, as 0..10
+    /// A range of seeds, such as 0..10
     #[arg(long, value_parser = seeds, value_name = "A..B")]
     seeds: Option<Range<u64>>,
-    /// How long each cluster works before it is healed, in simulated seconds
+    /// Simulated seconds of load before all faults are healed
     #[arg(long, default_value_t = 10)]
     seconds: u64,
 }
@@ -101,7 +101,7 @@ fn run_twice(seed: u64, seconds: u64) -> Result<Same, Differs> {
 }
 
 fn compare(one: &mut Child, other: &mut Child, places: &[PathBuf; 2]) -> Result<usize, Differs> {
-    let missing = || std::io::Error::other("a child without output");
+    let missing = || std::io::Error::other("the child process has no stdout pipe");
     let mut readers = [
         one.stdout.take().ok_or_else(missing)?,
         other.stdout.take().ok_or_else(missing)?,

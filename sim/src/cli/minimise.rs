@@ -14,19 +14,19 @@ use crate::plan::{Plan, Profile};
 use crate::shrink::shrink;
 use crate::summary::Verdict;
 
-/// Finds a smaller run that fails like a seed does.
+/// Removes faults from a failing seed while it still fails in the same way.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     /// The seed
     #[arg(long)]
     seed: u64,
-    /// How long the cluster works before it is healed, in simulated seconds
+    /// Simulated seconds of load before all faults are healed
     #[arg(long, default_value_t = 60)]
     seconds: u64,
-    /// Fixes faults, clients and limits, such as 'plain faults=crash actors=bulk'
+    /// Selects faults, clients and limits, such as 'plain faults=crash actors=bulk'
     #[arg(long, default_value = "", hide_default_value = true)]
     profile: Profile,
-    /// With this deliberate bug
+    /// Plants a deliberate bug; `quorate-sim mutants --list` names them
     #[arg(long, value_name = "BUG", value_parser = super::bug)]
     plant: Option<Bug>,
 }

@@ -15,8 +15,8 @@ use quorate_simpoint::Bug;
 
 use crate::summary::{Counts, Figures};
 
-/// Finds what breaks Quorate's promises: a cluster, its network, its disks and its clients under
-/// one seed.
+/// Tests Quorate's guarantees by simulating a cluster, its network, disks and clients
+/// deterministically from a seed.
 #[derive(Debug, Parser)]
 #[command(name = "quorate-sim", version)]
 struct Cli {
@@ -30,13 +30,13 @@ enum Cmd {
     Run(run::Args),
     /// Runs many seeds, each in a process of its own.
     Sweep(sweep::Args),
-    /// Runs seeds twice and compares everything they say and leave, byte for byte.
+    /// Checks determinism: runs seeds twice and compares their output and files byte for byte.
     Meta(meta::Args),
-    /// Finds a smaller run that fails like a seed does.
+    /// Removes faults from a failing seed while it still fails in the same way.
     Minimise(minimise::Args),
     /// Plants each deliberate bug in turn and shows in how many seeds it is caught.
     Mutants(mutants::Args),
-    /// Does an operator's work on a cluster under load, while the power fails.
+    /// Runs an operational procedure on a cluster under load, with power failures.
     Drill(drill::Args),
 }
 
@@ -64,7 +64,7 @@ fn seeds(text: &str) -> Result<std::ops::Range<u64>, String> {
         None => number(text)?..number(text)? + 1,
     };
     if range.is_empty() {
-        Err(format!("{text} holds no seed"))
+        Err(format!("the seed range {text} is empty"))
     } else {
         Ok(range)
     }
@@ -72,9 +72,8 @@ fn seeds(text: &str) -> Result<std::ops::Range<u64>, String> {
 
 /// Parses the name of a planted bug.
 fn bug(name: &str) -> Result<Bug, String> {
-    Bug::from_name(name).ok_or_else(|| {
-        "there is no such deliberate bug; `quorate-sim mutants --list` names them".into()
-    })
+    Bug::from_name(name)
+        .ok_or_else(|| "unknown planted bug; see `quorate-sim mutants --list`".into())
 }
 
 /// Formats how much was checked.

@@ -23,23 +23,22 @@ pub(super) struct Args {
     /// The seeds that each bug is tried with
     #[arg(long, value_parser = seeds, default_value = "0..20", value_name = "A..B")]
     seeds: Range<u64>,
-    /// These bugs; default all that have a recorded profile
+    /// The bugs to plant; defaults to all that have a recorded profile
     #[arg(long, value_delimiter = ',', value_name = "BUGS", value_parser = super::bug)]
     bugs: Vec<Bug>,
-    /// How many run at once; default one per core
+    /// Number of parallel runs; defaults to one per core
     #[arg(long)]
     jobs: Option<usize>,
-    /// How long each cluster works before it is healed, in simulated seconds; default as recorded
-    /// for the bug
+    /// Simulated seconds of load before all faults are healed; defaults to the bug's recorded value
     #[arg(long)]
     seconds: Option<u64>,
     /// Tries this profile instead of the recorded one, and accepts any check
     #[arg(long)]
     profile: Option<Profile>,
-    /// A bug is done with at the first seed that catches it
+    /// Stops testing each bug at the first seed that catches it
     #[arg(long)]
     first: bool,
-    /// Names the bugs and ends
+    /// Lists the bugs and exits
     #[arg(long)]
     list: bool,
 }

@@ -141,7 +141,7 @@ fn crashed(task: &Task, status: ExitStatus, output: &str) -> Summary {
     let panic = output.lines().find(|line| line.contains("panicked at"));
     let last = panic
         .or_else(|| output.lines().last())
-        .unwrap_or("it said nothing");
+        .unwrap_or("no output");
     Summary {
         seed: task.seed,
         verdict: Verdict::from_exit_code(status.code()).max(Verdict::Crash),

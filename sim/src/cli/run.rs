@@ -17,10 +17,10 @@ pub(super) struct Args {
     /// The seed
     #[arg(long)]
     seed: u64,
-    /// How long the cluster works before it is healed, in simulated seconds
+    /// Simulated seconds of load before all faults are healed
     #[arg(long, default_value_t = 60)]
     seconds: u64,
-    /// Fixes faults, clients and limits, such as 'plain faults=crash actors=bulk'
+    /// Selects faults, clients and limits, such as 'plain faults=crash actors=bulk'
     #[arg(long, default_value = "", hide_default_value = true)]
     profile: Profile,
     /// Faults of the plan to leave out, by their numbers
@@ -35,16 +35,16 @@ pub(super) struct Args {
     /// Prints everything that happens
     #[arg(long)]
     trace: bool,
-    /// Prints every call and answer of the clients, at the end
+    /// Prints every client call and response after the run
     #[arg(long)]
     history: bool,
-    /// Prints the plan and ends
+    /// Prints the plan and exits
     #[arg(long)]
     plan: bool,
-    /// Ends with one line of JSON
+    /// Prints the summary as one line of JSON
     #[arg(long)]
     json: bool,
-    /// Where the simulated disks are; must not exist
+    /// Directory for the simulated disks; must not exist yet
     #[arg(long, value_name = "DIRECTORY")]
     dir: Option<PathBuf>,
 }
@@ -80,7 +80,7 @@ pub(super) fn run(args: Args) -> ExitCode {
                 scratch.path().join(format!("seed-{}", args.seed)),
                 Some(scratch),
             ),
-            Err(e) => return fail(format!("no room for the disks: {e}")),
+            Err(e) => return fail(format!("cannot create a directory for the disks: {e}")),
         },
     };
     let options = RunOptions {
@@ -123,7 +123,7 @@ fn report(args: &Args, finished: &Finished) {
             if args.history {
                 "the history:"
             } else {
-                "the history around it:"
+                "history around the failure:"
             }
         );
         finished
@@ -158,12 +158,12 @@ fn report(args: &Args, finished: &Finished) {
         summary.data,
     );
     println!(
-        "held at most, in bytes: {}; most rows of an entry: {}",
+        "peak bytes held: {}; most rows touched by one entry: {}",
         format_counts(&figures.held),
         figures.rows_most
     );
     println!(
-        "looked at by the checks of what clients saw: {}",
+        "items examined by client-side checks: {}",
         format_counts(&figures.by_check)
     );
 }

@@ -23,31 +23,31 @@ const LARGE_SWEEP_SEEDS: u64 = 20;
 /// Runs many seeds, each in a process of its own.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// The seeds, as 0..2000
+    /// A range of seeds, such as 0..2000
     #[arg(long, value_parser = seeds, value_name = "A..B")]
     seeds: Range<u64>,
-    /// How many run at once; default one per core
+    /// Number of parallel runs; defaults to one per core
     #[arg(long)]
     jobs: Option<usize>,
-    /// How long each cluster works before it is healed, in simulated seconds
+    /// Simulated seconds of load before all faults are healed
     #[arg(long, default_value_t = 60)]
     seconds: u64,
-    /// Fixes faults, clients and limits, such as 'plain faults=crash actors=bulk'
+    /// Selects faults, clients and limits, such as 'plain faults=crash actors=bulk'
     #[arg(long, default_value = "", hide_default_value = true)]
     profile: Profile,
     /// Disable `buggify` hooks
     #[arg(long)]
     calm: bool,
-    /// A run that takes longer than this in real time has crashed, in seconds
+    /// Timeout per run, in real seconds; a run that exceeds it counts as a crash
     #[arg(long, default_value_t = 600)]
     limit: u64,
-    /// Ends at the first seed that fails
+    /// Stops at the first seed that fails
     #[arg(long)]
     first: bool,
     /// Where the reports of failed seeds go
     #[arg(long, value_name = "DIRECTORY")]
     reports: Option<PathBuf>,
-    /// Ends with one line of JSON
+    /// Prints the summary as one line of JSON
     #[arg(long)]
     json: bool,
 }
@@ -72,10 +72,10 @@ struct Totals {
 pub(super) fn run(args: Args) -> ExitCode {
     let scratch = match crate::scratch() {
         Ok(scratch) => scratch,
-        Err(e) => return fail(format!("no room for the disks: {e}")),
+        Err(e) => return fail(format!("cannot create a directory for the disks: {e}")),
     };
     if let Some(Err(e)) = args.reports.as_ref().map(std::fs::create_dir_all) {
-        return fail(format!("no room for the reports: {e}"));
+        return fail(format!("cannot create the reports directory: {e}"));
     }
     let jobs = args
         .jobs
@@ -180,7 +180,10 @@ fn report_failure(args: &Args, concluded: &TaskResult, verdict: Verdict) {
     eprintln!(
         "\nseed {}: {verdict}: {}",
         summary.seed,
-        summary.reason.as_deref().unwrap_or("it differs")
+        summary
+            .reason
+            .as_deref()
+            .unwrap_or("two runs of the seed differ")
     );
     eprintln!("  see it again: {}", concluded.task.command_line());
     if let Some(reports) = &args.reports {
@@ -223,24 +226,21 @@ fn report(args: &Args, totals: &Totals) {
     );
     for (what, counts) in [
         ("verdicts", &totals.verdicts),
-        (
-            "looked at by the checks of what clients saw",
-            &figures.by_check,
-        ),
+        ("items examined by client-side checks", &figures.by_check),
         ("calls", &figures.calls),
         ("answers", &figures.answers),
         ("faults", &figures.faults),
-        ("odd sites", &figures.odd),
+        ("buggify hooks fired", &figures.odd),
     ] {
         println!("{what}: {}", format_counts(counts));
     }
     println!(
-        "held at most, in bytes: {}; most rows of an entry: {}",
+        "peak bytes held: {}; most rows touched by one entry: {}",
         format_counts(&figures.held),
         figures.rows_most
     );
     for name in &totals.idle {
-        println!("{name} had nothing to look at: nothing was judged by it");
+        println!("check {name} had no input in any seed");
     }
     for (seed, verdict) in &totals.failed {
         println!("seed {seed}: {verdict}");

@@ -392,7 +392,7 @@ impl fmt::Display for Plan {
         )?;
         writeln!(
             f,
-            "  log up to {} KiB, looked at every {} ms, maps up to {} MiB, {} KiB admitted",
+            "  log up to {} KiB, checked every {} ms, maps up to {} MiB, admission limit {} KiB",
             raft.log_bytes_max >> 10,
             raft.retention_interval.as_millis(),
             self.map_bytes_max / MIB,
@@ -408,7 +408,7 @@ impl fmt::Display for Plan {
         )?;
         writeln!(f, "  layout: {}", self.layout)?;
         writeln!(f, "  starts with format version {}", self.first_version())?;
-        writeln!(f, "  the disks of {:?} are thin", self.thin_disks)?;
+        writeln!(f, "  thin-provisioned disks: {:?}", self.thin_disks)?;
         writeln!(f, "  clocks are off by {:?} ms", self.clocks_off_ms)?;
         let mut by_kind = BTreeMap::<&str, usize>::new();
         self.faults
