@@ -33,14 +33,16 @@ pub(super) fn check(
         let log = logs.get(&shard);
         let entry = log.and_then(|log| log.get(index));
         if entry.is_none_or(|entry| entry.digest.is_some_and(|(known, _)| known != head.digest)) {
-            let what = format!("a backup has not the rows of entry {index} of shard {shard}");
+            let what =
+                format!("a backup does not match the state of shard {shard} at entry {index}");
             report.safety("P14", CHECK, backup.ended, what);
         }
         let before =
             log.and_then(|log| log.last_at(backup.began.checked_sub(Duration::from_nanos(1))?));
         if let Some(before) = before.filter(|before| index < *before) {
             let what = format!(
-                "a backup has shard {shard} at {index}, and {before} was applied before it began"
+                "a backup has shard {shard} at entry {index}, but entry {before} was applied \
+                 before the backup began"
             );
             report.safety("P14", CHECK, backup.ended, what);
         }

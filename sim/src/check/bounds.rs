@@ -63,7 +63,7 @@ impl Bounds {
         let bound = self.of(component, held.single);
         if held.most > bound {
             let what = format!(
-                "{name}: {} holds {} bytes, and may hold {bound}",
+                "{name}: {} holds {} bytes; the limit is {bound}",
                 component.name(),
                 held.most
             );
@@ -82,7 +82,7 @@ pub(super) fn nodes(world: &World, replicas: &[Hosted], report: &mut Report) {
         for (name, quota, bound) in quotas {
             if quota.owed_bytes > bound {
                 let what = format!(
-                    "{}: {name} holds {} bytes, and may hold {bound}",
+                    "{}: {name} holds {} bytes; the limit is {bound}",
                     host.name(),
                     quota.owed_bytes
                 );
@@ -95,7 +95,7 @@ pub(super) fn nodes(world: &World, replicas: &[Hosted], report: &mut Report) {
 /// Checks the number of rows that an entry touched.
 pub(super) fn entry(index: u64, rows: u64, at: Duration, report: &mut Report) {
     if rows > ENTRY_ROWS_MAX {
-        let what = format!("entry {index} touched {rows} rows, and may touch {ENTRY_ROWS_MAX}");
+        let what = format!("entry {index} touched {rows} rows; the limit is {ENTRY_ROWS_MAX}");
         report.safety("P12", WORK, at, what);
     }
 }
@@ -138,7 +138,7 @@ mod tests {
         );
         let all = found(Component::Admitted, 203 * KIB, 50 * KIB);
         assert!(
-            all[0].contains("n1: admitted holds 207872 bytes, and may hold 206848"),
+            all[0].contains("n1: admitted holds 207872 bytes; the limit is 206848"),
             "{all:?}"
         );
         for component in Component::ALL {

@@ -60,7 +60,7 @@ fn check_agreement(final_states: &[FinalState], at: Duration, report: &mut Repor
         let of = furthest.node + 1;
         if node.applied != furthest.applied {
             let what = format!(
-                "n{name} has applied {:?}, n{of} {:?}",
+                "n{name} has applied index {:?}, but n{of} has {:?}",
                 node.applied, furthest.applied
             );
             report.liveness("P8", CHECK, at, what);
@@ -70,7 +70,7 @@ fn check_agreement(final_states: &[FinalState], at: Duration, report: &mut Repor
                 "P10",
                 CHECK,
                 at,
-                format!("n{name} has the membership {mine}, n{of} {its}"),
+                format!("n{name} has the membership {mine}, but n{of} has {its}"),
             );
         }
     }
@@ -100,7 +100,8 @@ fn compare_rows(
                 row.map_or_else(|| "nothing".to_owned(), |(key, _)| hex(key))
             };
             let what = format!(
-                "n{} has at row {rows} the key {}, a replay of the log {}; or their values differ",
+                "n{} differs from a replay of the log in the key or value of row {rows}: the node \
+                 has key {}, the replay has key {}",
                 node + 1,
                 text(given),
                 text(wanted)

@@ -66,18 +66,19 @@ impl Judged {
     /// is sufficient.
     pub(crate) fn shortfall(&self, worked: Duration) -> Option<String> {
         if !self.finished {
-            return Some("the run did not come to its end, so nobody looked back at it".into());
+            return Some("the run did not finish, so its history was not checked".into());
         }
         if let Some(index) = self.left {
             return Some(format!(
-                "the model stopped following the log at entry {index}: no answer was held against it"
+                "the model stopped following the log at entry {index}, so no response was checked \
+                 against it"
             ));
         }
         let none = [
-            ("entry was carried out by the model", self.entries),
+            ("entry was applied to the model", self.entries),
             ("state was scanned", self.scans),
-            ("row of a node was compared with the log's", self.rows),
-            ("read was held against the model", self.reads),
+            ("row was compared with a replay of the log", self.rows),
+            ("read was checked against the model", self.reads),
         ];
         if let Some((what, _)) = none.iter().find(|(_, count)| *count == 0) {
             return Some(format!("no {what}"));
@@ -89,7 +90,7 @@ impl Judged {
             .find(|((_, floor), count)| count < floor);
         let ((what, floor), count) = few.filter(|_| worked >= WORKLOAD_TIME_MIN)?;
         Some(format!(
-            "{count} {what} were judged in {} s of work; at least {floor} are to be",
+            "only {count} {what} were checked in {} s of work; the minimum is {floor}",
             worked.as_secs()
         ))
     }
@@ -149,13 +150,16 @@ mod tests {
     fn each_coverage_shortfall_is_reported() {
         type Take = fn(&mut Judged);
         let ways: [(Take, &str); 9] = [
-            (|judged| judged.finished = false, "did not come to its end"),
+            (|judged| judged.finished = false, "did not finish"),
             (|judged| judged.left = Some(17), "at entry 17"),
             (|judged| judged.entries = 0, "no entry"),
             (|judged| judged.scans = 0, "no state"),
             (|judged| judged.rows = 0, "no row"),
             (|judged| judged.reads = 0, "no read"),
-            (|judged| judged.writes = 19, "19 writes were judged in 60 s"),
+            (
+                |judged| judged.writes = 19,
+                "19 writes were checked in 60 s",
+            ),
             (|judged| judged.reads = 4, "4 reads"),
             (|judged| judged.deliveries = 4, "4 deliveries"),
         ];

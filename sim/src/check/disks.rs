@@ -103,7 +103,7 @@ impl Disks {
             };
         if lasts > patience {
             let what = format!(
-                "{} leads for {lasts:?} although its disk is full or stalled",
+                "{} stayed leader for {lasts:?} although its disk is full or stalled",
                 host.name()
             );
             report.liveness("P8", "leader-in-need", now, what);
@@ -119,7 +119,7 @@ impl Disks {
             .lasts(holds && !should_step_down(leader), lead, now);
         if lasts > REFUSE_MAX {
             let what = format!(
-                "{} takes new bytes though {full} disks have been full for {lasts:?}",
+                "{} still accepts writes although {full} disks have been full for {lasts:?}",
                 host.name()
             );
             report.safety("P11", "room-of-a-majority", now, what);
@@ -161,7 +161,8 @@ impl Disks {
         let lasts = self.held.lasts(holds, lead, now);
         if lasts > PURGE_MAX {
             let what = format!(
-                "the log of {} has {} bytes, {over} of them for nobody, and has not been purged for {lasts:?}",
+                "the log of {} has {} bytes, including {over} unneeded bytes over the limit, and \
+                 has not been purged for {lasts:?}",
                 host.name(),
                 log.bytes()
             );
@@ -224,7 +225,7 @@ mod tests {
         assert_eq!(
             [look(true, 2, 5), look(true, 2, 7)],
             [s(0), s(2)],
-            "another term begins anew"
+            "a new term restarts the timer"
         );
         assert_eq!(
             [look(false, 2, 8), look(true, 2, 9), look(true, 2, 10)],

@@ -266,9 +266,9 @@ impl LogBuilder {
         let time_ms = 1_000_000 + at.as_millis() as u64;
         let bytes = Batch::new(time_ms, verbs.into_iter().map(Command::from).collect()).encode();
         let answers = apply(&mut self.store, &bytes)
-            .expect("memory does not fail")
+            .expect("the in-memory store cannot fail")
             .replies;
-        let digest = read::digest(&self.store).expect("memory does not fail");
+        let digest = read::digest(&self.store).expect("the in-memory store cannot fail");
         self.apply(
             at,
             1 + self.log.end().saturating_sub(1),

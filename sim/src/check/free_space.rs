@@ -59,7 +59,8 @@ impl Shortages {
                         .find(|(a, b)| *a + GRACE_PERIOD < *from && event.at < *b)
                     {
                         let what = format!(
-                            "position {position} was stored {} ms after the last node had run short",
+                            "position {position} was stored {} ms after all nodes were low on disk \
+                             space",
                             (*from - *since).as_millis()
                         );
                         report.safety("P11", CHECK, event.at, what);

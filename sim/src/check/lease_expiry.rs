@@ -54,7 +54,8 @@ pub(super) fn check(
         let over = given.at + Duration::from_millis(lease.lasts_ms * 10 / 9) + SLACK;
         if delivery.at > over {
             let what = format!(
-                "{} {} (token {}) was handed out, and its lease of {} ms from {:.3} s was over at {:.3} s",
+                "{} {} (token {}) was delivered although its {} ms lease, granted at {:.3} s, had \
+                 expired at {:.3} s",
                 delivery.queue,
                 delivery.position,
                 delivery.token,
@@ -151,7 +152,10 @@ mod tests {
     fn detects_delivery_after_lease_expiry() {
         assert_eq!(found(LEASE_MS, 1), (1, Vec::new()));
         let (judged, found) = found(LEASE_MS * 10 / 9 + 301, 1);
-        assert!(judged == 1 && found[0].contains("was over at"), "{found:?}");
+        assert!(
+            judged == 1 && found[0].contains("had expired at"),
+            "{found:?}"
+        );
     }
 
     #[test]

@@ -33,7 +33,7 @@ pub(super) struct Node {
 
 impl std::fmt::Display for Node {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "n{} (life {})", self.id + 1, self.life)
+        write!(f, "n{} (start {})", self.id + 1, self.life)
     }
 }
 
@@ -66,7 +66,7 @@ impl CommittedLog {
             self.first = applied.index;
             if applied.index > 1 {
                 let what = format!(
-                    "{node} applied {} before anybody applied anything",
+                    "{node} applied entry {} before any node applied an earlier entry",
                     applied.index
                 );
                 report.safety("P2", CHECK, at, what);
@@ -82,7 +82,7 @@ impl CommittedLog {
                     .is_some_and(|last| last.term > applied.term)
                 {
                     let what = format!(
-                        "{node}: {} has term {}, after a later term",
+                        "{node}: entry {} has term {}, lower than the previous entry's",
                         end, applied.term
                     );
                     report.safety("P2", CHECK, at, what);
@@ -100,7 +100,7 @@ impl CommittedLog {
             }
             _ => {
                 let what = format!(
-                    "{node} applied {}, and nobody applied {end} before",
+                    "{node} applied entry {} before any node applied entry {end}",
                     applied.index
                 );
                 report.safety("P2", CHECK, at, what);
@@ -126,7 +126,7 @@ impl CommittedLog {
                     "P2",
                     CHECK,
                     at,
-                    format!("{node} applied {index} after {last}"),
+                    format!("{node} applied entry {index} after entry {last}"),
                 );
             }
             Some(last) if index > last + 1 => self.jumps += 1,
@@ -150,7 +150,8 @@ impl CommittedLog {
             let lengths =
                 [entry.bytes.as_deref(), applied.entry].map(|bytes| bytes.map(<[u8]>::len));
             let what = format!(
-                "{node} applied another entry at {index}: term {} and {:?} bytes, not term {} and {:?} bytes",
+                "{node} applied a conflicting entry at {index}: term {} and {:?} bytes, not term \
+                 {} and {:?} bytes",
                 applied.term, lengths[1], entry.term, lengths[0]
             );
             report.safety("P1", CHECK, at, what);
@@ -160,8 +161,9 @@ impl CommittedLog {
             (Some((expected, by)), Some((given, _))) if given != expected => {
                 let given = hex(&given);
                 let expected = hex(&expected);
-                let what =
-                    format!("after {index} {node} has the digest {given}, and {by} had {expected}");
+                let what = format!(
+                    "at index {index}, {node} has the digest {given}, but {by} had {expected}"
+                );
                 report.safety("P10", STATE, at, what);
             }
             (None, Some(_)) => entry.digest = digest,
@@ -264,34 +266,37 @@ mod tests {
         let cases: [(Act, &str); 6] = [
             (
                 |fixture| fixture.apply(1, 1, 2, 1, Some(b"x"), 1),
-                "another entry at 2",
+                "conflicting entry at 2",
             ),
             (
                 |fixture| fixture.apply(1, 1, 2, 2, Some(b"a"), 1),
-                "another entry at 2",
+                "conflicting entry at 2",
             ),
             (
                 |fixture| fixture.apply(1, 1, 2, 1, Some(b"a"), 7),
-                "after 2 n2 (life 1) has the digest",
+                "at index 2, n2 (start 1) has the digest",
             ),
             (
                 |fixture| fixture.apply(1, 1, 5, 1, Some(b"c"), 7),
-                "nobody applied 4",
+                "before any node applied entry 4",
             ),
             (
                 |fixture| fixture.apply(0, 1, 3, 1, Some(b"b"), 2),
-                "applied 3 after 3",
+                "applied entry 3 after entry 3",
             ),
             (
                 |fixture| fixture.apply(0, 1, 4, 0, Some(b"c"), 2),
-                "after a later term",
+                "lower than the previous entry's",
             ),
         ];
         for (act, expected) in cases {
             let mut fixture = fixture();
             act(&mut fixture);
             let found = &fixture.report.violations()[0].what;
-            assert!(found.contains(expected), "{found} for {expected}");
+            assert!(
+                found.contains(expected),
+                "found {found}, expected {expected}"
+            );
         }
     }
 }

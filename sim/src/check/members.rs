@@ -41,7 +41,7 @@ impl Ids {
         let known = *self.directories.entry(id).or_insert(directory);
         if known != directory {
             let what = format!(
-                "the id {id} is that of {} and of {}",
+                "node id {id} belongs to two data directories, {} and {}",
                 hex(&known),
                 hex(&directory)
             );

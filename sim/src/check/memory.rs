@@ -18,7 +18,7 @@ pub(super) fn tick(world: &World, replicas: &[Hosted], proposed_most: u64, repor
         let queued = shard.replica.log().queued_bytes();
         if queued > LOG_QUEUE_BYTES + under_way {
             let what = format!(
-                "{} holds {queued} bytes that its disk has not taken",
+                "{} has {queued} log bytes queued for its disk, which exceeds the limit",
                 host.name()
             );
             report.safety("P12", CHECK, world.elapsed(), what);

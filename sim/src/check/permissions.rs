@@ -44,7 +44,8 @@ pub(super) fn check(log: &CommittedLog, report: &mut Report) -> u64 {
                 Requester::Known(name, user) => {
                     judged += 1;
                     if !is_permitted(user, &op) {
-                        let what = format!("entry {index}: {name} may not do this: {op:?}");
+                        let what =
+                            format!("entry {index}: user {name} has no permission for {op:?}");
                         report.safety("P13", CHECK, entry.at, what);
                     }
                 }

@@ -43,7 +43,7 @@ impl Copied {
         if let Some((nth, copy, original)) =
             wrong.into_iter().find(|(_, copy, is)| *is != Some(*copy))
         {
-            let what = format!("copy {nth} is of {copy:?}, and message {nth} is {original:?}");
+            let what = format!("copy {nth} is {copy:?}, but source message {nth} is {original:?}");
             report.safety("P6", CHECK, at, what);
         }
         self.copies.len() as u64

@@ -133,10 +133,10 @@ impl Relays {
                     .get_mut(&trip)
                     .filter(|stops| stops.message == message);
                 let stops = stops
-                    .ok_or_else(|| format!("{place:?} takes {trip:?}, which was never sent"))?;
+                    .ok_or_else(|| format!("{place:?} received {trip:?}, which was never sent"))?;
                 if stops.is_stored && !is_discarded {
                     return Err(format!(
-                        "{trip:?} was taken at {:?}, and again at {place:?}",
+                        "{trip:?} was received at {:?}, and again at {place:?}",
                         stops.taken
                     ));
                 }
@@ -153,7 +153,7 @@ impl Relays {
                     stops.trimmed = Some(place);
                     if stops.taken.is_none() {
                         return Err(format!(
-                            "{place:?} deletes {trip:?}, which its target has not taken"
+                            "{place:?} deleted {trip:?} before its target received it"
                         ));
                     }
                 }
@@ -171,9 +171,9 @@ impl Relays {
         self.trips.iter().find_map(|(trip, stops)| {
             let is_taken = stops.taken.as_ref().is_some_and(is_in);
             match stops.trimmed.as_ref().is_some_and(is_in) {
-                true if !is_taken => Some(format!("it has {trip:?} in neither partition")),
+                true if !is_taken => Some(format!("{trip:?} is in neither partition")),
                 _ if is_taken && !is_in(&stops.sent) => {
-                    Some(format!("it has {trip:?} only in its target"))
+                    Some(format!("{trip:?} is received but not yet sent"))
                 }
                 _ => None,
             }

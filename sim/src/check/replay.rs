@@ -73,7 +73,8 @@ impl Replay {
                 let given = hex(&given);
                 let digest = hex(&digest);
                 let what = format!(
-                    "after {index} {by} has the digest {given}, a replay of the log {digest}"
+                    "at index {index}, {by} has the digest {given}, but a replay of the log has \
+                     {digest}"
                 );
                 report.safety("P10", REFERENCE, entry.at, what);
             }
@@ -92,7 +93,12 @@ impl Replay {
         self.scans += 1;
         let at = log.get(index).map_or(Duration::ZERO, |entry| entry.at);
         if let Err(problem) = check::check(&self.store) {
-            report.safety("P10", INVARIANT, at, format!("after {index}: {problem}"));
+            report.safety(
+                "P10",
+                INVARIANT,
+                at,
+                format!("after entry {index}: {problem}"),
+            );
         }
         // Data that awaits a sweep by later ticks is still stored, so tell the model about it
         // first.
@@ -102,7 +108,7 @@ impl Replay {
             && let Err(problem) = same
         {
             self.diverged = true;
-            report.safety("P7", MODEL, at, format!("after {index}: {problem}"));
+            report.safety("P7", MODEL, at, format!("after entry {index}: {problem}"));
         }
     }
 
@@ -113,7 +119,7 @@ impl Replay {
             Ok(applied) => applied,
             Err(error) => {
                 self.diverged = true; // later entries cannot be checked
-                return report.safety("P10", REFERENCE, at, format!("at {index}: {error}"));
+                return report.safety("P10", REFERENCE, at, format!("entry {index}: {error}"));
             }
         };
         let Ok(batch) = batch else {
@@ -128,7 +134,7 @@ impl Replay {
         let most = rows_max();
         if applied.rows > most {
             let what = format!(
-                "the entry at {index} touched {} rows, and {most} is the most: {:?}",
+                "entry {index} touched {} rows; the limit is {most}; steps: {:?}",
                 applied.rows, applied.steps
             );
             report.safety("P12", WORK, at, what);
@@ -285,7 +291,7 @@ mod tests {
             .skip(1)
             .map(|(key, value)| (key.to_vec(), value.clone()));
         replay.store = rows.collect();
-        let digest = read::digest(&written.store).expect("memory does not fail");
+        let digest = read::digest(&written.store).expect("the in-memory store cannot fail");
         written.apply(Duration::from_millis(3), 3, Some(b"\xff"), digest);
         let found = found(&mut written, &mut replay);
         assert!(

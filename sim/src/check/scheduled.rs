@@ -37,8 +37,10 @@ impl Scheduled {
     /// Reports duplicates, and returns the number of distinct due times.
     pub(super) fn check(&self, at: Duration, report: &mut Report) -> u64 {
         for ((name, due_ms), entries) in self.0.iter().filter(|(_, entries)| entries.len() > 1) {
-            let what =
-                format!("{name} was published for {due_ms} by each of the entries {entries:?}");
+            let what = format!(
+                "schedule {name} fired more than once for time {due_ms}, in entries \
+                     {entries:?}"
+            );
             report.safety("P6", CHECK, at, what);
         }
         self.0.len() as u64

@@ -42,7 +42,8 @@ impl Forked {
                 .is_some_and(|(known, given)| known != given)
         {
             let what = format!(
-                "after {} {node} has {given:?}, and another replica had {known:?}",
+                "at index {}, {node} has the term and digest {given:?}, but another replica had \
+                 {known:?}",
                 applied.index
             );
             report.safety("P10", "same-state", at, what);

@@ -62,7 +62,7 @@ impl StalledLeader {
             let then = *pending.others.get_or_insert(others);
             if others > then && others.map(|id| id.term) == log.last().map(|id| id.term) {
                 let what = format!(
-                    "{} leads on, and others store what it sends, {} ms after its own disk took the last of it",
+                    "{} is still replicating as leader {} ms after its own disk stalled",
                     world.nodes[*id].name(),
                     (now - pending.since).as_millis()
                 );

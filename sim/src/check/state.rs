@@ -174,7 +174,7 @@ impl Watch {
                 return;
             }
             (Ok(_), Err(problem)) => {
-                let what = format!("n{} after {index:?}: {problem}", node + 1);
+                let what = format!("n{} at index {index:?}: {problem}", node + 1);
                 return report.safety("P10", INVARIANT, at, what);
             }
         };
@@ -308,7 +308,7 @@ mod tests {
 
     #[test]
     fn detects_a_lower_node_id_taking_over_leadership_in_the_same_term() {
-        let leader = good().leader.expect("there is one");
+        let leader = good().leader.expect("the fixture has a leader");
         let higher = Observation {
             leader: Some(leader + 1),
             ..good()

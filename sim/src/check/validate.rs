@@ -23,7 +23,7 @@ pub(super) fn check(log: &CommittedLog, report: &mut Report) {
                 "P8",
                 CHECK,
                 entry.at,
-                format!("entry {index} has {} bytes", bytes.len()),
+                format!("entry {index} is too large: {} bytes", bytes.len()),
             );
         }
         let commands =
@@ -33,7 +33,7 @@ pub(super) fn check(log: &CommittedLog, report: &mut Report) {
         let packed: usize = commands.iter().map(prost::Message::encoded_len).sum();
         if commands.len() > 1 && packed > packed_max {
             let what = format!(
-                "entry {index} of {} commands has {} bytes",
+                "entry {index} is too large for a batch: {} commands, {} bytes",
                 commands.len(),
                 bytes.len()
             );
@@ -47,7 +47,7 @@ pub(super) fn check(log: &CommittedLog, report: &mut Report) {
                 "P12",
                 CHECK,
                 entry.at,
-                format!("entry {index} has what is refused: {refusal}"),
+                format!("entry {index} contains an invalid command: {refusal}"),
             );
         }
     }

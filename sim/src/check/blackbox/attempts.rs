@@ -52,7 +52,8 @@ pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
         };
         if !(low..=high).contains(&u64::from(delivery.attempt)) {
             let what = format!(
-                "{} {} came under token {} as attempt {}, and {low} to {high} are possible after token {:?}",
+                "{} {} was delivered under token {} as attempt {}; expected attempt {low} to \
+                 {high} after token {:?}",
                 queue.name,
                 delivery.position,
                 delivery.token,

@@ -23,7 +23,7 @@ pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
         let known = *positions.entry(body).or_insert(position);
         if known != position {
             let what = format!(
-                "{}: body {body} is at {known} and at {position}",
+                "{}: body {body} is stored twice, at positions {known} and {position}",
                 queue.name
             );
             report.safety("P5", CHECK, at, what);
@@ -31,7 +31,7 @@ pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
         let known = *bodies.entry(position).or_insert(body);
         if known != body {
             let what = format!(
-                "{}: at {position} are the bodies {known} and {body}",
+                "{}: position {position} has two bodies, {known} and {body}",
                 queue.name
             );
             report.safety("P2", CHECK, at, what);
@@ -60,13 +60,13 @@ mod tests {
         story.delivered(5, 1, 9, 2, 7);
         assert!(story.found(check).is_empty());
         story.delivered(5, 3, 10, 1, 7);
-        assert!(story.found(check)[0].contains("body 7 is at 1 and at 3"));
+        assert!(story.found(check)[0].contains("body 7 is stored twice, at positions 1 and 3"));
         story.published(2, 9, 2);
         assert!(
             story
                 .found(check)
                 .iter()
-                .any(|found| found.contains("at 2 are the bodies 8 and 9"))
+                .any(|found| found.contains("position 2 has two bodies, 8 and 9"))
         );
     }
 }

@@ -33,8 +33,8 @@ pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
         let unseen = tokens.unseen(0, delivery.token);
         if earlier > unseen {
             let what = format!(
-                "{} {} was leased under token {} while {earlier} earlier messages were not: only {unseen} smaller tokens \
-                 are not known to be of others",
+                "{} {} was leased under token {} ahead of {earlier} earlier messages, but only \
+                 {unseen} smaller tokens are unaccounted for",
                 queue.name, delivery.position, delivery.token
             );
             report.safety("P3", CHECK, delivery.at, what);

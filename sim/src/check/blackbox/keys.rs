@@ -125,7 +125,8 @@ fn report_overtaking(
     report: &mut Report,
 ) {
     let what = format!(
-        "{} {} (token {}) came to {:?} before {earlier} of the same key, which nobody had asked to have done",
+        "{} {} (token {}) was delivered to {:?} before {earlier} of the same key, which no client \
+         had tried to ack",
         queue.name, delivery.position, delivery.token, delivery.who
     );
     report.safety("P3", CHECK, delivery.at, what);

@@ -26,7 +26,8 @@ pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
         let lease = *leases.entry(token).or_insert((position, delivery.who));
         if lease != (position, delivery.who) {
             let what = format!(
-                "{}: token {token} is {} for {:?} and {position} for {:?}",
+                "{}: token {token} was issued twice: position {} to {:?} and position {position} \
+                 to {:?}",
                 queue.name, lease.0, lease.1, delivery.who
             );
             report.safety("P4", CHECK, delivery.at, what);
@@ -34,7 +35,7 @@ pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
         let newest = newest.entry((delivery.who, position)).or_insert(token);
         if *newest > token {
             let what = format!(
-                "{} {position} came with token {token} after {newest}",
+                "{} {position} was delivered with token {token} after {newest}",
                 queue.name
             );
             report.safety("P4", CHECK, delivery.at, what);
@@ -87,7 +88,8 @@ fn check_no_overlap(queue: &QueueHistory<'_>, report: &mut Report) {
                 .find(|settle| settle.op == op)
                 .map_or(Duration::ZERO, |row| row.at);
             let what = format!(
-                "{} {position}: the lease under token {token} lasted when #{} settled it, and one under {later} had been seen",
+                "{} {position}: token {token} was still valid when #{} settled it, but the newer \
+                 token {later} had already been seen",
                 queue.name, op.0
             );
             report.safety("P4", CHECK, at, what);
@@ -120,7 +122,7 @@ fn check_tokens_increase(queue: &QueueHistory<'_>, report: &mut Report) {
         let out = seen.checked_sub(1).map_or(0, |at| highest[at].1);
         if out >= delivery.token {
             let what = format!(
-                "{} {} is leased under token {}, and was published when token {out} was out",
+                "{} {} was leased under token {}, but was published after token {out} was issued",
                 queue.name, delivery.position, delivery.token
             );
             report.safety("P4", CHECK, delivery.at, what);
@@ -195,6 +197,6 @@ mod tests {
         story.delivered(6, 2, 3, 1, 8); // may have been leased before the first was seen
         assert_eq!(story.found(check), Vec::<String>::new());
         story.delivered(6, 3, 2, 1, 9);
-        assert!(story.found(check)[0].contains("was published when token 4 was out"));
+        assert!(story.found(check)[0].contains("was published after token 4 was issued"));
     }
 }

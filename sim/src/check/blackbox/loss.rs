@@ -45,12 +45,13 @@ pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
         .collect();
     for (position, send) in &lost {
         let how = if delivered.contains(position) {
-            "delivered and never acked"
+            "delivered but never acked"
         } else {
             "never delivered"
         };
         let what = format!(
-            "{} {position} (#{} body {}) has a receipt, is {how} and is gone: {} of {all} are, up to {last}",
+            "{} {position} (#{} body {}) was confirmed and is lost ({how}); {} of {all} confirmed \
+             messages up to position {last} are lost",
             queue.name,
             send.op.0,
             send.body,

@@ -134,7 +134,7 @@ mod tests {
         assert!(
             found
                 .iter()
-                .any(|found| found.contains("at 1 are the bodies 1 and 6")),
+                .any(|found| found.contains("position 1 has two bodies, 1 and 6")),
             "{found:?}"
         );
         assert!(
@@ -149,13 +149,15 @@ mod tests {
         story.delivered(6, 6, 1, 1, 6);
         let found = story.found(super::check);
         assert!(
-            found.iter().any(|found| found.contains("token 1 is 1 for")),
+            found
+                .iter()
+                .any(|found| found.contains("token 1 was issued twice: position 1 to")),
             "{found:?}"
         );
         assert!(
             found
                 .iter()
-                .any(|found| found.contains("published when token 6 was out")),
+                .any(|found| found.contains("published after token 6 was issued")),
             "{found:?}"
         );
     }

@@ -95,7 +95,8 @@ pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
             |position: &u64| !is_covered(*position) && !parked.at(*position, delivery.token);
         if let Some(earlier) = (*without_gap + 1..delivery.position).find(is_due) {
             let what = format!(
-                "{} {} (token {}) came to {:?} before {earlier}, which nobody had asked to have done",
+                "{} {} (token {}) was delivered to {:?} before {earlier}, which no client had \
+                 tried to ack",
                 queue.name, delivery.position, delivery.token, delivery.who
             );
             report.safety("P3", CHECK, delivery.at, what);

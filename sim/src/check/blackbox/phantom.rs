@@ -21,14 +21,14 @@ pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
             queue.name, delivery.position, delivery.token, delivery.body
         );
         let wrong = match sends.get(&delivery.body) {
-            _ if delivery.bytes == 0 => format!("{at} is not what a publisher sends"),
+            _ if delivery.bytes == 0 => format!("{at} is corrupt"),
             None => format!("{at} was never published"),
             Some(send) if send.invoked > delivery.event => {
-                format!("{at} came before #{} sent it", send.op.0)
+                format!("{at} was delivered before #{} sent it", send.op.0)
             }
             Some(send) if send.bytes != delivery.bytes => {
                 format!(
-                    "{at} has {} bytes, #{} sent {}",
+                    "{at} has {} bytes, but #{} sent {}",
                     delivery.bytes, send.op.0, send.bytes
                 )
             }
@@ -59,7 +59,7 @@ mod tests {
         story.delivered(5, 2, 2, 1, 8);
         assert!(story.found(check)[0].contains("never published"));
         story.send(1, 8);
-        assert!(story.found(check)[0].contains("came before"));
+        assert!(story.found(check)[0].contains("was delivered before"));
     }
 
     #[test]

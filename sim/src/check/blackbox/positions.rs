@@ -63,7 +63,8 @@ fn check_no_gaps(queue: &QueueHistory<'_>, placed: &[Placed<'_>], report: &mut R
             .find(|position| !seen.contains(position))
             .unwrap_or(0);
         let what = format!(
-            "{}: of the positions up to {last} {missing} are missing, {gap} first, and only {open} sends are unknown",
+            "{}: among positions 1 to {last}, {missing} are missing, starting at {gap}, but only \
+             {open} sends have an unknown outcome",
             queue.name
         );
         report.safety(
@@ -91,7 +92,8 @@ fn check_session_order(queue: &QueueHistory<'_>, placed: &[Placed<'_>], report: 
             && before >= *position
         {
             let what = format!(
-                "{}: #{} is at {position}, and #{} of the same session, sent before, at {before}",
+                "{}: #{} got position {position}, but the earlier #{} of the same session got \
+                 {before}",
                 queue.name, send.op.0, earlier.op.0
             );
             report.safety("P2", CHECK, send.at, what);
@@ -122,7 +124,7 @@ fn check_real_time_order(queue: &QueueHistory<'_>, placed: &[Placed<'_>], report
             known = known.max((position, send.op.0));
         } else if position <= known.0 {
             let what = format!(
-                "{}: #{} is at {position}, and #{}, over before it began, at {}",
+                "{}: #{} got position {position}, but #{}, which returned before it began, got {}",
                 queue.name, send.op.0, known.1, known.0
             );
             report.safety("P2", CHECK, send.at, what);
@@ -154,10 +156,10 @@ mod tests {
         assert_eq!(
             story.found(check),
             Vec::<String>::new(),
-            "2 may be the send that has no answer"
+            "position 2 may belong to the unanswered send"
         );
         story.answer(3, c, Answer::NotDone("…".into()));
-        assert!(story.found(check)[0].contains("only 0 sends are unknown"));
+        assert!(story.found(check)[0].contains("only 0 sends have an unknown outcome"));
     }
 
     #[test]
@@ -165,7 +167,7 @@ mod tests {
         let mut story = HistoryBuilder::default();
         story.published(1, 7, 1);
         story.published(1, 8, 3);
-        assert!(story.found(check)[0].contains("1 are missing, 2 first"));
+        assert!(story.found(check)[0].contains("1 are missing, starting at 2"));
         story.delivered(5, 2, 1, 1, 9);
         assert_eq!(story.found(check), Vec::<String>::new());
     }
@@ -175,7 +177,7 @@ mod tests {
         let mut story = HistoryBuilder::default();
         story.published(1, 7, 2);
         story.published(2, 8, 1);
-        assert!(story.found(check)[0].contains("over before it began"));
+        assert!(story.found(check)[0].contains("returned before it began"));
 
         let mut story = HistoryBuilder::default();
         let a = story.send(1, 7);

@@ -72,34 +72,34 @@ pub(super) fn check_stat(
     };
     let of_states = stat.ready + stat.leased + stat.delayed + stat.retrying + stat.parked;
     let wrong = if !stored.contains(&stat.last_position) {
-        format!(
-            "last position {}, not within {stored:?}",
-            stat.last_position
-        )
+        format!("last position {} is outside {stored:?}", stat.last_position)
     } else if !length.contains(&(stat.length + stat.unseen)) {
         format!(
-            "length {} and {} unseen, not within {length:?}",
+            "length {} plus {} unseen is outside {length:?}",
             stat.length, stat.unseen
         )
     } else if stat.length != of_states {
         format!(
-            "length {}, and the states add up to {of_states}",
+            "length is {}, but the counts per state add up to {of_states}",
             stat.length
         )
     } else if stat.delayed > 0 {
         // Parked messages are allowed: several consumers in a row may crash while holding one.
-        format!("{} delayed, and nothing delays", stat.delayed)
+        format!(
+            "{} messages are delayed, but none was published with a delay",
+            stat.delayed
+        )
     } else if (stat.length == 0) != (stat.first_position == 0)
         || stat.first_position > stat.last_position
     {
         format!(
-            "length {} and first position {}",
+            "length {} is inconsistent with first position {}",
             stat.length, stat.first_position
         )
     } else if stat.first_position != 0 && stat.last_position - stat.first_position + 1 < stat.length
     {
         format!(
-            "length {} from {} to {}",
+            "length {} does not fit between positions {} and {}",
             stat.length, stat.first_position, stat.last_position
         )
     } else {
@@ -109,7 +109,10 @@ pub(super) fn check_stat(
         "P7",
         CHECK,
         at,
-        format!("#{} says of {name}: {wrong}", op.id.0),
+        format!(
+            "#{} returned impossible statistics for {name}: {wrong}",
+            op.id.0
+        ),
     );
 }
 

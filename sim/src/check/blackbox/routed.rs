@@ -38,7 +38,8 @@ pub(super) fn check(past: &HistoryIndex<'_>, report: &mut Report) {
                     for (_, position) in copies.iter().filter(|(name, _)| name == queue) {
                         if confirmed.insert(*position, returned).is_some() || *position <= last {
                             let what = format!(
-                                "#{} got position {position} of {queue} again or late",
+                                "#{} got position {position} of {queue}, which is a duplicate or \
+                                 out of order",
                                 op.id.0
                             );
                             report.safety("P2", "B5-positions", at, what);

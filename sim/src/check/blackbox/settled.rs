@@ -25,7 +25,7 @@ pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
             && let Some(first) = ended.insert((position, token), settle)
         {
             let what = format!(
-                "{} {position}: #{} and #{} both ended token {token}",
+                "{} {position}: #{} and #{} both ended the lease with token {token}",
                 queue.name, first.op.0, settle.op.0
             );
             report.safety("P4", CHECK, settle.at, what);
@@ -34,7 +34,7 @@ pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
             && let Some(first) = acked.insert(position, settle)
         {
             let what = format!(
-                "{} {position} was done by #{} and by #{}",
+                "{} {position} was acked by both #{} and #{}",
                 queue.name, first.op.0, settle.op.0
             );
             report.safety("P4", CHECK, settle.at, what);
@@ -45,7 +45,7 @@ pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
             && delivery.token > ack.token
         {
             let what = format!(
-                "{} {} was leased under token {} after #{} had done it under token {}",
+                "{} {} was leased under token {} after #{} had acked it under token {}",
                 queue.name, delivery.position, delivery.token, ack.op.0, ack.token
             );
             report.safety("P4", CHECK, delivery.at, what);
@@ -95,7 +95,7 @@ fn check_stale_settles(
             .filter(|newest| **newest > settle.token)
         {
             let what = format!(
-                "{} {}: #{} settled token {} when token {newest} was already out",
+                "{} {}: #{} settled token {} after token {newest} was issued",
                 queue.name, settle.position, settle.op.0, settle.token
             );
             report.safety("P4", CHECK, settle.at, what);
@@ -105,7 +105,7 @@ fn check_stale_settles(
             over.filter(|over| over.returned.is_some_and(|place| place < settle.invoked))
         {
             let what = format!(
-                "{} {}: #{} settled token {}, which #{} had ended",
+                "{} {}: #{} settled token {}, whose lease #{} had ended",
                 queue.name, settle.position, settle.op.0, settle.token, over.op.0
             );
             report.safety("P4", CHECK, settle.at, what);
@@ -148,7 +148,7 @@ mod tests {
         let mut story = story();
         story.acked(6, 1, 2);
         story.acked(7, 1, 3);
-        assert!(story.found(check)[0].contains("was done by"));
+        assert!(story.found(check)[0].contains("was acked by both"));
     }
 
     #[test]
@@ -156,7 +156,7 @@ mod tests {
         let mut story = story();
         story.acked(6, 1, 2);
         story.delivered(7, 1, 3, 1, 7);
-        assert!(story.found(check)[0].contains("after #2 had done it"));
+        assert!(story.found(check)[0].contains("after #2 had acked it"));
     }
 
     #[test]
@@ -164,10 +164,7 @@ mod tests {
         let mut story = story();
         story.settled(5, 1, 1, How::Extend(None), Answer::Done);
         let found = story.found(check);
-        assert!(
-            found[0].contains("when token 2 was already out"),
-            "{found:?}"
-        );
-        assert!(found[1].contains("which #1 had ended"), "{found:?}");
+        assert!(found[0].contains("after token 2 was issued"), "{found:?}");
+        assert!(found[1].contains("whose lease #1 had ended"), "{found:?}");
     }
 }

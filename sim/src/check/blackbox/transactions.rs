@@ -34,7 +34,7 @@ pub(super) fn check(past: &HistoryIndex<'_>, queues: &[QueueHistory<'_>], report
             (evidence_applied, evidence_not_applied)
         {
             let what = format!(
-                "transaction #{}: {evidence_applied}, and {evidence_not_applied}",
+                "transaction #{}: {evidence_applied}, but {evidence_not_applied}",
                 transaction.op.0
             );
             report.safety("P6", CHECK, transaction.at, what);
@@ -45,10 +45,13 @@ pub(super) fn check(past: &HistoryIndex<'_>, queues: &[QueueHistory<'_>], report
 /// Describes evidence that the transaction took effect, if there is any.
 fn evidence_applied(transaction: &Transaction<'_>, known: &Queues<'_, '_>) -> Option<String> {
     if transaction.fate == Fate::Happened {
-        return Some("it was answered".into());
+        return Some("it was confirmed".into());
     }
     let (delivery, queue) = first_delivered(transaction, known)?;
-    Some(format!("its body {} came from {queue}", delivery.body))
+    Some(format!(
+        "its body {} was delivered from {queue}",
+        delivery.body
+    ))
 }
 
 /// The first delivery of any message that the transaction published.
@@ -67,12 +70,14 @@ fn first_delivered<'q, 'a>(
 fn evidence_not_applied(transaction: &Transaction<'_>, known: &Queues<'_, '_>) -> Option<String> {
     match transaction.answer {
         Some(answer @ (Answer::Refused(_) | Answer::NotDone(_))) => {
-            return Some(format!("it was answered {answer:?}"));
+            return Some(format!("it returned {answer:?}"));
         }
         Some(Answer::Transacted { positions, .. })
             if positions.len() != transaction.sends.len() =>
         {
-            return Some(format!("its answer has the positions {positions:?}"));
+            return Some(format!(
+                "it returned the wrong number of positions: {positions:?}"
+            ));
         }
         _ => {}
     }
@@ -100,7 +105,7 @@ fn not_acknowledged(transaction: &Transaction<'_>, known: &Queues<'_, '_>) -> Op
         });
         if let Some(other) = other {
             return Some(format!(
-                "{at} was done by #{} under token {}",
+                "{at} was acked by #{} under token {}",
                 other.op.0, other.token
             ));
         }
@@ -127,7 +132,7 @@ fn not_published(transaction: &Transaction<'_>, known: &Queues<'_, '_>) -> Optio
             let name = &sent.queue;
             let body = sent.body;
             return Some(format!(
-                "{name} was empty at #{} and body {body} had not come",
+                "{name} was empty at #{} and body {body} had not been delivered",
                 op.id.0
             ));
         }
@@ -207,21 +212,25 @@ mod tests {
     fn detects_a_partially_applied_transaction() {
         type Act = fn(&mut HistoryBuilder);
         let cases: [(Answer, Act, &str); 6] = [
-            (answered(&[2]), |_| {}, "its answer has the positions [2]"),
+            (
+                answered(&[2]),
+                |_| {},
+                "it returned the wrong number of positions: [2]",
+            ),
             (
                 answered(&[2, 3]),
                 |story| story.delivered(6, 1, 2, 1, 7),
-                "it was answered, and q 1 (token 1) was leased again under token 2",
+                "it was confirmed, but q 1 (token 1) was leased again under token 2",
             ),
             (
                 answered(&[2, 3]),
                 |story| story.acked(6, 1, 2),
-                "q 1 (token 1) was done by #2 under token 2",
+                "q 1 (token 1) was acked by #2 under token 2",
             ),
             (
                 Answer::Refused("UNKNOWN_QUEUE".into()),
                 |story| story.delivered(6, 2, 2, 1, 8),
-                "its body 8 came from q, and it was answered Refused",
+                "its body 8 was delivered from q, but it returned Refused",
             ),
             (
                 unknown(),
@@ -229,7 +238,7 @@ mod tests {
                     story.delivered(6, 2, 2, 1, 8);
                     story.delivered(6, 1, 3, 1, 7);
                 },
-                "its body 8 came from q, and q 1 (token 1) was leased again under token 3",
+                "its body 8 was delivered from q, but q 1 (token 1) was leased again under token 3",
             ),
             (
                 unknown(),
@@ -237,7 +246,7 @@ mod tests {
                     story.delivered(6, 3, 2, 1, 9);
                     story.empty(3);
                 },
-                "q was empty at #2 and body 8 had not come",
+                "q was empty at #2 and body 8 had not been delivered",
             ),
         ];
         for (answer, act, says) in cases {
@@ -246,7 +255,7 @@ mod tests {
             let found = story.found(check);
             assert!(
                 found.len() == 1 && found[0].contains(says),
-                "{found:?}, not {says}"
+                "found {found:?}, expected {says}"
             );
         }
     }

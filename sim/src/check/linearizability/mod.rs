@@ -148,7 +148,7 @@ impl<'a> Witness<'a, '_> {
         let floor = self.floor(op);
         if index < floor {
             let what = format!(
-                "#{} saw the state after {index}: {floor} was over before it began",
+                "#{} read at index {index}, but an earlier call had completed at index {floor}",
                 op.id.0
             );
             self.report.safety("P7", READ, at, what);
@@ -161,14 +161,14 @@ impl<'a> Witness<'a, '_> {
             .and_then(|at| self.log.last_at(at));
         if let Some(known) = known.filter(|known| index < *known) {
             let what = format!(
-                "#{} saw the state after {index}: {known} was applied before it began",
+                "#{} read at index {index}, but entry {known} was applied before the read began",
                 op.id.0
             );
             self.report.safety("P7", BARRIER, at, what);
         }
         if self.log.last_at(at).is_none_or(|last| index > last) {
             let what = format!(
-                "#{} saw the state after {index}, which nobody had applied",
+                "#{} read at index {index}, which no node had applied",
                 op.id.0
             );
             self.report.safety("P7", READ, at, what);
@@ -199,7 +199,7 @@ impl<'a> Witness<'a, '_> {
             .listed(from, to, |queues| !queues.contains_key(queue))
         {
             let what = format!(
-                "#{}: {queue} was there from {from} to {to}, and is not known",
+                "#{}: {queue} was reported as unknown, but existed from index {from} to {to}",
                 op.id.0
             );
             self.report.safety("P7", READ, at, what);
@@ -214,7 +214,7 @@ impl<'a> Witness<'a, '_> {
         {
             let names: Vec<&str> = given.iter().map(|queue| queue.name.as_str()).collect();
             let what = format!(
-                "#{}: the queues were never {names:?} from {from} to {to}",
+                "#{}: the queue list {names:?} matches no state from index {from} to {to}",
                 op.id.0
             );
             self.report.safety("P7", READ, at, what);
@@ -238,7 +238,7 @@ impl<'a> Witness<'a, '_> {
         });
         let Some(lease) = same else {
             let what = format!(
-                "{at} attempt {} body {}: the log has {leases:?}",
+                "{at} attempt {} body {} matches no lease: the log has {leases:?}",
                 delivery.attempt, delivery.body
             );
             return self.report.safety("P4", DELIVERY, delivery.at, what);
@@ -249,7 +249,7 @@ impl<'a> Witness<'a, '_> {
             .is_none_or(|entry| entry.at > delivery.at)
         {
             let what = format!(
-                "{at} came before entry {}, which leases it, was applied",
+                "{at} was delivered before entry {}, which grants the lease, was applied",
                 lease.index
             );
             self.report.safety("P1", DELIVERY, delivery.at, what);
@@ -257,7 +257,7 @@ impl<'a> Witness<'a, '_> {
         let holder = *self.consumers.entry(lease.consumer).or_insert(delivery.who);
         if holder != delivery.who {
             let what = format!(
-                "{at} is of {holder:?}'s session, and came to {:?}",
+                "{at} is leased to the session of {holder:?}, but was delivered to {:?}",
                 delivery.who
             );
             self.report.safety("P4", DELIVERY, delivery.at, what);

@@ -78,7 +78,7 @@ pub(super) fn compare(
         }
         if let Err(problem) = compare_read(&asked, &naive) {
             let what = format!(
-                "#{} {:?} after {}: {problem}",
+                "#{} {:?} at index {}: {problem}",
                 asked.op.0, asked.call, asked.index
             );
             report.safety("P7", CHECK, asked.at, what);
@@ -126,16 +126,19 @@ fn compare_read(asked: &ServedRead<'_>, naive: &Naive) -> Result<(), String> {
                 || !same_settings(given, Some(&sub.settings))
             {
                 return Err(format!(
-                    "shown as {given:?}, it is {:?} of {}",
+                    "got {given:?}, but the model has settings {:?} and creation time {}",
                     sub.settings, row.created_at_ms
                 ));
             }
             same_stat(
-                given.stat.as_ref().ok_or("no stat is shown")?,
+                given
+                    .stat
+                    .as_ref()
+                    .ok_or("the response has no statistics")?,
                 &view::stat(row, sub, naive),
             )
         }
-        (call, answer) => Err(format!("{call:?} was answered {answer:?}")),
+        (call, answer) => Err(format!("unexpected response to {call:?}: {answer:?}")),
     }
 }
 
@@ -152,7 +155,7 @@ fn same_kv(given: &Snapshot, expected: Option<&Kept>) -> Result<(), String> {
     if given == expected {
         Ok(())
     } else {
-        Err(format!("{given:?}, the model says {expected:?}"))
+        Err(format!("got {given:?}, but the model has {expected:?}"))
     }
 }
 
@@ -200,7 +203,7 @@ fn same_stat(given: &QueueStat, expected: &Stat) -> Result<(), String> {
     if given == *expected {
         Ok(())
     } else {
-        Err(format!("{given:?}, the model says {expected:?}"))
+        Err(format!("got {given:?}, but the model has {expected:?}"))
     }
 }
 
@@ -222,7 +225,7 @@ fn same_peek(
         Some(MessageState::Retrying) => Some(State::Retrying),
         Some(MessageState::Parked) => Some(State::Parked),
         Some(MessageState::Done) => return Ok(()), // retention of done messages is unspecified
-        Some(other) => return Err(format!("nobody asks for {other:?}")),
+        Some(other) => return Err(format!("unexpected state filter in a peek: {other:?}")),
     };
     let count = if count == 0 {
         PEEK_DEFAULT
@@ -238,7 +241,8 @@ fn same_peek(
         let found = given.messages.len();
         let next = given.next_position;
         return Err(format!(
-            "{found} messages and next {next}, the model has {end} of {} there",
+            "got {found} messages and next position {next}, but the model has {end} of its {} \
+             messages in that page",
             all.len()
         ));
     }
@@ -252,7 +256,7 @@ fn same_peek(
                 expected.due_at_ms,
             );
             return Err(format!(
-                "{position} is {about:?} in the model, and was answered as {given:?}"
+                "position {position} is {about:?} in the model, but the peek returned {given:?}"
             ));
         }
     }

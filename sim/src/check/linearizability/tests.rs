@@ -443,7 +443,7 @@ fn detects_a_write_that_no_client_requested() {
             What::Invoke(OpId(2), _) | What::Return(OpId(2), _)
         )
     });
-    assert!(scenario.violations()[0].contains("nobody sent body 1"));
+    assert!(scenario.violations()[0].contains("no client sent body 1"));
 }
 
 #[test]
@@ -457,7 +457,7 @@ fn detects_an_entry_committed_before_its_request() {
             event.at += Duration::from_secs(1);
         }
     }
-    assert!(scenario.violations()[0].contains("at another time"));
+    assert!(scenario.violations()[0].contains("but not during the call"));
 }
 
 #[test]
@@ -497,7 +497,7 @@ fn detects_a_delivery_missing_from_the_log() {
         (|scenario| scenario.deliver(2, 2, 1), "the log has [Leased"),
         (
             |scenario| scenario.story.delivered(6, 2, 2, 1, 2),
-            "came to",
+            "was delivered to",
         ),
     ];
     for (change, expected) in cases {

@@ -173,18 +173,30 @@ impl<'a> Witness<'a, '_> {
         let id = op.id.0;
         let call = op.call;
         if let Some(index) = fitting.first() {
-            let what =
-                format!("#{id} {call:?} is entry {index}, and {floor} was over before it began");
+            let what = format!(
+                "#{id} {call:?} is entry {index}, but an earlier call had completed at index \
+                     {floor}"
+            );
             self.report.safety("P2", ORDER, at, what);
             return Some(*index);
         }
         let entries: Vec<String> = candidates
             .iter()
             .take(8)
-            .map(|(index, fits)| format!("{index}{}", if *fits { " at another time" } else { "" }))
+            .map(|(index, fits)| {
+                format!(
+                    "{index}{}",
+                    if *fits {
+                        " matches, but not during the call"
+                    } else {
+                        ""
+                    }
+                )
+            })
             .collect();
         let what = format!(
-            "#{id} {call:?} was answered {answer:?}, and the log says otherwise at {entries:?}"
+            "#{id} {call:?} returned {answer:?}, which no log entry explains; candidates: \
+             {entries:?}"
         );
         self.report.safety("P1", CHECK, at, what);
         None
@@ -216,7 +228,7 @@ impl<'a> Witness<'a, '_> {
                 .collect();
             let Some(op) = asked.get(number) else {
                 let what =
-                    format!("nobody asked for transaction {number} of the entries {fresh:?}");
+                    format!("no client sent transaction {number}, found in entries {fresh:?}");
                 self.report.safety("P6", CHECK, Duration::ZERO, what);
                 continue;
             };
@@ -225,14 +237,17 @@ impl<'a> Witness<'a, '_> {
                 .map_or((None, op.invoked_at), |(_, at, answer)| (Some(answer), at));
             if fresh.len() > 1 {
                 let what = format!(
-                    "#{} transaction {number} happened in the entries {fresh:?}",
+                    "#{} transaction {number} was applied more than once, in entries {fresh:?}",
                     op.id.0
                 );
                 self.report.safety("P6", ONCE, at, what);
             }
             let absent = matches!(answer, Some(Answer::Refused(_) | Answer::NotDone(_)));
             if absent && let Some(index) = fresh.first() {
-                let what = format!("#{} was answered {answer:?}, and is entry {index}", op.id.0);
+                let what = format!(
+                    "#{} returned {answer:?}, but took effect in entry {index}",
+                    op.id.0
+                );
                 self.report.safety("P11", ABSENT, at, what);
             }
         }
@@ -254,7 +269,7 @@ impl<'a> Witness<'a, '_> {
                 .map_or(Duration::ZERO, |entry| entry.at);
             if fresh.len() > 1 {
                 let what = format!(
-                    "body {body} entered {} by the entries {fresh:?}",
+                    "body {body} was stored in {} more than once, by entries {fresh:?}",
                     rows[0].queue
                 );
                 self.report.safety("P5", ONCE, at, what);
@@ -263,7 +278,8 @@ impl<'a> Witness<'a, '_> {
                 let index = row.index;
                 let outcome = row.outcome;
                 let what = format!(
-                    "entry {index} says {outcome:?} of body {body}: another message is there"
+                    "entry {index} reports {outcome:?} for body {body}, but that position holds \
+                     another message"
                 );
                 self.report.safety("P5", ONCE, at, what);
             }
@@ -290,7 +306,10 @@ impl<'a> Witness<'a, '_> {
         }
         for (body, rows) in &self.facts.publishes {
             let Some((op, session, queue, bytes, absent)) = asked.get(body) else {
-                let what = format!("nobody sent body {body} of the entry {}", rows[0].index);
+                let what = format!(
+                    "no client sent body {body}, found in entry {}",
+                    rows[0].index
+                );
                 self.report.safety("P2", CHECK, Duration::ZERO, what);
                 continue;
             };
@@ -311,7 +330,7 @@ impl<'a> Witness<'a, '_> {
                 && let Some(row) = stored
             {
                 let what = format!(
-                    "#{} body {body} was answered {answer:?}, and is entry {}",
+                    "#{} body {body} returned {answer:?}, but was stored by entry {}",
                     op.id.0, row.index
                 );
                 self.report.safety("P11", ABSENT, at, what);
@@ -346,7 +365,7 @@ impl<'a> Witness<'a, '_> {
                 .find(|row| matches_settle(row, how) && row.refusal == Some(None));
             if let (true, Some(row), Some((_, at, answer))) = (absent, done, op.returned) {
                 let what = format!(
-                    "#{} {:?} was answered {answer:?}, and is entry {}",
+                    "#{} {:?} returned {answer:?}, but took effect in entry {}",
                     op.id.0, op.call, row.index
                 );
                 self.report.safety("P11", ABSENT, at, what);
