@@ -236,7 +236,7 @@ impl Bench {
             };
             if !fits {
                 return Err(format!(
-                    "{loss:?}: {name} is not what it must be, its story has {} steps",
+                    "{loss:?}: {name} has contents that its history of {} steps does not allow",
                     history.steps.len()
                 ));
             }
@@ -337,7 +337,7 @@ fn check_restart(disks: &Rc<Disks>, image: &Image, root: &Path) -> Result<(), St
     if durable {
         Ok(())
     } else {
-        Err("the next power loss took more or less than what was not synced".into())
+        Err("the next power loss did not discard exactly the unsynced data".into())
     }
 }
 
@@ -388,7 +388,7 @@ pub fn failures(dir: &Path) -> Result<(), String> {
         refused && file.set_len(8192).is_err(),
     )?;
     step(
-        "a full disk takes what fits",
+        "a full disk accepts a write that fits",
         file.write_all_at(&[2; 4096], 0).is_ok() && file.sync_all().is_ok(),
     )?;
     medium.borrow().space.set_full(false);
@@ -396,14 +396,14 @@ pub fn failures(dir: &Path) -> Result<(), String> {
     let cut = (&file).seek(SeekFrom::Start(4096)).is_ok()
         && (&file).write(&[2; 8192]).is_ok_and(|n| n == 4096);
     step(
-        "a write is cut short where the room ends",
+        "a write is cut short when space runs out",
         cut && file.metadata().is_ok_and(|m| m.len() == 8192),
     )?;
     let refused = file
         .write_all_at(&[2; 4096], 8192)
         .is_err_and(|e| e.raw_os_error() == Some(libc::ENOSPC));
     step(
-        "and the next one is refused",
+        "the next write is refused",
         refused && file.set_len(4096).is_ok() && file.sync_all().is_ok(),
     )?;
     medium.borrow().space.relieve();
@@ -413,9 +413,9 @@ pub fn failures(dir: &Path) -> Result<(), String> {
             .sync_all()
             .is_err_and(|e| e.raw_os_error() == Some(libc::EIO));
     step("a sync fails", failed)?;
-    step("the next one does not", file.sync_all().is_ok())?;
+    step("the next sync succeeds", file.sync_all().is_ok())?;
     step(
-        "it can be read",
+        "data is readable after its sync failed",
         fs::read(root.join("file")).is_ok_and(|bytes| bytes == [3; 4096]),
     )?;
     medium.borrow_mut().lose_power(Loss::Unsynced);
@@ -428,9 +428,9 @@ pub fn failures(dir: &Path) -> Result<(), String> {
         .files
         .get(Path::new("file"))
         .is_some_and(|saved| saved.visible.bytes == [2; 4096]);
-    step("it was never on the medium", kept)?;
+    step("data whose sync failed never reached the disk", kept)?;
     step(
-        "the directory is back, and is no file",
+        "the removed directory reappears as a directory",
         image.dirs.iter().any(|dir| dir == Path::new("removed")),
     )
 }

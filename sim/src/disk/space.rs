@@ -104,12 +104,16 @@ mod tests {
         let space = Space::default();
         assert_eq!(space.write(0, 1 << 30, 0), 1 << 30);
         space.leave(10_000);
-        assert_eq!(space.write(0, 8192, 8192), 8192, "in place");
+        assert_eq!(
+            space.write(0, 8192, 8192),
+            8192,
+            "an overwrite needs no space"
+        );
         assert_eq!(
             (space.write(4096, 8192, 8192), space.left_bytes()),
             (8192, 10_000 - 4096)
         );
-        assert_eq!(space.write(8192, 16_384, 12_288), 8192, "a part of it");
+        assert_eq!(space.write(8192, 16_384, 12_288), 8192, "a short write");
         assert_eq!(space.write(16_384, 4096, 16_384), 0);
         space.relieve();
         assert_eq!(space.write(16_384, 4096, 16_384), 4096);

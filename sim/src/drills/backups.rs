@@ -118,7 +118,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     let newest = files
         .into_iter()
         .rfind(|(name, _)| name != FOREIGN)
-        .expect("it was counted");
+        .expect("the number of files was checked above");
     restore::from(
         stage,
         &SavedBackup {

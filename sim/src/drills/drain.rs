@@ -16,7 +16,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
             stage.wait(ms(6000))?;
         }
         match stage.leader()? {
-            leader if leader == drained => return Err("the drained node leads".into()),
+            leader if leader == drained => return Err("the drained node is the leader".into()),
             leader => stage.stop(leader)?,
         }
     }

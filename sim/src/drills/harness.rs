@@ -169,7 +169,7 @@ impl Stage {
     ) {
         let here = Rc::clone(&self.world.clients[host]);
         self.world.clients[host]
-            .assign(move || work(here.connect_to_all(CALL_TIMEOUT).expect("lawful settings")));
+            .assign(move || work(here.connect_to_all(CALL_TIMEOUT).expect("valid settings")));
         self.world.start_client(host);
     }
 
@@ -179,7 +179,7 @@ impl Stage {
             match host.phase() {
                 // Only a drill removes a data node, and it clears the disk afterwards.
                 Phase::Ended(ended) if ended.cause != Cause::Removed || NODES.contains(&node) => {
-                    return Err(format!("{} has ended: {}", host.name(), ended.says));
+                    return Err(format!("{} exited: {}", host.name(), ended.says));
                 }
                 Phase::Down | Phase::Ended(_)
                     if !self.kept_down.contains(&node) && self.rng.percent(1) =>
@@ -225,7 +225,9 @@ impl Stage {
             self.step()?;
             if self.world.elapsed() > end {
                 let phases: Vec<Phase> = self.world.nodes.iter().map(|node| node.phase()).collect();
-                return Err(format!("not in time: {what}; {phases:?} at {end:?}"));
+                return Err(format!(
+                    "timed out on \"{what}\" at {end:?}; node phases: {phases:?}"
+                ));
             }
         }
         Ok(())
@@ -233,13 +235,13 @@ impl Stage {
 
     pub fn wait(&mut self, time: Duration) -> Outcome {
         let end = self.world.elapsed() + time;
-        self.until("time passes", |stage| stage.world.elapsed() >= end)
+        self.until("a fixed delay", |stage| stage.world.elapsed() >= end)
     }
 
     /// Waits until `orders` more orders are settled.
     pub fn work(&mut self, orders: u64) -> Outcome {
         let goal = self.books.published.get() + orders;
-        self.until("the work goes on", |stage| {
+        self.until("more orders are settled", |stage| {
             stage.books.settled.get() >= goal
         })
     }
@@ -271,7 +273,7 @@ impl Stage {
         match (waited, last.take()) {
             (Ok(()), Some(Ok(answer))) => Ok(answer),
             (waited, last) => Err(format!(
-                "{}; answered {:?}",
+                "{}; last error: {:?}",
                 waited.err().unwrap_or_default(),
                 last.and_then(Result::err)
             )),
@@ -294,7 +296,7 @@ impl Stage {
 
     pub fn leader(&mut self) -> Outcome<usize> {
         self.until("a leader", |stage| leader(&stage.world).is_some())?;
-        Ok(leader(&self.world).expect("it was waited for"))
+        Ok(leader(&self.world).expect("the wait above found a leader"))
     }
 
     pub fn any_node(&mut self) -> usize {
@@ -370,19 +372,23 @@ impl Stage {
         self.heal()?;
         self.books.is_closed.set(true);
         for node in NODES {
-            self.operator_call_for(node, "scrub and lead", async |client, name| {
-                client.cluster().scrub(&name, None).await?;
-                client.cluster().transfer_leader(Some(&name)).await
-            })?;
+            self.operator_call_for(
+                node,
+                "scrub and transfer leadership",
+                async |client, name| {
+                    client.cluster().scrub(&name, None).await?;
+                    client.cluster().transfer_leader(Some(&name)).await
+                },
+            )?;
             let books = Rc::clone(&self.books);
-            self.operator_call("balance the books", move |client| {
+            self.operator_call("verify the order counts", move |client| {
                 let books = Rc::clone(&books);
                 async move {
                     books
                         .balance(client)
                         .await?
                         .then_some(())
-                        .ok_or(Error::Closed("orders are open"))
+                        .ok_or(Error::Closed("some orders are not settled"))
                 }
             })?;
         }

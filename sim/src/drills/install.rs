@@ -28,7 +28,9 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
         stage.until("the node restarts", |stage| {
             stage.world.nodes[node].shard().is_some()
         })?;
-        let shard = stage.world.nodes[node].shard().expect("it was waited for");
+        let shard = stage.world.nodes[node]
+            .shard()
+            .expect("the node has restarted");
         if quorate_machine::read::now_ms(&shard.state().read()).is_ok_and(|now_ms| now_ms == 0)
             && states(stage, node).is_disjoint(&before)
         {

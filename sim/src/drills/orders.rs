@@ -139,7 +139,10 @@ impl OrderLedger {
                 .commit()
                 .await?;
             self.ensure(order.value == body(last + 1), || {
-                format!("order {} was not the next", last + 1)
+                format!(
+                    "a different order was delivered in place of order {}",
+                    last + 1
+                )
             });
             self.settled.set(last + 1);
             self.check_increasing("token", &self.token, order.token);
@@ -158,14 +161,16 @@ impl OrderLedger {
         let count = seen.as_ref().map_or(Ok(0), KvEntry::json)?;
         let least = before.min(known.get());
         self.ensure(count >= least, || {
-            format!("{least} orders were {key}, and {count} are left")
+            format!("{least} orders were {key}, but the stored count is {count}")
         });
         Ok((count, seen))
     }
 
     fn check_increasing(&self, what: &str, last: &Cell<u64>, next: u64) {
         let last = last.replace(next);
-        self.ensure(next > last, || format!("{what} {next} follows {last}"));
+        self.ensure(next > last, || {
+            format!("{what} did not increase: {next} follows {last}")
+        });
     }
 
     fn ensure(&self, holds: bool, otherwise: impl FnOnce() -> String) {

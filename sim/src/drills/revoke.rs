@@ -67,6 +67,8 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     took.get()
         .filter(|took| *took > PROMISED)
         .map_or(Ok(()), |took| {
-            Err(format!("the streams went on for {took:?}"))
+            Err(format!(
+                "the streams stayed open for {took:?} after the revocation"
+            ))
         })
 }

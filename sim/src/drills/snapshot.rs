@@ -31,9 +31,11 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     })?;
     let leader = stage.leader()?;
     let new = (leader + 1) % 3;
-    let shard = stage.world.nodes[leader].shard().expect("it leads");
+    let shard = stage.world.nodes[leader]
+        .shard()
+        .expect("the leader has a replica");
     if shard.replica.log().purged().is_none() {
-        return Err("the log has all entries, so nobody needs a snapshot".into());
+        return Err("the log was never purged, so no node needs a snapshot".into());
     }
     stage.books.is_closed.set(true);
     stage.lose_disk(new);

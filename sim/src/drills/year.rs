@@ -38,7 +38,9 @@ pub(super) fn run(stage: &mut Stage, days: u64) -> Outcome<String> {
             .for_each(|node| node.clock.skip(DAY));
         stage.work(ORDERS_A_DAY)?;
         stage
-            .operator_call("the day's errands", move |client| daily_tasks(client, day))?
+            .operator_call("run the daily tasks", move |client| {
+                daily_tasks(client, day)
+            })?
             .map_err(|e| format!("day {day}: {e}"))?;
         if day % MONTH_DAYS == 0 {
             let files = stage
@@ -102,7 +104,7 @@ async fn daily_tasks(client: Client, day: u64) -> Result<Outcome, Error> {
     let due = tokio::time::timeout(Duration::from_millis(100), consumer.next()).await;
     if let Ok(Some(Ok(due))) = &due {
         if due.value != orders::body(day.saturating_sub(KEPT_DAYS)) {
-            return Ok(Err("another reminder is due".into()));
+            return Ok(Err("the wrong reminder was delivered".into()));
         }
         errand = errand.ack(due);
     }
@@ -115,7 +117,7 @@ async fn daily_tasks(client: Client, day: u64) -> Result<Outcome, Error> {
     Ok(if left == [day.min(KEPT_DAYS); 2] {
         Ok(())
     } else {
-        Err(format!("{left:?} reminders and notes"))
+        Err(format!("wrong numbers of reminders and notes: {left:?}"))
     })
 }
 

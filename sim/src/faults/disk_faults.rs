@@ -92,16 +92,19 @@ impl Ill {
         } = *seen;
         match self {
             Ill::LeaderBlocked if seen.led_for.is_none_or(|led_for| led_for > BLOCKED_MAX) => {
-                Some(format!("it led for {:?}", seen.led_for))
+                Some(format!(
+                    "the blocked leader was not replaced in time: {:?}",
+                    seen.led_for
+                ))
             }
             Ill::LeaderHangs if leader(world).is_none_or(|now| now == led) => {
-                Some("nobody else leads".into())
+                Some("no other node became leader".into())
             }
             Ill::FollowerHangs if most > 24 * LOG_BYTES_MAX => {
-                Some(format!("a log of {} MiB", most / MIB))
+                Some(format!("the leader's log grew to {} MiB", most / MIB))
             }
             Ill::FollowerFull | Ill::FollowersFull if waits || left < MIB => Some(format!(
-                "room for {} KiB is left, and the log waits for some: {waits}",
+                "the follower has {} KiB free; its log is waiting for space: {waits}",
                 left >> 10
             )),
             _ => None,
@@ -176,7 +179,7 @@ pub fn run(ill: Ill, unseen: bool, dir: &Path) -> Result<String, String> {
     until(&mut world, "a leader", |world| leader(world).is_some())?;
     // Wait, because a newly elected leader is not asked to step down right away.
     let began = world.elapsed() + STALL + Duration::from_secs(2);
-    until(&mut world, "some work", |world| {
+    until(&mut world, "the warm-up", |world| {
         world.elapsed() >= began && leader(world).is_some()
     })?;
     let led = leader(&world).ok_or("no leader")?;
@@ -197,7 +200,7 @@ pub fn run(ill: Ill, unseen: bool, dir: &Path) -> Result<String, String> {
     let ill_from = world.elapsed();
     let most = Cell::new(0);
     let led_for = Cell::new(None);
-    until(&mut world, "the time is over", |world| {
+    until(&mut world, "a fixed delay", |world| {
         if led_for.get().is_none() && leader(world).is_some_and(|now| now != led) {
             led_for.set(Some(world.elapsed() - ill_from));
         }
@@ -218,7 +221,8 @@ pub fn run(ill: Ill, unseen: bool, dir: &Path) -> Result<String, String> {
         waits,
     };
     let summary = format!(
-        "the leader led for {:?}, and its log had {} KiB at most; a follower has room for {} KiB",
+        "the leader was replaced after {:?}, and its log peaked at {} KiB; a follower has {} KiB \
+         free",
         seen.led_for,
         seen.most >> 10,
         left >> 10

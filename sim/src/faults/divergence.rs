@@ -51,7 +51,7 @@ pub(super) fn until(
         world.step()?;
         if world.elapsed() > end {
             let phases: Vec<Phase> = world.nodes.iter().map(|node| node.phase()).collect();
-            return Err(format!("not in time: {what}; {phases:?}"));
+            return Err(format!("timed out on \"{what}\"; node phases: {phases:?}"));
         }
     }
     Ok(())
@@ -86,25 +86,25 @@ pub fn run(leads: bool, unseen: bool, dir: &Path) -> Result<String, String> {
     world.start_client(0);
     until(&mut world, "a leader", |world| leader(world).is_some())?;
     let began = world.elapsed() + Duration::from_secs(2);
-    until(&mut world, "some work", |world| {
+    until(&mut world, "the warm-up", |world| {
         world.elapsed() >= began && leader(world).is_some()
     })?;
     let first = leader(&world).ok_or("no leader")?;
     let odd = if leads { first } else { (first + 1) % 3 };
     astray.set(Some(odd));
     let since = world.elapsed();
-    until(&mut world, "it is stopped", |world| {
+    until(&mut world, "the diverged node stops", |world| {
         (0..3).any(|node| !world.nodes[node].is_up())
     })?;
     let took = world.elapsed() - since;
     if !is_stopped(&world, odd) {
         return Err(format!(
-            "another one was stopped: {:?}",
+            "a node stopped, but not for divergence; the diverged node is {:?}",
             world.nodes[odd].phase()
         ));
     }
     let end = world.elapsed() + Duration::from_secs(5);
-    until(&mut world, "the others go on", |world| {
+    until(&mut world, "the other nodes have a leader", |world| {
         world.elapsed() >= end && leader(world).is_some()
     })?;
     match (0..3)
@@ -116,6 +116,6 @@ pub fn run(leads: bool, unseen: bool, dir: &Path) -> Result<String, String> {
             odd + 1,
             took.as_millis()
         )),
-        false => Err("one of the others was stopped, too".into()),
+        false => Err("a healthy node stopped too".into()),
     }
 }

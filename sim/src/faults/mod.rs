@@ -266,7 +266,7 @@ impl Faults {
             let number = scheduled.number;
             if scheduled.fault.kind().is_ok_and(Kind::damages) && !has_formed(world) {
                 history.note(format!(
-                    "fault {number} is left out: a cluster that has not formed needs every node"
+                    "fault {number} is skipped: a cluster that has not formed needs every node"
                 ));
                 continue;
             }
@@ -338,7 +338,7 @@ impl Faults {
         self.healed = true;
         assert!(
             world.net.is_whole(),
-            "a fault left a link as it was not before"
+            "a fault did not restore a network link"
         );
         for node in &world.nodes {
             node.medium().borrow_mut().trouble = crate::disk::DiskFaults::default();

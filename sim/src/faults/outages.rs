@@ -113,7 +113,7 @@ impl Outages {
                 promise: "P1",
                 check: "faults/gone",
                 what: format!(
-                    "{} goes on without its data directory",
+                    "{} keeps running without its data directory",
                     world.nodes[*id].name()
                 ),
                 at: world.elapsed(),
@@ -189,7 +189,7 @@ impl Outages {
                 Phase::Starting => format!("{} starts", node.name()),
                 Phase::Running => format!("{} runs", node.name()),
                 Phase::Ended(Ended { says, .. }) => {
-                    format!("{} has ended itself: {says}", node.name())
+                    format!("{} exited: {says}", node.name())
                 }
             });
             if let Phase::Ended(Ended { cause, says }) = &phase
@@ -202,7 +202,7 @@ impl Outages {
                     sort: Sort::Safety,
                     promise: "P11",
                     check: "faults/ended",
-                    what: format!("{} was not damaged and ended itself: {says}", node.name()),
+                    what: format!("{} exited although it was not damaged: {says}", node.name()),
                     at: world.elapsed(),
                 });
             }
@@ -221,7 +221,10 @@ impl Outages {
             sort: Sort::Liveness,
             promise: if self.is_damaged(id) { "P11" } else { "P8" },
             check: "faults/back",
-            what: format!("{} was {was} and is at the end: {phase:?}", node.name()),
+            what: format!(
+                "{} was {was}, and its final phase is {phase:?}",
+                node.name()
+            ),
             at: world.elapsed(),
         }
     }

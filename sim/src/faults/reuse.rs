@@ -67,7 +67,7 @@ pub fn run(lost: Lost, unseen: bool, dir: &Path) -> Result<Start, String> {
     world.clients[0].assign(move || publish(Rc::clone(&client), Some(4)));
     world.start(0);
     world.start_client(0);
-    until(&mut world, "segments are used again", |world| {
+    until(&mut world, "segments are reused", |world| {
         durable(world) >= ENTRIES_BEFORE
     })?;
 
@@ -85,7 +85,7 @@ pub fn run(lost: Lost, unseen: bool, dir: &Path) -> Result<Start, String> {
     world.crash(0, Loss::Unsynced);
 
     world.start(0);
-    until(&mut world, "a start", |world| {
+    until(&mut world, "the node finishes starting", |world| {
         world.nodes[0].phase() != Phase::Starting
     })?;
     match world.nodes[0].phase() {

@@ -78,7 +78,7 @@ fn summarize(history: &History, faults: &Faults, disks_hash: u64) -> String {
         .map(|(kind, n)| format!("{n} {kind}"))
         .collect();
     format!(
-        "{} calls, disks {disks_hash:016x}; happened: {}",
+        "{} calls, disks {disks_hash:016x}; faults: {}",
         history.calls(),
         counts.join(", ")
     )
@@ -123,7 +123,7 @@ fn run_phases(
         world.step()?;
         Ok(healed(world, faults))
     })?
-    .ok_or("the cluster is not back")?;
+    .ok_or("the cluster did not recover")?;
     until(world, SETTLES_WITHIN, |world| {
         faults.step(world, history);
         world.step()?;

@@ -117,11 +117,11 @@ fn run_behind(world: &mut World, led: usize, spared: Spared) -> Result<String, S
     world.start(follower);
     run_for(world, Duration::from_secs(12))?;
     let room = replica(world, follower)
-        .ok_or("the follower does not run")?
+        .ok_or("the follower is not running")?
         .log()
         .room();
     let summary = format!(
-        "the follower has room for {} KiB, and waits: {}",
+        "the follower has {} KiB free; its log is waiting for space: {}",
         room.free_bytes >> 10,
         room.waiting
     );
@@ -139,7 +139,7 @@ fn run_new_leader(world: &mut World, led: usize, follower: usize) -> Result<Stri
             .map(|id| id.index)
     };
     world.nodes[follower].space.leave(6 * MIB);
-    until(world, "a snapshot of the first leader", |world| {
+    until(world, "a snapshot from the first leader", |world| {
         purged(world).is_some()
     })?;
     // Stall the follower, so that it answers no log probe that the new leader sends before it has
@@ -153,10 +153,10 @@ fn run_new_leader(world: &mut World, led: usize, follower: usize) -> Result<Stri
     let mark = replica(world, led).map(|led| led.last_index());
     run_for(world, Duration::from_secs(1))?;
     world.nodes[follower].stall_disk(false);
-    until(world, "a snapshot of the new leader", |world| {
+    until(world, "a snapshot from the new leader", |world| {
         purged(world) >= mark
     })?;
-    Ok("the follower has a snapshot of the new leader".into())
+    Ok("the follower has a snapshot from the new leader".into())
 }
 
 fn replica(world: &World, node: usize) -> Option<Replica> {
@@ -165,5 +165,5 @@ fn replica(world: &World, node: usize) -> Option<Replica> {
 
 fn run_for(world: &mut World, time: Duration) -> Result<(), String> {
     let end = world.elapsed() + time;
-    until(world, "some time", |world| world.elapsed() >= end)
+    until(world, "a fixed delay", |world| world.elapsed() >= end)
 }

@@ -52,7 +52,7 @@ fn until(world: &mut World, what: &str, is_done: impl Fn(&World) -> bool) -> Res
     while !is_done(world) {
         world.step()?;
         if world.elapsed() > end {
-            return Err(format!("not within 20 s: {what}"));
+            return Err(format!("timed out after 20 s on \"{what}\""));
         }
     }
     Ok(())
@@ -102,7 +102,7 @@ pub fn run(dir: &Path) -> Result<(u64, u64), String> {
         while state.borrow().listed.is_none() {
             state.borrow_mut().list = true;
             let end = world.elapsed() + Duration::from_millis(100);
-            until(&mut world, "a moment", |world| world.elapsed() >= end)?;
+            until(&mut world, "a fixed delay", |world| world.elapsed() >= end)?;
         }
         let is_there = state
             .borrow()

@@ -90,7 +90,7 @@ fn unanswered(dir: &Path) -> Result<String, String> {
     let (there, gone) = quorate_sim::faults::unanswered::run(dir)?;
     match there > 0 && gone > 0 {
         true => Ok(format!(
-            "nobody was answered; {there} queues were there afterwards, {gone} were not"
+            "of the unanswered requests, {there} created their queue and {gone} did not"
         )),
         false => Err(format!(
             "{there} queues were committed without an answer, {gone} were not committed"
@@ -105,10 +105,12 @@ fn divergence(how: &[&str], dir: &Path) -> Result<String, String> {
     let planted = how.contains(&"planted");
     match quorate_sim::faults::divergence::run(leads, planted, dir) {
         done if !planted => done,
-        Err(why) if why.contains("it is stopped") => {
-            Ok("nobody looked, and nobody was stopped".into())
+        Err(why) if why.contains("the diverged node stops") => {
+            Ok("no node stopped while the digest check was disabled".into())
         }
-        done => Err(format!("somebody looked: {done:?}")),
+        done => Err(format!(
+            "expected no node to stop with the digest check disabled: {done:?}"
+        )),
     }
 }
 
@@ -119,7 +121,7 @@ fn disk_fault(how: &[&str], dir: &Path) -> Result<String, String> {
         .and_then(|name| quorate_sim::faults::disk_faults::Ill::named(name));
     let planted = how.contains(&"planted");
     fails_if_planted(
-        quorate_sim::faults::disk_faults::run(ill.ok_or("which disk?")?, planted, dir),
+        quorate_sim::faults::disk_faults::run(ill.ok_or("unknown disk fault")?, planted, dir),
         planted,
     )
 }
@@ -142,8 +144,8 @@ fn spared(how: &[&str], dir: &Path) -> Result<String, String> {
 fn fails_if_planted(result: Result<String, String>, planted: bool) -> Result<String, String> {
     match result {
         done if !planted => done,
-        Err(why) => Ok(format!("nothing was done, and {why}")),
-        Ok(done) => Err(format!("nothing was done, and all was well: {done}")),
+        Err(why) => Ok(format!("failed as expected with the planted bug: {why}")),
+        Ok(done) => Err(format!("passed despite the planted bug: {done}")),
     }
 }
 
@@ -161,7 +163,7 @@ fn reuse(how: &[&str], dir: &Path) -> Result<String, String> {
         planted,
     ) {
         (Start::Refused, false) => Ok("the node has found the damage".into()),
-        (Start::Shorter, true) => Ok("the node has started without records that it had".into()),
-        (start, _) => Err(format!("its start: {start:?}")),
+        (Start::Shorter, true) => Ok("the node started although it lost durable records".into()),
+        (start, _) => Err(format!("unexpected restart outcome: {start:?}")),
     }
 }

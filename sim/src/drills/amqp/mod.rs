@@ -225,7 +225,7 @@ fn check(stage: &mut Stage, confirmed: &BTreeSet<u64>) -> Outcome {
                 .eq(expected.clone())
         {
             return Err(format!(
-                "{queue} has {stored:?}, but confirmed were {expected:?}"
+                "{queue} has {stored:?}, but the confirmed messages are {expected:?}"
             ));
         }
     }

@@ -80,6 +80,6 @@ pub(super) fn check(stage: &mut Stage, end: u64) -> Outcome {
         return Ok(());
     }
     Err(format!(
-        "{TARGET} has {stored:?}, but confirmed were the numbers below {end}"
+        "{TARGET} has {stored:?}, but the numbers below {end} were confirmed"
     ))
 }

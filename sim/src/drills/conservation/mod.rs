@@ -295,6 +295,6 @@ fn check(stage: &mut Stage, queue: &'static str, confirmed: &BTreeSet<u64>) -> O
         return Ok(());
     }
     Err(format!(
-        "{queue} has {stored:?}, but confirmed were {confirmed:?}"
+        "{queue} has {stored:?}, but the confirmed messages are {confirmed:?}"
     ))
 }

@@ -22,7 +22,7 @@ impl Injector for Scarce {
             node.space.leave(*left);
         }
         format!(
-            "{:?} KiB are left",
+            "free space per node: {:?} KiB",
             self.left.iter().map(|left| left >> 10).collect::<Vec<_>>()
         )
     }

@@ -75,7 +75,8 @@ impl Injector for Lost {
         let late: Vec<_> = others.iter().map(name).collect();
         let down: Vec<_> = self.down.iter().map(name).collect();
         format!(
-            "{} is to lose its disk; {late:?} are cut off until then and {down:?} down from then",
+            "{} will lose its disk; {late:?} are cut off until then, and {down:?} are down \
+             afterwards",
             name(&self.node)
         )
     }

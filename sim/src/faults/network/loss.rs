@@ -25,7 +25,7 @@ impl Loss {
 impl Injector for Loss {
     fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
         self.set(site, Some(self.per_million));
-        format!("{} of a million messages", self.per_million)
+        format!("{} per million messages", self.per_million)
     }
 
     fn end(&mut self, site: &mut FaultContext<'_>) {

@@ -74,11 +74,7 @@ impl Injector for Rolling {
             .rev()
             .map(|node| site.world.nodes[*node].name())
             .collect();
-        format!(
-            "{} with {} ms between",
-            order.join(", "),
-            self.apart.as_millis()
-        )
+        format!("{}, {} ms apart", order.join(", "), self.apart.as_millis())
     }
 
     fn tick(&mut self, site: &mut FaultContext<'_>) {
