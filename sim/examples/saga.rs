@@ -244,7 +244,9 @@ async fn audit(context: Context) -> Result<(), String> {
     retry_until_ok(|| async { client.transaction().put("closed", "").commit().await }).await;
     let once = (0..ORDERS).map(|id| (id, 1)).collect();
     if times != once {
-        return Err(format!("shipped, by order: {times:?}"));
+        return Err(format!(
+            "each order must ship once; shipments per order: {times:?}"
+        ));
     }
     let is_shipped =
         |entry: &quorate_client::KvEntry| entry.json::<String>().is_ok_and(|s| s == END);

@@ -75,10 +75,10 @@ impl Operator {
         let book = book.clone();
         let history = Rc::clone(history);
         world.clients[id].assign(move || {
-            let host = host.upgrade().expect("a host that runs is there");
+            let host = host.upgrade().expect("a host outlives its work");
             let client = host
                 .connect_to_all(TIMEOUT)
-                .expect("the addresses of the nodes can be read");
+                .expect("the node addresses are valid");
             let context = JobContext {
                 client,
                 layout: layout.clone(),
@@ -253,7 +253,7 @@ impl Operator {
 
     /// Realigns each queue's partitions after a data loss, as the manual describes.
     pub(crate) fn reunite_queues(&self) {
-        self.add_retried("reunite the queues", async |context| {
+        self.add_retried("realign the queues' partitions", async |context| {
             let queues = context.home().queues();
             for details in context.home().partition(0).queues().list_details().await? {
                 if details.partitions > 0 {
@@ -322,12 +322,13 @@ impl JobContext {
         loop {
             match Box::pin(call()).await {
                 Ok(answer) => {
-                    self.history.note(format!("the operator could {what}"));
+                    self.history
+                        .note(format!("operator step succeeded: {what}"));
                     return answer;
                 }
                 Err(error) => self
                     .history
-                    .note(format!("the operator cannot {what}: {error}")),
+                    .note(format!("the operator failed to {what}: {error}")),
             }
             tokio::time::sleep(RETRY_AFTER).await;
         }
@@ -432,7 +433,8 @@ impl JobContext {
             }
             raised
         };
-        self.retry_until_ok("raise the ledger's count", raise).await;
+        self.retry_until_ok("raise the ledger's partition count", raise)
+            .await;
         self.book.open().stalled.remove(&RAISE_STALL);
         self.book.open().raise_ledger(count);
     }

@@ -319,7 +319,7 @@ mod tests {
         assert_eq!(
             points.spend(),
             Duration::ZERO,
-            "what another owes is another's"
+            "each host accumulates its own cost"
         );
         points.touched(0, 100_000_000);
         assert_eq!(points.spend(), Duration::from_millis(150));
@@ -378,9 +378,12 @@ mod tests {
         assert_eq!(draw(3), draw(3));
         assert!(
             (0..50).any(|seed| draw(seed) != (0, 0)),
-            "some seeds are odd"
+            "some seeds fire hooks"
         );
-        assert!((0..50).any(|seed| draw(seed).0 == 0), "most sites are not");
+        assert!(
+            (0..50).any(|seed| draw(seed).0 == 0),
+            "some seeds never fire this hook"
+        );
         let points = Points::new(3, true, Some(Bug::AckBeforeSync), || 7, |_, _| {});
         points.calm();
         assert!((0..50).all(|_| !points.buggify("a/b/c")));

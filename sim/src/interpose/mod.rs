@@ -34,7 +34,8 @@ pub(crate) fn armed() -> bool {
 /// The binary does not invoke [`interpose!`](crate::interpose!).
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 #[error(
-    "the clock and randomness of this program are the system's: put `quorate_sim::interpose!();` into its main file"
+    "this program uses the system's clock and randomness: add `quorate_sim::interpose!();` to its \
+     main file"
 )]
 pub struct NotInterposed;
 

@@ -67,7 +67,7 @@ impl Run {
         };
         if !played {
             self.history.note(format!(
-                "the ending {ending:?} is left out: no shard or partition fits"
+                "the ending {ending:?} is skipped: no suitable shard or partition"
             ));
         }
         self.operator.pause_balancing(false);

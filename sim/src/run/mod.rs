@@ -213,11 +213,11 @@ impl Run {
         self.catch_up()?;
         self.await_arrivals()?;
         let most = self.settle_max();
-        let same = "all nodes have applied the same";
+        let same = "all nodes have the same applied index";
         let is_same = |run: &Self| run.is_whole() && settled::have_applied_the_same(&run.world);
         self.until(most, "convergence", same, is_same)?;
         self.await_members()?;
-        let compared = "the leader has found that every running member has its digest";
+        let compared = "the leader has verified the digest of every running member";
         self.until(most, "agreement", compared, |run| {
             run.is_whole() && settled::have_compared(&run.world)
         })?;
@@ -328,7 +328,10 @@ impl Run {
             self.checker.borrow_mut().count(&check, count);
         }
         if stats.damaged > 0 {
-            let what = format!("{} deliveries were not what was published", stats.damaged);
+            let what = format!(
+                "{} deliveries differ from what was published",
+                stats.damaged
+            );
             self.late.push(Violation {
                 sort: Sort::Safety,
                 promise: "P2",
@@ -338,10 +341,7 @@ impl Run {
             });
         }
         if stats.hung > 0 {
-            let what = format!(
-                "{} calls did not end within the client's own bounds",
-                stats.hung
-            );
+            let what = format!("{} calls hung beyond the client's timeout", stats.hung);
             self.late.push(Violation {
                 sort: Sort::Liveness,
                 promise: "P11",

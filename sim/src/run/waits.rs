@@ -51,7 +51,7 @@ impl Run {
         self.until(
             CONVERGE_MAX,
             "recovery",
-            "every node that may come back serves",
+            "every recoverable node is serving",
             Self::is_whole,
         )
     }
@@ -66,8 +66,7 @@ impl Run {
     }
 
     pub(super) fn await_members(&mut self) -> Result<(), Stop> {
-        let whole =
-            "every running replica is a member with a vote, and no change of members is under way";
+        let whole = "every running replica is a voter and no membership change is in progress";
         let has_members = |run: &Self| run.is_whole() && settled::has_members(&run.world);
         self.until(self.settle_max(), "members", whole, has_members)
     }
@@ -115,7 +114,7 @@ impl Run {
             if self.world.elapsed() >= end {
                 return Err(self.timed_out(
                     check,
-                    format!("after {} s it is not so that {what}", most.as_secs()),
+                    format!("timed out after {} s waiting until {what}", most.as_secs()),
                 ));
             }
             self.step_all()?;

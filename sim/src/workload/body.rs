@@ -113,7 +113,7 @@ mod tests {
         assert_eq!(
             check("q", &other.value, &made.meta),
             (16, 0),
-            "another's key"
+            "another message's key"
         );
         assert_eq!(
             check("keyed-1", &made.value, &made.meta),

@@ -232,11 +232,11 @@ impl Cx {
             Ok(result) => result.map_err(|error| answer(&error)),
             Err(_) => {
                 self.shared.history.note(format!(
-                    "{:?}: a call that the client does not end",
+                    "{:?}: a call hung beyond the client's timeout",
                     self.who
                 ));
                 self.shared.note_hung();
-                Err(Answer::Unknown("the client has not ended the call".into()))
+                Err(Answer::Unknown("the call hung in the client".into()))
             }
         }
     }

@@ -150,7 +150,7 @@ impl Workload {
         if self.phase != Phase::Working {
             return;
         }
-        self.shared.history.note("the clients come to their end");
+        self.shared.history.note("the clients are stopping");
         self.shared.stop();
         self.phase = Phase::Stopping(world.elapsed());
         self.stop_killing(world);
@@ -205,7 +205,7 @@ impl Workload {
         for id in 0..self.hosts.len() {
             if !self.shared.has_ended(id) {
                 self.shared.history.note(format!(
-                    "{} has not ended: killed",
+                    "{} did not stop and is killed",
                     world.clients[id].name()
                 ));
                 self.shared.note_hung();
@@ -213,7 +213,7 @@ impl Workload {
             self.hosts[id].up = false;
             world.kill_client(id);
         }
-        self.shared.history.note("what is left is drained");
+        self.shared.history.note("draining the remaining messages");
         let id = self.hosts.len();
         let host = Rc::downgrade(&world.clients[id]);
         let shared = Rc::clone(&self.shared);
@@ -233,7 +233,7 @@ impl Workload {
 
 /// The upgrade cannot fail, because only the host itself calls its work.
 fn alive(host: &Weak<ClientHost>) -> Rc<ClientHost> {
-    host.upgrade().expect("a host that runs is there")
+    host.upgrade().expect("a host outlives its work")
 }
 
 /// Runs all actors of one client process.
@@ -264,7 +264,7 @@ fn process(
         .at(site);
         if matches!(plan.role, plan::Role::Users(_)) {
             let guest = host.connect_with(plan.timeout, Seeded::new(host.rng()), GUEST);
-            cx.guest = Some(site.client(guest.expect("the addresses of the nodes can be read")));
+            cx.guest = Some(site.client(guest.expect("the node addresses are valid")));
         }
         let rng = Rng::new(shared.plan.seed, &format!("actor {n}, life {life}"));
         lives.push(actors::live(
@@ -291,7 +291,7 @@ fn new_cx(
     let random = PeekableRandom::new(host.rng());
     let connected = host
         .connect_with(timeout, random.clone(), ROOT)
-        .expect("the addresses of the nodes can be read");
+        .expect("the node addresses are valid");
     Cx {
         who: Who {
             client,

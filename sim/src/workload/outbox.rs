@@ -154,17 +154,17 @@ mod tests {
         assert_eq!(
             outbox(&[Fate::Stored, Fate::Open]).opened(10),
             Reopened::Foreign,
-            "a receipt and no message"
+            "a confirmed message is missing"
         );
         assert_eq!(
             outbox(&[Fate::Open]).opened(12),
             Reopened::Foreign,
-            "more than was sent"
+            "last_seq is beyond what was sent"
         );
         assert_eq!(
             outbox(&[Fate::Open]).opened(0),
             Reopened::Foreign,
-            "begun anew"
+            "the session started over"
         );
     }
 

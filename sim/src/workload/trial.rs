@@ -78,7 +78,7 @@ pub fn run(seed: u64, seconds: u64, crashes: bool, dir: &Path) -> Result<Trial, 
         .unwrap_or_default();
     let took = (interpose::real_now() - began).as_secs_f64();
     let speed = world.elapsed().as_secs_f64() / took;
-    eprintln!("seed {seed}: {took:.1} s real, {speed:.1} simulated s a real s");
+    eprintln!("seed {seed}: {took:.1} s of real time, {speed:.1} simulated s per real s");
     Ok(report(&workload, &history, world.elapsed(), applied))
 }
 
@@ -155,7 +155,7 @@ fn report(workload: &Workload, history: &History, elapsed: Duration, applied: u6
     let stats = workload.stats();
     let lines = history.look(|events| {
         events.iter().fold(String::new(), |mut lines, event| {
-            writeln!(lines, "{event}").expect("a string takes everything");
+            writeln!(lines, "{event}").expect("writing to a String cannot fail");
             lines
         })
     });

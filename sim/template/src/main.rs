@@ -80,7 +80,7 @@ async fn cashier(context: Context, bank: Bank, is_fixed: bool) -> Result<(), Err
         }
         context.crash_point("before the acknowledgement").await;
         if let Err(error) = order.ack().await {
-            context.log(format!("the order will come again: {error}"));
+            context.log(format!("the order will be redelivered: {error}"));
         }
     }
     Ok(())

@@ -100,13 +100,13 @@ impl Producer {
                     let stored = bodies(&stored);
                     let again = bodies(&again);
                     self.note(format!(
-                        "last_seq tells: stored {stored:?}, to be sent again {again:?}"
+                        "according to last_seq: stored {stored:?}, to resend {again:?}"
                     ));
                 }
                 again
             }
             Reopened::Foreign => {
-                self.note("last_seq is not that of the session that was left".into());
+                self.note("last_seq does not match the previous producer session".into());
                 Vec::new()
             }
         };

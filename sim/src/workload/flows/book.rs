@@ -252,7 +252,7 @@ impl Pages {
                 "P4",
                 "flow-once",
                 item,
-                "was acknowledged, and has returned".into(),
+                "was delivered again after it was acknowledged".into(),
             );
         }
     }
@@ -264,7 +264,7 @@ impl Pages {
                 "P6",
                 "flow-phantom",
                 number,
-                "was refused, and is delivered".into(),
+                "was delivered although it was refused".into(),
             );
         }
     }
@@ -414,7 +414,8 @@ impl Pages {
                     .filter(|number| is_late(&self.items[**number])),
             );
             let what = format!(
-                "is {state} while {impaired:?} is impaired, as are {} of {}",
+                "is {state} while partitions {impaired:?} are impaired ({} of {} items on healthy \
+                 partitions are affected)",
                 late.len(),
                 healthy.len()
             );

@@ -100,7 +100,9 @@ fn handle(job: &Job<Note>, book: &Book) -> Transaction {
                 .transaction()
                 .wait_for_event(&name, wait, &results, result)
         }
-        Kind::Entry { .. } | Kind::Transfer { .. } => panic!("{kind:?} is in {}", job.queue()),
+        Kind::Entry { .. } | Kind::Transfer { .. } => {
+            panic!("unexpected {kind:?} in {}", job.queue())
+        }
     }
 }
 

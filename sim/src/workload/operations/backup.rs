@@ -25,7 +25,7 @@ pub(crate) async fn call(cx: &Cx, bytes_per_second: Option<u64>) {
                 }
             }
             if cx.stopping() {
-                return Err(Answer::NotDone("the work is over".into()));
+                return Err(Answer::NotDone("the workload is stopping".into()));
             }
         }
         let head = reader.finish().map_err(bad)?.head;

@@ -44,7 +44,7 @@ pub(crate) async fn call(cx: &Cx, queue: &str, plan: &ProducerPlan) -> Result<Op
     assert_eq!(
         producer.session(),
         session,
-        "the client's random name is not the one foretold"
+        "the producer session's random name differs from the predicted one"
     );
     Ok(Open {
         producer,

@@ -30,7 +30,7 @@ pub(crate) async fn call(cx: &Cx, name: &str, scrubs: bool) -> Result<(), Answer
         if bytes.is_some() {
             Answer::Done
         } else {
-            Answer::Unknown("it goes on".into())
+            Answer::Unknown("still in progress".into())
         }
     };
     cx.call(
