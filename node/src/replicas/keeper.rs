@@ -310,6 +310,12 @@ impl Keeper {
             if entry.nodes[0] == config.name
                 && (entry.cluster_id.is_empty() || planted(Bug::ShardFoundedTwice))
             {
+                // A node that is replaying the log of shard 0 sees old catalogues, in which a
+                // running shard has not been founded yet.
+                if !self.directory().is_confirmed_within(Duration::MAX) {
+                    self.directory().await_confirmed().await;
+                    continue;
+                }
                 return Some(TakenIn {
                     cluster_id: parts.random.id(),
                     node_id: FOUNDER,
