@@ -173,6 +173,9 @@ pub struct RelayRequest {
     /// Only asks which of these taken parcels of the command's outbox are pending.
     #[prost(uint64, repeated, tag = "4")]
     pub taken: ::prost::alloc::vec::Vec<u64>,
+    /// The sender cannot reach the target's leader, and asks the receiver to forward the command.
+    #[prost(bool, tag = "5")]
+    pub is_detour: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RelayResponse {
