@@ -37,7 +37,7 @@ use crate::interpose;
 use crate::probe::Points;
 use harness::{Outcome, Shape, Stage};
 
-/// What is practised.
+/// The scenario to run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Drill {
     /// A backup, the loss of all nodes, and a restore.
@@ -60,9 +60,9 @@ pub(crate) enum Drill {
     Compact,
     /// A drained node, while leaders die.
     Drain,
-    /// Other addresses for each node.
+    /// Every node restarts with new addresses.
     Relocate,
-    /// The next version, and back, and the next for good.
+    /// A rolling upgrade, a rollback, and a second upgrade that is finalized.
     Upgrade,
     /// Restarts of all nodes, one of them a year ahead.
     Clock,

@@ -188,14 +188,14 @@ fn audit(stage: &mut Stage) -> Outcome {
     settle(stage)?;
     for Tenant { name, books, .. } in stage.tenants.clone() {
         books.is_closed.set(true);
-        stage.operator_call("balance the books", move |client| {
+        stage.operator_call("verify the order counts", move |client| {
             let books = Rc::clone(&books);
             async move {
                 books
                     .balance(client.in_namespace(name))
                     .await?
                     .then_some(())
-                    .ok_or(Error::Closed("orders are open"))
+                    .ok_or(Error::Closed("some orders are not settled"))
             }
         })?;
     }
