@@ -144,8 +144,8 @@ pub use request::{REPLY_PARTITION, REPLY_TO};
 pub use schedules::{Cron, Schedule, Schedules};
 pub use select::{Filter, Selector, Start};
 pub use settings::{
-    Compression, DeliveryOrder, Forward, NewQueue, OnExhausted, OnFull, QueueSettings, Retain,
-    SubscriptionOptions, SubscriptionSettings,
+    Compression, DeliveryOrder, Forward, NewQueue, OnExhausted, OnFull, QueueSettings, QueueSpec,
+    Retain, SubscriptionOptions, SubscriptionSettings,
 };
 pub use subscriptions::Subscriptions;
 pub use tls::Tls;

@@ -34,6 +34,7 @@ macro_rules! reasons {
 }
 
 reasons! {
+    // generated: rust-reasons
     /// The node is not the leader; another node is, or an election is in progress.
     NotLeader = "NOT_LEADER",
     /// A majority of nodes is unreachable.
@@ -106,13 +107,13 @@ reasons! {
     UserExists = "USER_EXISTS",
     /// The change would leave the cluster without an administrator.
     LastAdmin = "LAST_ADMIN",
-    /// The server is overloaded.
+    /// A memory, rate or concurrency limit has been reached.
     Overloaded = "OVERLOADED",
     /// No such member.
     UnknownMember = "UNKNOWN_MEMBER",
     /// Removing the member would lose the quorum.
     QuorumAtRisk = "QUORUM_AT_RISK",
-    /// A member does not support the requested data format version, or has not confirmed that it
+    /// A member does not support the requested format version, or has not confirmed that it
     /// does.
     VersionNotRead = "VERSION_NOT_READ",
     /// The member is unreachable or not eligible for the operation.
@@ -123,7 +124,8 @@ reasons! {
     ClientTooOld = "CLIENT_TOO_OLD",
     /// The shard does not exist.
     UnknownShard = "UNKNOWN_SHARD",
-    /// A revocation is committed, but the shards in the detail `shards` have not confirmed it.
+    /// A revocation is committed, but the shards in the detail `shards` have not confirmed
+    /// it.
     ShardsLagging = "SHARDS_LAGGING",
     /// The node is shutting down.
     ShuttingDown = "SHUTTING_DOWN",
@@ -133,15 +135,18 @@ reasons! {
     InUse = "IN_USE",
     /// No such exchange.
     UnknownExchange = "UNKNOWN_EXCHANGE",
-    /// The queue is partitioned, and the operation needs one partition. See `Client::partition`.
+    /// The call needs one partition of a partitioned queue. Make it through
+    /// `client.partition(n)`.
     PartitionRequired = "PARTITION_REQUIRED",
-    /// The parts of a transaction belong to different partitions.
+    /// A transaction spans partitions, or has keys beside a partitioned lease without
+    /// `job.local()`.
     CrossPartition = "CROSS_PARTITION",
     /// The namespace has fewer partitions than the queue needs.
     TooFewPartitions = "TOO_FEW_PARTITIONS",
-    /// The request is committed, but another partition has not taken its messages or its definition
-    /// yet.
+    /// The request is committed, but has not reached another partition yet. Do not repeat
+    /// it.
     InTransit = "IN_TRANSIT",
+    // end generated
 }
 
 impl fmt::Display for Reason {

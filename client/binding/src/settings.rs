@@ -1,12 +1,13 @@
 //! The settings of queues and subscriptions. Absent fields take the server's default.
 
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use quorate_client as client;
 use serde::Deserialize;
+use serde_json::{Value, json};
 
-use crate::wire::{Big, Blob, Millis, duration, headers};
+use crate::wire::{Big, Blob, Millis, duration, headers, snake_case};
 
 /// Declares a deserializable mirror of a client enum.
 macro_rules! choices {
@@ -23,30 +24,27 @@ macro_rules! choices {
     };
 }
 
+// generated: binding choice
 choices!(DeliveryOrder: None, Key, Total);
 choices!(OnExhausted: Park, ParkKey, Block, Discard);
 choices!(OnFull: Reject, DropOldest);
 choices!(Compression: None, Lz4, Zstd);
+// end generated
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Queue {
+    // generated: binding-fields queue
     ttl_ms: Option<Millis>,
-    priorities: bool,
+    priorities: Option<bool>,
     max_length: Option<u64>,
     max_bytes: Option<u64>,
     on_full: Option<OnFull>,
-    retain: Retain,
-    routes: Vec<String>,
     trace_bytes: Option<u64>,
     compression: Option<Compression>,
-}
-
-impl Queue {
-    /// Takes the compression, which is not part of [`client::QueueSettings`].
-    pub(crate) fn take_compression(&mut self) -> Option<client::Compression> {
-        self.compression.take().map(Into::into)
-    }
+    // end generated
+    retain: Retain,
+    routes: Vec<String>,
 }
 
 #[derive(Default, Deserialize)]
@@ -59,46 +57,59 @@ struct Retain {
     latest_per_key: bool,
 }
 
-impl From<Queue> for client::QueueSettings {
-    fn from(queue: Queue) -> Self {
-        let Queue {
-            ttl_ms,
-            priorities,
-            max_length,
-            max_bytes,
-            on_full,
-            retain,
-            routes,
-            trace_bytes,
-            ..
-        } = queue;
-        let Retain {
-            until_done,
-            age_ms,
-            bytes,
-            count,
-            latest_per_key,
-        } = retain;
-        let retain = client::Retain {
-            until_done,
-            age: duration(age_ms),
-            bytes,
-            count,
-            latest_per_key,
-        };
-        let ttl = duration(ttl_ms);
-        let on_full = on_full.map(Into::into);
-        Self {
-            ttl,
-            priorities,
-            max_length,
-            max_bytes,
-            on_full,
-            retain,
-            routes,
-            trace_bytes,
-        }
+impl Queue {
+    /// Replaces the queue's own settings in `spec`.
+    pub(crate) fn apply_to(self, mut spec: client::QueueSpec) -> client::QueueSpec {
+        // generated: binding-in queue
+        spec.ttl = duration(self.ttl_ms);
+        spec.priorities = self.priorities;
+        spec.max_length = self.max_length;
+        spec.max_bytes = self.max_bytes;
+        spec.on_full = self.on_full.map(Into::into);
+        spec.trace_bytes = self.trace_bytes;
+        spec.compression = self.compression.map(Into::into);
+        // end generated
+        spec.routes = self.routes;
+        spec.retain(client::Retain {
+            until_done: self.retain.until_done,
+            age: duration(self.retain.age_ms),
+            bytes: self.retain.bytes,
+            count: self.retain.count,
+            latest_per_key: self.retain.latest_per_key,
+        })
     }
+
+    /// The JSON that parses to these settings.
+    pub(crate) fn json(spec: &client::QueueSpec) -> Value {
+        let retain = json!({
+            "until_done": spec.retain.until_done,
+            "age_ms": spec.retain.age.map(ms),
+            "bytes": spec.retain.bytes,
+            "count": spec.retain.count,
+            "latest_per_key": spec.retain.latest_per_key,
+        });
+        let mut all = json!({ "retain": retain, "routes": spec.routes });
+        // generated: binding-out queue
+        all["ttl_ms"] = spec.ttl.map(ms).into();
+        all["priorities"] = spec.priorities.unwrap_or_default().into();
+        all["max_length"] = spec.max_length.into();
+        all["max_bytes"] = spec.max_bytes.into();
+        all["on_full"] = spec.on_full.map(snake_case).into();
+        all["trace_bytes"] = spec.trace_bytes.into();
+        if let Some(value) = spec.compression.filter(is_not_default).map(snake_case) {
+            all["compression"] = value.into();
+        }
+        // end generated
+        all
+    }
+}
+
+fn is_not_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value != T::default()
+}
+
+pub(crate) fn ms(time: Duration) -> u64 {
+    time.as_millis() as u64
 }
 
 #[derive(Default, Deserialize)]

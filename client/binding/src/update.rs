@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_client::{
-    Client, Compression, Error, QueueDetails, QueueSettings, Reason, Refusal, SubscriptionOptions,
-    SubscriptionSettings, Subscriptions,
+    Client, Error, QueueSpec, Reason, Refusal, SubscriptionOptions, SubscriptionSettings,
+    Subscriptions,
 };
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
-use crate::settings::{Queue, Subscription};
+use crate::settings::{Queue, Subscription, ms};
 use crate::wire::{Blob, parse, snake_case};
 
 pub(crate) type Changes = Map<String, Value>;
@@ -34,32 +34,17 @@ pub(crate) async fn queue(client: &Client, name: &str, changes: &Changes) -> Res
     let wanted = changes
         .remove("partitions")
         .map(|count| count.as_u64().unwrap_or(0));
-    loop {
-        let QueueDetails {
-            queue: current,
-            partitions,
-            ..
-        } = client.queues().details(name).await?;
-        if wanted.is_some_and(|wanted| wanted.max(1) != u64::from(partitions.max(1))) {
-            return Err(Error::Config(
-                "an update cannot change the partitions; use repartition".into(),
-            ));
+    let change = |current: QueueSpec| {
+        let mut new = merged::<Queue>(Queue::json(&current), changes)?.apply_to(current);
+        if let Some(wanted) = wanted {
+            new.partitions = wanted.try_into().unwrap_or(u32::MAX);
         }
-        let mut new = merged::<Queue>(queue_json(&current.settings), changes)?;
-        let compression = new.take_compression().unwrap_or_default();
-        let mut new = QueueSettings::from(new);
         if new.max_length.or(new.max_bytes).is_none() && !changes.contains_key("on_full") {
             new.on_full = None;
         }
-        match client.queues().update(name, &new, current.revision).await {
-            Err(error) if error.reason() == Some(&Reason::RevisionChanged) => continue,
-            done => done?,
-        };
-        if changes.contains_key("compression") {
-            client.queues().set_compression(name, compression).await?;
-        }
-        return Ok(());
-    }
+        Ok(new)
+    };
+    client.queues().modify(name, change).await.map(drop)
 }
 
 pub(crate) async fn subscription(
@@ -160,31 +145,6 @@ pub(crate) async fn options_on_create(
     }))
 }
 
-/// Applies the compression of a create call. Fails if the queue already has a different,
-/// non-default one.
-pub(crate) async fn compression_on_create(
-    client: &Client,
-    name: &str,
-    wanted: Compression,
-) -> Result<(), Error> {
-    if [Compression::default(), wanted].contains(&client.queues().details(name).await?.compression)
-    {
-        return client
-            .queues()
-            .set_compression(name, wanted)
-            .await
-            .map(drop);
-    }
-    Err(Error::Refused(Refusal {
-        reason: Reason::QueueExists,
-        message: format!("queue {name:?} already exists with different settings (compression)"),
-        action: "update it instead".into(),
-        retry: false,
-        details: [("queue", name)].into_iter().collect(),
-        unmet: None,
-    }))
-}
-
 /// The settings of a queue, and of one of its subscriptions if that exists.
 pub(crate) async fn current_settings(
     client: &Client,
@@ -194,12 +154,9 @@ pub(crate) async fn current_settings(
 ) -> Result<Value, Error> {
     let subs = client.subscriptions(queue);
     let details = client.queues().details(queue).await?;
-    let mut own = queue_json(&details.queue.settings);
+    let mut own = Queue::json(&details.spec);
     if details.partitions > 0 {
         own["partitions"] = details.partitions.into();
-    }
-    if details.compression != Compression::default() {
-        own["compression"] = snake_case(details.compression).into();
     }
     let sub = subs.list().await?.into_iter().find(|sub| sub.name == name);
     let options = subs.options().await?.remove(name).unwrap_or_default();
@@ -221,39 +178,6 @@ fn merged<T: DeserializeOwned>(current: Value, changes: &Changes) -> Result<T, E
     all.extend(changes.clone());
     all.retain(|_, value| !value.is_null());
     parse(&Value::Object(all).to_string())
-}
-
-fn ms(time: Duration) -> u64 {
-    time.as_millis() as u64
-}
-
-fn queue_json(settings: &QueueSettings) -> Value {
-    let QueueSettings {
-        ttl,
-        priorities,
-        max_length,
-        max_bytes,
-        on_full,
-        retain,
-        routes,
-        trace_bytes,
-    } = settings;
-    json!({
-        "ttl_ms": ttl.map(ms),
-        "priorities": priorities,
-        "max_length": max_length,
-        "max_bytes": max_bytes,
-        "on_full": on_full.map(snake_case),
-        "retain": {
-            "until_done": retain.until_done,
-            "age_ms": retain.age.map(ms),
-            "bytes": retain.bytes,
-            "count": retain.count,
-            "latest_per_key": retain.latest_per_key,
-        },
-        "routes": routes,
-        "trace_bytes": trace_bytes,
-    })
 }
 
 fn subscription_json(

@@ -6,7 +6,7 @@ use quorate_proto::v1;
 use quorate_terms::partitions::PARTITIONS_MAX;
 
 use crate::error::Error;
-use crate::settings::{Compression, QueueSettings, SubscriptionSettings};
+use crate::settings::{Compression, QueueSettings, QueueSpec, SubscriptionSettings};
 
 /// A queue and its settings.
 ///
@@ -52,6 +52,8 @@ pub struct QueueDetails {
     pub is_topic: bool,
     /// How its new batches are stored.
     pub compression: Compression,
+    /// All of its settings.
+    pub spec: QueueSpec,
 }
 
 /// Extended statistics of a subscription. See [`crate::Queues::stat_details`].
@@ -191,9 +193,15 @@ impl QueueDetails {
     pub(crate) fn from_wire(wire: v1::Queue, applied_index: u64) -> Self {
         let partitions = wire.partitions.min(PARTITIONS_MAX);
         let is_topic = wire.is_topic;
+        let spec = QueueSpec::from_wire(wire.settings.clone().unwrap_or_default());
+        let queue = QueueInfo::from_wire(wire, applied_index);
+        let subscription = queue.default_subscription.clone().unwrap_or_default();
         Self {
-            compression: Compression::of(wire.settings.as_ref()),
-            queue: QueueInfo::from_wire(wire, applied_index),
+            compression: spec.compression.unwrap_or_default(),
+            spec: spec
+                .partitions(partitions)
+                .default_subscription(subscription),
+            queue,
             partitions,
             unavailable: Vec::new(),
             is_topic,

@@ -2,6 +2,7 @@
 
 mod kafka;
 mod partitions;
+mod spec;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -18,7 +19,7 @@ use crate::error::{Error, Reason};
 use crate::partitioned::{change_all, each, found_in_any};
 use crate::reader::Reader;
 use crate::select::{Selector, Start};
-use crate::settings::{Compression, NewQueue, QueueSettings};
+use crate::settings::{Compression, NewQueue, QueueSettings, QueueSpec};
 
 /// Options for [`Queues::peek`].
 ///
@@ -127,8 +128,7 @@ impl Queues {
         name: &str,
         new: impl Into<NewQueue>,
     ) -> Result<CreatedQueue, Error> {
-        let request = create_request(&self.calls, name, &new.into())?;
-        CreatedQueue::from_wire(self.calls.change(request).await?)
+        self.send_create(name, &new.into().into()).await
     }
 
     /// Lists all queues with their statistics, sorted by name.
@@ -262,40 +262,11 @@ impl Queues {
         name: &str,
         compression: Compression,
     ) -> Result<bool, Error> {
-        loop {
-            let namespace = self.calls.namespace();
-            let name = name.to_owned();
-            let show = v1::ShowQueueRequest {
-                namespace: namespace.clone(),
-                name: name.clone(),
-                ..Default::default()
-            };
-            let v1::Queue {
-                settings, revision, ..
-            } = self.calls.read(show).await?.queue.unwrap_or_default();
-            if Compression::of(settings.as_ref()) == compression {
-                return Ok(false);
-            }
-            let mut settings = settings.unwrap_or_default();
-            settings.set_compression(compression.to_wire());
-            let update = v1::UpdateQueueRequest {
-                namespace,
-                name,
-                settings: Some(settings),
-                revision,
-            };
-            match self.calls.change(update).await {
-                Ok(updated) if updated.revision > revision => return Ok(true),
-                // An older server ignores the field.
-                Ok(_) => {
-                    return Err(Error::Protocol(
-                        "this server has no compression; upgrade it".into(),
-                    ));
-                }
-                Err(error) if error.reason() == Some(&Reason::RevisionChanged) => {}
-                Err(error) => return Err(error),
-            }
+        if self.definition(name).await?.compression == compression {
+            return Ok(false);
         }
+        let change = |spec: QueueSpec| Ok(spec.compression(compression));
+        self.modify(name, change).await
     }
 
     /// Removes all messages that are not currently leased from every subscription.
@@ -497,13 +468,17 @@ impl Queues {
 pub(crate) fn create_request(
     calls: &Caller,
     name: &str,
-    new: &NewQueue,
+    spec: &QueueSpec,
 ) -> Result<v1::CreateQueueRequest, Error> {
     Ok(v1::CreateQueueRequest {
         namespace: calls.namespace(),
         name: name.to_owned(),
-        default_subscription: Some(new.default_subscription.to_wire()?),
-        settings: Some(new.settings.to_wire()?),
-        partitions: 0,
+        default_subscription: Some(spec.default_subscription.to_wire()?),
+        settings: Some(spec.to_wire()?),
+        partitions: if spec.partitions > 1 {
+            spec.partitions
+        } else {
+            0
+        },
     })
 }

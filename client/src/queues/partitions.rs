@@ -5,14 +5,14 @@ use quorate_proto::unary::Unary;
 use quorate_proto::v1;
 use tokio::time::Instant;
 
-use super::{Queues, create_request};
+use super::Queues;
 use crate::answers::{CreatedQueue, QueueDetails, QueueStat, StatDetails};
 use crate::backoff::Backoff;
 use crate::calls::Caller;
 use crate::error::{Error, Reason, Refusal};
 use crate::namespaces::Namespaces;
 use crate::partitioned::{count, each, read_all, retry_until_defined};
-use crate::settings::{NewQueue, QueueSettings, SubscriptionSettings};
+use crate::settings::{QueueSettings, QueueSpec, SubscriptionSettings};
 
 impl Queues {
     /// Creates a queue with 2 to 1024 partitions; 0 or 1 creates a plain one. If the namespace has
@@ -42,29 +42,9 @@ impl Queues {
         subscription: SubscriptionSettings,
         settings: QueueSettings,
     ) -> Result<CreatedQueue, Error> {
-        let new = NewQueue {
-            settings,
-            default_subscription: subscription,
-        };
-        if partitions <= 1 {
-            return self.create(name, new).await;
-        }
-        let request = v1::CreateQueueRequest {
-            partitions,
-            ..create_request(&self.calls, name, &new)?
-        };
-        let created = self.with_partitions(request, partitions, shards).await?;
-        if created
-            .queue
-            .as_ref()
-            .is_some_and(|queue| queue.partitions == 0)
-        {
-            let problem = format!(
-                "this server has no partitioned queues, so {name:?} is a plain one; upgrade it"
-            );
-            return Err(Error::Protocol(problem));
-        }
-        CreatedQueue::from_wire(created)
+        let spec = QueueSpec::from(settings).default_subscription(subscription);
+        self.send_create(name, &spec.partitions(partitions).shards(shards))
+            .await
     }
 
     /// Raises the number of a queue's partitions, also from none. Most keys then belong to another
@@ -107,7 +87,7 @@ impl Queues {
     }
 
     /// Sends a write, and adds partitions to the namespace if it has too few.
-    async fn with_partitions<Q: Unary + Clone>(
+    pub(super) async fn with_partitions<Q: Unary + Clone>(
         &self,
         request: Q,
         partitions: u32,

@@ -5,10 +5,11 @@ use std::time::Duration;
 use quorate_proto::v1;
 
 use super::given::{at_least_one, millis, nonzero, nonzero_duration};
+use super::spec::QueueSpec;
 use super::subscription::{OnFull, SubscriptionSettings};
 use crate::error::Error;
 
-/// Queue settings. Unset fields use the defaults.
+/// Queue settings. Unset fields use the defaults. [`QueueSpec`] also has the newer ones.
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -49,37 +50,6 @@ pub struct QueueSettings {
     /// Size limit of the message history for [`crate::Queues::trace`], 64 KiB to 1 GiB. The oldest
     /// events are dropped first. Default: tracing is disabled.
     pub trace_bytes: Option<u64>,
-}
-
-/// How a queue's batches are stored and replicated. See [`crate::Queues::set_compression`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Compression {
-    /// Uncompressed.
-    None,
-    /// With LZ4, which is fast.
-    #[default]
-    Lz4,
-    /// With Zstandard, which is smaller and takes more CPU time.
-    Zstd,
-}
-
-impl Compression {
-    pub(crate) fn to_wire(self) -> v1::Compression {
-        match self {
-            Self::None => v1::Compression::None,
-            Self::Lz4 => v1::Compression::Lz4,
-            Self::Zstd => v1::Compression::Zstd,
-        }
-    }
-
-    pub(crate) fn of(settings: Option<&v1::QueueSettings>) -> Self {
-        match settings.map(v1::QueueSettings::compression) {
-            Some(v1::Compression::None) => Self::None,
-            Some(v1::Compression::Zstd) => Self::Zstd,
-            _ => Self::Lz4,
-        }
-    }
 }
 
 /// Settings for a new queue and its `default` subscription. Converts from [`QueueSettings`] or
@@ -212,7 +182,7 @@ impl Retain {
         })
     }
 
-    fn from_wire(wire: v1::Retain) -> Self {
+    pub(super) fn from_wire(wire: v1::Retain) -> Self {
         Self {
             until_done: wire.until_done,
             age: nonzero_duration(wire.for_ms),
@@ -225,30 +195,11 @@ impl Retain {
 
 impl QueueSettings {
     pub(crate) fn to_wire(&self) -> Result<v1::QueueSettings, Error> {
-        Ok(v1::QueueSettings {
-            ttl_ms: millis("ttl", self.ttl)?,
-            priorities: self.priorities,
-            max_length: at_least_one("max_length", self.max_length)?,
-            max_bytes: at_least_one("max_bytes", self.max_bytes)?,
-            on_full: self.on_full.map_or(0, OnFull::to_wire),
-            retain: Some(self.retain.encode()?),
-            routes: self.routes.clone(),
-            trace_bytes: at_least_one("trace_bytes", self.trace_bytes)?,
-            compression: v1::Compression::Unspecified.into(),
-        })
+        QueueSpec::from(self.clone()).to_wire()
     }
 
     pub(crate) fn from_wire(wire: v1::QueueSettings) -> Self {
-        Self {
-            ttl: nonzero_duration(wire.ttl_ms),
-            priorities: wire.priorities,
-            max_length: nonzero(wire.max_length),
-            max_bytes: nonzero(wire.max_bytes),
-            on_full: nonzero(wire.on_full).map(OnFull::from_wire),
-            retain: wire.retain.map_or_else(Retain::default, Retain::from_wire),
-            routes: wire.routes,
-            trace_bytes: nonzero(wire.trace_bytes),
-        }
+        QueueSpec::from_wire(wire).into()
     }
 }
 
@@ -274,7 +225,7 @@ mod tests {
             retain: Some(retain),
             routes: vec!["orders.>".into()],
             trace_bytes: 8,
-            compression: 0,
+            ..Default::default()
         };
         assert_eq!(
             QueueSettings::from_wire(wire.clone())

@@ -10,7 +10,7 @@ use crate::calls::Caller;
 use crate::error::Error;
 use crate::partitioned::read_all;
 use crate::queues::create_request;
-use crate::settings::NewQueue;
+use crate::settings::{NewQueue, QueueSpec};
 
 pub use types::{
     Binding, DeadLetter, DeclaredQueue, Exchange, ExchangeKind, QueueOptions, ReadyLimit,
@@ -50,7 +50,25 @@ impl Topology {
         new: impl Into<NewQueue>,
         options: QueueOptions,
     ) -> Result<(), Error> {
-        let queue = Some(create_request(&self.calls, name, &new.into())?);
+        self.declare_queue_from(name, &new.into().into(), options)
+            .await
+    }
+
+    /// [`Self::declare_queue`] with all settings of a queue, which must not have partitions.
+    ///
+    /// # Errors
+    /// Same as [`Self::declare_queue`]; [`Error::Config`] if it has partitions.
+    pub async fn declare_queue_from(
+        &self,
+        name: &str,
+        spec: &QueueSpec,
+        options: QueueOptions,
+    ) -> Result<(), Error> {
+        if spec.partitions > 1 {
+            let problem = "create a partitioned queue first, and then replace its options";
+            return Err(Error::Config(problem.into()));
+        }
+        let queue = Some(create_request(&self.calls, name, spec)?);
         let request = v1::DeclareQueueRequest {
             queue,
             options: Some(options.into_wire()?),
@@ -64,7 +82,7 @@ impl Topology {
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_QUEUE` or `INVALID`.
     pub async fn replace_options(&self, name: &str, options: QueueOptions) -> Result<(), Error> {
-        let queue = Some(create_request(&self.calls, name, &NewQueue::default())?);
+        let queue = Some(create_request(&self.calls, name, &QueueSpec::new())?);
         let request = v1::DeclareQueueRequest {
             queue,
             options: Some(options.into_wire()?),

@@ -95,6 +95,8 @@ export class ProtocolError extends QuorateError {
   static override readonly reason = 'PROTOCOL';
   declare readonly reason: 'PROTOCOL';
 }
+
+// generated: typescript-reasons
 /** The node is not the leader; another node is, or an election is in progress. */
 export class NotLeaderError extends QuorateError {
   static override readonly reason = 'NOT_LEADER';
@@ -119,16 +121,6 @@ export class NamespaceExistsError extends QuorateError {
 export class NamespaceInUseError extends QuorateError {
   static override readonly reason = 'NAMESPACE_IN_USE';
   declare readonly reason: 'NAMESPACE_IN_USE';
-}
-/** No such exchange. */
-export class UnknownExchangeError extends QuorateError {
-  static override readonly reason = 'UNKNOWN_EXCHANGE';
-  declare readonly reason: 'UNKNOWN_EXCHANGE';
-}
-/** Consumers, messages, bindings or exchanges prevent a deletion or exclusive use. */
-export class InUseError extends QuorateError {
-  static override readonly reason = 'IN_USE';
-  declare readonly reason: 'IN_USE';
 }
 /** A namespace quota has been reached. */
 export class QuotaReachedError extends QuorateError {
@@ -280,7 +272,7 @@ export class LastAdminError extends QuorateError {
   static override readonly reason = 'LAST_ADMIN';
   declare readonly reason: 'LAST_ADMIN';
 }
-/** The server is overloaded, or a producer's buffer is full. */
+/** A memory, rate or concurrency limit has been reached. */
 export class OverloadedError extends QuorateError {
   static override readonly reason = 'OVERLOADED';
   declare readonly reason: 'OVERLOADED';
@@ -295,7 +287,7 @@ export class QuorumAtRiskError extends QuorateError {
   static override readonly reason = 'QUORUM_AT_RISK';
   declare readonly reason: 'QUORUM_AT_RISK';
 }
-/** A member does not support the requested data format version, or has not confirmed that it does. */
+/** A member does not support the requested format version, or has not confirmed that it does. */
 export class VersionNotReadError extends QuorateError {
   static override readonly reason = 'VERSION_NOT_READ';
   declare readonly reason: 'VERSION_NOT_READ';
@@ -320,10 +312,30 @@ export class UnknownShardError extends QuorateError {
   static override readonly reason = 'UNKNOWN_SHARD';
   declare readonly reason: 'UNKNOWN_SHARD';
 }
-/** A revocation is committed, but some shards have not confirmed it. */
+/** A revocation is committed, but the shards in the detail `shards` have not confirmed it. */
 export class ShardsLaggingError extends QuorateError {
   static override readonly reason = 'SHARDS_LAGGING';
   declare readonly reason: 'SHARDS_LAGGING';
+}
+/** The node is shutting down. */
+export class ShuttingDownError extends QuorateError {
+  static override readonly reason = 'SHUTTING_DOWN';
+  declare readonly reason: 'SHUTTING_DOWN';
+}
+/** An internal server error; see the node's log. */
+export class InternalError extends QuorateError {
+  static override readonly reason = 'INTERNAL';
+  declare readonly reason: 'INTERNAL';
+}
+/** Consumers, messages, bindings or exchanges prevent a deletion or exclusive use. */
+export class InUseError extends QuorateError {
+  static override readonly reason = 'IN_USE';
+  declare readonly reason: 'IN_USE';
+}
+/** No such exchange. */
+export class UnknownExchangeError extends QuorateError {
+  static override readonly reason = 'UNKNOWN_EXCHANGE';
+  declare readonly reason: 'UNKNOWN_EXCHANGE';
 }
 /** The call needs one partition of a partitioned queue. Make it through `client.partition(n)`. */
 export class PartitionRequiredError extends QuorateError {
@@ -340,20 +352,12 @@ export class TooFewPartitionsError extends QuorateError {
   static override readonly reason = 'TOO_FEW_PARTITIONS';
   declare readonly reason: 'TOO_FEW_PARTITIONS';
 }
-/** The request is committed, but has not reached another partition yet. */
+/** The request is committed, but has not reached another partition yet. Do not repeat it. */
 export class InTransitError extends QuorateError {
   static override readonly reason = 'IN_TRANSIT';
   declare readonly reason: 'IN_TRANSIT';
 }
+// end generated
+
 // Code that handles `OutcomeUnknownError` must catch it too. The literal reasons rule out `extends`.
 Object.setPrototypeOf(InTransitError.prototype, OutcomeUnknownError.prototype);
-/** The node is shutting down. */
-export class ShuttingDownError extends QuorateError {
-  static override readonly reason = 'SHUTTING_DOWN';
-  declare readonly reason: 'SHUTTING_DOWN';
-}
-/** An internal server error; see the node's log. */
-export class InternalError extends QuorateError {
-  static override readonly reason = 'INTERNAL';
-  declare readonly reason: 'INTERNAL';
-}

@@ -6,22 +6,32 @@ import type { CallOptions } from './waiting';
 
 /** Durations are in milliseconds. */
 export interface QueueSettings {
-  /** The time to live of messages that have none of their own. */
+  // generated: typescript queue
+  /**
+   * The time to live of new messages that have none of their own, counted from when they become due.
+   * Default: no expiry.
+   */
   ttl?: number;
+  /** Enables message priorities. Requires unordered subscriptions. */
   priorities?: boolean;
-  /** The most unfinished messages in any one subscription. */
+  /** The maximum backlog of any one subscription, in messages. Default: no limit. */
   maxLength?: number;
+  /** The maximum backlog of any one subscription, in bytes. Default: no limit. */
   maxBytes?: number;
-  /** What happens at `maxLength` or `maxBytes`. Default `reject`. */
+  /** The overflow policy. Requires `maxLength` or `maxBytes`. Default: reject. */
   onFull?: 'reject' | 'drop_oldest';
+  /** The size of the history that is kept for tracing messages, 64 KiB to 1 GiB. Default: no tracing. */
+  traceBytes?: number;
+  /**
+   * How new batches of 4 KiB or more are stored and replicated. Limits count uncompressed bytes.
+   * Default: lz4.
+   */
+  compression?: 'none' | 'lz4' | 'zstd';
+  // end generated
   /** Default: keep a message until every subscription is done with it. */
   retain?: Retain;
   /** Subject patterns for `Transaction.route`, such as `orders.>`. */
   routes?: readonly string[];
-  /** Enables message traces, with this much history. */
-  traceBytes?: number;
-  /** How batches are stored and replicated. Default `lz4`. */
-  compression?: 'none' | 'lz4' | 'zstd';
   /** The settings of the `default` subscription. */
   subscription?: SubscriptionSettings;
   /** 2 to 1024. Only `Queue.repartition` changes it. */
@@ -44,42 +54,50 @@ export interface Retain {
 
 /** Durations are in milliseconds. */
 export interface SubscriptionSettings {
-  /** Default `none`. */
+  // generated: typescript subscription
+  /** The delivery order. Fixed when the subscription is created. Default: none. */
   order?: 'none' | 'key' | 'total';
-  /** Default: 30 seconds. */
+  /** The length of a lease. Default: 30 seconds. */
   lease?: number;
-  /** The delay of a retry, which doubles with each failure. Default: 1 to 60 seconds. */
-  backoff?: readonly [first: number, longest: number];
-  /** The largest random reduction of a backoff. Default 20. */
+  /** The largest random reduction of a backoff. Default: 20. */
   jitterPercent?: number;
-  /** Default: unlimited. */
+  /** A message that has failed this often is exhausted. Default: no limit. */
   maxAttempts?: number;
-  /** What happens after `maxAttempts`. Default `park`. */
+  /** What happens to an exhausted message. Requires `maxAttempts`. Default: park. */
   onExhausted?: 'park' | 'park_key' | 'block' | 'discard';
-  /** A message is also exhausted after so many consumers in a row died holding it. Default 5. */
+  /** A message is also exhausted if this many consumers in a row died holding it. Default: 5. */
   maxDeaths?: number;
-  /** The most leased messages per key, in order `key`. Default 1. */
+  /** With order by key, how many messages of one key may be leased at once. Default: 1. */
   perKeyInflight?: number;
   /** Acknowledges messages before sending them: at-most-once delivery. */
   autoAck?: boolean;
-  /** The most unfinished messages. */
+  /** The maximum backlog, in messages. Default: no limit. */
   maxLag?: number;
-  /** What happens at `maxLag`. Default `reject`. */
+  /** The overflow policy. Requires `maxLag`. Default: reject. */
   onLag?: 'reject' | 'drop_oldest';
+  /** How long a finished message with an id keeps its status and result. Default: not at all. */
+  keepStatus?: number;
+  /** The most deliveries per `ratePeriod`, across all consumers. Default: no limit. */
+  rate?: number;
+  /** An update that gives `rate` without it restores the default. Default: 1 second. */
+  ratePeriod?: number;
+  /**
+   * The most deliveries at once after an idle time. An update that gives `rate` without it restores the
+   * default. Default: those of 100 ms, and at least 1.
+   */
+  burst?: number;
+  /** The most messages that are leased at the same time, across all consumers. Default: no limit. */
+  maxConcurrency?: number;
+  /**
+   * The name of a header, such as a tenant. `rate` and `maxConcurrency` then apply to each of its
+   * values.
+   */
+  limitPer?: string;
+  // end generated
+  /** The delay of a retry, which doubles with each failure. Default: 1 to 60 seconds. */
+  backoff?: readonly [first: number, longest: number];
   filter?: Filter;
   forward?: Forward;
-  /** How long the status and result of a finished message with an id are kept. Default: not at all. */
-  keepStatus?: number;
-  /** The most deliveries per `ratePeriod`, across all consumers and workers. */
-  rate?: number;
-  /** Default: one second, also in an update that gives `rate` without it. */
-  ratePeriod?: number;
-  /** The most deliveries at once after an idle time. Default: those of 100 ms, and at least one. */
-  burst?: number;
-  /** The most leased messages, across all consumers and workers. */
-  maxConcurrency?: number;
-  /** The name of a header. `rate` and `maxConcurrency` then apply to each of its values. */
-  limitPer?: string;
 }
 
 /** The settings to change. `null` restores the default. `retain`, `filter` and `forward` change as a whole. */
@@ -108,7 +126,6 @@ export interface Forward {
 export type Start = 'earliest' | 'latest' | bigint | Date;
 
 const { boolean, count, millis, oneOf, shape, string, u32 } = check;
-const onFull = oneOf('reject', 'drop_oldest');
 
 /** @internal */
 export function start(value: unknown, name: string): unknown {
@@ -119,9 +136,9 @@ export function start(value: unknown, name: string): unknown {
 }
 
 const subscriptionChecks: Record<keyof SubscriptionSettings, check.Check> = {
+  // generated: typescript-checks subscription
   order: oneOf('none', 'key', 'total'),
   lease: millis,
-  backoff: check.millisPair,
   jitterPercent: check.integer(0, 100),
   maxAttempts: u32,
   onExhausted: oneOf('park', 'park_key', 'block', 'discard'),
@@ -129,15 +146,17 @@ const subscriptionChecks: Record<keyof SubscriptionSettings, check.Check> = {
   perKeyInflight: u32,
   autoAck: boolean,
   maxLag: count,
-  onLag: onFull,
-  filter: shape<Filter>({ subject: string, headers: check.headers }),
-  forward: shape<Forward>({ exhausted: string, parked: string, expired: string, dropped: string }),
+  onLag: oneOf('reject', 'drop_oldest'),
   keepStatus: millis,
   rate: u32,
   ratePeriod: millis,
   burst: u32,
   maxConcurrency: u32,
   limitPer: string,
+  // end generated
+  backoff: check.millisPair,
+  filter: shape<Filter>({ subject: string, headers: check.headers }),
+  forward: shape<Forward>({ exhausted: string, parked: string, expired: string, dropped: string }),
 };
 
 /** @internal */
@@ -155,15 +174,17 @@ function changesWith(others: Record<string, check.Check>): check.Check<Record<st
 export const subscriptionChanges = changesWith({ signal: check.signal });
 
 const queueChecks = {
+  // generated: typescript-checks queue
   ttl: millis,
   priorities: boolean,
   maxLength: count,
   maxBytes: count,
-  onFull,
-  retain: shape<Retain>({ untilDone: boolean, age: millis, bytes: count, count, latestPerKey: boolean }),
-  routes: check.strings,
+  onFull: oneOf('reject', 'drop_oldest'),
   traceBytes: count,
   compression: oneOf('none', 'lz4', 'zstd'),
+  // end generated
+  retain: shape<Retain>({ untilDone: boolean, age: millis, bytes: count, count, latestPerKey: boolean }),
+  routes: check.strings,
   partitions: check.partitions,
 };
 

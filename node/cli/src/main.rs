@@ -16,6 +16,7 @@ mod bench;
 mod build_info;
 #[cfg(feature = "node")]
 mod chaos;
+mod choices;
 mod clock;
 mod cluster;
 mod completions;

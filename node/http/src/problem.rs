@@ -230,57 +230,61 @@ impl IntoResponse for Problem {
 
 fn status(reason: Reason) -> StatusCode {
     match reason {
-        Reason::InTransit => StatusCode::ACCEPTED,
-        Reason::Invalid
-        | Reason::OutOfRange
-        | Reason::PartitionRequired
-        | Reason::CrossPartition => StatusCode::BAD_REQUEST,
+        // generated: http-statuses
+        Reason::NotLeader => StatusCode::SERVICE_UNAVAILABLE,
+        Reason::NoQuorum => StatusCode::SERVICE_UNAVAILABLE,
+        Reason::Unknown => StatusCode::GATEWAY_TIMEOUT,
+        Reason::UnknownNamespace => StatusCode::NOT_FOUND,
+        Reason::NamespaceExists => StatusCode::CONFLICT,
+        Reason::NamespaceInUse => StatusCode::CONFLICT,
+        Reason::QuotaReached => StatusCode::CONFLICT,
+        Reason::UnknownQueue => StatusCode::NOT_FOUND,
+        Reason::UnknownSubscription => StatusCode::NOT_FOUND,
+        Reason::QueueExists => StatusCode::CONFLICT,
+        Reason::SubscriptionExists => StatusCode::CONFLICT,
+        Reason::RevisionChanged => StatusCode::PRECONDITION_FAILED,
+        Reason::LastSubscription => StatusCode::CONFLICT,
+        Reason::OutOfRange => StatusCode::BAD_REQUEST,
+        Reason::QueueFull => StatusCode::CONFLICT,
+        Reason::Unroutable => StatusCode::NOT_FOUND,
+        Reason::PreconditionFailed => StatusCode::PRECONDITION_FAILED,
+        Reason::UnknownMessage => StatusCode::NOT_FOUND,
+        Reason::NotDelayed => StatusCode::CONFLICT,
+        Reason::Invalid => StatusCode::BAD_REQUEST,
+        Reason::LimitReached => StatusCode::CONFLICT,
+        Reason::UnknownProducer => StatusCode::NOT_FOUND,
+        Reason::ProducerFenced => StatusCode::CONFLICT,
+        Reason::SequenceGap => StatusCode::CONFLICT,
+        Reason::ReceiptForgotten => StatusCode::CONFLICT,
+        Reason::UnknownConsumer => StatusCode::NOT_FOUND,
+        Reason::ConsumerFenced => StatusCode::CONFLICT,
+        Reason::StaleLease => StatusCode::CONFLICT,
+        Reason::NeverLeased => StatusCode::CONFLICT,
+        Reason::NoSpace => StatusCode::INSUFFICIENT_STORAGE,
         Reason::Unauthenticated => StatusCode::UNAUTHORIZED,
         Reason::PermissionDenied => StatusCode::FORBIDDEN,
-        Reason::UnknownNamespace
-        | Reason::UnknownQueue
-        | Reason::UnknownSubscription
-        | Reason::UnknownExchange
-        | Reason::UnknownMessage
-        | Reason::UnknownKey
-        | Reason::UnknownProducer
-        | Reason::UnknownConsumer
-        | Reason::UnknownMember
-        | Reason::UnknownUser
-        | Reason::UnknownShard
-        | Reason::Unroutable => StatusCode::NOT_FOUND,
-        Reason::QueueExists
-        | Reason::SubscriptionExists
-        | Reason::UserExists
-        | Reason::NamespaceExists
-        | Reason::NamespaceInUse
-        | Reason::InUse
-        | Reason::LastSubscription
-        | Reason::LastAdmin
-        | Reason::NotDelayed
-        | Reason::QueueFull
-        | Reason::LimitReached
-        | Reason::QuotaReached
-        | Reason::ProducerFenced
-        | Reason::ConsumerFenced
-        | Reason::SequenceGap
-        | Reason::ReceiptForgotten
-        | Reason::StaleLease
-        | Reason::NeverLeased
-        | Reason::QuorumAtRisk
-        | Reason::VersionNotRead
-        | Reason::WrongShard
-        | Reason::ClientTooOld
-        | Reason::TooFewPartitions
-        | Reason::MemberUnfit => StatusCode::CONFLICT,
-        Reason::RevisionChanged | Reason::PreconditionFailed => StatusCode::PRECONDITION_FAILED,
+        Reason::AccessChanged => StatusCode::SERVICE_UNAVAILABLE,
+        Reason::UnknownUser => StatusCode::NOT_FOUND,
+        Reason::UserExists => StatusCode::CONFLICT,
+        Reason::LastAdmin => StatusCode::CONFLICT,
         Reason::Overloaded => StatusCode::TOO_MANY_REQUESTS,
+        Reason::UnknownMember => StatusCode::NOT_FOUND,
+        Reason::QuorumAtRisk => StatusCode::CONFLICT,
+        Reason::VersionNotRead => StatusCode::CONFLICT,
+        Reason::MemberUnfit => StatusCode::CONFLICT,
+        Reason::WrongShard => StatusCode::CONFLICT,
+        Reason::ClientTooOld => StatusCode::CONFLICT,
+        Reason::UnknownShard => StatusCode::NOT_FOUND,
+        Reason::ShardsLagging => StatusCode::GATEWAY_TIMEOUT,
+        Reason::ShuttingDown => StatusCode::SERVICE_UNAVAILABLE,
         Reason::Internal => StatusCode::INTERNAL_SERVER_ERROR,
-        // Nothing happened, so any request may be sent again.
-        Reason::NotLeader | Reason::NoQuorum | Reason::ShuttingDown | Reason::AccessChanged => {
-            StatusCode::SERVICE_UNAVAILABLE
-        }
-        Reason::Unknown | Reason::ShardsLagging => StatusCode::GATEWAY_TIMEOUT,
-        Reason::NoSpace => StatusCode::INSUFFICIENT_STORAGE,
+        Reason::InUse => StatusCode::CONFLICT,
+        Reason::UnknownExchange => StatusCode::NOT_FOUND,
+        Reason::PartitionRequired => StatusCode::BAD_REQUEST,
+        Reason::CrossPartition => StatusCode::BAD_REQUEST,
+        Reason::TooFewPartitions => StatusCode::CONFLICT,
+        Reason::InTransit => StatusCode::ACCEPTED,
+        Reason::UnknownKey => StatusCode::NOT_FOUND,
+        // end generated
     }
 }

@@ -5,6 +5,7 @@ mod ci_cache;
 mod clients;
 mod full;
 mod fuzz;
+mod generate;
 mod lint;
 mod run;
 mod summary;
@@ -30,6 +31,7 @@ usage: cargo xtask COMMAND [ARGUMENT…]
   lint             formatting, Clippy, and the linters and type checkers of the console and the clients
   verify           lint, test and suites: what CI runs, but on the working tree
   dist [PART…]     builds the release files in target/packages
+  generate         writes the lists of settings and error reasons from proto/tables
   fix              formats, and applies Clippy's suggestions
   sim ARGUMENT…    the simulator: `cargo xtask sim run --seed 7`
   fuzz [SECONDS]   fuzzes each decoder for this long [default: 60]; needs a C++ compiler
@@ -58,6 +60,7 @@ fn main() -> ExitCode {
         ["tidy"] => tiers::tidy(),
         ["lint"] => lint::lint(),
         ["verify"] => lint::lint() && tiers::test() & tiers::suites(),
+        ["generate"] => generate::run(),
         ["fix"] => lint::fix(),
         ["sim", rest @ ..] => tiers::sim(rest),
         ["fuzz"] => fuzz::run("60"),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_client::{Error, Reason, Selector, StatDetails, Unparked};
+use quorate_client::{Error, QueueSpec, Reason, Selector, StatDetails, Unparked};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -73,7 +73,7 @@ pub(super) async fn run(
             .map(|it| it.queue.name)
             .collect(),
         Action::CreateQueue {
-            mut settings,
+            settings,
             subscription,
             partitions,
             shards,
@@ -89,14 +89,10 @@ pub(super) async fn run(
                     "a partitioned queue cannot have rate or concurrency limits".into(),
                 ));
             }
-            let compression = settings.take_compression();
-            let new =
-                queues.create_partitioned(&queue, partitions, shards, default, settings.into());
-            let created = new.await?.created;
+            let spec = QueueSpec::new().default_subscription(default);
+            let spec = settings.apply_to(spec.partitions(partitions).shards(shards));
+            let created = queues.create_from(&queue, &spec).await?.created;
             update::options_on_create(&subs, "default", &options, Reason::QueueExists).await?;
-            if let Some(compression) = compression {
-                update::compression_on_create(&state.client, &queue, compression).await?;
-            }
             created.into()
         }
         Action::Partitions => queues.partitions(&queue).await?.into(),

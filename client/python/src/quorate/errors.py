@@ -136,6 +136,11 @@ class ProtocolError(QuorateError):
     """The server sent a response that this version does not understand."""
 
 
+class InTransitError(OutcomeUnknownError, QuorateError):
+    """The request is committed, but has not reached another partition yet. Do not repeat it."""
+
+
+# generated: python-reasons
 class NotLeaderError(QuorateError):
     """The node is not the leader; another node is, or an election is in progress."""
 
@@ -154,14 +159,6 @@ class NamespaceExistsError(QuorateError):
 
 class NamespaceInUseError(QuorateError):
     """The namespace still has queues or keys."""
-
-
-class UnknownExchangeError(QuorateError):
-    """No such exchange."""
-
-
-class InUseError(QuorateError):
-    """Consumers, messages, bindings or exchanges prevent a deletion or exclusive use."""
 
 
 class QuotaReachedError(QuorateError):
@@ -281,7 +278,7 @@ class LastAdminError(QuorateError):
 
 
 class OverloadedError(QuorateError):
-    """The server is overloaded."""
+    """A memory, rate or concurrency limit has been reached."""
 
 
 class UnknownMemberError(QuorateError):
@@ -293,7 +290,7 @@ class QuorumAtRiskError(QuorateError):
 
 
 class VersionNotReadError(QuorateError):
-    """A member does not support the requested data format version, or has not confirmed that it does."""
+    """A member does not support the requested format version, or has not confirmed that it does."""
 
 
 class MemberUnfitError(QuorateError):
@@ -313,7 +310,23 @@ class UnknownShardError(QuorateError):
 
 
 class ShardsLaggingError(QuorateError):
-    """A revocation is committed, but some shards have not confirmed it."""
+    """A revocation is committed, but the shards in the detail `shards` have not confirmed it."""
+
+
+class ShuttingDownError(QuorateError):
+    """The node is shutting down."""
+
+
+class InternalError(QuorateError):
+    """An internal server error; see the node's log."""
+
+
+class InUseError(QuorateError):
+    """Consumers, messages, bindings or exchanges prevent a deletion or exclusive use."""
+
+
+class UnknownExchangeError(QuorateError):
+    """No such exchange."""
 
 
 class PartitionRequiredError(QuorateError):
@@ -328,13 +341,4 @@ class TooFewPartitionsError(QuorateError):
     """The namespace has fewer partitions than the queue needs."""
 
 
-class InTransitError(OutcomeUnknownError, QuorateError):
-    """The request is committed, but has not reached another partition yet. Do not repeat it."""
-
-
-class ShuttingDownError(QuorateError):
-    """The node is shutting down."""
-
-
-class InternalError(QuorateError):
-    """An internal server error; see the node's log."""
+# end generated

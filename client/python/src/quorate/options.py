@@ -118,48 +118,70 @@ class Retain(TypedDict, total=False):
 
 
 class SubscriptionOptions(TypedDict, total=False):
-    order: Literal["none", "key", "total"] | None
-    lease: Duration | None
-    """Default 30 s."""
     backoff: tuple[Duration, Duration] | None
     """The first and the longest delay of a retry. Default 1 s and 60 s."""
-    jitter_percent: int | None
-    max_attempts: int | None
-    on_exhausted: Literal["park", "park_key", "block", "discard"] | None
-    max_deaths: int | None
-    per_key_inflight: int | None
-    auto_ack: bool | None
-    max_lag: int | None
-    on_lag: Literal["reject", "drop_oldest"] | None
     filter: Filter | None
     forward: Forward | None
+    # generated: python subscription
+    order: Literal["none", "key", "total"] | None
+    """The delivery order. Fixed when the subscription is created. Default: none."""
+    lease: Duration | None
+    """The length of a lease. Default: 30 seconds."""
+    jitter_percent: int | None
+    """The largest random reduction of a backoff. Default: 20."""
+    max_attempts: int | None
+    """A message that has failed this often is exhausted. Default: no limit."""
+    on_exhausted: Literal["park", "park_key", "block", "discard"] | None
+    """What happens to an exhausted message. Requires `max_attempts`. Default: park."""
+    max_deaths: int | None
+    """A message is also exhausted if this many consumers in a row died holding it. Default: 5."""
+    per_key_inflight: int | None
+    """With order by key, how many messages of one key may be leased at once. Default: 1."""
+    auto_ack: bool | None
+    """Acknowledges messages before sending them: at-most-once delivery."""
+    max_lag: int | None
+    """The maximum backlog, in messages. Default: no limit."""
+    on_lag: Literal["reject", "drop_oldest"] | None
+    """The overflow policy. Requires `max_lag`. Default: reject."""
     keep_status: Duration | None
-    """How long a finished message with an id keeps its status and result. Default 0."""
+    """How long a finished message with an id keeps its status and result. Default: not at all."""
     rate: int | None
-    """The most deliveries per `rate_period`, across all consumers."""
+    """The most deliveries per `rate_period`, across all consumers. Default: no limit."""
     rate_period: Duration | None
-    """Default 1 s, also in an update that gives `rate` without it."""
+    """An update that gives `rate` without it restores the default. Default: 1 second."""
     burst: int | None
-    """The most deliveries at once after an idle time. Default: those of 100 ms, at least 1.
-    An update that gives `rate` without it restores the default."""
+    """The most deliveries at once after an idle time. An update that gives `rate` without it restores the
+    default. Default: those of 100 ms, and at least 1."""
     max_concurrency: int | None
-    """The most messages that are leased at the same time, across all consumers."""
+    """The most messages that are leased at the same time, across all consumers. Default: no limit."""
     limit_per: str | None
-    """A header, such as a tenant. The limits then apply to each of its values."""
+    """The name of a header, such as a tenant. `rate` and `max_concurrency` then apply to each of its
+    values."""
+    # end generated
 
 
 class QueueOptions(SubscriptionOptions, total=False):
     """The inherited options apply to the subscription `default`."""
 
+    # generated: python queue
     ttl: Duration | None
+    """The time to live of new messages that have none of their own, counted from when they become due.
+    Default: no expiry."""
     priorities: bool | None
+    """Enables message priorities. Requires unordered subscriptions."""
     max_length: int | None
+    """The maximum backlog of any one subscription, in messages. Default: no limit."""
     max_bytes: int | None
+    """The maximum backlog of any one subscription, in bytes. Default: no limit."""
     on_full: Literal["reject", "drop_oldest"] | None
+    """The overflow policy. Requires `max_length` or `max_bytes`. Default: reject."""
+    trace_bytes: int | None
+    """The size of the history that is kept for tracing messages, 64 KiB to 1 GiB. Default: no tracing."""
+    compression: Literal["none", "lz4", "zstd"] | None
+    """How new batches of 4 KiB or more are stored and replicated. Limits count uncompressed bytes.
+    Default: lz4."""
+    # end generated
     retain: Retain | None
     routes: Sequence[str] | None
-    trace_bytes: int | None
-    compression: Literal["none", "lz4", "zstd"] | None
-    """How batches are stored and replicated. Default `lz4`."""
     partitions: int | None
     """2 to 1024. Only `Queue.repartition` changes it."""

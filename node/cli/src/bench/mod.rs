@@ -13,9 +13,9 @@ use quorate_terms::limits::{BODY_BYTES_MAX, PRODUCER_WINDOW_MAX, TRANSACTION_PAR
 use tokio::time::Instant;
 
 use super::Failure;
+use super::choices::CompressionArg;
 use super::options::Options;
 use super::partition::{self, Part};
-use super::queue::compression::{self, CompressionArg};
 use super::stop::Stop;
 use super::units::{duration, size};
 use cluster::Cluster;
@@ -248,7 +248,12 @@ async fn measure(
         } else {
             create.await?
         };
-        compression::apply(args.compression, client, name).await?;
+        if let Some(compression) = args.compression {
+            client
+                .queues()
+                .set_compression(name, compression.into())
+                .await?;
+        }
     }
     match work {
         Work::Receive(messages) => drain(args, names, messages).await,

@@ -141,7 +141,7 @@ impl Namespace {
             queue: info,
             partitions,
             is_topic,
-            compression,
+            spec,
             ..
         } in client.queues().list_details().await?
         {
@@ -159,13 +159,11 @@ impl Namespace {
             };
             let partitions = non_default(partitions);
             let options = non_default(options.into());
-            let compression = non_default(compression.try_into()?);
             let mut queue = Queue {
                 kafka_topic: is_topic,
                 partitions,
                 options,
-                compression,
-                ..Queue::of(info.settings)?
+                ..Queue::of(spec)?
             };
             let mut limits =
                 if_exists(client.subscriptions(&info.name).options().await)?.unwrap_or_default();

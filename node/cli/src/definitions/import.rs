@@ -2,7 +2,7 @@
 
 use std::fs::File;
 
-use quorate_client::{Client, NewQueue, NewUser, Quotas, Start};
+use quorate_client::{Client, NewUser, QueueSpec, Quotas, Start};
 use quorate_terms::limits::QUEUES_MAX;
 use quorate_terms::text;
 use serde_json::json;
@@ -189,9 +189,7 @@ fn verb_and_kind(action: &Action) -> (&'static str, &'static str) {
             ("update", "namespace")
         }
         Action::CreateQueue(_) | Action::CreatePartitionedQueue(..) => ("create", "queue"),
-        Action::UpdateQueue(_) | Action::ReplaceOptions(_) | Action::SetCompression(_) => {
-            ("update", "queue")
-        }
+        Action::UpdateQueue(_) | Action::ReplaceOptions(_) => ("update", "queue"),
         Action::CreateExchange(_) => ("create", "exchange"),
         Action::UpdateExchange(_) => ("update", "exchange"),
         Action::Bind(_) => ("create", "binding"),
@@ -224,16 +222,7 @@ async fn apply_action(client: &Client, path: &[String], action: Action) -> Resul
                 .add_partitions(name, partitions, shards)
                 .await
         }
-        Action::CreatePartitionedQueue(new, Spread { partitions, shards }) => {
-            let NewQueue {
-                settings,
-                default_subscription,
-            } = *new;
-            queues()
-                .create_partitioned(name, partitions, shards, default_subscription, settings)
-                .await
-                .map(drop)
-        }
+        Action::CreatePartitionedQueue(spec) => queues().create_from(name, &spec).await.map(drop),
         Action::UpdateNamespace(quotas) => client
             .namespaces()
             .update(name, quotas, None)
@@ -246,10 +235,9 @@ async fn apply_action(client: &Client, path: &[String], action: Action) -> Resul
                 .await
         }
         Action::CreateQueue(new) if new.1 == Default::default() => {
-            queues().create(name, new.0).await.map(drop)
+            queues().create_from(name, &new.0).await.map(drop)
         }
-        Action::CreateQueue(new) => topology().declare_queue(name, new.0, new.1).await,
-        Action::SetCompression(new) => queues().set_compression(name, new).await.map(drop),
+        Action::CreateQueue(new) => topology().declare_queue_from(name, &new.0, new.1).await,
         Action::ReplaceOptions(options) => topology().replace_options(name, options).await,
         Action::CreateExchange(exchange) => topology().declare_exchange(exchange).await,
         Action::UpdateExchange(exchange) => topology().replace_exchange(exchange).await,
@@ -259,7 +247,13 @@ async fn apply_action(client: &Client, path: &[String], action: Action) -> Resul
                 quorate_amqp::declare::change_policies(&client.in_namespace(name), &[], &new).await;
             return changed.map(drop).map_err(crate::amqp::failed);
         }
-        Action::UpdateQueue(settings) => queues().update(name, &settings, 0).await.map(drop),
+        Action::UpdateQueue(spec) => {
+            let replace = |current: QueueSpec| {
+                let spec = spec.clone().partitions(current.partitions);
+                Ok(spec.default_subscription(current.default_subscription))
+            };
+            queues().modify(name, replace).await.map(drop)
+        }
         Action::CreateSubscription(settings) => subscriptions()
             .create(name, &settings, Start::Earliest)
             .await

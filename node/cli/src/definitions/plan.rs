@@ -5,8 +5,7 @@ use std::collections::BTreeSet;
 
 use quorate_amqp::declare::{Policies, Policy};
 use quorate_client::{
-    Binding, Exchange, Forward, Grant, NewQueue, QueueOptions, QueueSettings, Quotas,
-    SubscriptionSettings,
+    Binding, Exchange, Forward, Grant, QueueOptions, QueueSpec, Quotas, SubscriptionSettings,
 };
 use quorate_terms::partitions::{PARTITIONS_MAX, SHARDS_MAX};
 use serde::Serialize;
@@ -45,15 +44,14 @@ pub(super) enum Action {
     UpdateNamespace(Quotas),
     /// The quotas on keys and on idempotency keys.
     SetKeyQuotas(u64, u64),
-    CreateQueue(Box<(NewQueue, QueueOptions)>),
-    CreatePartitionedQueue(Box<NewQueue>, Spread),
+    CreateQueue(Box<(QueueSpec, QueueOptions)>),
+    CreatePartitionedQueue(Box<QueueSpec>),
     ReplaceOptions(QueueOptions),
     CreateExchange(Exchange),
     UpdateExchange(Exchange),
     Bind(Binding),
     SetPolicies(Vec<Policy>),
-    UpdateQueue(QueueSettings),
-    SetCompression(quorate_client::Compression),
+    UpdateQueue(Box<QueueSpec>),
     CreateSubscription(SubscriptionSettings),
     UpdateSubscription(SubscriptionSettings),
     SetLimits(quorate_client::SubscriptionOptions),
@@ -359,24 +357,6 @@ impl Plan {
         Ok(())
     }
 
-    fn compression(&mut self, path: [&str; 2], existing: Option<&Queue>, wanted: &Queue) {
-        let old = existing
-            .and_then(|existing| existing.compression)
-            .unwrap_or_default();
-        let new = wanted.compression.unwrap_or_default();
-        if new != old {
-            let [before, after] = [old, new].map(|one| Queue {
-                compression: Some(one),
-                ..Queue::default()
-            });
-            self.add(
-                &path,
-                Action::SetCompression(new.into()),
-                changes(&before, &after),
-            );
-        }
-    }
-
     fn queue(
         &mut self,
         path: [&str; 2],
@@ -400,7 +380,7 @@ impl Plan {
             if old != new {
                 self.add(
                     &path,
-                    Action::UpdateQueue(new.settings()),
+                    Action::UpdateQueue(Box::new(new.settings())),
                     changes(&old, &new),
                 );
             }
@@ -434,13 +414,11 @@ impl Plan {
                 changes(&Options::default(), &options),
                 changes(&Subscription::default(), &first),
             ];
-            let queue = NewQueue {
-                settings: new.settings(),
-                default_subscription,
-            };
+            let queue = new.settings().default_subscription(default_subscription);
             if let Some(partitions) = partitions {
-                let create =
-                    Action::CreatePartitionedQueue(Box::new(queue), Spread { partitions, shards });
+                let create = Action::CreatePartitionedQueue(Box::new(
+                    queue.partitions(partitions).shards(shards),
+                ));
                 self.add(&path, create, changes.concat());
                 self.options(path, &Queue::default(), wanted)?;
             } else {
@@ -452,7 +430,6 @@ impl Plan {
             }
             [(DEFAULT.to_owned(), first)].into()
         };
-        self.compression(path, existing, wanted);
         let mut has_spare = existing.is_none() && !wanted.subscriptions.contains_key(DEFAULT);
         for (name, wanted) in &wanted.subscriptions {
             self.subscription([path[0], path[1], name], subscriptions.get(name), wanted)?;

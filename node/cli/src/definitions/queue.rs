@@ -2,26 +2,30 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_client::{DeliveryOrder, QueueOptions, QueueSettings};
+use quorate_client::{DeliveryOrder, QueueOptions, QueueSpec};
 
 use super::subscription::Subscription;
 use super::topology::Options;
-use super::values::{Compression, OnFull, Size, Span, non_default, section};
+use super::values::{self, Size, Span, non_default, section};
 use crate::Failure;
 
 section! {
     Queue {
         kafka_topic: bool,
         partitions: Option<u32>,
+        // generated: definition-fields queue ..on_full
         ttl: Option<Span>,
         priorities: bool,
         max_length: u64,
         max_bytes: Size,
-        on_full: OnFull,
+        on_full: values::OnFull,
+        // end generated
         retain: Retain,
         routes: BTreeSet<String>,
+        // generated: definition-fields queue trace_bytes..
         trace: Size,
-        compression: Option<Compression>,
+        compression: Option<values::Compression>,
+        // end generated
         options: Option<Options>,
         subscriptions: BTreeMap<String, Subscription>,
     }
@@ -39,17 +43,21 @@ section! {
 
 impl Queue {
     /// Converts settings, omitting defaults so that equivalent queues compare equal. Leaves
-    /// partitions, compression, options and subscriptions unset.
-    pub(super) fn of(settings: QueueSettings) -> Result<Self, Failure> {
-        let retain = settings.retain;
+    /// partitions, options and subscriptions unset.
+    pub(super) fn of(spec: QueueSpec) -> Result<Self, Failure> {
+        let retain = spec.retain;
         Ok(Self {
             kafka_topic: false,
             partitions: None,
-            ttl: settings.ttl.map(Span),
-            priorities: settings.priorities,
-            max_length: settings.max_length.unwrap_or(0),
-            max_bytes: Size(settings.max_bytes.unwrap_or(0)),
-            on_full: settings.on_full.unwrap_or_default().try_into()?,
+            // generated: definition-from-spec queue
+            ttl: spec.ttl.map(Span),
+            priorities: spec.priorities.unwrap_or_default(),
+            max_length: spec.max_length.unwrap_or_default(),
+            max_bytes: Size(spec.max_bytes.unwrap_or_default()),
+            on_full: spec.on_full.unwrap_or_default().try_into()?,
+            trace: Size(spec.trace_bytes.unwrap_or_default()),
+            compression: non_default(spec.compression.unwrap_or_default().try_into()?),
+            // end generated
             retain: Retain {
                 until_done: retain.until_done && retain != quorate_client::Retain::until_done(),
                 r#for: retain.age.map(Span),
@@ -57,9 +65,7 @@ impl Queue {
                 count: retain.count.unwrap_or(0),
                 latest_per_key: retain.latest_per_key,
             },
-            routes: settings.routes.into_iter().collect(),
-            trace: Size(settings.trace_bytes.unwrap_or(0)),
-            compression: None,
+            routes: spec.routes.into_iter().collect(),
             options: None,
             subscriptions: BTreeMap::new(),
         })
@@ -110,22 +116,25 @@ impl Queue {
         }
     }
 
-    pub(super) fn settings(&self) -> QueueSettings {
-        QueueSettings {
-            ttl: self.ttl.and_then(|span| non_default(span.0)),
-            priorities: self.priorities,
-            max_length: non_default(self.max_length),
-            max_bytes: non_default(self.max_bytes.0),
-            on_full: non_default(self.on_full).map(Into::into),
-            retain: quorate_client::Retain {
-                until_done: self.retain.until_done,
-                age: self.retain.r#for.map(|span| span.0),
-                bytes: non_default(self.retain.size.0),
-                count: non_default(self.retain.count),
-                latest_per_key: self.retain.latest_per_key,
-            },
-            routes: self.routes.iter().cloned().collect(),
-            trace_bytes: non_default(self.trace.0),
-        }
+    /// The queue's own settings.
+    pub(super) fn settings(&self) -> QueueSpec {
+        let mut spec = QueueSpec::new();
+        // generated: definition-to-spec queue
+        spec.ttl = self.ttl.and_then(|span| non_default(span.0));
+        spec.priorities = non_default(self.priorities);
+        spec.max_length = non_default(self.max_length);
+        spec.max_bytes = non_default(self.max_bytes.0);
+        spec.on_full = non_default(self.on_full).map(Into::into);
+        spec.trace_bytes = non_default(self.trace.0);
+        spec.compression = self.compression.and_then(non_default).map(Into::into);
+        // end generated
+        spec.routes = self.routes.iter().cloned().collect();
+        spec.retain(quorate_client::Retain {
+            until_done: self.retain.until_done,
+            age: self.retain.r#for.map(|span| span.0),
+            bytes: non_default(self.retain.size.0),
+            count: non_default(self.retain.count),
+            latest_per_key: self.retain.latest_per_key,
+        })
     }
 }

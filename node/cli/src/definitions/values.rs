@@ -112,10 +112,12 @@ macro_rules! word {
     };
 }
 
-word!(DeliveryOrder: None, Total, Key);
+// generated: definitions choice
+word!(DeliveryOrder: None, Key, Total);
 word!(OnExhausted: Park, ParkKey, Block, Discard);
 word!(OnFull: Reject, DropOldest);
-word!(Compression: Lz4, None, Zstd);
+word!(Compression: Lz4, Zstd, None);
+// end generated
 word!(Resource: Queue, Subject, Key);
 word!(Permission: Publish, Consume, Peek, Redrive, Manage, Admin);
 

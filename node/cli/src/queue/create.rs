@@ -1,19 +1,16 @@
 //! `quorate queue create`: creates a queue with its default subscription.
 
-use std::time::Duration;
+use quorate_client::{Client, Compression, CreatedQueue, QueueInfo, QueueSpec, Reason, Retain};
 
-use quorate_client::{CreatedQueue, NewQueue, QueueInfo, QueueSettings, Reason, Retain};
-
-use super::compression::{self, CompressionArg};
-use super::retain::{self, Rule, rule};
+use super::flags::CreateFlags;
 use super::to_json;
 use crate::Failure;
+use crate::choices::{CompressionArg, OrderArg};
 use crate::differs;
 use crate::options::Options;
 use crate::output::{Format, print_json, print_line};
 use crate::partition;
-use crate::sub::settings::{self, FullArg, OrderArg, SubFlags};
-use crate::units::{duration, size};
+use crate::sub::settings::{self, SubFlags};
 
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -31,39 +28,8 @@ Examples:
 pub(crate) struct Args {
     /// Queue name: 1 to 240 bytes, without control characters or a space at either end.
     name: String,
-    /// Default message TTL, counted from when a message becomes due; 0: never expire [default: 0].
-    #[arg(long, value_name = "DURATION", value_parser = duration)]
-    ttl: Option<Duration>,
-    /// Enable message priorities; requires --order none.
-    #[arg(long)]
-    priorities: bool,
-    /// Maximum backlog of any one subscription, in messages; at least 1 [default: no limit].
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
-    max_length: Option<u64>,
-    /// Maximum backlog of any one subscription, in bytes, such as 10GiB [default: no limit].
-    #[arg(long, value_name = "SIZE", value_parser = size)]
-    max_bytes: Option<u64>,
-    /// Overflow policy; requires --max-length or --max-bytes [default: reject].
-    #[arg(long, value_enum)]
-    on_full: Option<FullArg>,
-    /// Retention rule: until-done, for:7d, size:10GiB, count:1000000 or latest-per-key; may be
-    /// repeated. until-done keeps a message until every subscription has finished with it. Without
-    /// until-done, the other rules (such as for:7d alone) also drop unread messages. To keep
-    /// acknowledged messages for a week and never drop unread ones, use
-    /// `--retain until-done --retain for:7d` [default: until-done].
-    #[arg(long, value_name = "RULE", value_parser = rule)]
-    retain: Vec<Rule>,
-    /// Route messages whose subject matches this pattern into the queue, such as orders.*.created
-    /// or orders.>; may be repeated.
-    #[arg(long, value_name = "PATTERN")]
-    route: Vec<String>,
-    /// Size of the message history kept for `quorate trace`, 64KiB to 1GiB [default: no tracing].
-    #[arg(long, value_name = "SIZE", value_parser = size)]
-    trace: Option<u64>,
-    /// How batches of 4 KiB or more are stored and replicated. Limits count uncompressed bytes
-    /// [default: lz4].
-    #[arg(long, value_enum)]
-    compression: Option<CompressionArg>,
+    #[command(flatten)]
+    settings: CreateFlags,
     /// Delivery order of the default subscription.
     #[arg(long, value_enum, default_value_t = OrderArg::None)]
     order: OrderArg,
@@ -84,21 +50,6 @@ pub(crate) struct Args {
     options: Options,
 }
 
-impl Args {
-    fn settings(&self) -> Result<QueueSettings, Failure> {
-        Ok(QueueSettings {
-            ttl: self.ttl.filter(|ttl| !ttl.is_zero()),
-            priorities: self.priorities,
-            max_length: self.max_length,
-            max_bytes: self.max_bytes,
-            on_full: self.on_full.map(FullArg::setting),
-            retain: retain::all(&self.retain)?,
-            routes: self.route.clone(),
-            trace_bytes: self.trace,
-        })
-    }
-}
-
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let default_subscription = args.default_subscription.settings(args.order)?;
     args.default_subscription
@@ -109,33 +60,24 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         args.default_subscription.limits.check_partitioned()?;
         args.queue_options.check_partitioned()?;
     }
-    let new = NewQueue {
-        settings: args.settings()?,
-        default_subscription,
-    };
+    let new = args
+        .settings
+        .spec()?
+        .default_subscription(default_subscription);
+    let new = new.partitions(partitions).shards(args.shards.unwrap_or(0));
     let client = args.options.connect().await?;
+    let has_new_compression = changes_compression(&client, &args.name, &new).await?;
     let is_declared = partitions == 0
         && args
             .queue_options
             .declare(&client, &args.name, &new)
             .await?;
     let queues = client.queues();
+    let create = queues.create_from(&args.name, &new);
     let created = if partitions > 0 {
-        let NewQueue {
-            settings,
-            default_subscription,
-        } = new.clone();
-        let shards = args.shards.unwrap_or(0);
-        let create = queues.create_partitioned(
-            &args.name,
-            partitions,
-            shards,
-            default_subscription,
-            settings,
-        );
         partition::warn_on_first_data_shard(&client, create).await
     } else {
-        queues.create(&args.name, new.clone()).await
+        create.await
     };
     let mut answer = match created {
         Err(error) if error.reason() == Some(&Reason::QueueExists) => {
@@ -165,7 +107,6 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         .limits
         .apply(&client, &args.name, "default")
         .await?;
-    let has_new_compression = compression::on_create(args.compression, &client, &args.name).await?;
     let updated = match (has_new_limits, has_new_compression) {
         (true, true) => Some("limits and compression were"),
         (true, false) => Some("limits were"),
@@ -190,6 +131,30 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         ));
     }
     report(&answer, has, updated, args.options.output)
+}
+
+/// Whether the queue exists with the default compression, and is to get another. Fails if it has a
+/// different explicit one.
+async fn changes_compression(
+    client: &Client,
+    name: &str,
+    new: &QueueSpec,
+) -> Result<bool, Failure> {
+    // The create reports any error of this read.
+    if let Some(wanted) = new.compression
+        && let Ok(existing) = client.queues().details(name).await
+        && existing.compression != wanted
+    {
+        if existing.compression == Compression::default() {
+            return Ok(true);
+        }
+        let existing = CompressionArg::name(existing.compression);
+        return Err(Failure::new(
+            format!("queue {name:?} already exists with compression {existing}"),
+            "change it with `quorate queue update --compression`",
+        ));
+    }
+    Ok(false)
 }
 
 fn report(
@@ -226,11 +191,9 @@ fn report(
 }
 
 /// The queue that this request would have created, for comparison with the existing one.
-fn requested_queue(new: NewQueue, existing: &QueueInfo) -> QueueInfo {
-    let NewQueue {
-        mut settings,
-        default_subscription,
-    } = new;
+fn requested_queue(new: QueueSpec, existing: &QueueInfo) -> QueueInfo {
+    let default_subscription = new.default_subscription.clone();
+    let mut settings = quorate_client::QueueSettings::from(new);
     let has_bounds = Retain {
         until_done: false,
         ..settings.retain

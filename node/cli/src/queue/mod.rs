@@ -1,8 +1,8 @@
 //! `quorate queue create|list|show|update|purge|delete`: manages queues.
 
 pub(crate) mod check;
-pub(crate) mod compression;
 mod create;
+mod flags;
 mod options;
 pub(crate) mod restored;
 mod retain;
@@ -26,6 +26,7 @@ use super::table::table;
 use super::terminal::masked;
 use super::units::{human_size, ms, pluralize, rfc3339};
 use super::watch::Watch;
+use crate::choices::{OnFullArg, OrderArg};
 
 #[derive(clap::Subcommand)]
 pub(super) enum Cmd {
@@ -164,7 +165,7 @@ fn list(queues: &[QueueDetails], frame: &mut Frame) -> Result<(), Failure> {
         let order = queue
             .default_subscription
             .as_ref()
-            .map_or("-", |sub| settings::order_name(sub.order));
+            .map_or("-", |sub| OrderArg::name(sub.order));
         let mut row = vec![queue.name.clone(), order.to_owned()];
         row.extend(if missing.is_empty() {
             stat::summary_cells(queue.stat)
@@ -191,7 +192,7 @@ async fn show(client: &Client, name: &str, frame: &mut Frame) -> Result<(), Fail
         mut queue,
         partitions,
         unavailable,
-        compression,
+        spec,
         ..
     } = client.queues().details(name).await?;
     let missing: Vec<u32> = unavailable.iter().map(|(number, _)| *number).collect();
@@ -211,7 +212,9 @@ async fn show(client: &Client, name: &str, frame: &mut Frame) -> Result<(), Fail
     .await;
     if frame.format == Format::Json {
         let mut object = to_json(&queue, partitions);
-        object["compression"] = compression::name(compression).into();
+        for (name, value) in flags::further_settings(&spec) {
+            object[name] = value;
+        }
         if missing.is_empty() {
             object["consumers"] = queue.stat.unwrap_or_default().consumers.into();
             figures
@@ -223,8 +226,11 @@ async fn show(client: &Client, name: &str, frame: &mut Frame) -> Result<(), Fail
         return frame.json(&extras.add_to(object));
     }
     summary(&queue, missing.is_empty(), frame)?;
-    if compression != quorate_client::Compression::default() {
-        frame.line(&format!("compression: {}", compression::name(compression)))?;
+    let defaults = flags::further_settings(&quorate_client::QueueSpec::new());
+    for (name, value) in flags::further_settings(&spec) {
+        if value != defaults[&name] {
+            frame.line(&format!("{name}: {}", value.to_string().trim_matches('"')))?;
+        }
     }
     match figures {
         Some(figures) => frame.line("").and_then(|()| figures.print(frame, None))?,
@@ -259,7 +265,7 @@ fn summary(queue: &QueueInfo, is_complete: bool, frame: &mut Frame) -> Result<()
     .optional_columns(&["CREATED", "BACKOFF", "LEASE"]);
     out.add_row([
         queue.name.clone(),
-        settings::order_name(settings.order).to_owned(),
+        OrderArg::name(settings.order).to_owned(),
         settings::lease(&settings),
         settings::backoff(&settings),
         retain::to_text(queue.settings.retain),
@@ -388,7 +394,7 @@ fn to_json(queue: &QueueInfo, partitions: u32) -> Value {
     object["priorities"] = own.priorities.into();
     object["max_length"] = own.max_length.unwrap_or(0).into();
     object["max_bytes"] = own.max_bytes.unwrap_or(0).into();
-    object["on_full"] = settings::full_name(own.on_full.unwrap_or_default()).into();
+    object["on_full"] = OnFullArg::name(own.on_full.unwrap_or_default()).into();
     object["trace_bytes"] = own.trace_bytes.unwrap_or(0).into();
     object["retain"] = retain::to_json(own.retain);
     object["routes"] = own.routes.clone().into();

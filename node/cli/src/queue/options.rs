@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use quorate_client::{Binding, Client, DeadLetter, NewQueue, QueueOptions};
+use quorate_client::{Binding, Client, DeadLetter, QueueOptions, QueueSpec};
 use serde_json::{Value, json};
 
 use crate::Failure;
@@ -90,7 +90,7 @@ impl OptionFlags {
         &self,
         client: &Client,
         name: &str,
-        new: &NewQueue,
+        new: &QueueSpec,
     ) -> Result<bool, Failure> {
         let topology = client.topology();
         let options = self.options();
@@ -99,7 +99,7 @@ impl OptionFlags {
         }
         let is_new = topology.queue(name).await.is_err();
         topology
-            .declare_queue(name, new.clone(), options.clone())
+            .declare_queue_from(name, new, options.clone())
             .await?;
         if topology.queue(name).await?.options != options {
             return Err(different_options_error(name));

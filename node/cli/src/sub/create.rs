@@ -2,8 +2,9 @@
 
 use quorate_client::{Reason, Start};
 
-use super::settings::{OrderArg, SubFlags, to_json, with_defaults};
+use super::settings::{SubFlags, to_json, with_defaults};
 use crate::Failure;
+use crate::choices::OrderArg;
 use crate::differs;
 use crate::options::Options;
 use crate::output::{Format, print_json, print_line};

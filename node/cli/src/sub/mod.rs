@@ -17,6 +17,7 @@ use super::output::{Format, print_json, print_line};
 use super::stat::{self, Figures};
 use super::table::table;
 use super::watch::Watch;
+use crate::choices::OrderArg;
 
 #[derive(clap::Subcommand)]
 pub(super) enum Cmd {
@@ -208,7 +209,7 @@ fn list(subs: &[SubscriptionInfo], frame: &mut Frame) -> Result<(), Failure> {
         let settings = &sub.settings;
         let about = [
             sub.name.clone(),
-            settings::order_name(settings.order).to_owned(),
+            OrderArg::name(settings.order).to_owned(),
             settings
                 .filter
                 .as_ref()

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_client::{DeliveryOrder, Filter, Forward, OnExhausted, OnFull, SubscriptionSettings};
+use quorate_client::{DeliveryOrder, Filter, Forward, SubscriptionSettings};
 use quorate_terms::limits::{
     BACKOFF_FIRST_MS_DEFAULT, BACKOFF_LAST_MS_DEFAULT, DEATHS_DEFAULT, DEATHS_MAX, DEATHS_MIN,
     JITTER_PERCENT_DEFAULT, LEASE_MS_DEFAULT, PER_KEY_INFLIGHT_MAX,
@@ -11,60 +11,8 @@ use serde_json::{Value, json};
 
 use super::forward::{self, Rule};
 use crate::Failure;
+use crate::choices::{OnExhaustedArg, OnFullArg, OrderArg};
 use crate::units::{duration, duration_range, header, ms};
-
-/// A subscription's delivery order.
-#[derive(clap::ValueEnum, Clone, Copy)]
-pub(crate) enum OrderArg {
-    /// No ordering guarantee; consumers compete for messages.
-    None,
-    /// In order per key; different keys are processed in parallel.
-    Key,
-    /// Strict order, with a single active consumer.
-    Total,
-}
-
-#[derive(clap::ValueEnum, Clone, Copy)]
-pub(crate) enum ExhaustedArg {
-    /// Park (dead-letter) the message.
-    Park,
-    /// Park the message and all later messages with its key; requires --order key.
-    ParkKey,
-    /// Park the message and block the messages ordered after it.
-    Block,
-    /// Discard the message.
-    Discard,
-}
-
-/// The overflow policy when a backlog limit is reached.
-#[derive(clap::ValueEnum, Clone, Copy)]
-pub(crate) enum FullArg {
-    /// Reject the publish.
-    Reject,
-    /// Drop the oldest messages.
-    DropOldest,
-}
-
-impl FullArg {
-    pub(crate) fn setting(self) -> OnFull {
-        match self {
-            FullArg::Reject => OnFull::Reject,
-            FullArg::DropOldest => OnFull::DropOldest,
-        }
-    }
-
-    /// The policy after an update: the given one, or else the previous one if there is still a
-    /// limit.
-    pub(crate) fn changed(
-        named: Option<Self>,
-        limited: bool,
-        before: Option<OnFull>,
-    ) -> Option<OnFull> {
-        named
-            .map(Self::setting)
-            .or_else(|| before.filter(|_| limited))
-    }
-}
 
 /// Settings that may be changed later.
 #[derive(clap::Args)]
@@ -86,7 +34,7 @@ pub(crate) struct SubFlags {
     /// Action for a message that has exhausted its attempts; requires --max-attempts [default:
     /// park].
     #[arg(long, value_enum)]
-    on_exhausted: Option<ExhaustedArg>,
+    on_exhausted: Option<OnExhaustedArg>,
     /// Poison message limit: a message is exhausted after this many consumers in a row die while
     /// holding it, 3 to 1000000 [default: 5].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(i64::from(DEATHS_MIN)..=i64::from(DEATHS_MAX)))]
@@ -115,20 +63,9 @@ pub(crate) struct SubFlags {
     max_lag: Option<u64>,
     /// Overflow policy when the backlog limit is reached; requires --max-lag [default: reject].
     #[arg(long, value_enum)]
-    on_lag: Option<FullArg>,
+    on_lag: Option<OnFullArg>,
     #[command(flatten)]
     pub(crate) limits: super::limits::LimitFlags,
-}
-
-impl ExhaustedArg {
-    fn setting(self) -> OnExhausted {
-        match self {
-            ExhaustedArg::Park => OnExhausted::Park,
-            ExhaustedArg::ParkKey => OnExhausted::ParkKey,
-            ExhaustedArg::Block => OnExhausted::Block,
-            ExhaustedArg::Discard => OnExhausted::Discard,
-        }
-    }
 }
 
 impl SubFlags {
@@ -144,24 +81,19 @@ impl SubFlags {
 
     /// Settings of a new subscription.
     pub(crate) fn settings(&self, order: OrderArg) -> Result<SubscriptionSettings, Failure> {
-        let order = match order {
-            OrderArg::None => DeliveryOrder::None,
-            OrderArg::Key => DeliveryOrder::Key,
-            OrderArg::Total => DeliveryOrder::Total,
-        };
         let filter = self.filter();
         Ok(SubscriptionSettings {
-            order,
+            order: order.into(),
             lease: self.lease,
             backoff: self.backoff,
             jitter_percent: self.jitter,
             max_attempts: self.max_attempts.filter(|limit| *limit != 0),
-            on_exhausted: self.on_exhausted.map(ExhaustedArg::setting),
+            on_exhausted: self.on_exhausted.map(Into::into),
             max_deaths: self.max_deaths,
             per_key_inflight: self.per_key_inflight,
             auto_ack: self.auto_ack.unwrap_or(false),
             max_lag: self.max_lag.filter(|limit| *limit != 0),
-            on_lag: self.on_lag.map(FullArg::setting),
+            on_lag: self.on_lag.map(Into::into),
             filter: (filter != Filter::default()).then_some(filter),
             forward: forward::apply_rules(&self.forward, Forward::default()),
         })
@@ -194,10 +126,7 @@ impl SubFlags {
             settings.max_attempts = Some(limit).filter(|limit| *limit != 0);
             settings.on_exhausted = settings.on_exhausted.filter(|_| limit != 0);
         }
-        settings.on_exhausted = self
-            .on_exhausted
-            .map(ExhaustedArg::setting)
-            .or(settings.on_exhausted);
+        settings.on_exhausted = self.on_exhausted.map(Into::into).or(settings.on_exhausted);
         settings.max_deaths = self.max_deaths.or(settings.max_deaths);
         settings.per_key_inflight = self.per_key_inflight.or(settings.per_key_inflight);
         settings.auto_ack = self.auto_ack.unwrap_or(settings.auto_ack);
@@ -205,8 +134,10 @@ impl SubFlags {
             .max_lag
             .or(settings.max_lag)
             .filter(|limit| *limit != 0);
-        settings.on_lag =
-            FullArg::changed(self.on_lag, settings.max_lag.is_some(), settings.on_lag);
+        settings.on_lag = self
+            .on_lag
+            .map(Into::into)
+            .or_else(|| settings.on_lag.filter(|_| settings.max_lag.is_some()));
         settings.forward =
             forward::apply_rules(&self.forward, std::mem::take(&mut settings.forward));
         if self.filter.is_some() || !self.filter_header.is_empty() {
@@ -233,7 +164,7 @@ pub(crate) fn with_defaults(mut settings: SubscriptionSettings) -> SubscriptionS
 pub(crate) fn to_json(settings: &SubscriptionSettings) -> Value {
     let (first, last) = settings.backoff.unwrap_or_default();
     let mut object = json!({
-        "order": order_name(settings.order),
+        "order": OrderArg::name(settings.order),
         "lease_ms": ms(settings.lease.unwrap_or_default()),
         "backoff_first_ms": ms(first),
         "backoff_last_ms": ms(last),
@@ -243,11 +174,12 @@ pub(crate) fn to_json(settings: &SubscriptionSettings) -> Value {
         "auto_ack": settings.auto_ack,
     });
     if settings.max_attempts.is_some() {
-        object["on_exhausted"] = exhausted_name(settings.on_exhausted.unwrap_or_default()).into();
+        object["on_exhausted"] =
+            OnExhaustedArg::name(settings.on_exhausted.unwrap_or_default()).into();
     }
     if let Some(max_lag) = settings.max_lag {
         object["max_lag"] = max_lag.into();
-        object["on_lag"] = full_name(settings.on_lag.unwrap_or_default()).into();
+        object["on_lag"] = OnFullArg::name(settings.on_lag.unwrap_or_default()).into();
     }
     if settings.order == DeliveryOrder::Key {
         object["per_key_inflight"] = settings.per_key_inflight.unwrap_or(0).into();
@@ -264,14 +196,6 @@ pub(crate) fn to_json(settings: &SubscriptionSettings) -> Value {
         object["forward"] = forward::to_json(&settings.forward);
     }
     object
-}
-
-pub(crate) fn full_name(on_full: OnFull) -> &'static str {
-    match on_full {
-        OnFull::Reject => "reject",
-        OnFull::DropOldest => "drop-oldest",
-        _ => "unknown",
-    }
 }
 
 pub(crate) fn filter_text(filter: &Filter) -> String {
@@ -297,23 +221,4 @@ pub(crate) fn backoff(settings: &SubscriptionSettings) -> String {
         humantime::format_duration(first),
         humantime::format_duration(last)
     )
-}
-
-pub(crate) fn order_name(order: DeliveryOrder) -> &'static str {
-    match order {
-        DeliveryOrder::None => "none",
-        DeliveryOrder::Total => "total",
-        DeliveryOrder::Key => "key",
-        _ => "unknown",
-    }
-}
-
-fn exhausted_name(on_exhausted: OnExhausted) -> &'static str {
-    match on_exhausted {
-        OnExhausted::Park => "park",
-        OnExhausted::ParkKey => "park-key",
-        OnExhausted::Block => "block",
-        OnExhausted::Discard => "discard",
-        _ => "unknown",
-    }
 }

@@ -11,7 +11,7 @@ macro_rules! choice {
     ($(#[$doc:meta])* $name:ident { $($(#[$attr:meta])* $variant:ident),* }) => {
         $(#[$doc])*
         #[derive(Clone, Copy, Serialize, Deserialize)]
-#[cfg_attr(test, derive(utoipa::ToSchema))]
+        #[cfg_attr(test, derive(utoipa::ToSchema))]
         #[serde(rename_all = "kebab-case")]
         pub enum $name { $($(#[$attr])* $variant),* }
 
@@ -30,27 +30,32 @@ macro_rules! choice {
     };
 }
 
+// generated: http choice
 choice! {
-    /// `none`: consumers compete. `key`: one consumer at a time for each key. `total`: one consumer
-    /// at a time.
+    /// The order in which a subscription delivers. `none`: No ordering guarantee; consumers
+    /// compete for messages. `key`: In order per key; different keys are processed in
+    /// parallel. `total`: Strict order, with a single active consumer.
     Order { None, Key, Total }
 }
-
 choice! {
-    /// What becomes of an exhausted message. `park-key` and `block` also hold up the messages
-    /// behind it.
+    /// What happens to an exhausted message. `park`: Park (dead-letter) the message.
+    /// `park-key`: Park the message and all later messages with its key; requires order by
+    /// key. `block`: Park the message and block the messages ordered after it. `discard`:
+    /// Discard the message.
     OnExhausted { Park, #[serde(alias = "park_key")] ParkKey, Block, Discard }
 }
-
 choice! {
-    /// What happens to a publish that exceeds a limit.
+    /// What happens to a publish that exceeds a limit. `reject`: Reject the publish.
+    /// `drop-oldest`: Drop the oldest messages.
     OnFull { Reject, #[serde(alias = "drop_oldest")] DropOldest }
 }
-
 choice! {
-    /// How batches are stored and replicated. `zstd` is smaller than `lz4`, for more CPU time.
+    /// How a queue's batches are stored and replicated. `none`: Uncompressed. `lz4`: With
+    /// LZ4, which is fast. `zstd`: With Zstandard, which is smaller and takes more CPU
+    /// time.
     Compression { None, Lz4, Zstd }
 }
+// end generated
 
 /// Messages that match everything that is given.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -100,47 +105,51 @@ macro_rules! with_delivery {
     ($(#[$doc:meta])* struct $name:ident { $($own:tt)* }) => {
         $(#[$doc])*
         #[derive(Default, Serialize, Deserialize)]
-#[cfg_attr(test, derive(utoipa::ToSchema))]
+        #[cfg_attr(test, derive(utoipa::ToSchema))]
         #[serde(deny_unknown_fields)]
         pub struct $name {
             $($own)*
-            /// Fixed when the subscription is created. Default: `none`.
+            // generated: http-fields subscription ..lease
+            /// The delivery order. Fixed when the subscription is created. Default: none.
             #[serde(skip_serializing_if = "Option::is_none")]
             order: Option<Order>,
             /// The length of a lease. Default: 30 seconds.
             #[serde(skip_serializing_if = "Option::is_none")]
             lease_ms: Option<u64>,
+            // end generated
             /// The delay after the first failure; it doubles with each one. Default: 1 second.
             #[serde(skip_serializing_if = "Option::is_none")]
             backoff_first_ms: Option<u64>,
             /// The longest delay. Default: 60 seconds.
             #[serde(skip_serializing_if = "Option::is_none")]
             backoff_last_ms: Option<u64>,
-            /// By how much a delay may be shorter. Default: 20.
+            // generated: http-fields subscription jitter_percent..on_lag
+            /// The largest random reduction of a backoff. Default: 20.
             #[serde(skip_serializing_if = "Option::is_none")]
             jitter_percent: Option<u32>,
-            /// A message that failed this often is exhausted. Default: no limit.
+            /// A message that has failed this often is exhausted. Default: no limit.
             #[serde(skip_serializing_if = "Option::is_none")]
             max_attempts: Option<u32>,
-            /// Requires `max_attempts`. Default: `park`.
+            /// What happens to an exhausted message. Requires `max_attempts`. Default: park.
             #[serde(skip_serializing_if = "Option::is_none")]
             on_exhausted: Option<OnExhausted>,
-            /// A message is also exhausted if this many consumers in a row died with it.
+            /// A message is also exhausted if this many consumers in a row died holding it.
             /// Default: 5.
             #[serde(skip_serializing_if = "Option::is_none")]
             max_deaths: Option<u32>,
-            /// In order `key`: how many messages of one key may be leased at once. Default: 1.
+            /// With order by key, how many messages of one key may be leased at once. Default: 1.
             #[serde(skip_serializing_if = "Option::is_none")]
             per_key_inflight: Option<u32>,
-            /// Acknowledges messages on delivery, which makes it at most once.
+            /// Acknowledges messages before sending them: at-most-once delivery.
             #[serde(skip_serializing_if = "Option::is_none")]
             auto_ack: Option<bool>,
-            /// The most messages that the subscription may have.
+            /// The maximum backlog, in messages. Default: no limit.
             #[serde(skip_serializing_if = "Option::is_none")]
             max_lag: Option<u64>,
-            /// Requires `max_lag`. Default: `reject`.
+            /// The overflow policy. Requires `max_lag`. Default: reject.
             #[serde(skip_serializing_if = "Option::is_none")]
             on_lag: Option<OnFull>,
+            // end generated
             /// Which messages the subscription takes. Default: all.
             #[serde(skip_serializing_if = "Option::is_none")]
             filter: Option<Filter>,
@@ -176,33 +185,42 @@ macro_rules! with_delivery {
 with_delivery! {
     /// A queue's settings. When it is created, also those of its subscription `default`.
     struct QueueSettings {
-        /// Messages expire this long after they were due, unless they say otherwise.
+        // generated: http-fields queue ..on_full
+        /// The time to live of new messages that have none of their own, counted from when they
+        /// become due. Default: no expiry.
         #[serde(skip_serializing_if = "Option::is_none")]
         ttl_ms: Option<u64>,
-        /// Whether messages may have a priority. Requires order `none`.
+        /// Enables message priorities. Requires unordered subscriptions.
         #[serde(skip_serializing_if = "Option::is_none")]
         priorities: Option<bool>,
-        /// The most messages that any subscription may have.
+        /// The maximum backlog of any one subscription, in messages. Default: no limit.
         #[serde(skip_serializing_if = "Option::is_none")]
         max_length: Option<u64>,
-        /// The same in bytes.
+        /// The maximum backlog of any one subscription, in bytes. Default: no limit.
         #[serde(skip_serializing_if = "Option::is_none")]
         max_bytes: Option<u64>,
-        /// Requires one of the two limits. Default: `reject`.
+        /// The overflow policy. Requires `max_length` or `max_bytes`. Default: reject.
         #[serde(skip_serializing_if = "Option::is_none")]
         on_full: Option<OnFull>,
+        // end generated
         /// Default: messages are kept until every subscription is done with them.
         #[serde(skip_serializing_if = "Option::is_none")]
         retain: Option<Retain>,
         /// Subject patterns, such as `orders.>`, for routed publishes.
         #[serde(skip_serializing_if = "Option::is_none")]
         routes: Option<Vec<String>>,
-        /// Keeps this many bytes of events for tracing messages.
+        // generated: http-fields queue trace_bytes..trace_bytes
+        /// The size of the history that is kept for tracing messages, 64 KiB to 1 GiB. Default:
+        /// no tracing.
         #[serde(skip_serializing_if = "Option::is_none")]
         trace_bytes: Option<u64>,
-        /// Default: `lz4`. An update that leaves it out keeps it.
+        // end generated
+        // generated: http-kept-fields queue compression..
+        /// How new batches of 4 KiB or more are stored and replicated. Limits count
+        /// uncompressed bytes. Default: lz4. An update that leaves it out keeps it.
         #[serde(skip_serializing_if = "Option::is_none")]
         compression: Option<Compression>,
+        // end generated
         /// Creates it with so many partitions; 1 means none. An update keeps the number.
         #[serde(skip_serializing_if = "Option::is_none")]
         #[cfg_attr(test, schema(maximum = 1024))]
@@ -234,11 +252,15 @@ impl QueueSettings {
             latest_per_key,
         } = stored.retain;
         Self {
+            // generated: http-out queue
             ttl_ms: unless_default(stored.ttl_ms),
             priorities: Some(stored.priorities),
             max_length: unless_default(stored.max_length),
             max_bytes: unless_default(stored.max_bytes),
             on_full: OnFull::of(stored.on_full()),
+            trace_bytes: unless_default(stored.trace_bytes),
+            compression: Compression::of(stored.compression()),
+            // end generated
             retain: Some(Retain {
                 until_done,
                 for_ms,
@@ -247,8 +269,6 @@ impl QueueSettings {
                 latest_per_key,
             }),
             routes: Some(routes),
-            trace_bytes: unless_default(stored.trace_bytes),
-            compression: Compression::of(stored.compression()),
             partitions: unless_default(partitions),
             ..Self::default()
         }
@@ -264,11 +284,15 @@ impl QueueSettings {
             latest_per_key,
         } = self.retain.unwrap_or_default();
         let settings = command::QueueSettings {
-            ttl_ms: self.ttl_ms.unwrap_or(0),
-            priorities: self.priorities.unwrap_or(false),
-            max_length: self.max_length.unwrap_or(0),
-            max_bytes: self.max_bytes.unwrap_or(0),
+            // generated: http-in queue
+            ttl_ms: self.ttl_ms.unwrap_or_default(),
+            priorities: self.priorities.unwrap_or_default(),
+            max_length: self.max_length.unwrap_or_default(),
+            max_bytes: self.max_bytes.unwrap_or_default(),
             on_full: OnFull::number(self.on_full),
+            trace_bytes: self.trace_bytes.unwrap_or_default(),
+            compression: Compression::number(self.compression),
+            // end generated
             retain: command::Retain {
                 until_done,
                 for_ms,
@@ -276,8 +300,6 @@ impl QueueSettings {
                 count,
                 latest_per_key,
             },
-            trace_bytes: self.trace_bytes.unwrap_or(0),
-            compression: Compression::number(self.compression),
         };
         (settings, self.routes.unwrap_or_default())
     }

@@ -92,7 +92,7 @@ pub(super) fn receive<S: Store>(
 
 /// Copies into `$own` the fields that differ between `$before` and `$after`.
 macro_rules! take_changed {
-    ($own:expr, $before:expr, $after:expr; $($($field:ident).+),*) => {$(
+    ($own:expr, $before:expr, $after:expr; $($($field:ident).+),* $(,)?) => {$(
         if $before.$($field).+ != $after.$($field).+ {
             $own.$($field).+ = $after.$($field).+.clone();
         }
@@ -125,9 +125,18 @@ fn apply_change(mut own: Definition, mut sent: Definition) -> Definition {
         };
     }
     let mut queue = own.queue;
-    take_changed!(queue, before.queue, sent.queue; ttl_ms, priorities, max_length, max_bytes, on_full, trace_bytes);
+    take_changed!(queue, before.queue, sent.queue;
+        // generated: wire-names queue
+        ttl_ms,
+        priorities,
+        max_length,
+        max_bytes,
+        on_full,
+        trace_bytes,
+        compression,
+        // end generated
+    );
     take_changed!(queue, before.queue, sent.queue; retain.until_done, retain.for_ms, retain.bytes, retain.count);
-    take_changed!(queue, before.queue, sent.queue; compression);
     if let (Some(log), Some(before), Some(after)) = (&mut own.log, &before.log, &sent.log) {
         take_changed!(log, before, after; retention_ms, retention_bytes, compaction);
         let is_changed =

@@ -10,7 +10,7 @@ use crate::subs::{filter, forward};
 use crate::tables::{key, row};
 
 macro_rules! differing {
-    ($one:expr, $other:expr; $($field:ident),*) => {
+    ($one:expr, $other:expr; $($field:ident),* $(,)?) => {
         [$((stringify!($field), $one.$field != $other.$field)),*]
     };
 }
@@ -38,10 +38,20 @@ pub fn differences(
     all.push(("forward", forward::of(store, id)? != *rules));
     if let Some(own) = own.map(settings::resolve_queue).transpose()? {
         let own = own.for_existing(&queue.settings);
-        all.extend(
-            differing!(queue.settings, own; ttl_ms, priorities, max_length, max_bytes, on_full,
-            retain, trace_bytes, compression),
-        );
+        all.extend(differing!(queue.settings, own;
+            // generated: wire-names queue ..on_full
+            ttl_ms,
+            priorities,
+            max_length,
+            max_bytes,
+            on_full,
+            // end generated
+            retain,
+            // generated: wire-names queue trace_bytes..
+            trace_bytes,
+            compression,
+            // end generated
+        ));
     }
     Ok(all
         .into_iter()

@@ -1,8 +1,7 @@
 //! Converts queue and subscription settings between protobuf and internal types.
 
 use quorate_machine::command::{
-    Compression, Filter, Forward, OnExhausted, OnFull, Order, QueueSettings, Retain, Settings,
-    Start, StartKind,
+    self, Filter, Forward, Order, QueueSettings, Retain, Settings, Start, StartKind,
 };
 use quorate_machine::message::Header;
 use quorate_proto::v1;
@@ -10,44 +9,60 @@ use quorate_proto::v1::start::Start as From;
 
 use super::status::Failure;
 
+/// Converts between the numbers of a stored enum and of its protobuf counterpart.
+trait Choice {
+    fn from_wire(field: &'static str, number: i32) -> Result<i32, Failure>;
+    fn to_wire(self) -> i32;
+}
+
+macro_rules! choice {
+    ($name:ident: $($variant:ident),*; $known:literal) => {
+        impl Choice for command::$name {
+            fn from_wire(field: &'static str, number: i32) -> Result<i32, Failure> {
+                match v1::$name::try_from(number) {
+                    Ok(v1::$name::Unspecified) => Ok(Self::Unspecified.into()),
+                    $(Ok(v1::$name::$variant) => Ok(Self::$variant.into()),)*
+                    Err(_) => Err(Failure::not_known(field, $known)),
+                }
+            }
+
+            fn to_wire(self) -> i32 {
+                match self {
+                    Self::Unspecified => v1::$name::Unspecified.into(),
+                    $(Self::$variant => v1::$name::$variant.into(),)*
+                }
+            }
+        }
+    };
+}
+
+// generated: grpc choice
+choice!(Order: None, Key, Total; "none, key, total");
+choice!(OnExhausted: Park, ParkKey, Block, Discard; "park, park-key, block, discard");
+choice!(OnFull: Reject, DropOldest; "reject, drop-oldest");
+choice!(Compression: None, Lz4, Zstd; "none, lz4, zstd");
+// end generated
+
 /// Converts a subscription's settings, filter and forward rules. `None` means all defaults.
 pub fn settings_in(
     settings: Option<v1::SubscriptionSettings>,
 ) -> Result<(Settings, Option<Filter>, Forward), Failure> {
     let settings = settings.unwrap_or_default();
-    let order = match v1::Order::try_from(settings.order) {
-        Ok(v1::Order::Unspecified) => Order::Unspecified,
-        Ok(v1::Order::None) => Order::None,
-        Ok(v1::Order::Total) => Order::Total,
-        Ok(v1::Order::Key) => Order::Key,
-        Err(_) => return Err(Failure::not_known("order", "none, key, total")),
-    };
-    let on_exhausted = match v1::OnExhausted::try_from(settings.on_exhausted) {
-        Ok(v1::OnExhausted::Unspecified) => OnExhausted::Unspecified,
-        Ok(v1::OnExhausted::Park) => OnExhausted::Park,
-        Ok(v1::OnExhausted::ParkKey) => OnExhausted::ParkKey,
-        Ok(v1::OnExhausted::Block) => OnExhausted::Block,
-        Ok(v1::OnExhausted::Discard) => OnExhausted::Discard,
-        Err(_) => {
-            return Err(Failure::not_known(
-                "on_exhausted",
-                "park, park-key, block, discard",
-            ));
-        }
-    };
     let found = Settings {
-        order: order.into(),
+        // generated: grpc-in subscription ..on_lag
+        order: command::Order::from_wire("order", settings.order)?,
         lease_ms: settings.lease_ms,
-        backoff_first_ms: settings.backoff_first_ms,
-        backoff_last_ms: settings.backoff_last_ms,
         jitter_percent: settings.jitter_percent,
         max_attempts: settings.max_attempts,
-        on_exhausted: on_exhausted.into(),
+        on_exhausted: command::OnExhausted::from_wire("on_exhausted", settings.on_exhausted)?,
+        max_deaths: settings.max_deaths,
         per_key_inflight: settings.per_key_inflight,
         auto_ack: settings.auto_ack,
         max_lag: settings.max_lag,
-        on_lag: on_full_in("on_lag", settings.on_lag)?.into(),
-        max_deaths: settings.max_deaths,
+        on_lag: command::OnFull::from_wire("on_lag", settings.on_lag)?,
+        // end generated
+        backoff_first_ms: settings.backoff_first_ms,
+        backoff_last_ms: settings.backoff_last_ms,
     };
     let v1::Forward {
         exhausted,
@@ -77,26 +92,21 @@ pub fn settings_out(
         expired,
         dropped,
     } = forward;
-    let on_exhausted = match settings.on_exhausted() {
-        OnExhausted::Unspecified => v1::OnExhausted::Unspecified,
-        OnExhausted::Park => v1::OnExhausted::Park,
-        OnExhausted::ParkKey => v1::OnExhausted::ParkKey,
-        OnExhausted::Block => v1::OnExhausted::Block,
-        OnExhausted::Discard => v1::OnExhausted::Discard,
-    };
     v1::SubscriptionSettings {
         order: order_out(settings).into(),
+        // generated: grpc-out subscription lease..on_lag
         lease_ms: settings.lease_ms,
-        backoff_first_ms: settings.backoff_first_ms,
-        backoff_last_ms: settings.backoff_last_ms,
         jitter_percent: settings.jitter_percent,
         max_attempts: settings.max_attempts,
-        on_exhausted: on_exhausted.into(),
+        on_exhausted: settings.on_exhausted().to_wire(),
+        max_deaths: settings.max_deaths,
         per_key_inflight: settings.per_key_inflight,
         auto_ack: settings.auto_ack,
         max_lag: settings.max_lag,
-        on_lag: on_full_out(settings.on_lag()).into(),
-        max_deaths: settings.max_deaths,
+        on_lag: settings.on_lag().to_wire(),
+        // end generated
+        backoff_first_ms: settings.backoff_first_ms,
+        backoff_last_ms: settings.backoff_last_ms,
         filter: filter.map(filter_out),
         forward: some.then_some(v1::Forward {
             exhausted,
@@ -144,69 +154,35 @@ pub fn queue_in(
     settings: Option<v1::QueueSettings>,
 ) -> Result<(QueueSettings, Vec<String>), Failure> {
     let settings = settings.unwrap_or_default();
-    let on_full = on_full_in("on_full", settings.on_full)?;
-    let retain = retain_in(settings.retain.unwrap_or_default());
-    let v1::QueueSettings {
-        ttl_ms,
-        priorities,
-        max_length,
-        max_bytes,
-        routes,
-        trace_bytes,
-        ..
-    } = settings;
-    let compression = match v1::Compression::try_from(settings.compression) {
-        Ok(v1::Compression::Unspecified) => Compression::Unspecified,
-        Ok(v1::Compression::None) => Compression::None,
-        Ok(v1::Compression::Lz4) => Compression::Lz4,
-        Ok(v1::Compression::Zstd) => Compression::Zstd,
-        Err(_) => return Err(Failure::not_known("compression", "none, lz4, zstd")),
+    let stored = QueueSettings {
+        // generated: grpc-in queue
+        ttl_ms: settings.ttl_ms,
+        priorities: settings.priorities,
+        max_length: settings.max_length,
+        max_bytes: settings.max_bytes,
+        on_full: command::OnFull::from_wire("on_full", settings.on_full)?,
+        trace_bytes: settings.trace_bytes,
+        compression: command::Compression::from_wire("compression", settings.compression)?,
+        // end generated
+        retain: retain_in(settings.retain.unwrap_or_default()),
     };
-    let on_full = on_full.into();
-    let compression = compression.into();
-    Ok((
-        QueueSettings {
-            ttl_ms,
-            priorities,
-            max_length,
-            max_bytes,
-            on_full,
-            retain,
-            trace_bytes,
-            compression,
-        },
-        routes,
-    ))
+    Ok((stored, settings.routes))
 }
 
 /// Converts a queue's settings to their wire form.
 pub fn queue_out(settings: &QueueSettings, routes: Vec<String>) -> v1::QueueSettings {
-    let on_full = on_full_out(settings.on_full()).into();
-    let retain = Some(retain_out(settings.retain));
-    let QueueSettings {
-        ttl_ms,
-        priorities,
-        max_length,
-        max_bytes,
-        trace_bytes,
-        ..
-    } = *settings;
-    let compression = i32::from(match settings.compression() {
-        Compression::Unspecified => v1::Compression::Unspecified,
-        Compression::None => v1::Compression::None,
-        Compression::Lz4 => v1::Compression::Lz4,
-        Compression::Zstd => v1::Compression::Zstd,
-    });
     v1::QueueSettings {
-        ttl_ms,
-        priorities,
-        max_length,
-        max_bytes,
-        on_full,
-        retain,
+        // generated: grpc-out queue
+        ttl_ms: settings.ttl_ms,
+        priorities: settings.priorities,
+        max_length: settings.max_length,
+        max_bytes: settings.max_bytes,
+        on_full: settings.on_full().to_wire(),
+        trace_bytes: settings.trace_bytes,
+        compression: settings.compression().to_wire(),
+        // end generated
+        retain: Some(retain_out(settings.retain)),
         routes,
-        trace_bytes,
-        compression,
     }
 }
 
@@ -241,23 +217,6 @@ fn retain_out(retain: Retain) -> v1::Retain {
         bytes,
         count,
         latest_per_key,
-    }
-}
-
-fn on_full_in(field: &'static str, given: i32) -> Result<OnFull, Failure> {
-    match v1::OnFull::try_from(given) {
-        Ok(v1::OnFull::Unspecified) => Ok(OnFull::Unspecified),
-        Ok(v1::OnFull::Reject) => Ok(OnFull::Reject),
-        Ok(v1::OnFull::DropOldest) => Ok(OnFull::DropOldest),
-        Err(_) => Err(Failure::not_known(field, "reject, drop-oldest")),
-    }
-}
-
-fn on_full_out(on_full: OnFull) -> v1::OnFull {
-    match on_full {
-        OnFull::Unspecified => v1::OnFull::Unspecified,
-        OnFull::Reject => v1::OnFull::Reject,
-        OnFull::DropOldest => v1::OnFull::DropOldest,
     }
 }
 

@@ -180,58 +180,62 @@ pub fn reason(answer: &http::Response<Body>) -> Option<String> {
 /// The gRPC status code for a reason.
 fn code(reason: Reason) -> Code {
     match reason {
-        Reason::NotLeader | Reason::NoQuorum | Reason::ShuttingDown | Reason::AccessChanged => {
-            Code::Unavailable
-        }
+        // generated: grpc-codes
+        Reason::NotLeader => Code::Unavailable,
+        Reason::NoQuorum => Code::Unavailable,
+        Reason::Unknown => Code::Unknown,
+        Reason::UnknownNamespace => Code::NotFound,
+        Reason::NamespaceExists => Code::AlreadyExists,
+        Reason::NamespaceInUse => Code::FailedPrecondition,
+        Reason::QuotaReached => Code::ResourceExhausted,
+        Reason::UnknownQueue => Code::NotFound,
+        Reason::UnknownSubscription => Code::NotFound,
+        Reason::QueueExists => Code::AlreadyExists,
+        Reason::SubscriptionExists => Code::AlreadyExists,
+        Reason::RevisionChanged => Code::Aborted,
+        Reason::LastSubscription => Code::FailedPrecondition,
+        Reason::OutOfRange => Code::OutOfRange,
+        Reason::QueueFull => Code::ResourceExhausted,
+        Reason::Unroutable => Code::FailedPrecondition,
+        Reason::PreconditionFailed => Code::Aborted,
+        Reason::UnknownMessage => Code::NotFound,
+        Reason::NotDelayed => Code::FailedPrecondition,
+        Reason::Invalid => Code::InvalidArgument,
+        Reason::LimitReached => Code::ResourceExhausted,
+        Reason::UnknownProducer => Code::NotFound,
+        Reason::ProducerFenced => Code::Aborted,
+        Reason::SequenceGap => Code::FailedPrecondition,
+        Reason::ReceiptForgotten => Code::FailedPrecondition,
+        Reason::UnknownConsumer => Code::NotFound,
+        Reason::ConsumerFenced => Code::Aborted,
+        Reason::StaleLease => Code::FailedPrecondition,
+        Reason::NeverLeased => Code::FailedPrecondition,
+        Reason::NoSpace => Code::ResourceExhausted,
         Reason::Unauthenticated => Code::Unauthenticated,
         Reason::PermissionDenied => Code::PermissionDenied,
-        Reason::Unknown | Reason::InTransit => Code::Unknown,
-        Reason::Invalid => Code::InvalidArgument,
-        Reason::UnknownNamespace
-        | Reason::UnknownQueue
-        | Reason::UnknownSubscription
-        | Reason::UnknownExchange
-        | Reason::UnknownMessage
-        | Reason::UnknownKey
-        | Reason::UnknownProducer
-        | Reason::UnknownConsumer
-        | Reason::UnknownMember
-        | Reason::UnknownShard
-        | Reason::UnknownUser => Code::NotFound,
-        Reason::QueueExists
-        | Reason::SubscriptionExists
-        | Reason::UserExists
-        | Reason::NamespaceExists => Code::AlreadyExists,
-        Reason::RevisionChanged
-        | Reason::PreconditionFailed
-        | Reason::ProducerFenced
-        | Reason::ConsumerFenced => Code::Aborted,
-        Reason::LastSubscription
-        | Reason::NamespaceInUse
-        | Reason::InUse
-        | Reason::LastAdmin
-        | Reason::NotDelayed
-        | Reason::Unroutable
-        | Reason::SequenceGap
-        | Reason::ReceiptForgotten
-        | Reason::StaleLease
-        | Reason::NeverLeased
-        | Reason::QuorumAtRisk
-        | Reason::VersionNotRead
-        | Reason::WrongShard
-        | Reason::ClientTooOld
-        | Reason::PartitionRequired
-        | Reason::CrossPartition
-        | Reason::TooFewPartitions
-        | Reason::MemberUnfit => Code::FailedPrecondition,
+        Reason::AccessChanged => Code::Unavailable,
+        Reason::UnknownUser => Code::NotFound,
+        Reason::UserExists => Code::AlreadyExists,
+        Reason::LastAdmin => Code::FailedPrecondition,
+        Reason::Overloaded => Code::ResourceExhausted,
+        Reason::UnknownMember => Code::NotFound,
+        Reason::QuorumAtRisk => Code::FailedPrecondition,
+        Reason::VersionNotRead => Code::FailedPrecondition,
+        Reason::MemberUnfit => Code::FailedPrecondition,
+        Reason::WrongShard => Code::FailedPrecondition,
+        Reason::ClientTooOld => Code::FailedPrecondition,
+        Reason::UnknownShard => Code::NotFound,
         Reason::ShardsLagging => Code::DeadlineExceeded,
-        Reason::OutOfRange => Code::OutOfRange,
-        Reason::QueueFull
-        | Reason::LimitReached
-        | Reason::QuotaReached
-        | Reason::NoSpace
-        | Reason::Overloaded => Code::ResourceExhausted,
+        Reason::ShuttingDown => Code::Unavailable,
         Reason::Internal => Code::Internal,
+        Reason::InUse => Code::FailedPrecondition,
+        Reason::UnknownExchange => Code::NotFound,
+        Reason::PartitionRequired => Code::FailedPrecondition,
+        Reason::CrossPartition => Code::FailedPrecondition,
+        Reason::TooFewPartitions => Code::FailedPrecondition,
+        Reason::InTransit => Code::Unknown,
+        Reason::UnknownKey => Code::NotFound,
+        // end generated
     }
 }
 

@@ -14,15 +14,23 @@ export interface Setting {
   needs?: readonly string[];
 }
 
-const OVERFLOW = ['reject', 'drop-oldest'] as const;
+/** The first value of each is its default. */
+const CHOICES = {
+  // generated: console choice
+  Order: ['none', 'key', 'total'],
+  OnExhausted: ['park', 'park-key', 'block', 'discard'],
+  OnFull: ['reject', 'drop-oldest'],
+  Compression: ['lz4', 'zstd', 'none'],
+  // end generated
+} as const;
 
 export const DELIVERY = [
-  { name: 'order', kind: ['none', 'key', 'total'], option: 'order', fixed: true },
+  { name: 'order', kind: CHOICES.Order, option: 'order', fixed: true },
   { name: 'lease_ms', kind: 'duration', option: 'lease', fallback: '30s' },
   { name: 'max_attempts', kind: 'count', option: 'max-attempts' },
   {
     name: 'on_exhausted',
-    kind: ['park', 'park-key', 'block', 'discard'],
+    kind: CHOICES.OnExhausted,
     option: 'on-exhausted',
     needs: ['max_attempts'],
   },
@@ -32,7 +40,7 @@ export const DELIVERY = [
   { name: 'max_deaths', kind: 'count', option: 'max-deaths', fallback: '5' },
   { name: 'per_key_inflight', kind: 'count', option: 'per-key-inflight', fallback: '1', fixed: true },
   { name: 'max_lag', kind: 'count', option: 'max-lag' },
-  { name: 'on_lag', kind: OVERFLOW, option: 'on-lag', needs: ['max_lag'] },
+  { name: 'on_lag', kind: CHOICES.OnFull, option: 'on-lag', needs: ['max_lag'] },
   { name: 'filter.subject', kind: 'text', option: 'filter' },
   { name: 'forward.exhausted', kind: 'text', option: 'forward' },
   { name: 'forward.parked', kind: 'text', option: 'forward' },
@@ -51,19 +59,25 @@ export const LIMITS = [
 ] as const;
 
 export const STORAGE = [
+  // generated: console-values queue ..on_full
   { name: 'ttl_ms', kind: 'duration', option: 'ttl' },
   { name: 'max_length', kind: 'count', option: 'max-length' },
   { name: 'max_bytes', kind: 'size', option: 'max-bytes' },
-  { name: 'on_full', kind: OVERFLOW, option: 'on-full', needs: ['max_length', 'max_bytes'] },
+  { name: 'on_full', kind: CHOICES.OnFull, option: 'on-full', needs: ['max_length', 'max_bytes'] },
+  // end generated
   { name: 'retain.for_ms', kind: 'duration', option: 'retain' },
   { name: 'retain.count', kind: 'retained', option: 'retain' },
   { name: 'retain.bytes', kind: 'size', option: 'retain' },
   { name: 'routes', kind: 'list', option: 'route' },
+  // generated: console-values queue trace_bytes..
   { name: 'trace_bytes', kind: 'size', option: 'trace' },
-  { name: 'compression', kind: ['lz4', 'zstd', 'none'], option: 'compression' },
+  { name: 'compression', kind: CHOICES.Compression, option: 'compression' },
+  // end generated
   { name: 'retain.until_done', kind: 'flag', option: 'retain' },
   { name: 'retain.latest_per_key', kind: 'flag', option: 'retain', fixed: true },
+  // generated: console-flags queue
   { name: 'priorities', kind: 'flag', option: 'priorities' },
+  // end generated
 ] as const;
 
 /** How many of the delivery settings a new queue's form shows at first. */

@@ -1,0 +1,257 @@
+//! The description of a queue, in a type that can gain settings.
+
+use std::time::Duration;
+
+use quorate_proto::v1;
+
+use super::choices::*;
+use super::given::{at_least_one, millis, nonzero, nonzero_duration};
+use super::{NewQueue, OnFull, QueueSettings, Retain, SubscriptionSettings};
+use crate::error::Error;
+
+/// All settings of a queue, for [`crate::Queues::create_from`] and [`crate::Queues::modify`].
+/// `None` means the default.
+///
+/// ```no_run
+/// # use quorate_client::{Client, Compression, Error, QueueSpec};
+/// # async fn example(client: Client) -> Result<(), Error> {
+/// let spec = QueueSpec::new().partitions(9).max_length(1_000_000).compression(Compression::Zstd);
+/// client.queues().create_from("clicks", &spec).await?;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct QueueSpec {
+    // generated: spec-fields queue
+    /// The time to live of new messages that have none of their own, counted from when they
+    /// become due. Default: no expiry.
+    pub ttl: Option<Duration>,
+    /// Enables message priorities. Requires unordered subscriptions.
+    pub priorities: Option<bool>,
+    /// The maximum backlog of any one subscription, in messages. Default: no limit.
+    pub max_length: Option<u64>,
+    /// The maximum backlog of any one subscription, in bytes. Default: no limit.
+    pub max_bytes: Option<u64>,
+    /// The overflow policy. Requires `max_length` or `max_bytes`. Default: reject.
+    pub on_full: Option<OnFull>,
+    /// The size of the history that is kept for tracing messages, 64 KiB to 1 GiB. Default:
+    /// no tracing.
+    pub trace_bytes: Option<u64>,
+    /// How new batches of 4 KiB or more are stored and replicated. Limits count
+    /// uncompressed bytes. Default: lz4.
+    pub compression: Option<Compression>,
+    // end generated
+    /// The retention policy. By default, messages are kept until every subscription is done.
+    pub retain: Retain,
+    /// Subject patterns for [`crate::Transaction::route`], such as `orders.>`; at most 16.
+    pub routes: Vec<String>,
+    /// The settings of the `default` subscription.
+    pub default_subscription: SubscriptionSettings,
+    /// 2 to 1024 partitions; 0 or 1 means a plain queue.
+    pub partitions: u32,
+    /// If the namespace needs more partitions, they use at most this many shards. 0 means a shard
+    /// for each.
+    pub shards: u32,
+}
+
+impl QueueSpec {
+    /// A plain queue with all defaults.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    // generated: spec-builders queue
+    /// Sets [`ttl`](field@Self::ttl).
+    #[must_use]
+    pub fn ttl(mut self, value: Duration) -> Self {
+        self.ttl = Some(value);
+        self
+    }
+
+    /// Sets [`priorities`](field@Self::priorities).
+    #[must_use]
+    pub fn priorities(mut self, value: bool) -> Self {
+        self.priorities = Some(value);
+        self
+    }
+
+    /// Sets [`max_length`](field@Self::max_length).
+    #[must_use]
+    pub fn max_length(mut self, value: u64) -> Self {
+        self.max_length = Some(value);
+        self
+    }
+
+    /// Sets [`max_bytes`](field@Self::max_bytes).
+    #[must_use]
+    pub fn max_bytes(mut self, value: u64) -> Self {
+        self.max_bytes = Some(value);
+        self
+    }
+
+    /// Sets [`on_full`](field@Self::on_full).
+    #[must_use]
+    pub fn on_full(mut self, value: OnFull) -> Self {
+        self.on_full = Some(value);
+        self
+    }
+
+    /// Sets [`trace_bytes`](field@Self::trace_bytes).
+    #[must_use]
+    pub fn trace_bytes(mut self, value: u64) -> Self {
+        self.trace_bytes = Some(value);
+        self
+    }
+
+    /// Sets [`compression`](field@Self::compression).
+    #[must_use]
+    pub fn compression(mut self, value: Compression) -> Self {
+        self.compression = Some(value);
+        self
+    }
+
+    // end generated
+
+    /// Sets [`retain`](field@Self::retain).
+    #[must_use]
+    pub fn retain(mut self, value: Retain) -> Self {
+        self.retain = value;
+        self
+    }
+
+    /// Sets [`default_subscription`](field@Self::default_subscription).
+    #[must_use]
+    pub fn default_subscription(mut self, value: SubscriptionSettings) -> Self {
+        self.default_subscription = value;
+        self
+    }
+
+    /// Sets [`partitions`](field@Self::partitions).
+    #[must_use]
+    pub fn partitions(mut self, value: u32) -> Self {
+        self.partitions = value;
+        self
+    }
+
+    /// Sets [`shards`](field@Self::shards).
+    #[must_use]
+    pub fn shards(mut self, value: u32) -> Self {
+        self.shards = value;
+        self
+    }
+
+    /// Adds a pattern to [`routes`](Self::routes).
+    #[must_use]
+    pub fn route(mut self, pattern: impl Into<String>) -> Self {
+        self.routes.push(pattern.into());
+        self
+    }
+
+    pub(crate) fn to_wire(&self) -> Result<v1::QueueSettings, Error> {
+        Ok(v1::QueueSettings {
+            // generated: spec-to-wire queue
+            ttl_ms: millis("ttl", self.ttl)?,
+            priorities: self.priorities.unwrap_or_default(),
+            max_length: at_least_one("max_length", self.max_length)?,
+            max_bytes: at_least_one("max_bytes", self.max_bytes)?,
+            on_full: self.on_full.map_or(0, OnFull::to_wire),
+            trace_bytes: at_least_one("trace_bytes", self.trace_bytes)?,
+            compression: self.compression.map_or(0, Compression::to_wire),
+            // end generated
+            retain: Some(self.retain.encode()?),
+            routes: self.routes.clone(),
+        })
+    }
+
+    pub(crate) fn from_wire(wire: v1::QueueSettings) -> Self {
+        Self {
+            // generated: spec-from-wire queue
+            ttl: nonzero_duration(wire.ttl_ms),
+            priorities: nonzero(wire.priorities),
+            max_length: nonzero(wire.max_length),
+            max_bytes: nonzero(wire.max_bytes),
+            on_full: nonzero(wire.on_full).map(OnFull::from_wire),
+            trace_bytes: nonzero(wire.trace_bytes),
+            compression: nonzero(wire.compression).map(Compression::from_wire),
+            // end generated
+            retain: wire.retain.map_or_else(Retain::default, Retain::from_wire),
+            routes: wire.routes,
+            ..Self::default()
+        }
+    }
+
+    /// The update that leads from `current` to these settings. The server keeps a newer setting
+    /// that an update omits, and an older cluster may refuse it, so only changes of those are sent.
+    pub(crate) fn into_update(self, current: &Self) -> Self {
+        Self {
+            // generated: spec-changes queue compression..
+            compression: if_changed(self.compression, current.compression),
+            // end generated
+            ..self
+        }
+    }
+
+    /// Fails if an older server has ignored one of these settings.
+    pub(crate) fn check_stored(&self, stored: &Self) -> Result<(), Error> {
+        // generated: spec-ignored queue compression..
+        check_applied("compression", self.compression, stored.compression)?;
+        // end generated
+        Ok(())
+    }
+}
+
+fn if_changed<T: Default + PartialEq>(wanted: Option<T>, current: Option<T>) -> Option<T> {
+    let wanted = wanted.unwrap_or_default();
+    (wanted != current.unwrap_or_default()).then_some(wanted)
+}
+
+fn check_applied<T: Default + PartialEq>(
+    name: &str,
+    sent: Option<T>,
+    stored: Option<T>,
+) -> Result<(), Error> {
+    if sent.and_then(nonzero).is_some() && stored.is_none() {
+        let problem = format!("this server has no {name}; upgrade it");
+        return Err(Error::Protocol(problem));
+    }
+    Ok(())
+}
+
+impl From<QueueSettings> for QueueSpec {
+    fn from(settings: QueueSettings) -> Self {
+        Self {
+            ttl: settings.ttl,
+            priorities: nonzero(settings.priorities),
+            max_length: settings.max_length,
+            max_bytes: settings.max_bytes,
+            on_full: settings.on_full,
+            retain: settings.retain,
+            routes: settings.routes,
+            trace_bytes: settings.trace_bytes,
+            ..Self::default()
+        }
+    }
+}
+
+impl From<NewQueue> for QueueSpec {
+    fn from(new: NewQueue) -> Self {
+        Self::from(new.settings).default_subscription(new.default_subscription)
+    }
+}
+
+/// Keeps only the settings that [`QueueSettings`] has.
+impl From<QueueSpec> for QueueSettings {
+    fn from(spec: QueueSpec) -> Self {
+        Self {
+            ttl: spec.ttl,
+            priorities: spec.priorities.unwrap_or_default(),
+            max_length: spec.max_length,
+            max_bytes: spec.max_bytes,
+            on_full: spec.on_full,
+            retain: spec.retain,
+            routes: spec.routes,
+            trace_bytes: spec.trace_bytes,
+        }
+    }
+}
