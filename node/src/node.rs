@@ -127,24 +127,13 @@ impl Node {
         };
         let identity =
             resolve_identity(&config, &parts, &dir, &started, &formation, &mut adoptions).await?;
-        let Started {
-            place,
-            service,
-            peer_api,
-            stop,
-            ..
-        } = &started;
-        let place = place.clone();
-        let service = service.clone();
-        let peer_api = peer_api.clone();
-        let stop = stop.clone();
         let base = Base {
             config,
             parts,
-            place,
-            service,
-            peer_api,
-            stop,
+            place: started.place.clone(),
+            service: started.service.clone(),
+            peer_api: started.peer_api.clone(),
+            stop: started.stop.clone(),
         };
         let me = base.member(FIRST, identity);
         base.peer_api.set_identity(me.clone());
