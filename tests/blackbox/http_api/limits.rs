@@ -294,11 +294,13 @@ fn assert_simultaneous_reads_are_bounded(node: &Node, path: &str, count: usize) 
     readers
         .iter_mut()
         .for_each(|reader| reader.write_all(end.as_bytes()).expect("it reads"));
-    for status in readers.iter().map(status_line) {
-        assert!(
-            status.ends_with("200") || status.ends_with("429"),
-            "{path}: {status}"
-        );
+    for mut reader in &readers {
+        let status = status_line(reader);
+        if !status.ends_with("200") && !status.ends_with("429") {
+            let mut rest = [0; 1024];
+            let length = reader.read(&mut rest).unwrap_or(0);
+            panic!("{path}: {status}{}", rest[..length].escape_ascii());
+        }
     }
     let grown = peak_mib(node) - before;
     assert!(grown < 256, "{path}: the node took {grown} MiB");
