@@ -11,7 +11,6 @@ use crate::consumer::Delivery;
 use crate::core::Core;
 use crate::error::{Error, Reason};
 use crate::message_status::{MessageStatus, read};
-use crate::partitioned::found_in_any;
 use crate::queue::Queue;
 use crate::transaction::Transaction;
 
@@ -62,7 +61,7 @@ impl<T, C> Queue<T, C> {
         let mut result = cancel(self.core().clone()).await;
         if let Some(partitions) = result.as_ref().err().and_then(Error::partitions) {
             let all = (0..partitions).map(|partition| cancel(self.core().partition(partition)));
-            result = found_in_any(join_all(all).await);
+            result = quorate_terms::merge::changed_any(join_all(all).await);
         }
         match result {
             Err(error) if error.reason() == Some(&Reason::UnknownMessage) => Ok(false),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::try_join_all;
 use quorate_proto::v1;
-use quorate_terms::joins::EVENT_PREFIX;
+use quorate_terms::merge;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
@@ -170,9 +170,7 @@ pub(crate) async fn read(
     ))
     .await?
     {
-        // A waiter's message moves to its own partition on a signal or timeout, so the first scan
-        // may miss it.
-        None if id.starts_with(EVENT_PREFIX) => {
+        None if merge::may_have_moved(id) => {
             Box::pin(read_any(
                 calls,
                 partitions,
@@ -198,10 +196,8 @@ async fn read_any(
 ) -> Result<Option<MessageStatus>, Error> {
     let read = |calls| read_one(calls, queue, subscription, id, Duration::ZERO);
     let reads = each(calls, partitions).map(|calls| retry_until_defined(calls, read));
-    let found = try_join_all(reads).await?.into_iter().zip(0..);
-    let found = found.filter_map(|(status, partition)| Some((status?, partition)));
-    match found.max_by_key(|(status, _)| status.published_at_ms) {
-        Some((_, partition)) if !at_most.is_zero() => {
+    match merge::latest(try_join_all(reads).await?, |status| status.published_at_ms) {
+        Some((partition, _)) if !at_most.is_zero() => {
             Box::pin(read_one(
                 calls.partition(partition),
                 queue,
@@ -211,7 +207,7 @@ async fn read_any(
             ))
             .await
         }
-        latest => Ok(latest.map(|(status, _)| status)),
+        latest => Ok(latest.map(|(_, status)| status)),
     }
 }
 

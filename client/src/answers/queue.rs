@@ -257,7 +257,7 @@ impl QueueStat {
             first_position: 0,
             last_position: 0,
             oldest_age: self.oldest_age.max(other.oldest_age),
-            consumers: self.consumers.max(other.consumers),
+            consumers: quorate_terms::merge::consumers(self.consumers, other.consumers),
             acknowledged: self.acknowledged + other.acknowledged,
             failed: self.failed + other.failed,
             expired: self.expired + other.expired,

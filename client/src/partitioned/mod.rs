@@ -14,6 +14,7 @@ use futures::future::{join_all, try_join_all};
 use parking_lot::Mutex;
 use quorate_proto::unary::Unary;
 use quorate_proto::v1;
+use quorate_terms::merge::{self, Failure, PartitionError};
 use quorate_terms::partitions::{PARTITIONS_MAX, of_key, of_message};
 use tokio::time::Instant;
 
@@ -200,26 +201,21 @@ pub(crate) async fn change_all<Q: Unary>(
     };
     let results =
         join_all(each(calls, partitions).map(|calls| retry_until_defined(calls, change))).await;
-    let is_applied = results
-        .iter()
-        .any(|result| matches!(result, Ok(_) | Err(Error::Unknown { .. })));
-    let all: Result<Vec<_>, _> = results.into_iter().collect();
-    // A plain refusal would say that nothing was applied.
-    all.map_err(|error| if is_applied { error.unknown() } else { error })
+    merge::changed_all(results)
 }
 
-/// Combines the results from all partitions of changing a message by id.
-pub(crate) fn found_in_any(results: Vec<Result<(), Error>>) -> Result<(), Error> {
-    let is_applied = results.iter().any(Result::is_ok);
-    let rank = |result: &Result<(), Error>| match result {
-        // A partition that does not have the queue yet has no messages either.
-        Err(Error::Refused(refusal)) if refusal.reason == Reason::UnknownQueue => 0,
-        Err(Error::Refused(refusal)) if refusal.reason == Reason::UnknownMessage => 1,
-        Err(Error::Refused(refusal)) if refusal.reason == Reason::NotDelayed => 2,
-        Ok(()) => 3,
-        Err(Error::Unknown { .. }) => 5,
-        Err(_) => 4,
-    };
-    let result = results.into_iter().max_by_key(rank).unwrap_or(Ok(()));
-    result.map_err(|error| if is_applied { error.unknown() } else { error })
+impl PartitionError for Error {
+    fn failure(&self) -> Failure {
+        match (self, self.reason()) {
+            (Error::Unknown { .. }, _) => Failure::Unknown,
+            (Error::Refused(_), Some(Reason::UnknownQueue)) => Failure::NoQueue,
+            (Error::Refused(_), Some(Reason::UnknownMessage)) => Failure::NoMessage,
+            (Error::Refused(_), Some(Reason::NotDelayed)) => Failure::NotDelayed,
+            _ => Failure::Other,
+        }
+    }
+
+    fn after_partial_change(self, _: usize) -> Self {
+        self.unknown()
+    }
 }

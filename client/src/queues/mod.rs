@@ -9,6 +9,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use futures::future::join_all;
 use quorate_proto::v1;
 use quorate_terms::limits::PAGE_MAX;
+use quorate_terms::merge;
 
 use crate::answers::{
     CreatedQueue, MessageEvent, MessageState, Peeked, ProducerSession, QueueCheck, QueueDetails,
@@ -16,7 +17,7 @@ use crate::answers::{
 };
 use crate::calls::Caller;
 use crate::error::{Error, Reason};
-use crate::partitioned::{change_all, each, found_in_any};
+use crate::partitioned::{change_all, each};
 use crate::reader::Reader;
 use crate::select::{Selector, Start};
 use crate::settings::{Compression, NewQueue, QueueSettings, QueueSpec};
@@ -333,7 +334,7 @@ impl Queues {
             return Ok(());
         };
         let partitions = error.partitions().filter(|_| !id.is_empty()).ok_or(error)?;
-        found_in_any(join_all(each(&self.calls, partitions).map(change)).await)
+        merge::changed_any(join_all(each(&self.calls, partitions).map(change)).await)
     }
 
     /// Returns messages in position order without leasing them.

@@ -8,6 +8,7 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use quorate_node::service::describe::{Describe, Description};
 use quorate_node::service::reason::Reason;
+use quorate_terms::merge::{Failure, PartitionError};
 use serde::{Deserialize, Serialize};
 
 pub const MEDIA_TYPE: &str = "application/problem+json";
@@ -166,23 +167,6 @@ impl Problem {
         self
     }
 
-    /// Marks a partial failure. Some partitions were changed, so the status must not imply that
-    /// nothing happened.
-    pub fn after_partial_change(self, partitions: usize) -> Self {
-        let detail = format!(
-            "done in only {partitions} of the partitions; {}",
-            self.body.detail
-        );
-        let mut problem = match self.is_temporary() {
-            true => Self::new(Reason::Unknown, "")
-                .action("repeat the request, or send it with ?partition="),
-            false => self.clone(),
-        };
-        problem.body.detail = detail;
-        problem.body.details = self.body.details;
-        problem
-    }
-
     /// The queue's partition count, if the request failed because it named no partition.
     pub fn partitions(&self) -> Option<u32> {
         self.body
@@ -202,6 +186,36 @@ impl Problem {
             status: self.status.as_u16(),
             ..*self.body
         }
+    }
+}
+
+impl PartitionError for Problem {
+    fn failure(&self) -> Failure {
+        match self.reason {
+            Reason::UnknownQueue => Failure::NoQueue,
+            Reason::UnknownMessage => Failure::NoMessage,
+            Reason::NotDelayed => Failure::NotDelayed,
+            Reason::Unknown => Failure::Unknown,
+            _ => Failure::Other,
+        }
+    }
+
+    fn after_partial_change(self, partitions: usize) -> Self {
+        if partitions == 0 && self.reason == Reason::Unknown {
+            return self;
+        }
+        let detail = format!(
+            "done in only {partitions} of the partitions; {}",
+            self.body.detail
+        );
+        let mut problem = match self.is_temporary() {
+            true => Self::new(Reason::Unknown, "")
+                .action("repeat the request, or send it with ?partition="),
+            false => self.clone(),
+        };
+        problem.body.detail = detail;
+        problem.body.details = self.body.details;
+        problem
     }
 }
 

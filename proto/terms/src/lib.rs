@@ -5,6 +5,7 @@ pub mod failure;
 pub mod histogram;
 pub mod joins;
 pub mod limits;
+pub mod merge;
 pub mod names;
 pub mod partitions;
 pub mod pattern;

@@ -616,3 +616,17 @@ fn unavailable_shard_is_reported_while_other_shards_keep_delivering_messages() {
         .for_each(|index| cluster.restart(index));
     assert_eq!(lease(&api, 1)[0]["body"], "waits");
 }
+
+#[test]
+fn consumer_of_all_partitions_is_counted_once() {
+    let (cluster, api) = partitioned("");
+    let runtime = crate::harness::runtime();
+    let queue = cluster.client(s(60)).queue::<u32>("q");
+    let _consumer = runtime.block_on(queue.consumer().attach()).unwrap();
+    crate::harness::until("it attaches to several partitions", s(60), || {
+        let listed = api.get("/v1/queues/q/subscriptions/default/consumers");
+        listed["consumers"].get(1).map(drop)
+    });
+    assert_eq!(stats(&api)["consumers"], 1);
+    assert_eq!(api.get("/v1/queues")["queues"][0]["stats"]["consumers"], 1);
+}

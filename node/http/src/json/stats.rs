@@ -106,4 +106,12 @@ impl Stats {
             ..sum.plus(one)
         })
     }
+
+    /// Adds another partition of the same subscription.
+    pub fn plus_partition(self, other: Self) -> Self {
+        Self {
+            consumers: quorate_terms::merge::consumers(self.consumers, other.consumers),
+            ..self.plus(other)
+        }
+    }
 }

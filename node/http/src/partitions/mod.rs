@@ -15,6 +15,7 @@ use futures::stream::BoxStream;
 use quorate_machine::read::Declared;
 use quorate_node::service::Context;
 use quorate_node::service::reason::Reason;
+use quorate_terms::merge;
 use quorate_terms::partitions::bind;
 use serde::Deserialize;
 
@@ -73,20 +74,8 @@ impl Partial {
 }
 
 /// Collects the results of a change in every partition. A failure in one does not stop the others.
-pub async fn collect_changes<T>(mut answers: BoxStream<'_, (u32, Result<T>)>) -> Result<Vec<T>> {
-    let mut done = Vec::new();
-    let mut failed = None;
-    while let Some((_, answer)) = answers.next().await {
-        match answer {
-            Ok(one) => done.push(one),
-            Err(problem) => failed = failed.or(Some(problem)),
-        }
-    }
-    match failed {
-        None => Ok(done),
-        Some(problem) if done.is_empty() => Err(problem),
-        Some(problem) => Err(problem.after_partial_change(done.len())),
-    }
+pub async fn collect_changes<T>(answers: BoxStream<'_, (u32, Result<T>)>) -> Result<Vec<T>> {
+    merge::changed_all(answers.map(|(_, answer)| answer).collect().await)
 }
 
 /// A queue's options, which are the same in all of its partitions.

@@ -209,7 +209,7 @@ impl Summary {
     fn add(&mut self, part: &Sub) {
         if let Ok(at) = self.subs.binary_search_by(|sub| sub.name.cmp(&part.name)) {
             let sub = &mut self.subs[at];
-            sub.stats = sub.stats.plus(part.stats);
+            sub.stats = sub.stats.plus_partition(part.stats);
             sub.unseen += part.unseen;
         }
     }

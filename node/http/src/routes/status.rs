@@ -9,7 +9,7 @@ use quorate_machine::command::Cancel;
 use quorate_machine::read::{Finished, Status};
 use quorate_node::service::reason::Reason;
 use quorate_node::service::transactions::Transaction;
-use quorate_terms::joins::EVENT_PREFIX;
+use quorate_terms::merge;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use tokio::time::Instant;
@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use crate::extract::{Caller, Path, Query};
 use crate::json::progress::{Progress, progress};
 use crate::json::values::{Time, json_or_base64, kebab_case};
-use crate::partitions::{Outcome, collect_changes};
+use crate::partitions::Outcome;
 use crate::problem::{Problem, Result};
 use crate::route::{Route, routes};
 
@@ -159,10 +159,7 @@ async fn in_any_partition(
             .await
     };
     match ask(wait_ms).await {
-        // An event's waiter moves to its own partition when it is signalled or times out.
-        Err(problem)
-            if problem.reason() == Reason::UnknownMessage && id.starts_with(EVENT_PREFIX) =>
-        {
+        Err(problem) if problem.reason() == Reason::UnknownMessage && merge::may_have_moved(id) => {
             ask(wait_ms.saturating_sub(begun.elapsed().as_millis() as u64)).await
         }
         answer => answer,
@@ -180,17 +177,16 @@ async fn partition_of_id(caller: &Caller, partitions: u32) -> Result<u32> {
         .same_request()
         .with_query("wait_ms", 0)
         .each::<Found>(0..partitions);
-    let mut latest = None;
-    while let Some((partition, answer)) = answers.next().await {
-        match answer {
-            Ok(found) => latest = latest.max(Some((found.published_at, partition))),
-            Err(problem) if problem.reason() == Reason::UnknownMessage => {}
-            // That partition may have a later message with the id.
-            Err(problem) => return Err(problem),
-        }
+    let mut found = Vec::new();
+    while let Some((_, answer)) = answers.next().await {
+        found.push(match answer {
+            Err(problem) if problem.reason() == Reason::UnknownMessage => None,
+            answer => Some(answer?),
+        });
     }
     // Without a match, partition 0 reports that the id is unknown.
-    Ok(latest.map_or(0, |(_, partition)| partition))
+    let latest = merge::latest(found, |message| message.published_at.0);
+    Ok(latest.map_or(0, |(partition, _)| partition))
 }
 
 /// Cancel a message by its id
@@ -220,18 +216,8 @@ async fn cancel_by_id(
         )
         .await;
     if let Outcome::Partitioned(partitions) = Outcome::of(done)? {
-        let mut answers: Vec<(u32, Result<()>)> =
-            caller.same_request().each(0..partitions).collect().await;
-        // Most partitions do not have the id. That is an error only if none has it.
-        let is_absent = |(_, answer): &(u32, Result<()>)| {
-            answer
-                .as_ref()
-                .is_err_and(|it| matches!(it.reason(), Reason::UnknownMessage | Reason::NotDelayed))
-        };
-        if !answers.iter().all(is_absent) {
-            answers.retain(|answer| !is_absent(answer));
-        }
-        collect_changes(futures::stream::iter(answers).boxed()).await?;
+        let answers = caller.same_request().each(0..partitions);
+        merge::changed_any(answers.map(|(_, answer)| answer).collect().await)?;
     }
     Ok(StatusCode::NO_CONTENT)
 }

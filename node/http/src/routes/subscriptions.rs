@@ -101,7 +101,7 @@ impl Subscription {
                 .push(partition),
             Some(None) => {}
             Some(Some(part)) => {
-                self.stats = self.stats.plus(part.stats);
+                self.stats = self.stats.plus_partition(part.stats);
                 self.expired += part.expired;
                 self.discarded += part.discarded;
                 self.dropped += part.dropped;
