@@ -26,7 +26,7 @@ pub struct Applied {
     pub replies: Vec<Outcome>,
     /// The side effects for the leader to perform, in order.
     pub effects: Vec<Effect>,
-    /// The ids of the queues that the entry may have changed or deleted.
+    /// The ids of the queues that the entry may have changed, including their subscriptions.
     pub queues: Vec<u64>,
     /// The time at which a tick next has work to do, in milliseconds of replicated time. It is in
     /// the past if work is already due.

@@ -154,7 +154,14 @@ impl<'a, S: Store> Tx<'a, S> {
         let rows = self.rows.touched();
         let next_deadline_ms = time::next_deadline_ms(&self.rows)?;
         self.rows.finish()?;
-        let queues = self.queues.ids().map(|id| id.queue).collect();
+        let of_subs = self.subs.ids().map(|id| id.queue);
+        let of_subs = of_subs.filter(|id| self.queues.loaded(*id).is_none());
+        let queues = self
+            .queues
+            .ids()
+            .chain(of_subs)
+            .map(|id| id.queue)
+            .collect();
         Ok(Finished {
             rows,
             queues,

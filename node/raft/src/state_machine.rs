@@ -39,7 +39,7 @@ pub struct Applied {
     pub index: u64,
     /// Side effects for the leader to perform.
     pub effects: Vec<quorate_machine::effect::Effect>,
-    /// The ids of the queues that the entry may have changed or deleted.
+    /// The ids of the queues that the entry may have changed, including their subscriptions.
     pub queues: Vec<u64>,
     /// When the next tick is due, by replicated time.
     pub next_deadline_ms: Option<u64>,

@@ -47,6 +47,7 @@ pub mod queues;
 mod rate_limit;
 pub mod rates;
 pub mod read;
+pub mod ready;
 pub mod reason;
 pub mod receive;
 pub mod recover;

@@ -630,3 +630,20 @@ fn consumer_of_all_partitions_is_counted_once() {
     assert_eq!(stats(&api)["consumers"], 1);
     assert_eq!(api.get("/v1/queues")["queues"][0]["stats"]["consumers"], 1);
 }
+
+#[test]
+fn long_poll_wakes_when_a_retry_is_due_or_its_subscription_is_resumed() {
+    let (_cluster, api) = partitioned(r#","lease_ms":600000,"backoff_first_ms":1500"#);
+    publish(&api, &[2]);
+    settle(&api, &lease(&api, 1), "retry");
+    let second = lease(&api, 1);
+    assert_eq!(second[0]["attempt"], 2);
+    api.ok("POST /v1/queues/q/subscriptions/default/pause", "");
+    settle(&api, &second, "release");
+    scope(|scope| {
+        let poll = scope.spawn(|| lease(&api, 1));
+        sleep(s(1));
+        api.ok("POST /v1/queues/q/subscriptions/default/resume", "");
+        assert_eq!(poll.join().expect("a message")[0]["body"], "2");
+    });
+}

@@ -14,14 +14,13 @@ use axum::http::Method;
 use axum::http::header::CONTENT_LENGTH;
 use axum::response::Response;
 use futures::{StreamExt as _, stream};
-use quorate_machine::reply::Refusal;
 use quorate_node::service::error::{CommandError, Unavailable};
-use quorate_node::service::kv::WAIT_MS_MAX;
+use quorate_node::service::ready::CountsDigest;
 use quorate_node::service::reason::Reason;
 use quorate_terms::partitions::of_key;
 use serde::Deserialize;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{Partial, Subrequest, escape};
 use crate::extract::{Caller, Path, Query};
@@ -32,22 +31,14 @@ const PROBES_AHEAD: usize = 8;
 /// A partition whose probe takes longer than this loses its turn.
 const SLOW_PROBE_AFTER: Duration = Duration::from_millis(250);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often a partition's leader checks for ready messages. With more partitions than this, the
-/// interval is 1 ms per partition, which bounds the reads for an idle queue.
+/// A leader of an older release polls at this interval, or at 1 ms per partition if that is more.
 const INTERVAL_MS_MIN: u32 = 25;
 /// The delays before a partition is probed again after an empty receive, or after a failure.
 const PAUSE_EMPTY: Duration = Duration::from_millis(25);
 const PAUSE_FAILED: Duration = Duration::from_millis(500);
-/// When to retry with unchanged counts, since a message can become deliverable without changing
-/// them.
-const RETRY_UNCHANGED: Duration = Duration::from_secs(2);
 const STOPPING: CommandError = CommandError::Unavailable(Unavailable::ShuttingDown);
 const NO_MESSAGES: &str = r#"{"messages":[]}"#;
 
-/// A digest of a subscription's counts. Messages that wait behind their key count as ready, so a
-/// receive may return nothing. Since a receive writes to the log, it is not repeated until the
-/// counts change.
-type CountsDigest = u64;
 type WatchLock = tokio::sync::Mutex<()>;
 
 /// The polls that this node serves.
@@ -283,7 +274,6 @@ impl Poll {
 pub(super) struct Waiting {
     #[serde(default)]
     wait_ms: u64,
-    interval_ms: u32,
     /// The digest of the counts at which a receive last returned nothing.
     tried: Option<CountsDigest>,
 }
@@ -292,53 +282,15 @@ pub(super) struct Waiting {
 pub(super) async fn ready(
     caller: Caller,
     Path((queue, name)): Path<(String, String)>,
-    Query(Waiting {
-        wait_ms,
-        interval_ms,
-        tried,
-    }): Query<Waiting>,
+    Query(Waiting { wait_ms, tried }): Query<Waiting>,
 ) -> Result<Json<Option<CountsDigest>>> {
-    Refusal::unless_at_most("wait_ms", wait_ms, WAIT_MS_MAX, "ms")?;
     let _counted = if wait_ms > 0 {
         caller.count_connection()?
     } else {
         Vec::new()
     };
-    let service = caller.service();
-    let context = &caller.context;
-    let begun = Instant::now();
-    let stopping = service.until_stopping();
-    let deadline = begun + Duration::from_millis(wait_ms);
-    loop {
-        let (stat, _) = service.stat(context, &queue, name.clone()).await?;
-        let counts = [
-            stat.ready,
-            stat.leased,
-            stat.length,
-            stat.published,
-            stat.counts.failed,
-        ];
-        let digest = counts.into_iter().fold(0, |digest: CountsDigest, count| {
-            digest.rotate_left(13) ^ count
-        });
-        if stat.ready > 0
-            && (tried != Some(digest) || begun.elapsed() >= RETRY_UNCHANGED)
-            && service
-                .subs(context, &queue)
-                .await?
-                .0
-                .iter()
-                .any(|sub| sub.name == name && !sub.paused)
-        {
-            return Ok(Json(Some(digest)));
-        }
-        if Instant::now() >= deadline {
-            return Ok(Json(None));
-        }
-        let next = Instant::now() + Duration::from_millis(interval_ms.max(INTERVAL_MS_MIN).into());
-        stopping
-            .run_until_cancelled(sleep_until(next.min(deadline)))
-            .await
-            .ok_or(STOPPING)?;
-    }
+    let ready = caller
+        .service()
+        .await_ready(&caller.context, &queue, &name, tried, wait_ms);
+    Ok(Json(ready.await?))
 }

@@ -62,7 +62,7 @@ pub use peek::{Peeked, State, peek, peek_where};
 pub use producers::{ProducerInfo, producers, receipt};
 pub use queues::{QueueInfo, SubInfo, queue, queue_names, queues, subs};
 pub use routing::{Routing, routing};
-pub use stat::{Counts, Stat, stat};
+pub use stat::{Counts, Readiness, Stat, readiness, stat};
 pub use status::{Finished, Status, current_status, status, sub_options};
 pub use summaries::{QueueSummary, SubSummary, summaries};
 pub use topology::{

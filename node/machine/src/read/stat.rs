@@ -70,6 +70,32 @@ pub fn stat(store: &impl Read, namespace: &str, queue: &str, sub: &str) -> Resul
     Ok(count(store, id, &queue, &sub)?)
 }
 
+/// What decides whether a receive can get a message.
+#[derive(Clone, Copy, Debug)]
+pub struct Readiness {
+    /// The queue's id.
+    pub queue: u64,
+    /// Whether the subscription is paused.
+    pub is_paused: bool,
+    /// The subscription's statistics.
+    pub stat: Stat,
+}
+
+/// Reads a subscription's [`Readiness`].
+pub fn readiness(
+    store: &impl Read,
+    namespace: &str,
+    queue: &str,
+    sub: &str,
+) -> Result<Readiness, ReadError> {
+    let (id, queue, sub) = find(store, namespace, queue, sub)?;
+    Ok(Readiness {
+        queue: id.queue.queue,
+        is_paused: sub.paused,
+        stat: count(store, id, &queue, &sub)?,
+    })
+}
+
 /// Computes a subscription's statistics from rows that were already read.
 pub(super) fn count(
     store: &impl Read,

@@ -66,7 +66,7 @@ impl Service {
 
     /// Reads this node's applied state. Calling [`Self::catch_up`] first makes the read
     /// linearizable.
-    fn read_applied<T>(
+    pub(super) fn read_applied<T>(
         &self,
         context: &Context,
         lookup: impl FnOnce(&StateReader<'_>) -> Result<T, ReadError>,
