@@ -12,8 +12,8 @@ use quorate_tls::Identity;
 
 use crate::{service, shards::proposal};
 
+pub use crate::cluster::settings::{REPLICAS_PER_NODE_MAX, Sharding, split_addr};
 pub use kafka::KafkaListeners;
-pub use sharding::{REPLICAS_PER_NODE_MAX, Sharding};
 
 /// The placeholder for the first token's hash if its file does not exist. It matches no token.
 pub const MISSING_TOKEN: [u8; 32] = [0; 32];
@@ -261,7 +261,7 @@ impl Config {
             }
         }
         self.check_sizes()?;
-        self.sharding.check()?;
+        sharding::check(&self.sharding)?;
         let joins = !self.join.is_empty() || self.rejoin;
         if joins && self.advertised_peer_addr(1).is_none() {
             let problem = "other nodes cannot connect to a wildcard address; use a specific host, or set \
@@ -528,14 +528,4 @@ fn check_no_conflicts(addresses: &[(&'static str, &String)]) -> Result<(), Inval
         }
     }
     Ok(())
-}
-
-/// Splits `host:port`.
-pub fn split_addr(addr: &str) -> Option<(&str, u16)> {
-    let (host, port) = addr.rsplit_once(':')?;
-    if host.is_empty() {
-        None
-    } else {
-        Some((host, port.parse().ok()?))
-    }
 }

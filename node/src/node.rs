@@ -26,7 +26,7 @@ use crate::cluster::{self, Inbox, Members};
 use crate::components::Components;
 use crate::config::{Config, Invalid, MISSING_TOKEN};
 use crate::edge::issuer;
-use crate::edge::kafka::KafkaPort;
+use crate::edge::kafka::{KafkaHost, KafkaPort};
 use crate::edge::listen::descriptors::Budget;
 use crate::edge::local::GatewayPort;
 use crate::replicas::{self, Base, Keeper, Running, as_member};
@@ -267,6 +267,16 @@ impl Node {
         replicas::join(self.tasks).await;
         self.base.service.join().await;
         OptionFuture::from(self.first.map(|first| first.close(&self.base))).await;
+    }
+}
+
+impl KafkaHost for Node {
+    fn take_kafka_ports(&self) -> Vec<KafkaPort> {
+        self.take_kafka_ports()
+    }
+
+    fn service(&self) -> &Service {
+        self.service()
     }
 }
 

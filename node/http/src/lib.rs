@@ -30,7 +30,7 @@ use gate::Gate;
 use problem::Problem;
 use route::Api;
 
-/// All routes, for [`quorate_node::Components::http_api`].
+/// All routes, for the server's `Components::http_api`.
 pub fn routes(port: Port) -> Router {
     let port = Arc::new(port);
     let operations = Arc::new(openapi::operations());

@@ -19,7 +19,7 @@ use super::directory::{CatalogueError, Directory, entry_of, peer_of};
 use super::members::Inbox;
 use super::parts::{Parts, not_changed};
 use super::wanted::Wanted;
-use crate::config::split_addr;
+use crate::cluster::settings::split_addr;
 use crate::shards::FIRST;
 
 /// A host name has at most 253 bytes (RFC 1035), and a port at most 5 digits.

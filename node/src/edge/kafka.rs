@@ -7,6 +7,7 @@ use tonic::transport::server::Connected as _;
 
 use super::listen::slots::{Call, Slot, Slots};
 use super::listen::{self, Connection};
+use crate::service::Service;
 use crate::service::connections::ConnectionId;
 
 /// A new connection must promptly send this many bytes: the length of its first request.
@@ -18,6 +19,25 @@ pub struct KafkaPort {
     pub advertised: String,
     pub(crate) listener: Box<dyn Listener>,
     pub(crate) slots: Slots,
+}
+
+/// A node, as its Kafka gateway sees it.
+pub trait KafkaHost {
+    /// Takes the node's Kafka ports. Later calls return none.
+    fn take_kafka_ports(&self) -> Vec<KafkaPort>;
+
+    /// The node's service layer.
+    fn service(&self) -> &Service;
+}
+
+impl<T: std::ops::Deref<Target: KafkaHost>> KafkaHost for T {
+    fn take_kafka_ports(&self) -> Vec<KafkaPort> {
+        (**self).take_kafka_ports()
+    }
+
+    fn service(&self) -> &Service {
+        (**self).service()
+    }
 }
 
 /// An accepted connection.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate_budget::Budget;
-use quorate_node::Node;
+use quorate_node::kafka::KafkaHost;
 use quorate_node::service::Service;
 use quorate_node::service::logs::Gateway as Callable;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -71,7 +71,7 @@ pub(crate) struct GatewayState {
 
 impl Gateway {
     /// Serves the node's Kafka ports, if it has any.
-    pub fn start(node: &Node, config: Config) -> Option<Self> {
+    pub fn start(node: &impl KafkaHost, config: Config) -> Option<Self> {
         let ports = node.take_kafka_ports();
         let service = node.service().clone();
         let addr = ports.first()?.advertised.clone();

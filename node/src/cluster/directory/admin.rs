@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use super::{CatalogueError, Directory};
 use crate::cluster::planner::{Blocked, View, replace};
-use crate::config::REPLICAS_PER_NODE_MAX;
+use crate::cluster::settings::REPLICAS_PER_NODE_MAX;
 use crate::shards::ShardId;
 
 /// How long to wait for a recovered replica to become leader. The recovery call returns before the

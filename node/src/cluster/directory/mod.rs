@@ -40,7 +40,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::planner::Sizes;
-use crate::config::Sharding;
+use crate::cluster::settings::Sharding;
 use crate::shards::error::Unavailable;
 use crate::shards::{FIRST, Shard, ShardId};
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorate_machine::command::{Layout, NodeEntry, ShardEntry};
 
 use super::{Move, View};
-use crate::config::REPLICAS_PER_NODE_MAX;
+use crate::cluster::settings::REPLICAS_PER_NODE_MAX;
 use crate::shards::ShardId;
 
 /// The most nodes that the explanation of a blocked move names.

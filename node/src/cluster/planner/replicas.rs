@@ -6,7 +6,7 @@ use quorate_machine::command::{Layout, NodeEntry, ShardEntry};
 use quorate_simpoint::{Bug, planted};
 
 use super::{Move, View, WEIGHT, replace};
-use crate::config::REPLICAS_PER_NODE_MAX;
+use crate::cluster::settings::REPLICAS_PER_NODE_MAX;
 use crate::shards::ShardId;
 
 /// With fewer zones than this, some zone always holds a majority.

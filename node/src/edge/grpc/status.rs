@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 use std::fmt::Display;
-use std::time::Duration;
 
 use quorate_proto::{ERROR_DOMAIN, v1};
 use tonic::body::Body;
@@ -37,7 +36,7 @@ impl<P: Describe> From<Ended<P, Failure>> for Failure {
 }
 
 impl Failure {
-    fn new(told: Description) -> Self {
+    pub(super) fn new(told: Description) -> Self {
         Self {
             code: code(told.reason),
             told,
@@ -53,31 +52,6 @@ impl Failure {
     pub fn not_known(field: &'static str, known: &str) -> Self {
         let message = format!("{field}: unsupported value (expected one of: {known})");
         Self::new(Description::new(Reason::Invalid, message).with([("field", &field)]))
-    }
-
-    /// The budget for partially received requests stayed exhausted for as long as a request may
-    /// wait.
-    pub fn too_much_half_sent() -> Self {
-        let message = "this node's memory limit for partially received requests is reached";
-        Self::new(Description::new(Reason::Overloaded, message))
-    }
-
-    /// A partially received request timed out.
-    pub fn too_slow(bytes: usize, of_bytes: usize) -> Self {
-        let message =
-            format!("timed out reading the request: received {bytes} of {of_bytes} bytes");
-        let told = Description::new(Reason::Overloaded, message);
-        Self::new(told.action("send smaller messages, or use a faster connection"))
-    }
-
-    /// A call was opened, but no request arrived in time.
-    pub fn says_nothing(after: Duration) -> Self {
-        let message = format!(
-            "no request received within {} s of opening the call",
-            after.as_secs()
-        );
-        let told = Description::new(Reason::Overloaded, message);
-        Self::new(told.action("send the first request as soon as the call is open"))
     }
 
     /// The failure for a request that could not be read. `None` if the client has disconnected.
@@ -242,6 +216,7 @@ fn code(reason: Reason) -> Code {
 #[cfg(test)]
 mod tests {
     use std::collections::{BTreeMap, BTreeSet};
+    use std::time::Duration;
 
     use quorate_machine::Versions;
     use quorate_machine::reply::{Found, Part, Problem, Refusal};

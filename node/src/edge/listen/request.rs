@@ -31,7 +31,8 @@ use tonic::body::Body;
 use super::answer::TrackedBody;
 use super::guard::Connection;
 use super::slots::{Slot, WaitGuard};
-use crate::edge::grpc::status::Failure;
+use crate::service::describe::Description;
+use crate::service::reason::Reason;
 use crate::service::send_budget::SendBudget;
 
 /// A call's first message must begin within this time.
@@ -65,6 +66,8 @@ struct Budgets {
     message_bytes_max: usize,
     send_budget: SendBudget,
     on_response: Arc<ResponseObserver>,
+    /// Encodes the error of a request that timed out.
+    to_status: fn(Description) -> Status,
 }
 
 impl HalfRead {
@@ -76,6 +79,7 @@ impl HalfRead {
         bytes_max: usize,
         message_bytes_max: usize,
         send_budget: SendBudget,
+        to_status: fn(Description) -> Status,
         on_response: impl Fn(&Response<Body>) + Send + Sync + 'static,
     ) -> Self {
         // One message must always fit, or it would wait forever.
@@ -88,6 +92,7 @@ impl HalfRead {
             message_bytes_max,
             send_budget,
             on_response,
+            to_status,
         }))
     }
 
@@ -330,7 +335,7 @@ impl BudgetedBody {
 
     /// Polls the deadline while no data is available. Yields the failure once the deadline has
     /// passed.
-    fn poll_deadline(&mut self, cx: &mut Context<'_>) -> Poll<Failure> {
+    fn poll_deadline(&mut self, cx: &mut Context<'_>) -> Poll<Description> {
         if self.message.number > 0 && self.message.is_complete() && self.waiting.is_none() {
             return Poll::Pending; // there is no deadline between messages
         }
@@ -342,13 +347,22 @@ impl BudgetedBody {
             timer.as_mut().reset(deadline);
         }
         std::task::ready!(timer.as_mut().poll(cx));
+        let overloaded = |message: &str| Description::new(Reason::Overloaded, message);
+        let length = self.message.length;
         Poll::Ready(match (self.waiting.is_some(), self.message.has_length()) {
-            (true, _) => Failure::too_much_half_sent(),
-            (false, true) => Failure::too_slow(
-                self.message.length - self.message.missing,
-                self.message.length,
-            ),
-            (false, false) => Failure::says_nothing(FIRST_MESSAGE_TIMEOUT),
+            (true, _) => {
+                overloaded("this node's memory limit for partially received requests is reached")
+            }
+            (false, true) => overloaded(&format!(
+                "timed out reading the request: received {} of {length} bytes",
+                length - self.message.missing
+            ))
+            .action("send smaller messages, or use a faster connection"),
+            (false, false) => overloaded(&format!(
+                "no request received within {} s of opening the call",
+                FIRST_MESSAGE_TIMEOUT.as_secs()
+            ))
+            .action("send the first request as soon as the call is open"),
         })
     }
 }

@@ -38,7 +38,17 @@ fn on_connection(
 }
 
 fn budgets() -> HalfRead {
-    HalfRead::new(3 * LONG, LONG + 1024, SendBudget::default(), |_| {})
+    HalfRead::new(
+        3 * LONG,
+        LONG + 1024,
+        SendBudget::default(),
+        to_status,
+        |_| {},
+    )
+}
+
+fn to_status(error: Description) -> Status {
+    Status::resource_exhausted(error.message)
 }
 
 async fn next(body: &mut BudgetedBody) -> Result<usize, Status> {
@@ -133,7 +143,7 @@ async fn exhausted_memory_budget_blocks_only_large_partly_received_requests() {
 
 #[tokio::test(start_paused = true)]
 async fn waiting_for_memory_budget_times_out() {
-    let budgets = HalfRead::new(LONG, LONG, SendBudget::default(), |_| {});
+    let budgets = HalfRead::new(LONG, LONG, SendBudget::default(), to_status, |_| {});
     let half = || vec![message(LONG)[..99].to_vec()];
     let mut first = budgeted_body(half(), &budgets);
     assert_eq!(now(&mut first).await, [99]);
@@ -147,7 +157,7 @@ async fn waiting_for_memory_budget_times_out() {
 
 #[tokio::test(start_paused = true)]
 async fn only_one_message_per_connection_may_wait_for_the_memory_budget() {
-    let budgets = HalfRead::new(LONG, LONG, SendBudget::default(), |_| {});
+    let budgets = HalfRead::new(LONG, LONG, SendBudget::default(), to_status, |_| {});
     let half = || vec![message(LONG)[..99].to_vec()];
     let mut first = budgeted_body(half(), &budgets);
     assert_eq!(now(&mut first).await, [99]);

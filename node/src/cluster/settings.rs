@@ -1,0 +1,48 @@
+//! The parts of a node's configuration that the cluster layer uses.
+
+use std::time::Duration;
+
+/// A node holds at most this many replicas.
+pub const REPLICAS_PER_NODE_MAX: usize = 64;
+
+/// Settings for shard placement. Except for `zone` and `catalogue_max_age`, the values on shard 0's
+/// leader apply.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Sharding {
+    /// This node's failure domain; empty if it has none.
+    pub zone: String,
+    /// Nodes that join when shard 0 has this many members become data nodes; 0: never.
+    pub voters_max: usize,
+    /// The number of voters in each data shard: 3 or 5.
+    pub replicas: usize,
+    /// A node that is silent for this long has its replicas replaced.
+    pub replace_after: Duration,
+    /// Once the cluster has this many data shards per node, new namespaces share the existing ones.
+    pub shards_per_node: usize,
+    /// Data shards refuse requests when shard 0 has not confirmed this node's catalogue for this
+    /// long.
+    pub catalogue_max_age: Option<Duration>,
+}
+
+impl Default for Sharding {
+    fn default() -> Self {
+        Self {
+            zone: String::new(),
+            voters_max: 0,
+            replicas: 3,
+            replace_after: Duration::from_secs(15 * 60),
+            shards_per_node: 4,
+            catalogue_max_age: None,
+        }
+    }
+}
+
+/// Splits `host:port`.
+pub fn split_addr(addr: &str) -> Option<(&str, u16)> {
+    let (host, port) = addr.rsplit_once(':')?;
+    if host.is_empty() {
+        None
+    } else {
+        Some((host, port.parse().ok()?))
+    }
+}
