@@ -18,7 +18,7 @@ const OPEN: [(&str, &[&str]); 3] = [
 
 #[test]
 fn unauthenticated_routes_expose_only_health_status() {
-    let source = fs::read_to_string(root().join("node/src/edge/http/health.rs")).expect("the edge");
+    let source = fs::read_to_string(root().join("node/net/src/http/health.rs")).expect("the edge");
     let offered = source
         .split(".route(\"")
         .skip(1)

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 const RULES: &str = "helm/quorate/rules/quorate.yaml";
 const DASHBOARDS: &str = "helm/quorate/dashboards";
 const PAGES: &str = "docs/operations/runbooks";
-const TABLE: &str = "node/src/service/metrics/table.rs";
+const TABLE: &str = "node/service/src/metrics/table.rs";
 
 /// The series of three healthy nodes: a metric with its labels, its value on the leader n1, and its
 /// value on the others.

@@ -11,7 +11,7 @@ from typing import Any
 from .shapes import Field, Names, arrays
 from .stage import Request, Stage
 
-DOCUMENT = json.loads((pathlib.Path(__file__).parents[3] / "node/http/openapi.json").read_text())
+DOCUMENT = json.loads((pathlib.Path(__file__).parents[3] / "node/protocols/http/openapi.json").read_text())
 VALUES: dict[str, Any] = {
     "queue": lambda it: Names([it.queue]),
     "lease": lambda it: Names(it.leases, lambda nth: f"{it.queue}/default:{100_000 + nth}:1"),

@@ -12,6 +12,23 @@ use super::recent::Lines;
 /// These libraries' messages below `error` help only their own developers. h2 warns about
 /// individual frames, so any client could flood the log.
 const LIBRARIES: &str = "openraft=error,h2=error";
+/// Targets that released settings may name, and where that code is now.
+const MOVED_MODULES: [(&str, &str); 5] = [
+    ("quorate_node::service", "quorate_service"),
+    ("quorate_node::cluster", "quorate_service::cluster"),
+    ("quorate_node::shards", "quorate_service::shards"),
+    ("quorate_node::edge", "quorate_net"),
+    ("quorate_node::edge::grpc", "quorate_grpc"),
+];
+/// The folders in which a moved module may be.
+const SERVICE_GROUPS: [&str; 6] = [
+    "",
+    "::access",
+    "::admin",
+    "::budgets",
+    "::messages",
+    "::partitions",
+];
 
 /// What is logged, and how.
 #[derive(Debug)]
@@ -61,6 +78,28 @@ fn parse(levels: &str) -> Result<Targets, ParseError> {
         .collect::<Vec<_>>()
         .join(",")
         .parse()
+        .map(with_aliases)
+}
+
+/// Gives the node's other crates the levels that are set for `quorate_node` and its former modules.
+fn with_aliases(given: Targets) -> Targets {
+    let mut all = Targets::new();
+    // A later entry replaces an earlier one, and `given` lists the most specific target first.
+    for (target, level) in Vec::from_iter(&given).into_iter().rev() {
+        for (old, new) in MOVED_MODULES {
+            if old.starts_with(target) {
+                all = all.with_target(new, level);
+            } else if let Some(rest) = target.strip_prefix(old) {
+                let groups = SERVICE_GROUPS.map(|group| (format!("{new}{group}{rest}"), level));
+                all = all.with_targets(groups);
+            }
+        }
+    }
+    match given.default_level() {
+        Some(level) => all.with_default(level),
+        None => all,
+    }
+    .with_targets(given)
 }
 
 /// The value of `RUST_LOG`, unless it is unset or empty.
@@ -118,5 +157,42 @@ mod tests {
         assert!(levels.would_enable("openraft::core", &Level::WARN));
         assert!(!levels.would_enable("h2::frame", &Level::WARN));
         assert!(parse("h2=loud").is_err());
+    }
+
+    #[test]
+    fn levels_for_the_former_modules_of_the_node_still_apply() {
+        for (setting, target, is_enabled) in [
+            ("quorate_node=debug", "quorate_grpc::producer", true),
+            ("quorate_node=debug", "quorate_raft", false),
+            (
+                "quorate_node::cluster=debug",
+                "quorate_service::cluster::join",
+                true,
+            ),
+            (
+                "quorate_node::cluster=debug",
+                "quorate_service::shards",
+                false,
+            ),
+            (
+                "quorate_node::service::consume=debug",
+                "quorate_service::messages::consume",
+                true,
+            ),
+            (
+                "quorate_node::edge=off,quorate_node=debug",
+                "quorate_net",
+                false,
+            ),
+            ("quorate_net=off,quorate_node=debug", "quorate_net", false),
+            ("debug,quorate_node=off", "quorate_raft", true),
+        ] {
+            let levels = parse(setting).expect(setting);
+            assert_eq!(
+                levels.would_enable(target, &tracing::Level::DEBUG),
+                is_enabled,
+                "{setting}"
+            );
+        }
     }
 }

@@ -32,13 +32,13 @@ const FILES: &[&str] = &[
     "node/console/src/i18n/en/queues.ts",
     "node/console/src/i18n/ru/queues.ts",
     "node/console/src/screens/settings/fields.ts",
-    "node/http/src/json/settings.rs",
-    "node/http/src/problem.rs",
+    "node/protocols/http/src/json/settings.rs",
+    "node/protocols/http/src/problem.rs",
     "node/machine/src/ops/lost_definitions.rs",
     "node/machine/src/read/differences.rs",
-    "node/src/edge/grpc/settings.rs",
-    "node/src/edge/grpc/status.rs",
-    "node/src/service/reason.rs",
+    "node/protocols/grpc/src/settings.rs",
+    "node/protocols/grpc/src/status.rs",
+    "node/service/src/error/reason.rs",
 ];
 
 pub fn run() -> bool {

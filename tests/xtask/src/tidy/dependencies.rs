@@ -47,14 +47,16 @@ fn crates_depend_only_on_lower_layers() {
         "openraft",
         "quorate-raft",
         "quorate-node",
+        "quorate-service",
         "quorate-client",
     ];
     assert_none(
         &banned("node/storage", &wire),
-        "storage keeps bytes: convert in node/src/edge or node/raft",
+        "storage keeps bytes: convert in node/protocols or node/raft",
     );
     let server = [
         "quorate-node",
+        "quorate-service",
         "quorate-raft",
         "quorate-storage",
         "quorate-machine",

@@ -65,16 +65,16 @@ fn nondeterministic_apis_are_confined_to_allowed_files() {
     assert_none(
         &uses(
             &["SystemTime::now", "Utc::now"],
-            &["node/src/clock.rs", "node/cli/src/clock.rs"],
+            &["node/service/src/clock.rs", "node/cli/src/clock.rs"],
         ),
-        "take the injected Clock; only node/src/clock.rs reads the system's, and the command line, which no simulation runs",
+        "take the injected Clock; only node/service/src/clock.rs reads the system's, and the command line, which no simulation runs",
     );
     assert_none(
         &uses(
             &["rand::", "getrandom::"],
-            &["node/src/random.rs", "client/src/random.rs"],
+            &["node/service/src/random.rs", "client/src/random.rs"],
         ),
-        "take the injected Random; only node/src/random.rs and client/src/random.rs draw from the system",
+        "take the injected Random; only node/service/src/random.rs and client/src/random.rs draw from the system",
     );
     // A simulation has the one thread of `on_a_fresh_thread`; a bench, which no simulation runs,
     // the one that keeps its pace; a Python or TypeScript client, that of its runtime.
@@ -203,11 +203,12 @@ fn site_prefix(path: &str) -> String {
         .trim_end_matches(".rs")
         .rsplit('/')
         .next();
-    format!(
-        "{}/{}/",
-        krate.rsplit('/').next().unwrap_or_default(),
-        file.unwrap_or_default()
-    )
+    // Fault profiles name the hooks, so the node's crates share one prefix.
+    let krate = match krate.rsplit('/').next().unwrap_or_default() {
+        "service" | "net" | "grpc" | "server" => "node",
+        other => other,
+    };
+    format!("{krate}/{}/", file.unwrap_or_default())
 }
 
 #[test]
@@ -227,7 +228,7 @@ fn fault_injection_hook_names_are_unique_and_prefixed_with_their_crate_and_file(
         "name a site `crate/file/what`, each with a name of its own",
     );
     assert_eq!(
-        site_prefix("node/src/shards/proposal/mod.rs"),
+        site_prefix("node/service/src/shards/proposal/mod.rs"),
         "node/proposal/"
     );
     assert_eq!(
@@ -308,30 +309,30 @@ fn wire_types_are_confined_to_conversion_modules() {
                 // Nothing of it is shown: client_layers.rs sees to that.
                 "client/src/",
                 "node/raft/",
-                "node/src/edge/grpc/",
+                "node/protocols/grpc/src/",
                 // How a cluster forms is raft's, and passes by here.
-                "node/src/node.rs",
+                "node/server/src/node.rs",
             ],
         ),
         "the wire's types stop at the edge, at raft and in the client's crate: convert there \
-         (node/src/edge/grpc/convert.rs, client/src/answers/)",
+         (node/protocols/grpc/src/convert.rs, client/src/answers/)",
     );
     assert_none(
         &uses(
             &["v1::Message {", "message::Message {"],
             &[
-                "node/src/edge/grpc/convert.rs",
-                "node/http/src/json/",
+                "node/protocols/grpc/src/convert.rs",
+                "node/protocols/http/src/json/",
                 "client/src/message.rs",
                 "node/machine/",
             ],
         ),
-        "messages are converted in node/src/edge/grpc/convert.rs, node/http/src/json/ and client/src/message.rs only",
+        "messages are converted in node/protocols/grpc/src/convert.rs, node/protocols/http/src/json/ and client/src/message.rs only",
     );
     assert_none(
         &uses(
             &["ErrorDetails::"],
-            &["node/src/edge/grpc/status.rs", "client/src/status.rs"],
+            &["node/protocols/grpc/src/status.rs", "client/src/status.rs"],
         ),
         "errors become gRPC statuses in the status.rs of the edge and of the client only",
     );

@@ -1,0 +1,230 @@
+//! Reads request bodies within limits of size, time and memory.
+
+use std::borrow::Cow;
+use std::ops::Range;
+use std::time::Duration;
+
+use axum::body::HttpBody as _;
+use axum::extract::{FromRequest, Request};
+use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE};
+use axum::http::{HeaderMap, StatusCode};
+use bytes::{Bytes, BytesMut};
+use futures::StreamExt as _;
+use quorate_net::http::port::{BYTES_PER_SECOND_MIN, MESSAGE_TIMEOUT, SHORT_BYTES_MAX};
+use quorate_service::error::reason::Reason;
+use quorate_terms::text;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use tokio::time::{Instant, timeout_at};
+
+use super::caller::Owner;
+use crate::problem::{Problem, Result};
+use crate::route::Node;
+
+const SETTINGS_BYTES_MAX: usize = 1024 * 1024;
+/// Large enough for the largest message in Base64.
+const MESSAGES_BYTES_MAX: usize = 24 * 1024 * 1024;
+
+/// A body of unknown length reserves memory as it arrives, up to this size. Beyond it, the maximum
+/// is reserved at once, so that large uploads cannot deadlock by each holding part of the budget.
+const INCREMENTAL_BYTES_MAX: usize = 1024 * 1024;
+
+/// Bounds the total bytes parsed, since each rewritten number causes another pass.
+const REPARSED_BYTES_MAX: usize = 32 * 1024 * 1024;
+
+/// A body of at most `MAX` bytes, with its request's headers.
+pub struct RawBody<const MAX: usize> {
+    pub headers: HeaderMap,
+    pub bytes: Bytes,
+    _memory: Option<quorate_budget::Permit>,
+}
+
+/// The body of a request that publishes no messages.
+pub type SettingsBody = RawBody<SETTINGS_BYTES_MAX>;
+/// The body of a request that publishes.
+pub type MessagesBody = RawBody<MESSAGES_BYTES_MAX>;
+
+impl<const MAX: usize> RawBody<MAX> {
+    /// The content type without its parameters, in lower case.
+    pub fn media_type(&self) -> String {
+        let value = self
+            .headers
+            .get(CONTENT_TYPE)
+            .and_then(|value| value.to_str().ok())
+            .unwrap_or_default();
+        value
+            .split(';')
+            .next()
+            .unwrap_or_default()
+            .trim()
+            .to_ascii_lowercase()
+    }
+}
+
+impl<const MAX: usize> FromRequest<Node> for RawBody<MAX> {
+    type Rejection = Problem;
+
+    async fn from_request(request: Request, node: &Node) -> Result<Self> {
+        let (head, body) = request.into_parts();
+        if head
+            .headers
+            .get(CONTENT_ENCODING)
+            .is_some_and(|coding| coding != "identity")
+        {
+            let problem = Problem::field(
+                "Content-Encoding",
+                "is not supported; send the body uncompressed",
+            );
+            return Err(problem.status(StatusCode::UNSUPPORTED_MEDIA_TYPE));
+        }
+        let too_large = || {
+            Problem::field("body", format!("exceeds the limit of {MAX} bytes"))
+                .status(StatusCode::PAYLOAD_TOO_LARGE)
+        };
+        let owner = head.extensions.get().map_or("", |Owner(name)| name);
+        let reserve = async |bytes| {
+            let message = "this node's memory limit for partially received requests is reached";
+            node.reserve(owner, bytes)
+                .await
+                .ok_or_else(|| Problem::new(Reason::Overloaded, message))
+        };
+        let length = body
+            .size_hint()
+            .exact()
+            .map(|length| usize::try_from(length).unwrap_or(usize::MAX));
+        if length.is_some_and(|length| length > MAX) {
+            return Err(too_large());
+        }
+        let mut reserved = length.unwrap_or(SHORT_BYTES_MAX);
+        let mut memory = if reserved > 0 {
+            Some(reserve(reserved).await?)
+        } else {
+            None
+        };
+        let mut bytes = BytesMut::with_capacity(length.unwrap_or(0));
+        let mut chunks = body.into_data_stream();
+        let begun = Instant::now();
+        loop {
+            // Only bytes received extend the deadline, so a stalled sender times out early.
+            let deadline = begun
+                + MESSAGE_TIMEOUT
+                + Duration::from_secs((bytes.len() / BYTES_PER_SECOND_MIN) as u64);
+            let Some(chunk) = timeout_at(deadline, chunks.next())
+                .await
+                .map_err(|_| timeout_error(bytes.len()))?
+            else {
+                return Ok(Self {
+                    headers: head.headers,
+                    bytes: bytes.freeze(),
+                    _memory: memory,
+                });
+            };
+            let chunk = chunk
+                .map_err(|error| Problem::invalid(format!("failed to read the body: {error}")))?;
+            if bytes.len() + chunk.len() > MAX {
+                return Err(too_large());
+            }
+            let needed = bytes.len() + chunk.len();
+            if needed > reserved {
+                reserved = if needed <= INCREMENTAL_BYTES_MAX {
+                    needed.next_power_of_two()
+                } else {
+                    MAX
+                };
+                memory = Some(reserve(reserved).await?);
+            }
+            bytes.extend_from_slice(&chunk);
+        }
+    }
+}
+
+fn timeout_error(received: usize) -> Problem {
+    let message = format!("timed out reading the body after {received} bytes");
+    let problem = Problem::new(Reason::Overloaded, message).status(StatusCode::REQUEST_TIMEOUT);
+    problem.action("send smaller requests, or use a faster connection")
+}
+
+/// A JSON object. The content type is ignored, because `curl -d` labels every body as a form. An
+/// empty body means `{}`.
+pub struct JsonBody<T>(pub T);
+
+impl<T: DeserializeOwned> FromRequest<Node> for JsonBody<T> {
+    type Rejection = Problem;
+
+    async fn from_request(request: Request, node: &Node) -> Result<Self> {
+        let body = SettingsBody::from_request(request, node).await?;
+        // serde accepts an array in place of a struct, so `[]` would mean "no conditions".
+        if text::without_bom(&body.bytes)
+            .is_ok_and(|bytes| bytes.trim_ascii_start().starts_with(b"["))
+        {
+            return Err(Problem::field("body", "must be a JSON object"));
+        }
+        parse_with_field_paths(&body.bytes).map(Self)
+    }
+}
+
+/// Parses a large body. Tracking the field path is slower, so it is done in a second pass, and only
+/// after an error.
+pub fn parse_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
+    serde_json::from_slice(bytes).or_else(|_| parse_with_field_paths(bytes))
+}
+
+/// Parses a type that borrows from the body. It must have no integers, since `1.0` is not rewritten
+/// to `1`.
+pub fn parse_borrowed<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T> {
+    let bytes = text::without_bom(bytes).map_err(|error| Problem::field("body", error))?;
+    let mut json = serde_json::Deserializer::from_slice(if bytes.trim_ascii().is_empty() {
+        b"{}"
+    } else {
+        bytes
+    });
+    let value = serde_path_to_error::deserialize(&mut json).map_err(parse_error)?;
+    json.end().map(|()| value).map_err(syntax_error)
+}
+
+fn parse_with_field_paths<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
+    let bytes = text::without_bom(bytes).map_err(|error| Problem::field("body", error))?;
+    let mut bytes = Cow::from(if bytes.trim_ascii().is_empty() {
+        b"{}"
+    } else {
+        bytes
+    });
+    let mut passes_left = REPARSED_BYTES_MAX / bytes.len();
+    loop {
+        let mut json = serde_json::Deserializer::from_slice(&bytes);
+        let error = match serde_path_to_error::deserialize(&mut json) {
+            Ok(value) => return json.end().map(|()| value).map_err(syntax_error),
+            Err(error) => error,
+        };
+        match zero_fraction(&bytes, error.inner()).filter(|_| passes_left > 0) {
+            Some(fraction) => bytes.to_mut()[fraction].fill(b' '),
+            None => return Err(parse_error(error)),
+        }
+        passes_left -= 1;
+    }
+}
+
+/// The byte range of the `.0`, if the error is about an integer written as `600000.0`. Only numbers
+/// that the parser rejects are rewritten, so JSON message bodies stay unchanged.
+fn zero_fraction(bytes: &[u8], error: &serde_json::Error) -> Option<Range<usize>> {
+    let lines = bytes
+        .split_inclusive(|byte| *byte == b'\n')
+        .take(error.line().checked_sub(1)?);
+    let end = lines.map(<[u8]>::len).sum::<usize>() + error.column();
+    let point = bytes.get(..end)?.iter().rposition(|byte| *byte != b'0')?;
+    (error.is_data() && bytes[point] == b'.').then_some(point..end)
+}
+
+fn parse_error(error: serde_path_to_error::Error<serde_json::Error>) -> Problem {
+    match error.inner().is_data() {
+        true if error.path().iter().len() > 0 => {
+            Problem::field(&error.path().to_string(), error.inner())
+        }
+        true => Problem::field("body", error.inner()),
+        false => syntax_error(error.into_inner()),
+    }
+}
+
+fn syntax_error(error: serde_json::Error) -> Problem {
+    Problem::field("body", format!("is not valid JSON: {error}"))
+}

@@ -1,0 +1,189 @@
+//! Middleware for every `/v1` request: access checks, connection limits, and forwarding to the
+//! leader.
+
+mod accepts;
+mod origin;
+mod target;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::body::{Body, HttpBody as _};
+use axum::extract::{MatchedPath, Request, State};
+use axum::http::header::{
+    ACCEPT, CACHE_CONTROL, CONNECTION, CONTENT_LENGTH, CONTENT_SECURITY_POLICY, CONTENT_TYPE,
+    EXPECT, X_CONTENT_TYPE_OPTIONS,
+};
+use axum::http::{HeaderValue, Method};
+use axum::middleware::Next;
+use axum::response::{IntoResponse as _, Response};
+use quorate_net::http::port::{Connection, Forwarded, SHORT_BYTES_MAX};
+use quorate_service::Target;
+use quorate_service::error::reason::Reason;
+
+use crate::problem::{Problem, Result};
+use crate::route::Node;
+pub use accepts::Accepts;
+pub use origin::cors;
+
+const EVENT_STREAM: &str = "text/event-stream";
+
+#[derive(Clone)]
+pub struct Gate {
+    node: Node,
+    operations: Arc<BTreeMap<String, BTreeMap<String, Accepts>>>,
+}
+
+pub async fn handle_request(
+    State(gate): State<Gate>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let connection = request.extensions_mut().get_mut::<Connection>();
+    let Some(call) = connection.and_then(|connection| gate.node.begin_call(connection)) else {
+        let problem = Problem::new(
+            Reason::Overloaded,
+            "this node's limit of client connections is reached",
+        );
+        return ([(CONNECTION, "close")], problem).into_response();
+    };
+    let accept = request
+        .headers()
+        .get(ACCEPT)
+        .filter(|_| request.method() == Method::GET);
+    let wants_events = accept.is_some_and(|accept| accept == EVENT_STREAM);
+    let mut response = match gate.check_access(&request) {
+        Ok(()) => gate
+            .serve(request, next)
+            .await
+            .unwrap_or_else(Problem::into_response),
+        Err(problem) => problem.into_response(),
+    };
+    if let Some(reason) = response.extensions().get::<Reason>() {
+        gate.node.service.meters().refused_call(reason.name());
+    }
+    if wants_events && response.status().is_server_error() {
+        response = Box::pin(error_as_event(response)).await;
+    }
+    // Responses contain user data, which browsers must not execute or cache.
+    let headers = response.headers_mut();
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    headers.insert(
+        CONTENT_SECURITY_POLICY,
+        HeaderValue::from_static("sandbox; default-src 'none'"),
+    );
+    match response.body().size_hint().exact() {
+        Some(bytes) if bytes <= SHORT_BYTES_MAX as u64 => response,
+        _ => gate.node.end_call(response, call),
+    }
+}
+
+/// Middleware for a handler's subrequests to partitions. The original request has already passed
+/// the access checks.
+pub async fn handle_subrequest(State(gate): State<Gate>, request: Request, next: Next) -> Response {
+    gate.serve(request, next)
+        .await
+        .unwrap_or_else(Problem::into_response)
+}
+
+impl Gate {
+    pub fn new(node: Node, operations: Arc<BTreeMap<String, BTreeMap<String, Accepts>>>) -> Self {
+        Self { node, operations }
+    }
+
+    async fn serve(&self, mut request: Request, next: Next) -> Result<Response> {
+        let path = request
+            .extensions()
+            .get::<MatchedPath>()
+            .map_or("", MatchedPath::as_str);
+        let method = if request.method() == Method::HEAD {
+            "GET"
+        } else {
+            request.method().as_str()
+        };
+        let accepts = self
+            .operations
+            .get(path)
+            .and_then(|all| all.get(&method.to_ascii_lowercase()));
+        let target = target::of(path, request.uri())?;
+        let is_local = target == Target::Node;
+        let shard = self.node.service.shard_for(&target);
+        if let Some(accepts) = accepts {
+            accepts.check(&request)?;
+            accepts.check_body(&mut request).await?;
+        }
+        request.extensions_mut().insert(target);
+        if !self.node.is_follower(shard) {
+            return Ok(next.run(request).await);
+        }
+        if is_local {
+            let (head, _) = request.into_parts();
+            let response = next
+                .clone()
+                .run(Request::from_parts(head.clone(), Body::empty()))
+                .await;
+            // Only the leader can reject credentials as invalid.
+            if response.extensions().get() != Some(&Reason::NotLeader) {
+                return Ok(response);
+            }
+            request = Request::from_parts(head, Body::empty());
+        }
+        // This node sends the `100 Continue` itself when it reads the body.
+        request.headers_mut().remove(EXPECT);
+        match Box::pin(self.node.forward(request, shard)).await {
+            Forwarded::Answered(response) => buffer_if_short(response.map(Body::new)).await,
+            Forwarded::Kept(request) => Ok(next.run(request.map(Body::new)).await),
+            Forwarded::Lost(lost) => Err(lost.into()),
+        }
+    }
+
+    /// Skipped for a forwarded request, which the follower has checked against the client's own
+    /// connection.
+    fn check_access(&self, request: &Request) -> Result<()> {
+        let connection = request.extensions().get::<Connection>();
+        if connection.is_some_and(|connection| connection.is_forwarded) {
+            return Ok(());
+        }
+        if self.node.needs_certificate
+            && !connection.is_some_and(|connection| connection.has_certificate)
+        {
+            let problem = Problem::new(Reason::Unauthenticated, "a client certificate is required");
+            return Err(problem.action("present a certificate that --tls-client-ca has signed"));
+        }
+        origin::check_host(&self.node, request.headers())?;
+        origin::check_origin(&self.node.settings.cors_origins, request.headers())
+    }
+}
+
+/// Turns an error into a server-sent event, because `EventSource` reconnects when a stream ends,
+/// but never after an error status.
+async fn error_as_event(problem: Response) -> Response {
+    let data = axum::body::to_bytes(problem.into_body(), SHORT_BYTES_MAX)
+        .await
+        .unwrap_or_default();
+    let event = [
+        b"retry: 1000\nevent: problem\ndata: ",
+        data.trim_ascii(),
+        b"\n\n",
+    ]
+    .concat();
+    ([(CONTENT_TYPE, EVENT_STREAM)], event).into_response()
+}
+
+/// Buffers a short response, so that the client gets an error instead of a truncated body if the
+/// leader dies.
+async fn buffer_if_short(response: Response) -> Result<Response> {
+    let length = response
+        .headers()
+        .get(CONTENT_LENGTH)
+        .and_then(|value| value.to_str().ok()?.parse().ok());
+    if length.is_none_or(|length: usize| length > SHORT_BYTES_MAX) {
+        return Ok(response);
+    }
+    let (head, body) = response.into_parts();
+    let body = axum::body::to_bytes(body, SHORT_BYTES_MAX)
+        .await
+        .map_err(|_| quorate_net::http::port::Lost)?;
+    Ok(Response::from_parts(head, body.into()))
+}

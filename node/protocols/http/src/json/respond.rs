@@ -1,0 +1,73 @@
+//! Large responses count against the node's send budget until the client has read them.
+
+use std::convert::Infallible;
+
+use axum::body::Body;
+use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
+use axum::response::{IntoResponse as _, Response};
+use bytes::Bytes;
+use quorate_net::http::port::SHORT_BYTES_MAX;
+use quorate_service::budgets::send_budget::Permit;
+use quorate_service::error::reason::Reason;
+use quorate_service::{Context, Service};
+use serde::Serialize;
+
+use crate::problem::{Problem, Result};
+
+pub fn large_json(
+    service: &Service,
+    context: &Context,
+    value: &impl Serialize,
+) -> Result<Response> {
+    let bytes = serde_json::to_vec(value)
+        .map_err(|error| Problem::new(Reason::Internal, error.to_string()))?;
+    large(service, context, "application/json", bytes.into())
+}
+
+pub fn large(
+    service: &Service,
+    context: &Context,
+    content_type: &'static str,
+    bytes: Bytes,
+) -> Result<Response> {
+    let permit = reserve(service, context, bytes.len())?;
+    Ok(with_permit(content_type, bytes, permit))
+}
+
+/// Reserves send budget for a response of this size. Short responses need none.
+pub fn reserve(service: &Service, context: &Context, bytes: usize) -> Result<Option<Permit>> {
+    let acquire = || service.send_budget().try_acquire(context.owner(), bytes);
+    Ok((bytes > SHORT_BYTES_MAX).then(acquire).transpose()?)
+}
+
+/// Holds the permit until the buffer is freed. Even the last chunk keeps the whole buffer alive.
+struct Reserved {
+    bytes: Bytes,
+    _permit: Option<Permit>,
+}
+
+impl AsRef<[u8]> for Reserved {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+/// Builds a response whose send budget is already reserved.
+pub fn with_permit(content_type: &'static str, bytes: Bytes, permit: Option<Permit>) -> Response {
+    let head = [
+        (CONTENT_TYPE, content_type.to_owned()),
+        (CONTENT_LENGTH, bytes.len().to_string()),
+    ];
+    if bytes.len() <= SHORT_BYTES_MAX {
+        return (head, bytes).into_response();
+    }
+    // Streamed in chunks, because the server takes the next one only when the client keeps up.
+    let bytes = Bytes::from_owner(Reserved {
+        bytes,
+        _permit: permit,
+    });
+    let pieces = (0..bytes.len()).step_by(SHORT_BYTES_MAX).map(move |from| {
+        Ok::<_, Infallible>(bytes.slice(from..bytes.len().min(from + SHORT_BYTES_MAX)))
+    });
+    (head, Body::from_stream(futures::stream::iter(pieces))).into_response()
+}

@@ -1,0 +1,75 @@
+//! The HTTP/JSON API under `/v1`, the web console at `/`, and a part of RabbitMQ's API under
+//! `/api`.
+//!
+//! A request passes the [`gate`], which checks its origin and forwards it to the leader. A handler
+//! in [`routes`] then parses it with [`extract`], calls the node's service layer, and responds with
+//! the types in [`json`] or a [`problem`]. A test generates the OpenAPI description from the
+//! handlers.
+
+mod console;
+mod extract;
+mod gate;
+#[cfg(test)]
+mod generate_openapi;
+mod json;
+mod openapi;
+mod partitions;
+mod problem;
+mod rabbitmq;
+mod route;
+mod routes;
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::http::{Method, StatusCode};
+use axum::middleware::from_fn_with_state;
+use quorate_net::http::port::Port;
+
+use gate::Gate;
+use problem::Problem;
+use route::Api;
+
+/// All routes, for the server's `Components::http_api`.
+pub fn routes(port: Port) -> Router {
+    let port = Arc::new(port);
+    let operations = Arc::new(openapi::operations());
+    let api = openapi::router(routes::ALL)
+        .merge(rabbitmq::routes())
+        .merge(partitions::routes());
+    // Two routers, because one that contained itself would never be dropped.
+    let inner = Api::new(port.clone(), None);
+    let gate = from_fn_with_state(
+        Gate::new(inner.clone(), operations.clone()),
+        gate::handle_subrequest,
+    );
+    let node = Api::new(port, Some(api.clone().route_layer(gate).with_state(inner)));
+    let gate = Gate::new(node.clone(), operations);
+    let wrong_method = async |method: Method| {
+        let problem = Problem::invalid(format!("this route does not support {method}"));
+        problem
+            .status(StatusCode::METHOD_NOT_ALLOWED)
+            .action("use a method from the response's Allow header")
+    };
+    let not_found = async |headers: axum::http::HeaderMap| {
+        // A gRPC client at the wrong port would treat a body as a corrupt message, and retry.
+        if headers
+            .get("content-type")
+            .is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
+        {
+            return Err(StatusCode::NOT_FOUND);
+        }
+        let problem = Problem::invalid("no such route").status(StatusCode::NOT_FOUND);
+        Ok(problem.action("see /v1/openapi.json for the routes"))
+    };
+    let api = api
+        .route_layer(from_fn_with_state(gate, gate::handle_request))
+        .method_not_allowed_fallback(wrong_method);
+    let api = match gate::cors(&node.settings.cors_origins) {
+        Some(cors) => api.layer(cors),
+        None => api,
+    };
+    api.merge(console::routes())
+        .fallback(not_found)
+        .with_state(node)
+}

@@ -1,0 +1,161 @@
+//! Adds partitions to queues and namespaces.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::http::Method;
+use quorate_service::error::reason::Reason;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::extract::{Caller, JsonBody, Path};
+use crate::partitions::escape;
+use crate::problem::{Problem, Result};
+use crate::route::{Route, routes};
+
+pub const ROUTES: &[Route] = routes![repartition_queue, add_partitions];
+
+/// New shards take a few seconds each to form.
+const ADDING_TIME_MAX: Duration = Duration::from_secs(50);
+/// How long to wait for a data shard to learn of its namespace's new partitions.
+const PROPAGATION_TIME_MAX: Duration = Duration::from_secs(10);
+const ADDING_PAUSE: Duration = Duration::from_millis(100);
+
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+struct Repartition {
+    /// The new number. It cannot be lowered.
+    #[cfg_attr(test, schema(minimum = 2, maximum = 1024))]
+    partitions: u32,
+    /// As when adding partitions to the namespace, if it has too few.
+    #[serde(default)]
+    shards: u32,
+    /// Required if the number changes. Keys move to other partitions, while their stored messages,
+    /// ids and KV keys stay, so their order holds only if the queue is drained first.
+    #[serde(default)]
+    remap_keys: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+struct NewPartitions {
+    /// The number that the namespace is to have at least.
+    #[cfg_attr(test, schema(minimum = 1, maximum = 1024))]
+    partitions: u32,
+    /// Partitions from this number on share the shards of the earlier ones. 1 keeps all in the
+    /// shard of partition 0. Default: 64.
+    #[serde(default)]
+    #[cfg_attr(test, schema(maximum = 64))]
+    shards: u32,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+struct PartitionCount {
+    /// The number that it has now.
+    partitions: u32,
+}
+
+/// Raise the number of a queue's partitions
+///
+/// A namespace that has too few gains them, if the caller is an administrator.
+#[cfg_attr(test, utoipa::path(put, path = "/v1/queues/{queue}/partitions", tag = "queues", request_body = Repartition,
+    responses((status = OK, description = "Every partition has the queue.", body = PartitionCount))))]
+async fn repartition_queue(
+    caller: Caller,
+    Path(name): Path<String>,
+    JsonBody(Repartition {
+        partitions,
+        shards,
+        remap_keys,
+    }): JsonBody<Repartition>,
+) -> Result<Json<PartitionCount>> {
+    let raise = || {
+        caller
+            .service()
+            .repartition(&caller.context, name.clone(), partitions, remap_keys)
+    };
+    with_enough_partitions(&caller, partitions, shards, raise).await?;
+    Ok(Json(PartitionCount { partitions }))
+}
+
+/// Applies a change, adding partitions to the caller's namespace if it has too few.
+pub async fn with_enough_partitions<T, E, F>(
+    caller: &Caller,
+    partitions: u32,
+    shards: u32,
+    change: impl Fn() -> F,
+) -> Result<T>
+where
+    F: Future<Output = std::result::Result<T, E>>,
+    E: Into<Problem>,
+{
+    let mut deadline = None;
+    loop {
+        let refusal = match change().await.map_err(Into::into) {
+            Err(refusal) if refusal.reason() == Reason::TooFewPartitions => refusal,
+            done => return done,
+        };
+        match deadline {
+            None => {
+                extend_namespace(caller, refusal, partitions, shards).await?;
+                deadline = Some(Instant::now() + PROPAGATION_TIME_MAX);
+            }
+            Some(deadline) if Instant::now() < deadline => tokio::time::sleep(ADDING_PAUSE).await,
+            Some(_) => return Err(refusal),
+        }
+    }
+}
+
+/// Returns `refusal` if the caller may not add partitions.
+async fn extend_namespace(
+    caller: &Caller,
+    refusal: Problem,
+    partitions: u32,
+    shards: u32,
+) -> Result<()> {
+    let path = format!(
+        "/v1/namespaces/{}/partitions",
+        escape(caller.context.namespace())
+    );
+    let ask = caller
+        .subrequest(Method::PUT, path)
+        .json(&NewPartitions { partitions, shards })?;
+    match ask.allow_wait(ADDING_TIME_MAX).send_global().await {
+        Err(denied) if denied.reason() == Reason::PermissionDenied => Err(refusal),
+        sent => sent.map(drop),
+    }
+}
+
+/// Add partitions to a namespace
+///
+/// Each has its own key-value store and quotas. Partitions are never removed.
+#[cfg_attr(test, utoipa::path(put, path = "/v1/namespaces/{name}/partitions", tag = "namespaces", request_body = NewPartitions,
+    responses((status = OK, description = "It has at least that many.", body = PartitionCount))))]
+async fn add_partitions(
+    caller: Caller,
+    Path(name): Path<String>,
+    JsonBody(wanted): JsonBody<NewPartitions>,
+) -> Result<Json<PartitionCount>> {
+    let service = caller.service();
+    let deadline = Instant::now() + ADDING_TIME_MAX;
+    loop {
+        let partitions = service
+            .add_partitions(&caller.context, &name, wanted.partitions, wanted.shards)
+            .await?;
+        if partitions >= wanted.partitions {
+            return Ok(Json(PartitionCount { partitions }));
+        }
+        if Instant::now() >= deadline {
+            let message = format!(
+                "the namespace has {partitions} of {} partitions so far",
+                wanted.partitions
+            );
+            return Err(Problem::new(Reason::Unknown, message)
+                .action("repeat the request to add the others"));
+        }
+        tokio::time::sleep(ADDING_PAUSE).await;
+    }
+}

@@ -1,0 +1,254 @@
+//! Creates, shows, changes, purges and deletes queues.
+
+use axum::Json;
+use axum::http::{HeaderMap, Method, StatusCode};
+use axum::response::{IntoResponse as _, Response};
+use futures::StreamExt as _;
+use quorate_machine::command::{CreateQueue, UpdateQueue};
+use quorate_service::error::reason::Reason;
+use serde::{Deserialize, Serialize};
+
+use super::partitions::with_enough_partitions;
+use super::subscriptions::{self, Subscription};
+#[cfg(test)]
+use crate::extract::conditions::IfMatch;
+use crate::extract::conditions::{Tag, etag, if_match, try_each_tag};
+use crate::extract::{Caller, JsonBody, Path, Query};
+use crate::json::settings::QueueSettings;
+use crate::json::values::Time;
+use crate::partitions::{Outcome, Partial, collect_changes, escape};
+use crate::problem::{Problem, Result};
+use crate::route::{Route, routes};
+
+pub const ROUTES: &[Route] = routes![show_queue, put_queue, delete_queue, purge_queue];
+
+/// A queue with its subscriptions.
+#[derive(Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+struct Queue {
+    name: String,
+    created_at: Time,
+    /// Grows with every change of the settings. `If-Match` takes it as well as the ETag.
+    revision: u64,
+    settings: QueueSettings,
+    subscriptions: Vec<Subscription>,
+    /// Problems with its routes and forward rules, and with messages in transit.
+    warnings: Vec<String>,
+    /// Queues that forward to it.
+    forwarded_from: Vec<String>,
+}
+
+async fn queue_response(caller: &Caller, name: &str, partial: Partial) -> Result<Response> {
+    let (queue, _) = caller.service().queue(&caller.context, name).await?;
+    let tag = etag(format!("{}-{}", queue.revision, queue.created_at_ms));
+    if queue.partitions > 0 && caller.partition().is_none() {
+        let whole = Box::pin(merge_partitions(caller, name, queue.partitions, partial)).await?;
+        return Ok((tag, caller.json_response(&whole)?).into_response());
+    }
+    let (warnings, forwarded_from) = caller.service().check_queue(&caller.context, name).await?;
+    let queue = Queue {
+        created_at: Time(queue.created_at_ms),
+        revision: queue.revision,
+        settings: QueueSettings::of(&queue.queue, queue.routes, queue.partitions),
+        subscriptions: subscriptions::all(caller, name, partial).await?,
+        name: queue.name,
+        warnings,
+        forwarded_from,
+    };
+    Ok((tag, Json(queue)).into_response())
+}
+
+async fn merge_partitions(
+    caller: &Caller,
+    name: &str,
+    partitions: u32,
+    partial: Partial,
+) -> Result<Queue> {
+    let ask = caller.subrequest(Method::GET, format!("/v1/queues/{}", escape(name)));
+    let mut whole: Queue = ask.get(0).await?;
+    whole
+        .subscriptions
+        .iter_mut()
+        .for_each(Subscription::begin_sum);
+    let mut answers = ask.each::<Queue>(1..partitions);
+    while let Some((partition, answer)) = answers.next().await {
+        let part = match answer {
+            Err(problem) if problem.reason() == Reason::UnknownQueue => {
+                whole.warnings.push(format!(
+                    "partition {partition} lacks the queue. If that lasts, as after restoring a shard, run \
+                     `quorate queue update {name} --partitions {partitions}`"
+                ));
+                None
+            }
+            answer => partial
+                .accept(answer)?
+                .map(|part| (part.subscriptions, part.warnings)),
+        };
+        let (subscriptions, warnings) = part.unzip();
+        whole
+            .subscriptions
+            .iter_mut()
+            .for_each(|sum| sum.add(partition, subscriptions.as_deref()));
+        for warning in warnings.into_iter().flatten() {
+            if !whole.warnings.contains(&warning) {
+                whole.warnings.push(warning);
+            }
+        }
+    }
+    Ok(whole)
+}
+
+/// The subscriptions of a partitioned queue, with statistics summed over its partitions.
+pub async fn summed_subscriptions(
+    caller: &Caller,
+    name: &str,
+    partitions: u32,
+    partial: Partial,
+) -> Result<Vec<Subscription>> {
+    Ok(merge_partitions(caller, name, partitions, partial)
+        .await?
+        .subscriptions)
+}
+
+/// Show a queue
+#[cfg_attr(test, utoipa::path(get, path = "/v1/queues/{queue}", tag = "queues", params(Partial),
+    responses((status = OK, description = "The queue.", body = Queue))))]
+async fn show_queue(
+    caller: Caller,
+    Path(name): Path<String>,
+    Query(partial): Query<Partial>,
+) -> Result<Response> {
+    queue_response(&caller, &name, partial).await
+}
+
+/// Create a queue, or replace its settings
+///
+/// Creating a queue that exists with the same settings does nothing. With `If-Match`, replaces the
+/// queue's own settings; those that are left out return to their defaults, except `compression`.
+#[cfg_attr(test, utoipa::path(put, path = "/v1/queues/{queue}", tag = "queues", params(IfMatch),
+    request_body = Option<QueueSettings>,
+    responses(
+        (status = CREATED, description = "The queue is new.", body = Queue),
+        (status = OK, description = "The queue existed.", body = Queue))))]
+async fn put_queue(
+    caller: Caller,
+    Path(name): Path<String>,
+    headers: HeaderMap,
+    JsonBody(given): JsonBody<QueueSettings>,
+) -> Result<(StatusCode, Response)> {
+    let partitions = given.partitions;
+    let shards = given.shards.unwrap_or(0);
+    let delivery = given.delivery();
+    let (queue, routes) = given.queue();
+    let is_new = match if_match(&headers)? {
+        Some(_) if delivery != Default::default() => {
+            let problem = Problem::invalid(
+                "an update cannot change the settings of the queue's subscription",
+            );
+            return Err(
+                problem.action("use PUT /v1/queues/{queue}/subscriptions/default with If-Match")
+            );
+        }
+        Some(tags) => {
+            if let Some(given) = partitions
+                && given.max(1)
+                    != caller
+                        .service()
+                        .queue(&caller.context, &name)
+                        .await?
+                        .0
+                        .partitions
+                        .max(1)
+            {
+                let problem = Problem::field("partitions", "cannot be changed with the settings");
+                return Err(problem.action("use PUT /v1/queues/{queue}/partitions"));
+            }
+            let new = UpdateQueue {
+                name: name.clone(),
+                queue,
+                routes,
+                ..UpdateQueue::default()
+            };
+            try_each_tag(tags, |tag| update(&caller, new.clone(), tag)).await?;
+            false
+        }
+        None => {
+            let (settings, filter, forward) = delivery;
+            let name = name.clone();
+            let create = CreateQueue {
+                name,
+                settings,
+                queue,
+                filter,
+                routes,
+                forward,
+                ..CreateQueue::default()
+            };
+            let partitions = partitions.unwrap_or(0);
+            let create = || {
+                caller.service().create_partitioned_queue(
+                    &caller.context,
+                    create.clone(),
+                    partitions,
+                )
+            };
+            with_enough_partitions(&caller, partitions, shards, create)
+                .await?
+                .1
+        }
+    };
+    Ok((
+        if is_new {
+            StatusCode::CREATED
+        } else {
+            StatusCode::OK
+        },
+        queue_response(&caller, &name, Partial::YES).await?,
+    ))
+}
+
+async fn update(caller: &Caller, new: UpdateQueue, tag: Tag) -> Result<u64> {
+    if let Some(created_at_ms) = tag.created_at_ms
+        && caller
+            .service()
+            .queue(&caller.context, &new.name)
+            .await?
+            .0
+            .created_at_ms
+            != created_at_ms
+    {
+        return Err(Problem::new(
+            Reason::RevisionChanged,
+            "the ETag is of a deleted queue with the same name",
+        ));
+    }
+    Ok(caller
+        .service()
+        .update_queue(
+            &caller.context,
+            UpdateQueue {
+                revision: tag.number,
+                ..new
+            },
+        )
+        .await?)
+}
+
+/// Delete a queue and its messages
+#[cfg_attr(test, utoipa::path(delete, path = "/v1/queues/{queue}", tag = "queues",
+    responses((status = NO_CONTENT, description = "Deleted."))))]
+async fn delete_queue(caller: Caller, Path(name): Path<String>) -> Result<StatusCode> {
+    caller.service().delete_queue(&caller.context, name).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Remove all messages that no consumer holds
+#[cfg_attr(test, utoipa::path(post, path = "/v1/queues/{queue}/purge", tag = "queues",
+    responses((status = NO_CONTENT, description = "Purged."))))]
+async fn purge_queue(caller: Caller, Path(name): Path<String>) -> Result<StatusCode> {
+    let purged = caller.service().purge_queue(&caller.context, name).await;
+    if let Outcome::Partitioned(partitions) = Outcome::of(purged)? {
+        collect_changes::<()>(caller.same_request().each(0..partitions)).await?;
+    }
+    Ok(StatusCode::NO_CONTENT)
+}

@@ -1,0 +1,271 @@
+//! The sender of a request, and its admission to the node's service.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use kafka_protocol::ResponseError as Code;
+use parking_lot::Mutex;
+use quorate_machine::command::{Permission, Subject};
+use quorate_machine::read::LogInfo;
+use quorate_service::access::Need;
+use quorate_service::access::credentials::Credentials;
+use quorate_service::budgets::send_budget::Permit;
+use quorate_service::{Context, Service, Target};
+use quorate_terms::partitions::{PARTITIONS_MAX, bind};
+
+use crate::budget::Usage;
+use crate::fault::Fault;
+use crate::gateway::GatewayState;
+use crate::groups::matching::Matches;
+use crate::log::fetch::Gaps;
+use crate::share;
+use crate::transactions::stalls::Announcement;
+
+const ADMISSION_STEPS: usize = 4;
+
+/// A connection's namespace, credentials and listener.
+#[derive(Clone, Default)]
+pub(crate) struct Login {
+    pub(crate) namespace: String,
+    pub(crate) credentials: Credentials,
+    pub(crate) listener: usize,
+}
+
+/// State that a connection keeps between requests.
+#[derive(Default)]
+pub(crate) struct Peer {
+    /// The client's address, as Kafka shows it.
+    pub(crate) host: String,
+    pub(crate) share: share::Sessions,
+    pub(crate) matches: Mutex<Matches>,
+    pub(crate) gaps: Mutex<Gaps>,
+    /// The client has closed the connection while it was throttled.
+    pub(crate) is_gone: AtomicBool,
+}
+
+/// The context of one request on a connection.
+pub(crate) struct Caller {
+    pub(crate) gateway: Arc<GatewayState>,
+    pub(crate) login: Arc<Login>,
+    pub(crate) version: i16,
+    pub(crate) client_id: String,
+    pub(crate) peer: Arc<Peer>,
+    /// The owner whose share of the budgets the request uses.
+    pub(crate) owner: String,
+    pub(crate) usage: Mutex<Usage>,
+    /// Held until the response is written.
+    pub(crate) permits: Mutex<Vec<Permit>>,
+    /// Passed on to the connection.
+    pub(crate) announcement: Mutex<Option<Announcement>>,
+    closes: AtomicBool,
+}
+
+impl Caller {
+    pub(crate) fn new(gateway: Arc<GatewayState>, login: Arc<Login>, peer: Arc<Peer>) -> Self {
+        let owner = login.namespace.clone();
+        let (client_id, usage, permits, announcement, closes) = Default::default();
+        Self {
+            gateway,
+            login,
+            version: 0,
+            client_id,
+            peer,
+            owner,
+            usage,
+            permits,
+            announcement,
+            closes,
+        }
+    }
+
+    pub(crate) fn service(&self) -> &Service {
+        &self.gateway.service
+    }
+
+    /// Closes the connection instead of responding, for an error that the response has no field
+    /// for.
+    pub(crate) fn close(&self) {
+        self.closes.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn closes(&self) -> bool {
+        self.closes.load(Ordering::Relaxed)
+    }
+
+    /// Admits a request that any node can serve.
+    pub(crate) async fn admit_anywhere(&self) -> Result<Context, Fault> {
+        Ok(self
+            .service()
+            .admit_anywhere(&self.login.credentials, &self.login.namespace)
+            .await?)
+    }
+
+    /// Admits a request to the namespace's home shard, which may not have applied all entries yet.
+    pub(crate) async fn admit(&self) -> Result<Context, Fault> {
+        self.spend(ADMISSION_STEPS).await?;
+        Ok(self
+            .service()
+            .admit(&self.login.credentials, self.login.namespace.clone())
+            .await?)
+    }
+
+    /// Like [`Self::admit`], but waits until all previously confirmed entries are applied.
+    pub(crate) async fn admit_caught_up(&self) -> Result<Context, Fault> {
+        let context = self.admit().await?;
+        self.catch_up(&context).await?;
+        Ok(context)
+    }
+
+    /// Waits for the home shard to catch up, at most once per request.
+    pub(crate) async fn catch_up(&self, home: &Context) -> Result<(), Fault> {
+        if self.usage.lock().current_shard != Some(home.shard()) {
+            self.service().catch_up(home).await?;
+            self.usage.lock().current_shard = Some(home.shard());
+        }
+        Ok(())
+    }
+
+    /// The node's own access to its replica of a partition, which may lag. It checks no permission.
+    pub(crate) fn replica(&self, partition: i32) -> Result<Context, Fault> {
+        let partition = u32::try_from(partition)
+            .ok()
+            .filter(|it| *it < PARTITIONS_MAX);
+        Ok(self.service().admit_node(bind(
+            &self.login.namespace,
+            partition.ok_or(Code::UnknownTopicOrPartition)?,
+        ))?)
+    }
+
+    pub(crate) fn home_shard(&self) -> u32 {
+        self.service()
+            .shard_for(&Target::Namespace(self.login.namespace.clone()))
+    }
+
+    /// Admits the partitions of a request. With `catches_up`, reads in them are linearizable.
+    pub(crate) fn partitions(&self, catches_up: bool) -> Partitions<'_> {
+        Partitions {
+            caller: self,
+            catches_up,
+            shards: BTreeMap::new(),
+            current: BTreeSet::new(),
+            found: BTreeSet::new(),
+        }
+    }
+}
+
+/// Admits a request once for each shard.
+pub(crate) struct Partitions<'a> {
+    caller: &'a Caller,
+    catches_up: bool,
+    shards: BTreeMap<u32, Result<Context, Fault>>,
+    /// The shards that have caught up because a topic was missing.
+    current: BTreeSet<u32>,
+    /// The partitions already found, by queue id and partition number.
+    found: BTreeSet<(u64, i32)>,
+}
+
+impl Partitions<'_> {
+    /// [`Self::find`] for costly work, which a request may not repeat.
+    pub(crate) async fn find_once(
+        &mut self,
+        topic: &str,
+        partition: i32,
+    ) -> Result<(Context, LogInfo), Fault> {
+        let (context, log) = self.find(topic, partition).await?;
+        if self.found.insert((log.queue, partition)) {
+            Ok((context, log))
+        } else {
+            Err(Code::InvalidRequest.into())
+        }
+    }
+
+    /// Finds a topic partition that this node leads.
+    pub(crate) async fn find(
+        &mut self,
+        topic: &str,
+        partition: i32,
+    ) -> Result<(Context, LogInfo), Fault> {
+        self.caller.spend(1).await?;
+        let service = self.caller.service();
+        let Login {
+            namespace,
+            credentials,
+            ..
+        } = &*self.caller.login;
+        let partition = u32::try_from(partition)
+            .ok()
+            .filter(|it| *it < PARTITIONS_MAX && crate::topics::is_name(topic));
+        let partition = partition.ok_or(Code::UnknownTopicOrPartition)?;
+        let bound = bind(namespace, partition);
+        let admitted = match self
+            .shards
+            .entry(service.shard_for(&Target::Namespace(bound.clone())))
+        {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => {
+                let admit = async {
+                    let context = service.admit(credentials, bound).await?;
+                    if self.catches_up {
+                        service.catch_up(&context).await?;
+                    }
+                    Ok(context)
+                };
+                new.insert(admit.await)
+            }
+        };
+        let context = admitted.as_ref().map_err(Clone::clone)?;
+        let context = service
+            .in_partition(context, partition)
+            .ok_or(Code::NotLeaderOrFollower)?;
+        let mut found = service.log(&context, topic);
+        if found.is_err() && !self.catches_up && !self.current.contains(&context.shard()) {
+            service.catch_up(&context).await?;
+            self.current.insert(context.shard());
+            found = service.log(&context, topic);
+        }
+        Ok((context, found?))
+    }
+}
+
+/// Checks that the caller has some grant on a topic.
+pub(crate) fn permit_any(context: &Context, topic: &str) -> Result<(), Fault> {
+    Ok(context
+        .principal()
+        .permit(context.namespace(), Need::Any(topic))?)
+}
+
+/// Checks a permission on a topic.
+pub(crate) fn permit(context: &Context, permission: Permission, topic: &str) -> Result<(), Fault> {
+    Ok(context.principal().permit(
+        context.namespace(),
+        Need::To(permission, Subject::Queue(topic)),
+    )?)
+}
+
+/// Checks that the caller has one of some permissions on a key, which stands for a group or
+/// transactional id.
+pub(crate) fn permit_key(
+    context: &Context,
+    any_of: &[Permission],
+    key: &str,
+    code: Code,
+) -> Result<(), Fault> {
+    let may = |it: &Permission| {
+        context
+            .principal()
+            .permit(context.namespace(), Need::To(*it, Subject::Key(key)))
+    };
+    match any_of
+        .iter()
+        .map(may)
+        .reduce(|first, other| first.or_else(|denied| other.map_err(|_| denied)))
+    {
+        Some(Err(denied)) => Err(Fault {
+            code,
+            ..denied.into()
+        }),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,238 @@
+//! The messages that gateways exchange. Tags are frozen, because nodes of different releases use
+//! them.
+
+use bytes::Bytes;
+use kafka_protocol::ResponseError as Code;
+use quorate_machine::command::Mark;
+use quorate_service::access::credentials::{Credentials, Secret};
+
+use crate::caller::Login;
+use crate::fault::Fault;
+
+#[derive(Clone, prost::Message)]
+#[prost(skip_debug)]
+pub(super) struct Call {
+    #[prost(string, tag = "1")]
+    namespace: String,
+    #[prost(uint32, tag = "2")]
+    listener: u32,
+    #[prost(string, optional, tag = "3")]
+    user: Option<String>,
+    /// A password with `user`, and otherwise a token.
+    #[prost(string, optional, tag = "4")]
+    secret: Option<String>,
+    #[prost(bytes = "bytes", optional, tag = "5")]
+    scram_key: Option<Bytes>,
+    #[prost(oneof = "Kind", tags = "10, 11, 12, 13, 14, 15, 16, 17, 18")]
+    pub(super) kind: Option<Kind>,
+}
+
+impl std::fmt::Debug for Call {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Call")
+            .field("namespace", &self.namespace)
+            .finish_non_exhaustive()
+    }
+}
+
+#[derive(Clone, prost::Oneof)]
+pub(super) enum Kind {
+    /// Returns [`Hello`].
+    #[prost(message, tag = "10")]
+    Hello(()),
+    /// A forwarded client request. Returns its response.
+    #[prost(bytes, tag = "11")]
+    Request(Bytes),
+    /// Returns [`Topics`].
+    #[prost(message, tag = "12")]
+    List(Names),
+    #[prost(message, tag = "13")]
+    Login(()),
+    #[prost(string, tag = "14")]
+    Create(String),
+    #[prost(message, tag = "15")]
+    Widen(Widen),
+    #[prost(message, tag = "16")]
+    Marks(Marks),
+    /// Returns the same partitions with their offsets filled in.
+    #[prost(message, tag = "17")]
+    Ends(Ends),
+    /// Transactions that are open in a partition.
+    #[prost(message, tag = "18")]
+    Resolve(Marks),
+}
+
+#[derive(Clone, prost::Message)]
+pub(super) struct Names {
+    #[prost(string, repeated, tag = "1")]
+    pub(super) names: Vec<String>,
+    #[prost(bool, tag = "2")]
+    pub(super) is_all: bool,
+    /// A follower may answer.
+    #[prost(bool, tag = "3")]
+    pub(super) may_be_stale: bool,
+}
+
+#[derive(Clone, prost::Message)]
+pub(super) struct Widen {
+    #[prost(uint32, tag = "1")]
+    pub(super) partitions: u32,
+    #[prost(uint32, tag = "2")]
+    pub(super) shards: u32,
+}
+
+#[derive(Clone, prost::Message)]
+pub(super) struct Marks {
+    #[prost(message, repeated, tag = "1")]
+    pub(super) all: Vec<Mark>,
+}
+
+#[derive(Clone, prost::Message)]
+pub(super) struct Hello {
+    #[prost(string, repeated, tag = "1")]
+    pub(super) listeners: Vec<String>,
+    /// The shards that the node leads, each with its term.
+    #[prost(btree_map = "uint32, uint64", tag = "2")]
+    pub(super) leads: std::collections::BTreeMap<u32, u64>,
+}
+
+#[derive(Clone, prost::Message)]
+pub(super) struct Topics {
+    #[prost(message, repeated, tag = "1")]
+    pub(super) all: Vec<Topic>,
+}
+
+/// What Metadata says about a queue.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Topic {
+    #[prost(string, tag = "1")]
+    pub(crate) name: String,
+    /// See [`quorate_machine::read::LogInfo::origin`].
+    #[prost(uint64, tag = "2")]
+    pub(crate) origin: u64,
+    #[prost(uint32, tag = "3")]
+    pub(crate) partitions: u32,
+}
+
+#[derive(Clone, prost::Message)]
+pub(super) struct Answer {
+    #[prost(bytes = "bytes", tag = "1")]
+    data: Bytes,
+    #[prost(sint32, tag = "2")]
+    code: i32,
+    #[prost(string, tag = "3")]
+    message: String,
+}
+
+impl Call {
+    /// A call on behalf of a client, which the other node authenticates again.
+    pub(super) fn new(login: &Login, kind: Kind) -> Self {
+        let (user, secret, scram_key) = match &login.credentials {
+            Credentials::None | Credentials::Unreadable => (None, None, None),
+            Credentials::Token(token) => (None, Some(token), None),
+            Credentials::Password(user, password) => (Some(user), Some(password), None),
+            Credentials::Certificate(user) => (Some(user), None, None),
+            Credentials::Scram(user, key) => (Some(user), None, Some(key.clone())),
+        };
+        let user = user.cloned();
+        let secret = secret.map(|it| it.expose().to_owned());
+        Self {
+            user,
+            secret,
+            scram_key,
+            listener: login.listener as u32,
+            ..Self::from_node(&login.namespace, kind)
+        }
+    }
+
+    pub(super) fn from_node(namespace: &str, kind: Kind) -> Self {
+        Self {
+            namespace: namespace.into(),
+            kind: Some(kind),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn login(&self) -> Login {
+        let credentials = match (
+            self.user.clone(),
+            self.secret.clone().map(Secret::new),
+            self.scram_key.clone(),
+        ) {
+            (None, None, _) => Credentials::None,
+            (None, Some(token), _) => Credentials::Token(token),
+            (Some(user), Some(password), _) => Credentials::Password(user, password),
+            (Some(user), None, None) => Credentials::Certificate(user),
+            (Some(user), None, Some(key)) => Credentials::Scram(user, key),
+        };
+        Login {
+            namespace: self.namespace.clone(),
+            credentials,
+            listener: self.listener as usize,
+        }
+    }
+}
+
+impl From<Result<Bytes, Fault>> for Answer {
+    fn from(done: Result<Bytes, Fault>) -> Self {
+        match done {
+            Ok(data) => Self {
+                data,
+                ..Self::default()
+            },
+            Err(Fault { code, message, .. }) => Self {
+                code: code.code().into(),
+                message,
+                data: Bytes::new(),
+            },
+        }
+    }
+}
+
+impl From<Answer> for Result<Bytes, Fault> {
+    fn from(
+        Answer {
+            data,
+            code,
+            message,
+        }: Answer,
+    ) -> Self {
+        Code::try_from_code(code as i16).map_or(Ok(data), |code| Err(Fault::new(code, message)))
+    }
+}
+
+#[derive(Clone, prost::Message)]
+pub(super) struct Ends {
+    #[prost(message, repeated, tag = "1")]
+    pub(super) all: Vec<End>,
+}
+
+#[derive(Clone, prost::Message)]
+pub(crate) struct End {
+    #[prost(string, tag = "1")]
+    pub(super) topic: String,
+    #[prost(uint32, tag = "2")]
+    pub(super) partition: u32,
+    #[prost(uint64, tag = "3")]
+    pub(crate) start: u64,
+    #[prost(uint64, tag = "4")]
+    pub(crate) end: u64,
+    /// The start and the end of each range of offsets that a restore has left out.
+    #[prost(uint64, repeated, tag = "5")]
+    pub(crate) skipped: Vec<u64>,
+    #[prost(uint64, tag = "6")]
+    pub(crate) created_at_ms: u64,
+}
+
+impl End {
+    /// Counts the offsets in use from `offset` on, excluding those that retention has deleted.
+    pub(crate) fn lag(&self, offset: u64) -> u64 {
+        let from = offset.max(self.start);
+        let skipped = self
+            .skipped
+            .chunks_exact(2)
+            .map(|it| it[1].saturating_sub(it[0].max(from)))
+            .sum();
+        self.end.saturating_sub(from).saturating_sub(skipped)
+    }
+}

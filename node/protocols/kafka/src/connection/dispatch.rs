@@ -1,0 +1,277 @@
+//! The request table: the advertised versions of each request, and its handler.
+
+use bytes::{BufMut as _, Bytes, BytesMut};
+use futures::future::BoxFuture;
+use kafka_protocol::messages::api_versions_response::ApiVersion;
+use kafka_protocol::messages::{ApiKey, ApiVersionsResponse, RequestHeader, ResponseHeader};
+use kafka_protocol::protocol::{Decodable, Encodable};
+use kafka_protocol::{ResponseError as Code, messages as wire};
+use quorate_service::FIRST;
+use quorate_service::budgets::send_budget::Permit;
+
+use super::old_versions::Translation;
+use super::scram;
+use crate::caller::Caller;
+use crate::{cluster, groups, log, share, topics, transactions};
+
+/// Which node handles a request.
+#[derive(Clone, Copy, PartialEq)]
+enum Route {
+    /// The node that the client chose.
+    Here,
+    /// The leader of the namespace's home shard. Clients may send the request to any node.
+    Home,
+    /// The leader of shard 0. Clients may send the request to any node.
+    First,
+}
+
+/// A request's header.
+#[derive(Clone, Copy)]
+pub(crate) struct Head {
+    pub(crate) key: ApiKey,
+    version: i16,
+    correlation_id: i32,
+}
+
+/// A response frame, which is empty if the client expects no response.
+#[derive(Default)]
+pub(crate) struct Response {
+    pub(crate) frame: Bytes,
+    _permits: Vec<Permit>,
+    pub(crate) memory: Vec<quorate_budget::Permit>,
+}
+
+impl From<Bytes> for Response {
+    fn from(frame: Bytes) -> Self {
+        Self {
+            frame,
+            ..Self::default()
+        }
+    }
+}
+
+macro_rules! requests {
+    ($($key:ident $request:ident $min:literal..=$max:literal $at:ident $handler:path;)*) => {
+        const HANDLED: &[(ApiKey, i16, i16, Route)] = &[$((ApiKey::$key, $min, $max, Route::$at),)*];
+
+        fn run<'a>(caller: &'a Caller, head: Head, body: Bytes) -> Option<BoxFuture<'a, Option<Response>>> {
+            match head.key {
+                $(ApiKey::$key => {
+                    let request = decode::<wire::$request>(head.key, head.version, body)?;
+                    Some(Box::pin(async move {
+                        let body = $handler(caller, request).await;
+                        caller.encode(Box::new(move || head.respond(&body))).await
+                    }))
+                })*
+                _ => None,
+            }
+        }
+
+        /// Decodes the body of a request other than Produce and SASL. Returns whether it is well
+        /// formed.
+        pub fn decode_only(key: i16, version: i16, body: Bytes) -> bool {
+            match ApiKey::try_from(key) {
+                $(Ok(ApiKey::$key) => decode::<wire::$request>(ApiKey::$key, version, body).is_some(),)*
+                _ => false,
+            }
+        }
+    };
+}
+
+requests! {
+    Fetch FetchRequest 0..=13 Here log::fetch::fetch;
+    ListOffsets ListOffsetsRequest 0..=9 Here log::offsets::list;
+    OffsetForLeaderEpoch OffsetForLeaderEpochRequest 0..=4 Here log::offsets::for_leader_epoch;
+    DeleteRecords DeleteRecordsRequest 0..=2 Here log::offsets::delete_records;
+    Metadata MetadataRequest 0..=13 Here topics::metadata::metadata;
+    DescribeCluster DescribeClusterRequest 0..=1 Here topics::metadata::describe_cluster;
+    FindCoordinator FindCoordinatorRequest 0..=6 Here topics::metadata::find_coordinator;
+    CreateTopics CreateTopicsRequest 0..=7 Home topics::admin::create_topics;
+    DeleteTopics DeleteTopicsRequest 0..=6 Home topics::admin::delete_topics;
+    CreatePartitions CreatePartitionsRequest 0..=3 Home topics::admin::create_partitions;
+    DescribeConfigs DescribeConfigsRequest 0..=4 Home topics::configs::describe;
+    AlterConfigs AlterConfigsRequest 0..=2 Home topics::configs::alter;
+    IncrementalAlterConfigs IncrementalAlterConfigsRequest 0..=1 Home topics::configs::alter_incrementally;
+    JoinGroup JoinGroupRequest 0..=9 Here groups::requests::join;
+    SyncGroup SyncGroupRequest 0..=5 Here groups::requests::sync;
+    Heartbeat HeartbeatRequest 0..=4 Here groups::requests::heartbeat;
+    LeaveGroup LeaveGroupRequest 0..=5 Here groups::requests::leave;
+    ConsumerGroupHeartbeat ConsumerGroupHeartbeatRequest 0..=1 Here groups::heartbeats::consumer;
+    ShareGroupHeartbeat ShareGroupHeartbeatRequest 1..=1 Here groups::heartbeats::share;
+    OffsetCommit OffsetCommitRequest 0..=9 Here groups::offsets::commit;
+    OffsetFetch OffsetFetchRequest 0..=9 Here groups::offsets::fetch;
+    OffsetDelete OffsetDeleteRequest 0..=0 Here groups::offsets::delete;
+    ListGroups ListGroupsRequest 0..=5 Here groups::admin::list;
+    DescribeGroups DescribeGroupsRequest 0..=5 Here groups::admin::describe;
+    ConsumerGroupDescribe ConsumerGroupDescribeRequest 0..=1 Here groups::admin::describe_consumer;
+    ShareGroupDescribe ShareGroupDescribeRequest 1..=1 Here groups::admin::describe_share;
+    DeleteGroups DeleteGroupsRequest 0..=2 Here groups::admin::delete;
+    ShareFetch ShareFetchRequest 1..=1 Here share::fetch;
+    ShareAcknowledge ShareAcknowledgeRequest 1..=1 Here share::acknowledge;
+    InitProducerId InitProducerIdRequest 0..=4 Home transactions::requests::init_producer_id;
+    AddPartitionsToTxn AddPartitionsToTxnRequest 0..=3 Here transactions::requests::add_partitions;
+    AddOffsetsToTxn AddOffsetsToTxnRequest 0..=3 Here transactions::requests::add_offsets;
+    TxnOffsetCommit TxnOffsetCommitRequest 0..=3 Here transactions::requests::commit_offsets;
+    EndTxn EndTxnRequest 0..=3 Here transactions::requests::end;
+    DescribeTransactions DescribeTransactionsRequest 0..=0 Here transactions::admin::describe;
+    ListTransactions ListTransactionsRequest 0..=1 Here transactions::admin::list;
+    DescribeProducers DescribeProducersRequest 0..=0 Here transactions::admin::describe_producers;
+    WriteTxnMarkers WriteTxnMarkersRequest 1..=1 Here transactions::admin::abort;
+    DescribeUserScramCredentials DescribeUserScramCredentialsRequest 0..=0 First scram::describe;
+    AlterUserScramCredentials AlterUserScramCredentialsRequest 0..=0 First scram::alter;
+    DescribeAcls DescribeAclsRequest 0..=3 Here topics::acls::describe;
+    CreateAcls CreateAclsRequest 0..=3 Here topics::acls::create;
+    DeleteAcls DeleteAclsRequest 0..=3 Here topics::acls::delete;
+    DescribeClientQuotas DescribeClientQuotasRequest 0..=1 Here topics::acls::describe_quotas;
+    DescribeLogDirs DescribeLogDirsRequest 0..=4 Here log::sizes::describe;
+}
+
+/// The requests that the connection handles itself.
+const CONNECTION_REQUESTS: [(ApiKey, i16, i16, Route); 4] = [
+    (ApiKey::Produce, 0, 11, Route::Here),
+    (ApiKey::ApiVersions, 0, 4, Route::Here),
+    (ApiKey::SaslHandshake, 0, 1, Route::Here),
+    (ApiKey::SaslAuthenticate, 0, 2, Route::Here),
+];
+
+fn decode<T: Decodable>(key: ApiKey, version: i16, mut body: Bytes) -> Option<T> {
+    let Some(old) = Translation::of(key, version) else {
+        return T::decode(&mut body, version).ok();
+    };
+    let mut upgraded = Vec::new();
+    old.upgrade(version, &body, &mut upgraded)?;
+    T::decode(&mut Bytes::from(upgraded), old.version).ok()
+}
+
+fn find(key: ApiKey, version: i16) -> Option<Route> {
+    CONNECTION_REQUESTS
+        .iter()
+        .chain(HANDLED)
+        .find(|it| it.0 == key && (it.1..=it.2).contains(&version))
+        .map(|it| it.3)
+}
+
+impl Head {
+    /// Splits a frame into header and body, and sets the caller's version and client id. `None` if
+    /// the gateway cannot serve it.
+    pub(crate) fn read(mut frame: Bytes, caller: &mut Caller) -> Option<(Self, Bytes)> {
+        let number = |at: usize| Some(i16::from_be_bytes(*frame.get(at..)?.first_chunk()?));
+        let key = ApiKey::try_from(number(0)?).ok()?;
+        let version = number(2)?;
+        if find(key, version).is_none() && key != ApiKey::ApiVersions {
+            // Log only once per request type, because such a client retries immediately.
+            if caller.gateway.unsupported.lock().insert(key as i16) {
+                tracing::warn!(
+                    "closing a Kafka connection: version {version} of {key:?} is not supported"
+                );
+            }
+            return None;
+        }
+        let header = RequestHeader::decode(&mut frame, key.request_header_version(version)).ok()?;
+        caller.version = version;
+        caller.client_id = header
+            .client_id
+            .iter()
+            .flat_map(|id| id.chars())
+            .take(255)
+            .collect();
+        Some((
+            Self {
+                key,
+                version,
+                correlation_id: header.correlation_id,
+            },
+            frame,
+        ))
+    }
+
+    pub(crate) fn respond(self, body: &impl Encodable) -> Option<Response> {
+        let old = Translation::of(self.key, self.version);
+        let version = old.as_ref().map_or(self.version, |old| old.version);
+        let header = build!(ResponseHeader {
+            correlation_id: self.correlation_id
+        });
+        let mut frame = BytesMut::with_capacity(16 + body.compute_size(version).unwrap_or(0));
+        frame.put_i32(0);
+        let encoded = header.encode(&mut frame, self.key.response_header_version(self.version));
+        if let Err(error) = encoded.and_then(|()| body.encode(&mut frame, version)) {
+            tracing::error!(
+                "cannot encode version {} of a Kafka {:?} response: {error}",
+                self.version,
+                self.key
+            );
+            return None;
+        }
+        if let Some(old) = old {
+            // The length and the correlation id.
+            let (head, body) = frame.split_at(8);
+            let mut downgraded = head.to_vec();
+            old.downgrade(self.version, body, &mut downgraded)?;
+            frame = Bytes::from(downgraded).into();
+        }
+        let length = frame.len() as u32 - 4;
+        frame[..4].copy_from_slice(&length.to_be_bytes());
+        Some(frame.freeze().into())
+    }
+}
+
+/// Handles a request. If its whole `frame` is given, it may be forwarded to another node.
+pub(crate) async fn handle(
+    caller: &Caller,
+    head: Head,
+    body: Bytes,
+    frame: Option<Bytes>,
+) -> Option<Response> {
+    if head.key == ApiKey::ApiVersions {
+        let listed = |&(key, min_version, max_version, _): &(ApiKey, i16, i16, Route)| {
+            build!(ApiVersion {
+                api_key: key as i16,
+                min_version,
+                max_version
+            })
+        };
+        let api_keys = CONNECTION_REQUESTS
+            .iter()
+            .chain(HANDLED)
+            .map(listed)
+            .collect();
+        // A newer client learns the supported versions from a response in the oldest format.
+        let (version, error_code) = find(head.key, head.version)
+            .map_or((0, Code::UnsupportedVersion.code()), |_| (head.version, 0));
+        return Head { version, ..head }.respond(&build!(ApiVersionsResponse {
+            error_code,
+            api_keys
+        }));
+    }
+    let shard = match find(head.key, head.version)? {
+        Route::Here => None,
+        Route::Home => Some(caller.home_shard()),
+        Route::First => Some(FIRST),
+    };
+    // If forwarding fails, the local handler reports that this node is not the leader, in its own
+    // response format.
+    if let Some((shard, frame)) = shard.zip(frame)
+        && let Ok(answer) = cluster::forward(caller, shard, frame).await
+    {
+        return charge_response(caller, answer);
+    }
+    let response = run(caller, head, body)?
+        .await
+        .filter(|_| !caller.closes())?;
+    charge_response(caller, response.frame)
+}
+
+/// Charges a response to the budget. Returns `None`, which closes the connection, if the namespace
+/// has too many unread responses.
+fn charge_response(caller: &Caller, frame: Bytes) -> Option<Response> {
+    let permits = std::mem::take(&mut *caller.permits.lock());
+    if permits.is_empty() {
+        caller.reserve_in_total(frame.len()).ok()?;
+    }
+    let memory = std::mem::take(&mut caller.usage.lock().memory);
+    Some(Response {
+        frame,
+        _permits: permits,
+        memory,
+    })
+}

@@ -1,0 +1,231 @@
+//! Corrects committed offsets that a restore or recovery has rolled back. Otherwise a client would
+//! reset to the end, or apply an earlier topic's offset, and skip unread records.
+
+use std::collections::BTreeMap;
+
+use kafka_protocol::ResponseError as Code;
+use quorate_machine::command::StartKind;
+use quorate_machine::limits::LOST_OFFSETS_MS;
+use quorate_machine::read::NUMBERS_PER_MS;
+use quorate_service::{Context, Service};
+
+use super::offsets::Offset;
+use crate::caller::Caller;
+use crate::cluster::{self, End};
+use crate::fault::Fault;
+
+/// How far the clock of the machine that ran a restore may differ from the cluster's.
+const SKEW_MS: u64 = 3_600_000;
+const KNOWN_ENDS_MAX: usize = 4096;
+
+/// The last known bounds of each partition, so that a shard that goes down later does not stop a
+/// running group at its next rebalance.
+#[derive(Default)]
+pub(super) struct KnownEnds(BTreeMap<EndKey, End>);
+
+/// The cache key. An entry is valid only for one data loss, and not for a later topic of the same
+/// name.
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct EndKey {
+    lost_at_ms: u64,
+    namespace: String,
+    place: (String, u32),
+    origin: u64,
+}
+
+impl KnownEnds {
+    /// Caches new bounds if there are any, and returns the latest known.
+    fn update(&mut self, key: EndKey, answer: Option<End>) -> Option<&End> {
+        if let Some(end) = answer {
+            if self.0.len() == KNOWN_ENDS_MAX && !self.0.contains_key(&key) {
+                self.0.pop_first();
+            }
+            self.0.insert(key.clone(), end);
+        }
+        self.0.get(&key)
+    }
+}
+
+/// Corrects the offsets of an `OffsetFetch` response. `oldest` maps each topic to the time of the
+/// group's oldest commit.
+pub(super) async fn correct_all(
+    caller: &Caller,
+    context: &Context,
+    offsets: Vec<&mut Offset>,
+    oldest: &BTreeMap<String, u64>,
+) -> Result<(), Fault> {
+    let service = caller.service();
+    let mut suspects = BTreeMap::new();
+    for commit in offsets {
+        tokio::task::coop::consume_budget().await;
+        let partition = commit.partition.cast_unsigned();
+        if let Some(lost_at_ms) = service.loss_time_ms(context, partition)?
+            && may_precede(commit, lost_at_ms)
+            && (commit.offset >= 0 || is_recent(service, context, lost_at_ms))
+            && let Ok(first) = service.log(context, &commit.topic)
+            && partition < first.partitions
+        {
+            // A partition can survive the loss of its topic's definition and commits.
+            if commit.offset < 0 && may_replace_lost_topic(service, context, &commit.topic)? {
+                commit.offset = 0;
+            }
+            suspects.insert(
+                (commit.topic.clone(), partition),
+                (commit, lost_at_ms, first.origin),
+            );
+        }
+    }
+    let wanted = suspects.keys().cloned().collect();
+    let mut ends = cluster::ends(&caller.gateway, context.namespace(), wanted).await;
+    let mut known = caller.gateway.groups.known_ends.lock();
+    for (place, (commit, lost_at_ms, origin)) in suspects {
+        let was_reading = |end: &End| {
+            oldest
+                .get(&place.0)
+                .is_some_and(|time_ms| *time_ms < end.created_at_ms.max(lost_at_ms))
+        };
+        let namespace = context.namespace().to_owned();
+        let key = EndKey {
+            lost_at_ms,
+            namespace,
+            place: place.clone(),
+            origin,
+        };
+        match known.update(key, ends.remove(&place)) {
+            // The group read the topic before the loss, or before this partition existed.
+            Some(end) if commit.offset < 0 && was_reading(end) => {
+                commit.offset = end.start.cast_signed()
+            }
+            Some(end) => commit.offset = corrected(commit, end, lost_at_ms),
+            // Do not delay a group that is new to the topic: a late start would skip records of
+            // healthy partitions.
+            None if commit.offset < 0 && !oldest.contains_key(&place.0) => {}
+            None if is_recent(service, context, lost_at_ms) => {
+                return Err(Code::CoordinatorLoadInProgress.into());
+            }
+            // An idle partition keeps its old commit, which must not hold up the others in every
+            // outage.
+            None => {}
+        }
+    }
+    Ok(())
+}
+
+/// Returns the offset at which a group should continue.
+pub(super) fn corrected(commit: &Offset, partition: &End, lost_at_ms: u64) -> i64 {
+    let start = partition.start.cast_signed();
+    let is_outdated = match commit.offset {
+        _ if !may_precede(commit, lost_at_ms) => false,
+        // The commit may have been lost together with the partition.
+        ..0 => is_new(
+            partition.created_at_ms,
+            partition.skipped.first() == Some(&0),
+            lost_at_ms,
+        ),
+        offset => offset < start || commit.committed_at_ms < partition.created_at_ms,
+    };
+    if is_outdated { start } else { commit.offset }
+}
+
+/// Where a share group that asks for `latest` starts. A recent data loss may have removed its
+/// subscription.
+pub(crate) fn share_start(
+    service: &Service,
+    context: &Context,
+    topic: &str,
+) -> Result<(StartKind, u64), Fault> {
+    Ok(
+        match service
+            .loss_time_ms(context, 0)?
+            .filter(|at_ms| is_recent(service, context, *at_ms))
+        {
+            None => (StartKind::Latest, 0),
+            Some(_) if may_replace_lost_topic(service, context, topic)? => (StartKind::Earliest, 0),
+            Some(lost_at_ms) => (StartKind::Time, lost_at_ms.min(service.time_ms(context))),
+        },
+    )
+}
+
+/// Whether a topic was created after a recent data loss. A group that seems new to it may have been
+/// reading its predecessor.
+fn may_replace_lost_topic(
+    service: &Service,
+    context: &Context,
+    topic: &str,
+) -> Result<bool, Fault> {
+    let Some(lost_at_ms) = service.loss_time_ms(context, 0)? else {
+        return Ok(false);
+    };
+    let Ok(log) = service.log(context, topic) else {
+        return Ok(false);
+    };
+    Ok(is_recent(service, context, lost_at_ms)
+        && is_new(log.created_at_ms, log.may_replace_lost, lost_at_ms))
+}
+
+fn is_recent(service: &Service, context: &Context, lost_at_ms: u64) -> bool {
+    service.time_ms(context) < lost_at_ms + LOST_OFFSETS_MS
+}
+
+/// Whether a commit may predate a data loss. Key versions jump at a loss, but only in the affected
+/// shard.
+fn may_precede(commit: &Offset, lost_at_ms: u64) -> bool {
+    commit.version / NUMBERS_PER_MS < lost_at_ms && commit.committed_at_ms < lost_at_ms + SKEW_MS
+}
+
+/// Whether all records of a partition are from after this loss, or after one shortly before it.
+fn is_new(created_at_ms: u64, has_jumped: bool, lost_at_ms: u64) -> bool {
+    created_at_ms >= lost_at_ms || has_jumped && created_at_ms + LOST_OFFSETS_MS >= lost_at_ms
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn known_ends_are_bounded_and_apply_only_to_their_own_loss_and_topic() {
+        let mut known = KnownEnds::default();
+        let about = |partition: usize| EndKey {
+            place: ("t".into(), partition as u32),
+            ..EndKey::default()
+        };
+        for partition in 0..=KNOWN_ENDS_MAX {
+            known.update(about(partition), Some(End::default()));
+        }
+        assert_eq!(known.0.len(), KNOWN_ENDS_MAX);
+        assert!(known.update(about(1), None).is_some());
+        assert!(
+            known
+                .update(
+                    EndKey {
+                        lost_at_ms: 1,
+                        ..about(1)
+                    },
+                    None
+                )
+                .is_none()
+        );
+        assert!(
+            known
+                .update(
+                    EndKey {
+                        origin: 1,
+                        ..about(1)
+                    },
+                    None
+                )
+                .is_none()
+        );
+        assert!(
+            known
+                .update(
+                    EndKey {
+                        namespace: "other".into(),
+                        ..about(1)
+                    },
+                    None
+                )
+                .is_none()
+        );
+    }
+}

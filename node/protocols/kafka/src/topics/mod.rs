@@ -1,0 +1,172 @@
+//! Topics: every queue whose name Kafka allows. Those that Kafka clients create are log queues.
+
+pub(crate) mod acls;
+pub(crate) mod admin;
+pub(crate) mod configs;
+pub(crate) mod metadata;
+pub(crate) mod settings;
+pub(crate) mod withheld;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use parking_lot::Mutex;
+use quorate_machine::read::LogInfo;
+use quorate_service::{Context, Service};
+use quorate_terms::limits::QUEUE_NAME_BYTES_MAX;
+use twox_hash::XxHash3_64;
+use uuid::Uuid;
+
+use crate::caller::Caller;
+use crate::cluster::{self, Topic};
+use crate::fault::Fault;
+
+const KNOWN_MAX: usize = 200_000;
+
+/// The last topic metadata from the home shards, by namespace and by the hash in a topic's id. It
+/// lets clients find the leaders of other shards while a home shard is down.
+#[derive(Default)]
+pub(crate) struct TopicCache(Mutex<BTreeMap<(String, u64), Topic>>);
+
+pub(crate) fn is_name(name: &str) -> bool {
+    let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    (1..=QUEUE_NAME_BYTES_MAX).contains(&name.len())
+        && name.bytes().all(is_legal)
+        && ![".", ".."].contains(&name)
+}
+
+fn hash(name: &str) -> u64 {
+    XxHash3_64::oneshot(name.as_bytes())
+}
+
+impl Topic {
+    pub(crate) fn of(log: &LogInfo) -> Self {
+        Self {
+            name: log.name.clone(),
+            origin: log.origin,
+            partitions: log.partitions,
+        }
+    }
+
+    /// The topic id. A recreated queue gets a new one.
+    pub(crate) fn id(&self) -> Uuid {
+        Uuid::from_u64_pair(self.origin, hash(&self.name))
+    }
+}
+
+/// Lists the named topics, or all of them. Runs on the home shard.
+pub(crate) async fn list(
+    service: &Service,
+    context: &Context,
+    names: Option<Vec<String>>,
+) -> Result<Vec<Topic>, Fault> {
+    let mut logs = if names.is_none() {
+        service.logs(context).await?
+    } else {
+        Vec::new()
+    };
+    for name in names.into_iter().flatten() {
+        tokio::task::coop::consume_budget().await;
+        logs.extend(service.log(context, &name));
+    }
+    Ok(logs
+        .iter()
+        .filter(|log| is_name(&log.name))
+        .map(Topic::of)
+        .collect())
+}
+
+/// Like [`list`], but runs on any node and also returns whether the list is current. It is not
+/// filtered by the caller's permissions.
+pub(crate) async fn find(caller: &Caller, names: Option<Vec<String>>) -> (Vec<Topic>, bool) {
+    let listed = cluster::list(caller, names.clone()).await;
+    let namespace = &caller.login.namespace;
+    let mut known = caller.gateway.topics.0.lock();
+    let keys = match &names {
+        Some(names) => Vec::from_iter(names.iter().map(|name| (namespace.clone(), hash(name)))),
+        None => known
+            .range((namespace.clone(), 0)..=(namespace.clone(), u64::MAX))
+            .map(|(key, _)| key.clone())
+            .collect(),
+    };
+    let (topics, is_current) = listed.unwrap_or_default();
+    if !is_current {
+        // A follower may lack a new topic that this node has cached.
+        let remembered = keys.iter().filter_map(|key| known.get(key).cloned());
+        let all = BTreeMap::from_iter(
+            topics
+                .into_iter()
+                .chain(remembered)
+                .map(|it| (it.name.clone(), it)),
+        );
+        return (all.into_values().collect(), false);
+    }
+    keys.iter().for_each(|key| drop(known.remove(key)));
+    if known.len() > KNOWN_MAX {
+        known.clear();
+    }
+    known.extend(
+        topics
+            .iter()
+            .map(|topic| ((namespace.clone(), hash(&topic.name)), topic.clone())),
+    );
+    (topics, true)
+}
+
+/// Resolves topic ids to names. The named topics may have been deleted since.
+pub(crate) async fn names_of(caller: &Caller, ids: &[Uuid]) -> BTreeMap<Uuid, String> {
+    let found = known_names(caller, ids.iter().copied());
+    if ids.iter().all(|id| found.contains_key(id)) {
+        return found;
+    }
+    find(caller, None)
+        .await
+        .0
+        .into_iter()
+        .map(|topic| (topic.id(), topic.name))
+        .collect()
+}
+
+/// Like [`names_of`], for ids that each come with a partition. It reads this node's replicas, so it
+/// works while the home shard is down.
+pub(crate) async fn names_in_replicas(
+    caller: &Caller,
+    ids: Vec<(Uuid, i32)>,
+) -> BTreeMap<Uuid, String> {
+    let mut found = known_names(caller, ids.iter().map(|it| it.0));
+    let mut searched = BTreeSet::new();
+    for (id, partition) in ids {
+        if found.contains_key(&id) || !searched.insert(partition) || caller.spend(1).await.is_err()
+        {
+            continue;
+        }
+        let Ok(context) = caller.replica(partition) else {
+            continue;
+        };
+        let topics = list(caller.service(), &context, None)
+            .await
+            .unwrap_or_default();
+        // If this exceeds the request's budget, the next step fails.
+        drop(caller.spend(topics.len() / 4).await);
+        let mut known = caller.gateway.topics.0.lock();
+        for topic in topics {
+            found.insert(topic.id(), topic.name.clone());
+            if known.len() < KNOWN_MAX {
+                known.insert((caller.login.namespace.clone(), hash(&topic.name)), topic);
+            }
+        }
+    }
+    found
+}
+
+fn known_names(caller: &Caller, ids: impl Iterator<Item = Uuid>) -> BTreeMap<Uuid, String> {
+    let name = |id: Uuid| {
+        let known = caller.gateway.topics.0.lock();
+        known
+            .get(&(caller.login.namespace.clone(), id.as_u64_pair().1))
+            .map(|it| (it.id(), it.name.clone()))
+    };
+    BTreeSet::from_iter(ids)
+        .into_iter()
+        .filter_map(name)
+        .collect()
+}

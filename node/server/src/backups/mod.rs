@@ -1,0 +1,125 @@
+//! Scheduled backups, which the leader writes to an injected [`BackupStore`].
+//!
+//! The names in the store give the time of the last backup, so the schedule survives restarts and
+//! leader changes.
+
+mod names;
+
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+use futures::{StreamExt as _, TryStreamExt as _};
+pub use names::PARTIAL;
+use names::{name_of, outdated, time_of};
+use quorate_raft::hex;
+use quorate_service::Service;
+use quorate_service::error::describe::Describe;
+use quorate_service::shards::Shard;
+use quorate_simpoint::{Bug, planted};
+use quorate_storage::backup::Summary;
+
+/// How long to wait before retrying a failed backup, unless the next backup is due earlier.
+const RETRY: Duration = Duration::from_secs(60);
+
+/// The bytes of a backup, or the error that ended it.
+pub type BackupBytes = BoxStream<'static, Result<Bytes, String>>;
+
+/// A folder of backups. Errors are messages for the log.
+pub trait BackupStore: Display + Send + Sync {
+    /// The names in the folder.
+    fn list(&self) -> BoxFuture<'_, Result<Vec<String>, String>>;
+
+    /// Stores and verifies a backup. It appears under `name` only when it is complete.
+    fn store(&self, name: &str, backup: BackupBytes) -> BoxFuture<'_, Result<Summary, String>>;
+
+    /// Deletes a backup.
+    fn remove(&self, name: &str) -> BoxFuture<'_, Result<(), String>>;
+}
+
+/// Where and how often the leader writes backups.
+#[derive(Clone)]
+pub struct Schedule {
+    /// The destination.
+    pub store: Arc<dyn BackupStore>,
+    /// The interval between two backups.
+    pub every: Duration,
+    /// The number of backups to keep; 0 keeps all.
+    pub keep: usize,
+    /// The rate limit; 0 is unlimited.
+    pub bytes_per_second: u64,
+}
+
+impl Schedule {
+    /// Writes backups on schedule while this node leads. Runs until the replica stops.
+    pub(crate) async fn run(self, service: Service, shard: Shard) {
+        service.meters().set_backup_interval(self.every);
+        let mut leadership = shard.leadership.clone();
+        while leadership.wait_for(|now| now.mine).await.is_ok() {
+            let pause = self
+                .back_up_if_due(&service, &shard)
+                .await
+                .unwrap_or_else(|error| {
+                    tracing::error!("scheduled backup failed: {error}");
+                    service.meters().failed_backup();
+                    RETRY.min(self.every)
+                });
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    /// Writes a backup if one is due, and prunes old ones. Returns the time until the next check.
+    async fn back_up_if_due(&self, service: &Service, shard: &Shard) -> Result<Duration, String> {
+        let context = service.admit_node(String::new()).map_err(message)?;
+        let prefix = format!("{}-", hex(&shard.replica.me().cluster_id));
+        // One object with an odd name can fail a listing, and that must not stop the backups.
+        let names = self.store.list().await.unwrap_or_else(|error| {
+            tracing::warn!(
+                "failed to list the backups; backing up now, and deleting none: {error}"
+            );
+            Vec::new()
+        });
+        let now_ms = shard.time.now_ms();
+        let last_ms = names.iter().filter_map(|name| time_of(name, &prefix)).max();
+        if let Some(last_ms) = last_ms.filter(|_| !planted(Bug::LastBackupIgnored)) {
+            service.meters().set_backup(last_ms);
+            let left = self
+                .every
+                .saturating_sub(Duration::from_millis(now_ms.saturating_sub(last_ms)));
+            if !left.is_zero() {
+                return Ok(left);
+            }
+        }
+        let name = name_of(now_ms, &prefix);
+        let backup = service
+            .backup(&context, self.bytes_per_second)
+            .await
+            .map_err(message)?;
+        let made = self
+            .store
+            .store(&name, backup.map_err(message).boxed())
+            .await?;
+        tracing::info!(
+            index = made.head.last.index,
+            bytes = made.bytes,
+            "backed up to {}/{name}",
+            self.store
+        );
+        service.meters().set_backup(now_ms);
+        for name in outdated(&names, &prefix, self.keep) {
+            if let Err(error) = self.store.remove(name).await {
+                tracing::warn!("failed to delete the old backup {name}: {error}");
+            }
+        }
+        Ok(self.every.saturating_sub(Duration::from_millis(
+            shard.time.now_ms().saturating_sub(now_ms),
+        )))
+    }
+}
+
+fn message(error: impl Describe) -> String {
+    error.describe().message
+}

@@ -1,0 +1,209 @@
+//! Opens the snapshots of all shards as a consistent cut: no snapshot lacks a message that another
+//! shard has already relayed and trimmed, and no snapshot contains a relayed message that its
+//! source has not committed.
+//!
+//! Every leader pauses incoming relays. Then the leaders open their snapshots, shard 0 last, and
+//! resume the relays. A leader that lost its term or waited too long fails the cut.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::try_join_all;
+use futures::stream::BoxStream;
+use futures::{Stream, StreamExt as _};
+use quorate_machine::command::TrimRelayed;
+use quorate_simpoint::{Bug, buggify, planted};
+use quorate_storage::backup::Backup;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_stream::wrappers::ReceiverStream;
+
+use super::backup::{Pieces, READ_TIMEOUT, abort_if_space_needed};
+use crate::Service;
+use crate::error::describe::Describe as _;
+use crate::error::{Overload, QueryError, Unavailable};
+use crate::served::Served;
+use crate::shards::{FIRST, Shard, ShardId};
+
+/// How long a backup waits for a shard to have a leader.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
+const LEADER_POLL: Duration = Duration::from_millis(250);
+/// The longest pause of a shard's incoming relays.
+const PAUSE_MAX: Duration = Duration::from_secs(15);
+const ATTEMPTS_MAX: u32 = 3;
+
+/// One shard's part of a backup, as the node that writes the backup sees it.
+pub(crate) struct Part {
+    pub(crate) id: ShardId,
+    /// Controls the shard's leader: `true` requests the next step, and `false` is only a keepalive.
+    pub(crate) steps: mpsc::Sender<bool>,
+    pub(crate) pieces: BoxStream<'static, Result<Bytes, String>>,
+}
+
+impl Part {
+    pub(crate) fn failed(id: ShardId, why: &str) -> QueryError {
+        tracing::warn!("failed to back up shard {id}: {why}");
+        Unavailable::ShardDown(id).into()
+    }
+
+    async fn confirmed(&mut self) -> Result<(), String> {
+        self.pieces.next().await.ok_or("it ended early")?.map(drop)
+    }
+
+    async fn step(&mut self) -> Result<(), QueryError> {
+        let _ = self.steps.send(true).await; // if the part has ended, its stream reports why
+        self.confirmed()
+            .await
+            .map_err(|why| Self::failed(self.id, &why))
+    }
+}
+
+impl Service {
+    /// Opens a snapshot of every shard, and returns the backup's parts. Shard 0 comes last, so that
+    /// its catalogue includes every user and namespace that the other snapshots refer to.
+    pub(crate) async fn open_consistent_cut(&self, first: &Shard) -> Result<Vec<Part>, QueryError> {
+        let shards = || {
+            let catalogue = self.0.directory.catalogue_with(first);
+            let served = catalogue
+                .layout
+                .shards
+                .iter()
+                .filter(|entry| entry.has_served());
+            served
+                .map(|entry| entry.id)
+                .chain([FIRST])
+                .collect::<Vec<_>>()
+        };
+        let mut attempts = 0;
+        loop {
+            let ids = shards();
+            let mut parts = try_join_all(ids.iter().map(|id| self.paused_part(*id))).await?;
+            let opened = async {
+                let (data, last) = parts.split_at_mut(ids.len() - 1);
+                try_join_all(data.iter_mut().map(Part::step)).await?;
+                try_join_all(last.iter_mut().map(Part::step)).await?;
+                try_join_all(parts.iter_mut().map(Part::step)).await?;
+                let new = shards().into_iter().find(|id| !ids.contains(id));
+                new.map_or(Ok(()), |id| {
+                    Err(Part::failed(id, "it was created during the backup"))
+                })
+            };
+            attempts += 1;
+            match opened.await {
+                Ok(()) => return Ok(parts),
+                Err(e) if attempts == ATTEMPTS_MAX => return Err(e),
+                Err(_) => {}
+            }
+        }
+    }
+
+    async fn paused_part(&self, id: ShardId) -> Result<Part, QueryError> {
+        let deadline = Instant::now() + LEADER_TIMEOUT;
+        loop {
+            let begun = async {
+                let (steps, taken) = mpsc::channel(2);
+                let taken = ReceiverStream::new(taken);
+                let text = |e: QueryError| e.describe().message;
+                let pieces = match self.served(id).is_some_and(|served| served.shard.leads()) {
+                    true => self
+                        .backup_part(id, taken)
+                        .map_err(text)?
+                        .map(move |it| it.map_err(text))
+                        .boxed(),
+                    false => self.0.directory.backup_of(id, taken.boxed()).await?,
+                };
+                let mut part = Part { id, steps, pieces };
+                part.confirmed().await.map(|()| part)
+            };
+            match begun.await {
+                Ok(part) => return Ok(part),
+                Err(why) if Instant::now() >= deadline => return Err(Part::failed(id, &why)),
+                Err(_) => sleep(LEADER_POLL).await,
+            }
+        }
+    }
+
+    /// Streams one shard's part of a backup. It pauses relays at once. The first `true` in `steps`
+    /// opens the snapshot, the second resumes relays, and the third starts the data. An empty chunk
+    /// confirms the pause and each of the first two steps.
+    ///
+    /// # Errors
+    /// As [`Self::backup`].
+    pub fn backup_part<S: Stream<Item = bool> + Send + Unpin + 'static>(
+        &self,
+        id: ShardId,
+        mut steps: S,
+    ) -> Result<ReceiverStream<Result<Bytes, QueryError>>, QueryError> {
+        let cluster_id = self.me()?.cluster_id;
+        let served = self.served(id).ok_or(Unavailable::NoQuorum)?;
+        if self.0.directory.lacks_recovery(&served.shard.replica) {
+            return Err(Unavailable::ShardDown(id).into());
+        }
+        Ok(self.stream_backup(|pieces| async move {
+            let opened = timeout(
+                PAUSE_MAX,
+                open_paused(&served, cluster_id, &mut steps, &pieces),
+            )
+            .await;
+            let backup = opened.map_err(|_| Unavailable::ShardDown(id))??;
+            abort_if_space_needed(&served.shard, async {
+                confirm_and_wait(&pieces, &mut steps).await?;
+                super::backup::send_snapshot(backup, &mut quorate_raft::Throttle::new(0), &pieces)
+                    .await
+            })
+            .await
+        }))
+    }
+}
+
+async fn open_paused(
+    served: &Served,
+    cluster_id: [u8; 16],
+    steps: &mut (impl Stream<Item = bool> + Unpin),
+    pieces: &Pieces,
+) -> Result<Backup, QueryError> {
+    let shard = &served.shard;
+    let term = shard.leadership.borrow().term;
+    let _closed = if planted(Bug::BackupWithoutPause) {
+        None
+    } else {
+        Some(served.relays.gate.write().await)
+    };
+    // Commit a no-op command as a barrier. It follows every relay that has passed the gate, on this
+    // node or under an earlier leader.
+    let flushed = shard.proposer.propose(TrimRelayed::default().into()).await;
+    drop(flushed.map_err(|e| shard.not_done(e))?);
+    confirm_and_wait(pieces, steps).await?;
+    if buggify("node/backup_cut/late") {
+        sleep(LEADER_POLL).await;
+    }
+    let backup = Backup::of(shard.state(), cluster_id)
+        .await
+        .map_err(|e| QueryError::Internal(e.to_string()))?;
+    confirm_and_wait(pieces, steps).await?;
+    // Check that the term is unchanged: another leader would not have paused its relays.
+    shard.read(|_| ()).await?;
+    let now = shard.leadership.borrow().term;
+    if now == term {
+        Ok(backup)
+    } else {
+        Err(Unavailable::NoQuorum.into())
+    }
+}
+
+async fn confirm_and_wait(
+    pieces: &Pieces,
+    steps: &mut (impl Stream<Item = bool> + Unpin),
+) -> Result<(), QueryError> {
+    pieces
+        .send(Ok(Bytes::new()))
+        .await
+        .map_err(|_| Overload::Untaken)?;
+    loop {
+        match timeout(READ_TIMEOUT, steps.next()).await {
+            Ok(Some(true)) => return Ok(()),
+            Ok(Some(false)) => {}
+            Ok(None) | Err(_) => return Err(Overload::Untaken.into()),
+        }
+    }
+}

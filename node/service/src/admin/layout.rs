@@ -1,0 +1,326 @@
+//! Shard administration: where namespaces, replicas and leaders are, and moving them.
+
+use quorate_machine::command::{Act, Layout, NodeEntry, ShardEntry};
+use quorate_raft::ReplicaStatus;
+
+use super::cluster::NodeStatus;
+use crate::access::Need;
+pub use crate::cluster::directory::Directory;
+use crate::cluster::directory::hosts;
+pub use crate::cluster::planner::Move;
+use crate::cluster::planner::{NodeView, ShardView, View};
+use crate::error::{CatalogueError, CommandError, Unavailable};
+use crate::shards::{FIRST, ShardId};
+use crate::{Context, Service};
+
+/// The cluster's nodes and shards, as one node sees them.
+#[derive(Debug, Clone)]
+pub struct Overview {
+    /// Each node, and whether it answers.
+    pub nodes: Vec<(NodeEntry, bool)>,
+    /// Shard 0 and the data shards.
+    pub shards: Vec<ShardInfo>,
+    /// Whether balancing is paused.
+    pub is_paused: bool,
+    /// The moves planned after those in progress.
+    pub planned: Vec<Move>,
+}
+
+/// A shard and its condition.
+#[derive(Debug, Clone)]
+pub struct ShardInfo {
+    /// The shard's nodes, and the replica move in progress.
+    pub entry: ShardEntry,
+    /// The leader's name; empty if no reachable node leads.
+    pub leader: String,
+    /// The shard's namespaces in which the caller has a permission. Empty for shard 0.
+    pub namespaces: Vec<String>,
+    /// How many log entries the target node of the move lacks.
+    pub lag_entries: u64,
+    /// The size of the leader's state file.
+    pub state_bytes: u64,
+    /// How many more voters can fail; negative if too many have.
+    pub tolerance: i32,
+    /// Why a required replica move is blocked; empty if it is not.
+    pub blocked: String,
+    /// The reachable nodes that have a replica of the shard, including replicas that were replaced.
+    pub replicas: Vec<String>,
+}
+
+impl Service {
+    /// This node's view of the cluster.
+    pub fn directory(&self) -> &Directory {
+        &self.0.directory
+    }
+
+    /// Builds an overview of the cluster by asking every node for its replicas. Works without a
+    /// leader.
+    ///
+    /// # Errors
+    /// See [`Unavailable`].
+    pub async fn overview(&self, context: &Context) -> Result<Overview, Unavailable> {
+        if self.has_data_shards() {
+            self.0.directory.await_current().await;
+        }
+        let accounts = self.accounts(context).await?;
+        let catalogue = self.0.directory.catalogue();
+        let layout = self.0.directory.layout();
+        let nodes = hosts(&layout, FIRST)
+            .map(|node| node.name.clone())
+            .collect();
+        let first = ShardEntry {
+            is_active: true,
+            nodes,
+            ..ShardEntry::default()
+        };
+        let info = |entry: &ShardEntry| {
+            let placed = catalogue
+                .placements
+                .iter()
+                .filter(|it| it.shards.contains(&entry.id));
+            let visible = placed.filter(|it| {
+                context
+                    .principal()
+                    .permit(&it.name, Need::Something)
+                    .is_ok()
+            });
+            ShardInfo {
+                namespaces: visible.map(|it| it.name.clone()).collect(),
+                ..shard_info(entry, &accounts)
+            }
+        };
+        let mut shards: Vec<ShardInfo> = [&first]
+            .into_iter()
+            .chain(&layout.shards)
+            .map(info)
+            .collect();
+        let view = planner_view(&layout, &shards, &accounts, &self.0.directory);
+        let mut blocked = view.blocked(&layout);
+        for shard in &mut shards {
+            shard.blocked = blocked
+                .remove(&shard.entry.id)
+                .map(|it| it.reason)
+                .unwrap_or_default();
+        }
+        Ok(Overview {
+            nodes: layout
+                .nodes
+                .iter()
+                .map(|node| (node.clone(), view.nodes[&node.name].is_up))
+                .collect(),
+            shards,
+            is_paused: layout.is_paused,
+            planned: view.plan(layout),
+        })
+    }
+
+    /// Starts moving a replica of a data shard.
+    ///
+    /// # Errors
+    /// See [`CommandError`]. This method and the following ones must run on the leader of shard 0.
+    pub async fn move_shard(
+        &self,
+        context: &Context,
+        id: ShardId,
+        from: &str,
+        to: &str,
+    ) -> Result<(), CommandError> {
+        let subject = format!("{id}: {from} to {to}");
+        self.administer(
+            context,
+            Act::MoveShard,
+            subject,
+            self.0.directory.move_shard(id, from, to),
+        )
+        .await
+    }
+
+    /// Pauses or resumes balancing.
+    pub async fn set_balancing(
+        &self,
+        context: &Context,
+        is_paused: bool,
+    ) -> Result<(), CommandError> {
+        let subject = if is_paused { "pause" } else { "resume" }.into();
+        self.administer(
+            context,
+            Act::ChangeBalancing,
+            subject,
+            self.0.directory.set_paused(is_paused),
+        )
+        .await
+    }
+
+    /// Starts or stops moving all replicas off a node.
+    pub async fn set_leaving(
+        &self,
+        context: &Context,
+        name: &str,
+        is_leaving: bool,
+    ) -> Result<(), CommandError> {
+        let subject = format!("{} {name}", if is_leaving { "vacate" } else { "keep" });
+        let change = async {
+            self.0
+                .directory
+                .set_leaving(name, is_leaving)
+                .await
+                .map(drop)
+        };
+        self.administer(context, Act::ChangeBalancing, subject, change)
+            .await
+    }
+
+    /// Recreates a data shard on a node, after all its replicas are lost.
+    pub async fn refound_shard(
+        &self,
+        context: &Context,
+        id: ShardId,
+        name: &str,
+    ) -> Result<(), CommandError> {
+        let subject = format!("{id}: {name}");
+        self.administer(
+            context,
+            Act::RefoundShard,
+            subject,
+            self.0.directory.refound(id, name),
+        )
+        .await
+    }
+
+    async fn administer(
+        &self,
+        context: &Context,
+        act: Act,
+        subject: String,
+        change: impl Future<Output = Result<(), CatalogueError>>,
+    ) -> Result<(), CommandError> {
+        self.query(context, [Need::Admin], |_| Ok(())).await?;
+        Box::pin(change).await?;
+        self.record_audit(context, act, subject, true).await;
+        self.0.directory.await_spread(self.shard(context)?).await;
+        Ok(())
+    }
+}
+
+fn shard_info(entry: &ShardEntry, accounts: &[NodeStatus]) -> ShardInfo {
+    let replicas: Vec<(&NodeStatus, &ReplicaStatus)> = accounts
+        .iter()
+        .filter(|node| entry.uses(&node.name))
+        .flat_map(|node| {
+            node.replicas
+                .iter()
+                .flatten()
+                .map(move |replica| (node, replica))
+        })
+        .filter(|(_, replica)| {
+            replica.shard == entry.id && replica.numbers_from >= entry.numbers_from
+        })
+        .collect();
+    let leader = replicas
+        .iter()
+        .filter(|(_, it)| it.role == "leader")
+        .max_by_key(|(_, it)| it.term);
+    let target = replicas
+        .iter()
+        .find(|(node, _)| node.name == entry.to)
+        .map_or(0, |(_, it)| it.applied);
+    let (answering, voters) = match entry.id {
+        FIRST => (
+            replicas.iter().filter(|(node, _)| node.voter).count(),
+            accounts.iter().filter(|it| it.voter).count(),
+        ),
+        // The target of a move does not add to the voter count: it either replaces a voter or does
+        // not vote yet.
+        _ => {
+            let voters =
+                entry.nodes.len() - usize::from(entry.from.is_empty() && !entry.to.is_empty());
+            // A recovered shard has fewer voters than the catalogue wants.
+            let recovered = leader.filter(|(_, it)| it.data_loss_epoch > 0 && it.voters > 0);
+            let voters = recovered.map_or(voters, |(_, it)| voters.min(it.voters as usize));
+            let answering = replicas.iter().filter(|(_, it)| it.voter).count();
+            (answering, voters.max(answering))
+        }
+    };
+    let has_replica = |node: &&NodeStatus| {
+        node.replicas
+            .iter()
+            .flatten()
+            .any(|it| it.shard == entry.id)
+    };
+    ShardInfo {
+        entry: entry.clone(),
+        replicas: accounts
+            .iter()
+            .filter(has_replica)
+            .map(|node| node.name.clone())
+            .collect(),
+        leader: leader
+            .map(|(node, _)| node.name.clone())
+            .unwrap_or_default(),
+        namespaces: Vec::new(),
+        lag_entries: leader
+            .filter(|_| !entry.to.is_empty())
+            .map_or(0, |(_, it)| it.last.saturating_sub(target)),
+        state_bytes: leader.map_or(0, |(_, it)| it.state_bytes),
+        blocked: String::new(),
+        tolerance: answering as i32 - (voters / 2 + 1) as i32,
+    }
+}
+
+/// Builds the planner's view of the cluster, assuming that no node is lost.
+fn planner_view(
+    layout: &Layout,
+    shards: &[ShardInfo],
+    accounts: &[NodeStatus],
+    directory: &Directory,
+) -> View {
+    // Prefer the sizes that the directory knows: a node without replicas has no status from which
+    // to estimate its free space.
+    let sizes = directory.sizes();
+    let node = |entry: &NodeEntry| {
+        let replicas = accounts
+            .iter()
+            .find(|it| it.id == entry.id)
+            .and_then(|it| it.replicas.as_ref());
+        let all = || replicas.into_iter().flatten();
+        let estimate = || {
+            all()
+                .map(|it| it.disk_free.saturating_sub(it.reserve))
+                .min()
+                .unwrap_or(u64::MAX)
+        };
+        NodeView {
+            is_up: replicas.is_some(),
+            is_lost: false,
+            can_lead: replicas.is_some() && all().all(|it| !it.drained && it.disk == "ok"),
+            free_bytes: sizes
+                .free_bytes
+                .get(&entry.name)
+                .copied()
+                .unwrap_or_else(estimate),
+        }
+    };
+    let shard = |it: &ShardInfo| ShardView {
+        leader: it.leader.clone(),
+        bytes: sizes
+            .shard_bytes
+            .get(&it.entry.id)
+            .copied()
+            .unwrap_or(it.state_bytes),
+    };
+    // A leader that has lost its majority keeps its role, but can move nothing.
+    let has_majority =
+        |it: &ShardInfo| it.tolerance >= 0 || sizes.shard_bytes.contains_key(&it.entry.id);
+    let led = shards
+        .iter()
+        .filter(|shard| !shard.leader.is_empty() && has_majority(shard));
+    View {
+        nodes: layout
+            .nodes
+            .iter()
+            .map(|entry| (entry.name.clone(), node(entry)))
+            .collect(),
+        shards: led.map(|it| (it.entry.id, shard(it))).collect(),
+        replicas: directory.settings().replicas,
+    }
+}

@@ -1,0 +1,88 @@
+//! Completes transactions that publish through exchanges. One entry does only a limited amount of
+//! routing per namespace, so a transaction may be postponed, or leave copies to later entries.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quorate_machine::command::{Measured, Transact};
+use quorate_machine::read;
+use quorate_machine::reply::{Refusal, Transacted};
+
+use crate::error::CommandError;
+use crate::{Context, Service};
+
+const FAN_OUT_INTERVAL: Duration = Duration::from_millis(10);
+const FAN_OUT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// One lock per namespace, which its postponed transactions take in turn, so that each transaction
+/// is proposed only about twice.
+#[derive(Default)]
+pub(crate) struct Turns(Mutex<BTreeMap<String, Weak<tokio::sync::Mutex<()>>>>);
+
+impl Turns {
+    fn of(&self, namespace: &str) -> Arc<tokio::sync::Mutex<()>> {
+        let mut all = self.0.lock();
+        all.retain(|_, turn| turn.strong_count() > 0);
+        let turn = all
+            .get(namespace)
+            .and_then(Weak::upgrade)
+            .unwrap_or_default();
+        all.insert(namespace.into(), Arc::downgrade(&turn));
+        turn
+    }
+}
+
+impl Service {
+    /// Proposes a postponed transaction until it is no longer postponed. `cost` is the
+    /// transaction's size in memory.
+    pub(crate) async fn propose_postponed(
+        &self,
+        context: &Context,
+        command: Measured,
+        cost: usize,
+    ) -> Result<Transacted, CommandError> {
+        let turn = context.served()?.turns.of(context.namespace());
+        loop {
+            let permit = context
+                .served()?
+                .admission
+                .room(context.owner(), cost)
+                .await?;
+            let _turn = turn.lock().await;
+            match self
+                .propose_with::<Transact>(context, command.clone(), permit)
+                .await
+            {
+                Err(CommandError::Refused(Refusal::Postponed)) => {}
+                done => return done,
+            }
+        }
+    }
+
+    /// Waits until every target queue that is not full has its copy of the messages, so that a read
+    /// after the confirmation finds them.
+    pub(crate) async fn await_fan_out(
+        &self,
+        context: &Context,
+        fan_out: u64,
+    ) -> Result<(), CommandError> {
+        let shard = self.shard(context)?;
+        let deadline = tokio::time::Instant::now() + FAN_OUT_TIMEOUT;
+        // The lookup is refused only if the namespace was deleted, which leaves nothing to wait
+        // for.
+        while read::is_fanning_out(&shard.state().read(), context.namespace(), fan_out)
+            .unwrap_or(false)
+        {
+            if shard.check_leader().is_err()
+                || self.is_stopping()
+                || tokio::time::Instant::now() > deadline
+            {
+                return Err(CommandError::Unknown);
+            }
+            tokio::time::sleep(FAN_OUT_INTERVAL).await;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,463 @@
+//! Transactions: check preconditions, then settle, publish and write keys atomically.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_machine::command::{
+    Cancel, Join, Op, Publish, PublishTo, Put, Report, Require, SettleLease, TakeParked, Transact,
+};
+use quorate_machine::limits::{SETTLE_RANGES_MAX, TRANSACTION_MESSAGES_MAX, TRANSACTION_PARTS_MAX};
+use quorate_machine::read;
+use quorate_machine::reply::{Refusal, Span, Transacted};
+use quorate_machine::versions::OUTBOXES;
+use quorate_simpoint::buggify;
+use tokio::time::Instant;
+
+use super::kv::check_key;
+use super::produce::pack;
+use super::settle::{Range, Reasons, at_most, to_command_range};
+use crate::error::CommandError;
+use crate::partitions::relay::CALL_WAIT;
+use crate::shards::Shard;
+use crate::traces::Traced;
+use crate::{Context, Service, check};
+
+/// The memory overhead of each part of an in-flight transaction, in addition to its own bytes. It
+/// covers both the request and the command.
+const PART_BYTES: usize = 256;
+/// How often a waiting response checks whether its relay is blocked.
+const BLOCKED_POLL: Duration = Duration::from_millis(10);
+
+/// Whether a response waits for the messages that are relayed to other partitions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Arrival {
+    /// The response waits, and fails with [`CommandError::InTransit`] if the messages take too
+    /// long.
+    Required,
+    /// The response waits for a limited time unless the relay is blocked, and succeeds even if the
+    /// messages have not arrived.
+    UnlessBlocked,
+    /// The response does not wait.
+    Skip,
+}
+
+/// A set of operations that apply atomically.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Transaction {
+    /// The producer session that deduplicates retries of the transaction.
+    pub producer: u64,
+    /// The session's epoch.
+    pub epoch: u64,
+    /// Number of the transaction in its session.
+    pub seq: u64,
+    /// The client has received the responses up to this sequence number.
+    pub acked_seq: u64,
+    /// The preconditions.
+    pub require: Vec<Require>,
+    /// The leases to settle: queue, subscription and range.
+    pub settle: Vec<(String, String, Range)>,
+    /// The delayed messages to cancel.
+    pub cancel: Vec<Cancel>,
+    /// Parked messages that are taken out of their subscriptions.
+    pub take_parked: Vec<TakeParked>,
+    /// The encoded messages to publish, by queue.
+    pub publish: Vec<(String, Vec<Bytes>)>,
+    /// The keys to write.
+    pub put: Vec<Put>,
+    /// Steps of fan-ins and events.
+    pub joins: Vec<Join>,
+    /// A [`Tolerance`](quorate_machine::command::Tolerance).
+    pub tolerance: i32,
+    /// The encoded size of the request, in bytes.
+    pub bytes: usize,
+}
+
+/// How many parts a transaction has.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Counts {
+    /// Requirements.
+    pub require: usize,
+    /// Leases.
+    pub settle: usize,
+    /// Messages that are cancelled.
+    pub cancel: usize,
+    /// Parked messages that are taken.
+    pub take_parked: usize,
+    /// Batches of messages.
+    pub publish: usize,
+    /// Messages in all batches.
+    pub messages: usize,
+    /// Keys that are written.
+    pub put: usize,
+    /// Steps of fan-ins and events.
+    pub joins: usize,
+}
+
+impl Counts {
+    /// Checks the counts against their limits. Protocol front ends call this before they decode the
+    /// parts, so that an oversized request costs no work.
+    ///
+    /// # Errors
+    /// A count exceeds its limit.
+    pub fn check(&self) -> Result<(), Refusal> {
+        at_most("require", self.require, TRANSACTION_PARTS_MAX)?;
+        at_most("settle", self.settle, SETTLE_RANGES_MAX)?;
+        at_most("cancel", self.cancel, TRANSACTION_PARTS_MAX)?;
+        at_most("take_parked", self.take_parked, TRANSACTION_PARTS_MAX)?;
+        at_most("publish", self.publish, TRANSACTION_PARTS_MAX)?;
+        at_most("publish", self.messages, TRANSACTION_MESSAGES_MAX)?;
+        at_most("joins", self.joins, TRANSACTION_PARTS_MAX)?;
+        at_most("put", self.put, TRANSACTION_PARTS_MAX)
+    }
+
+    fn sum(&self) -> usize {
+        let taken = self.settle + self.cancel + self.take_parked;
+        self.require + taken + self.publish + self.messages + self.put + self.joins
+    }
+}
+
+impl Transaction {
+    fn counts(&self) -> Counts {
+        Counts {
+            require: self.require.len(),
+            settle: self.settle.len(),
+            cancel: self.cancel.len(),
+            take_parked: self.take_parked.len(),
+            publish: self.publish.len(),
+            messages: self
+                .publish
+                .iter()
+                .map(|(_, messages)| messages.len())
+                .sum(),
+            put: self.put.len(),
+            joins: self.joins.len(),
+        }
+    }
+
+    pub(crate) fn check_not_empty(&self) -> Result<(), Refusal> {
+        match self.counts().sum() {
+            0 => Err(Refusal::Invalid {
+                field: "transaction",
+                problem: "must not be empty".into(),
+            }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Builds a command with only the parts that the permission check needs. Messages are included
+    /// only if they are routed by subject or through exchanges.
+    pub(crate) fn outline(&self, namespace: &str) -> Transact {
+        let lease = |(queue, ..): &(String, _, _)| SettleLease {
+            queue: queue.clone(),
+            ..SettleLease::default()
+        };
+        let batch = |(queue, messages): &(String, Vec<Bytes>)| {
+            let (lengths, messages) = Publish::pack(
+                if ["", quorate_terms::routing::EXCHANGES].contains(&queue.as_str()) {
+                    messages
+                } else {
+                    &[]
+                },
+            );
+            PublishTo {
+                queue: queue.clone(),
+                lengths,
+                messages,
+                attributes: 0,
+            }
+        };
+        Transact {
+            namespace: namespace.into(),
+            require: self.require.clone(),
+            settle: self.settle.iter().map(lease).collect(),
+            cancel: self.cancel.clone(),
+            take_parked: self.take_parked.clone(),
+            publish: self.publish.iter().map(batch).collect(),
+            put: self.put.clone(),
+            joins: self.joins.clone(),
+            ..Transact::default()
+        }
+    }
+
+    /// The transaction's memory use while in flight, in bytes.
+    fn cost(&self) -> usize {
+        self.bytes + self.counts().sum() * PART_BYTES
+    }
+
+    /// Whether the transaction stores new data. Acks and deletes do not, so they keep working when
+    /// the disk is full.
+    fn needs_disk_space(&self) -> bool {
+        !self.publish.is_empty() || !self.joins.is_empty() || self.put.iter().any(|put| !put.delete)
+    }
+
+    fn into_command(
+        self,
+        shard: &Shard,
+        namespace: String,
+        mut reasons: Reasons,
+    ) -> Result<Transact, Refusal> {
+        let reports = (0..).zip(&self.settle).filter_map(|(nth, (.., range))| {
+            Some(Report {
+                nth,
+                value: range.report.clone()?,
+            })
+        });
+        // Drop results and progress before format version 6, because no subscription keeps statuses
+        // then.
+        let reports = reports
+            .filter(|_| shard.replica.written_version() >= OUTBOXES)
+            .collect();
+        let settle = self.settle.into_iter().map(|(queue, subscription, range)| {
+            let range = to_command_range(range, &mut reasons);
+            SettleLease {
+                queue,
+                subscription,
+                range,
+            }
+        });
+        let settle = settle.collect();
+        let publish = self.publish.into_iter().map(|(queue, messages)| {
+            let (lengths, messages, attributes) = pack(&messages, shard)?;
+            Ok(PublishTo {
+                queue,
+                lengths,
+                messages,
+                attributes,
+            })
+        });
+        let publish = publish.collect::<Result<_, Refusal>>()?;
+        let Self {
+            producer,
+            epoch,
+            seq,
+            acked_seq,
+            require,
+            cancel,
+            take_parked,
+            put,
+            joins,
+            tolerance,
+            ..
+        } = self;
+        let reasons = reasons.into_list();
+        Ok(Transact {
+            quota_use: 0,
+            namespace,
+            producer,
+            epoch,
+            seq,
+            acked_seq,
+            require,
+            settle,
+            publish,
+            put,
+            reasons,
+            cancel,
+            take_parked,
+            tolerance,
+            reports,
+            joins,
+            routes: Vec::new(),
+            exchange_routes: Vec::new(),
+        })
+    }
+}
+
+impl Service {
+    /// Executes a transaction.
+    ///
+    /// # Errors
+    /// Nothing was applied, unless the error is [`CommandError::Unknown`] or
+    /// [`CommandError::InTransit`].
+    pub async fn transact(
+        &self,
+        context: &Context,
+        transaction: Transaction,
+    ) -> Result<Transacted, CommandError> {
+        self.transact_with(context, transaction, Arrival::Required)
+            .await
+    }
+
+    /// Like [`Service::transact`], with a choice of how long to wait for relays. The result has
+    /// `transit` only if messages may not have arrived yet.
+    ///
+    /// # Errors
+    /// As for [`Service::transact`].
+    pub async fn transact_with(
+        &self,
+        context: &Context,
+        transaction: Transaction,
+        arrival: Arrival,
+    ) -> Result<Transacted, CommandError> {
+        transaction
+            .put
+            .iter()
+            .try_for_each(|put| check_key(&put.key))?;
+        self.commit_with(context, transaction, arrival).await
+    }
+
+    /// Like [`Service::transact`], but may also write reserved keys.
+    pub(crate) async fn commit(
+        &self,
+        context: &Context,
+        transaction: Transaction,
+    ) -> Result<Transacted, CommandError> {
+        self.commit_with(context, transaction, Arrival::Required)
+            .await
+    }
+
+    /// Checks a transaction's size and rate, and prepares its messages and joins.
+    async fn prepare(
+        &self,
+        context: &Context,
+        transaction: &mut Transaction,
+    ) -> Result<(), CommandError> {
+        transaction.counts().check()?;
+        let continuations = transaction
+            .joins
+            .iter()
+            .filter(|join| !join.queue.is_empty())
+            .count();
+        self.throttle_publish(
+            context,
+            (transaction.counts().messages + continuations) as u64,
+        )
+        .await?;
+        for (_, messages) in &mut transaction.publish {
+            context
+                .principal()
+                .remove_false_user_ids(context.namespace(), messages);
+        }
+        if transaction.removed_names().next().is_some() {
+            Box::pin(self.prepare_removals(context, transaction)).await?;
+        }
+        if !transaction.joins.is_empty() {
+            Box::pin(self.prepare_joins(context, transaction)).await?;
+        }
+        Ok(())
+    }
+
+    async fn commit_with(
+        &self,
+        context: &Context,
+        mut transaction: Transaction,
+        arrival: Arrival,
+    ) -> Result<Transacted, CommandError> {
+        self.prepare(context, &mut transaction).await?;
+        let is_routed = transaction
+            .publish
+            .iter()
+            .any(|(queue, _)| queue == quorate_terms::routing::EXCHANGES);
+        let (routes, exchange_routes) = match context.namespace().contains('@') {
+            true => Box::pin(self.probe(context, &mut transaction)).await?,
+            false => Default::default(),
+        };
+        let cost = transaction.cost();
+        let permit = context
+            .served()?
+            .admission
+            .room(context.owner(), cost)
+            .await?;
+        let shard = self.shard(context)?;
+        let keeps_report = |(queue, sub, range): &(String, String, Range)| {
+            let options =
+                || read::sub_options(&shard.state().read(), context.namespace(), queue, sub);
+            range.report.is_some() && options().is_ok_and(|options| options.keep_status_ms != 0)
+        };
+        if transaction.needs_disk_space() || transaction.settle.iter().any(keeps_report) {
+            self.check_disk_space(shard)?;
+        }
+        let since = Instant::now();
+        let tracer = &self.0.tracer;
+        let stored: Vec<Traced> = transaction
+            .publish
+            .iter()
+            .map(|(queue, messages)| tracer.find_traced(queue, messages))
+            .collect();
+        let settled = transaction
+            .settle
+            .iter()
+            .map(|(queue, subscription, range)| {
+                let subscription = if subscription.is_empty() {
+                    "default"
+                } else {
+                    subscription
+                };
+                tracer.settling(context, queue, subscription, [range])
+            });
+        let settled: Vec<Traced> = settled.collect();
+        let reasons = self.reasons(shard, transaction.settle.iter().map(|(_, _, range)| range));
+        let command = transaction.into_command(shard, context.namespace().into(), reasons)?;
+        let command = check(
+            context,
+            Transact {
+                routes,
+                exchange_routes,
+                ..command
+            }
+            .into(),
+        )?;
+        if let Some(Op::Transact(checked)) = command.op() {
+            context.served()?.key_use.note(checked);
+        }
+        let again = is_routed.then(|| command.clone());
+        let mut done = match (
+            self.propose_with::<Transact>(context, command, permit)
+                .await,
+            again,
+        ) {
+            (Err(CommandError::Refused(Refusal::Postponed)), Some(command)) => {
+                Box::pin(self.propose_postponed(context, command, cost)).await?
+            }
+            (done, _) => done?,
+        };
+        if done.fan_out != 0 {
+            Box::pin(self.await_fan_out(context, done.fan_out)).await?;
+        }
+        if !done.duplicate && !done.unroutable.is_empty() {
+            self.0.meters.add_unroutable(done.unroutable.len() as u64);
+        }
+        for traced in settled {
+            tracer.settled(context, traced, since);
+        }
+        for (nth, traced) in (0..).zip(stored) {
+            let placed = done.published.iter().find(|placed| placed.nth == nth);
+            let positions = placed.map_or(&[][..], |placed| &placed.positions);
+            tracer.stored(context, traced, positions, since);
+        }
+        done.transit = self.await_arrival(context, done.transit, arrival).await?;
+        if buggify("node/transactions/lose_answer") {
+            return Err(CommandError::Unknown);
+        }
+        Ok(done)
+    }
+
+    /// Waits for relayed messages as `arrival` specifies. Returns the span if its messages may not
+    /// have arrived yet.
+    async fn await_arrival(
+        &self,
+        context: &Context,
+        span: Option<Span>,
+        arrival: Arrival,
+    ) -> Result<Option<Span>, CommandError> {
+        if span.is_none() || arrival == Arrival::Skip {
+            return Ok(span);
+        }
+        if arrival == Arrival::Required {
+            return self
+                .await_transit(context, span, CALL_WAIT)
+                .await
+                .map(|()| None);
+        }
+        let served = context.served()?;
+        let is_blocked = || span.is_some_and(|span| served.is_blocked(span).unwrap_or(true));
+        let deadline = Instant::now() + CALL_WAIT;
+        loop {
+            match self.await_transit(context, span, BLOCKED_POLL).await {
+                Ok(()) => return Ok(None),
+                Err(CommandError::InTransit(_)) if !is_blocked() && Instant::now() < deadline => {}
+                Err(_) => return Ok(span),
+            }
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! Refuses to raise a queue's partition count while that would break running workers.
+//!
+//! A transaction that settles a partitioned lease can use only that partition's keys and messages.
+//! A worker that uses other keys or messages would fail each time after performing its side
+//! effects, until its messages are parked. So the leader of partition 0 remembers which queues were
+//! settled in transactions that also use keys or cancels.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quorate_machine::command::{Condition, IDEMPOTENCY_PREFIX, SettleLease, Transact};
+use quorate_machine::read::{self, ConsumerInfo, ReadError};
+use quorate_machine::reply::Refusal;
+use quorate_machine::store::Read;
+use quorate_terms::partitions::{REPLY_PREFIX, bind, split};
+use tokio::time::Instant;
+
+use crate::shards::Shard;
+
+const REMEMBERED_FOR: Duration = Duration::from_secs(7 * 86_400);
+/// The maximum number of tracked namespaces, and of tracked queues in each.
+const REMEMBERED_MAX: usize = 1024;
+
+/// The last time that a transaction settled a lease of each queue and also used keys or cancels, by
+/// namespace and queue.
+#[derive(Default)]
+pub(crate) struct KeyUse(Mutex<BTreeMap<String, BTreeMap<String, Instant>>>);
+
+impl KeyUse {
+    pub(crate) fn note(&self, transaction: &Transact) {
+        if transaction.settle.is_empty() || !depends_on_partition(transaction) {
+            return;
+        }
+        let (namespace, None | Some(0)) = split(&transaction.namespace) else {
+            return;
+        };
+        let mut all = self.0.lock();
+        let queues = entry(&mut all, namespace, BTreeMap::new);
+        let now = Instant::now();
+        for SettleLease { queue, .. } in &transaction.settle {
+            *entry(queues, queue, || now) = now;
+        }
+    }
+
+    /// Returns a refusal if this partition count would break attached consumers.
+    pub(crate) fn check(
+        &self,
+        shard: &Shard,
+        state: &impl Read,
+        namespace: &str,
+        queue: &str,
+        partitions: u32,
+    ) -> Result<Option<Refusal>, ReadError> {
+        let mut noted = self
+            .0
+            .lock()
+            .get(split(namespace).0)
+            .cloned()
+            .unwrap_or_default();
+        noted.retain(|_, at| at.elapsed() < REMEMBERED_FOR);
+        let first = bind(namespace, 0);
+        let before = read::partitions(state, &first, queue)?;
+        let refuse = |problem: String| {
+            Ok(Some(Refusal::Invalid {
+                field: "partitions",
+                problem: problem.into(),
+            }))
+        };
+        if before == 0 {
+            let consumers = consumers(state, &first, queue)?;
+            let uses = if noted.contains_key(queue) && !consumers.is_empty() {
+                "use"
+            } else if consumers.iter().any(|it| is_inherited(it, shard))
+                && read::namespace(state, split(&first).0)?.keys > 0
+            {
+                "may use"
+            } else {
+                return Ok(None);
+            };
+            return refuse(format!(
+                "the running workers of {queue:?} {uses} KV keys, requirements or cancels in their transactions. \
+                 With partitions, those fail or see another KV store. Stop the workers first; then keep such \
+                 state under the message's key with job.local(), or change it from an unpartitioned queue"
+            ));
+        }
+        for other in noted.keys().filter(|other| *other != queue) {
+            let Ok(count @ 2..) = read::partitions(state, &first, other) else {
+                continue;
+            };
+            let loses_keys = count != partitions && (before == count || before == partitions);
+            if loses_keys && !consumers(state, &first, other)?.is_empty() {
+                return refuse(format!(
+                    "only queues with {partitions} partitions could then use local keys, but the running workers \
+                     of {other:?}, which has {count}, use them too. Stop those first, and raise both queues"
+                ));
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// Whether the transaction uses a key other than a reply or idempotency key, or messages other than
+/// its leases.
+fn depends_on_partition(transaction: &Transact) -> bool {
+    let is_own = |key: &str| !key.starts_with(REPLY_PREFIX) && !key.starts_with(IDEMPOTENCY_PREFIX);
+    let mut conditions = transaction
+        .require
+        .iter()
+        .filter_map(|one| one.condition.as_ref());
+    !transaction.cancel.is_empty()
+        || !transaction.take_parked.is_empty()
+        || transaction.put.iter().any(|put| is_own(&put.key))
+        || conditions.any(|condition| match condition {
+            Condition::Version(version) => is_own(&version.key),
+            Condition::Held(_) => false,
+            _ => true,
+        })
+}
+
+/// Whether the consumer may have sent transactions to an earlier leader, so that this node has not
+/// seen them.
+fn is_inherited(consumer: &ConsumerInfo, shard: &Shard) -> bool {
+    consumer.generation > 1 || !shard.hub.was_here(consumer.consumer)
+}
+
+fn consumers(
+    state: &impl Read,
+    namespace: &str,
+    queue: &str,
+) -> Result<Vec<ConsumerInfo>, ReadError> {
+    let mut all = Vec::new();
+    for sub in read::subs(state, namespace, queue)? {
+        all.extend(read::consumers_of(state, namespace, queue, &sub.name)?);
+    }
+    Ok(all)
+}
+
+/// Returns the map's value for `name`, inserting one if needed; a full map evicts its first entry.
+/// Allocates a key only for a new name.
+fn entry<'a, V>(
+    map: &'a mut BTreeMap<String, V>,
+    name: &str,
+    new: impl FnOnce() -> V,
+) -> &'a mut V {
+    if !map.contains_key(name) {
+        if map.len() == REMEMBERED_MAX {
+            map.pop_first();
+        }
+        map.insert(name.into(), new());
+    }
+    map.get_mut(name).expect("it was just inserted")
+}

@@ -1,0 +1,405 @@
+//! Adds partitions to namespaces and queues. Partition `k` of `shop` is the hidden namespace
+//! `shop@k`.
+
+pub(crate) mod key_use;
+pub(crate) mod locate;
+pub(crate) mod relay;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use quorate_machine::command::{
+    CreateQueue, Op, PartitionQueue, PlaceNamespace, PutNamespace, Quotas,
+};
+use quorate_machine::read::{self, QueueInfo};
+use quorate_machine::reply::{Refusal, Reply};
+use quorate_machine::versions::JOINS;
+use quorate_storage::state::StateReader;
+use quorate_terms::partitions::{PARTITIONS_MAX, SHARDS_MAX, bind};
+use tokio::time::Instant;
+
+use super::access::Need;
+use super::error::{CommandError, QueryError};
+use super::{Context, Service, bounded, check, or_default};
+use crate::admin::namespaces::Listed;
+use crate::admin::queues::DeliveryRules;
+use crate::shards::{FIRST, ShardId};
+
+/// A call that adds partitions starts no further additions after this time.
+const ADD_TIME_LIMIT: Duration = Duration::from_millis(700);
+/// How many partitions are changed concurrently.
+pub(super) const CONCURRENCY_MAX: usize = 64;
+
+impl Service {
+    /// Creates a queue, which is partitioned if `partitions` is above 1. Returns the queue, and
+    /// whether it is new.
+    ///
+    /// # Errors
+    /// See [`CommandError`].
+    pub async fn create_partitioned_queue(
+        &self,
+        context: &Context,
+        create: CreateQueue,
+        partitions: u32,
+    ) -> Result<(QueueInfo, bool), CommandError> {
+        let create = CreateQueue {
+            namespace: context.namespace().into(),
+            ..create
+        };
+        self.check_disk_space_for_queue(context, &create.name)?;
+        self.await_deletion(context, &create.name).await?;
+        let CreateQueue {
+            name,
+            filter,
+            routes,
+            forward,
+            settings,
+            queue: own,
+            ..
+        } = create.clone();
+        let command = match partitions {
+            0 | 1 => create.into(),
+            _ => {
+                self.partition_command(
+                    context,
+                    PartitionQueue {
+                        create,
+                        partitions,
+                        ..Default::default()
+                    },
+                )
+                .await?
+            }
+        };
+        let delivery = DeliveryRules {
+            settings: &settings,
+            filter: filter.as_ref(),
+            forward: &forward,
+        };
+        let done = self
+            .propose_any(context, check(context, command)?, None)
+            .await;
+        let done = done.map_err(|error| {
+            self.with_differences(context, error, &name, "", Some(&own), delivery)
+        })?;
+        let Reply::QueueCreated {
+            settings,
+            created,
+            created_at_ms,
+            queue,
+        } = done
+        else {
+            return Err(CommandError::Internal(
+                "unexpected reply type from the state machine".into(),
+            ));
+        };
+        let found = read::partitions(
+            &self.shard(context)?.state().read(),
+            context.namespace(),
+            &name,
+        );
+        let settings = Some((settings, filter, forward));
+        let partitions = found.unwrap_or(0);
+        Ok((
+            QueueInfo {
+                name,
+                settings,
+                created_at_ms,
+                queue,
+                revision: 1,
+                routes,
+                stat: None,
+                partitions,
+                is_log: false,
+            },
+            created,
+        ))
+    }
+
+    /// Raises the number of a queue's partitions. If the number is unchanged, resends the queue's
+    /// definition to its partitions.
+    ///
+    /// # Errors
+    /// See [`CommandError`].
+    pub async fn repartition(
+        &self,
+        context: &Context,
+        name: String,
+        partitions: u32,
+        remap_keys: bool,
+    ) -> Result<(), CommandError> {
+        let command = PartitionQueue {
+            partitions,
+            remaps_keys: remap_keys,
+            ..PartitionQueue::default()
+        };
+        self.set_partitions(context, name, command).await
+    }
+
+    /// Like [`Service::repartition`] with `remap_keys`, but safe to retry: a queue that already has
+    /// this many partitions does not take over the namespace's local keys.
+    ///
+    /// # Errors
+    /// See [`CommandError`].
+    pub async fn raise_partitions(
+        &self,
+        context: &Context,
+        name: String,
+        partitions: u32,
+    ) -> Result<(), CommandError> {
+        let lookup = |state: &StateReader<'_>| read::partitions(state, context.namespace(), &name);
+        let (before, _) = self.query(context, [Need::Any(&name)], lookup).await?;
+        let command = PartitionQueue {
+            partitions,
+            remaps_keys: before != partitions,
+            // The state machine must detect a retry too, because an earlier attempt may not be in
+            // the log yet.
+            is_idempotent: self.shard(context)?.replica.written_version() >= JOINS,
+            ..PartitionQueue::default()
+        };
+        self.set_partitions(context, name, command).await
+    }
+
+    async fn set_partitions(
+        &self,
+        context: &Context,
+        name: String,
+        command: PartitionQueue,
+    ) -> Result<(), CommandError> {
+        let served = context.served()?;
+        let lookup = |state: &StateReader<'_>| {
+            served.key_use.check(
+                &served.shard,
+                state,
+                context.namespace(),
+                &name,
+                command.partitions,
+            )
+        };
+        // Check the workers' key use only with `remaps_keys`. Without that flag, the command is
+        // either refused anyway or changes nothing.
+        if command.remaps_keys
+            && (2..=PARTITIONS_MAX).contains(&command.partitions)
+            && let (Some(refusal), _) = self.query(context, [Need::Any(&name)], lookup).await?
+        {
+            return Err(refusal.into());
+        }
+        let create = CreateQueue {
+            namespace: context.namespace().into(),
+            name,
+            ..CreateQueue::default()
+        };
+        let command = PartitionQueue {
+            create,
+            raises: true,
+            ..command
+        };
+        let command = self.partition_command(context, command).await?;
+        self.propose_any(context, check(context, command)?, None)
+            .await
+            .map(drop)
+    }
+
+    /// Completes a partitioning command by noting whether the namespace has too few partitions. The
+    /// client would then add partitions, which can create shards permanently, so the state machine
+    /// first gets the chance to reject the command for any other reason.
+    async fn partition_command(
+        &self,
+        context: &Context,
+        command: PartitionQueue,
+    ) -> Result<Op, CommandError> {
+        let lookup = |state: &StateReader<'_>| read::partition_shards(state, context.namespace());
+        let (found, _) = self
+            .query(context, [Need::Any(&command.create.name)], lookup)
+            .await?;
+        let lacks_partitions =
+            (1..command.partitions.min(PARTITIONS_MAX)).any(|k| !found.contains_key(&k));
+        Ok(PartitionQueue {
+            lacks_partitions,
+            ..command
+        }
+        .into())
+    }
+
+    /// The partition count for a new producer; 0 if the queue is not partitioned or the caller may
+    /// not see it. It is also 0 while a change of the queue has not reached every partition:
+    /// relayed messages wait for the change to arrive, but messages published directly to a
+    /// partition would not.
+    pub fn partitions_hint(&self, context: &Context, queue: &str) -> u32 {
+        let lookup = |shard: &crate::shards::Shard| {
+            let state = shard.state().read();
+            let is_settled = read::defining(&state, context.namespace(), queue)?.is_none();
+            read::partitions(&state, context.namespace(), queue)
+                .map(|count| if is_settled { count } else { 0 })
+        };
+        let is_visible = !queue.is_empty() && context.permit(Need::Any(queue)).is_ok();
+        self.shard(context)
+            .ok()
+            .filter(|_| is_visible)
+            .and_then(|shard| lookup(shard).ok())
+            .unwrap_or(0)
+    }
+
+    /// Adds partitions to a namespace until it has `partitions` or a short deadline passes.
+    /// Partitions from index `shards` on reuse the shards of the earlier ones. Returns the current
+    /// count.
+    ///
+    /// # Errors
+    /// See [`CommandError`].
+    pub async fn add_partitions(
+        &self,
+        context: &Context,
+        name: &str,
+        partitions: u32,
+        shards: u32,
+    ) -> Result<u32, CommandError> {
+        context.permit(Need::Admin)?;
+        let name = or_default(name.into());
+        let deadline = Instant::now() + ADD_TIME_LIMIT;
+        quorate_machine::check_name("name", &name)?;
+        let wanted = bounded("partitions", partitions, 1, PARTITIONS_MAX)? as usize;
+        let distinct = bounded("shards", shards, SHARDS_MAX, SHARDS_MAX)? as usize;
+        let lookup = |state: &StateReader<'_>| {
+            let (first, quotas) = match read::placement(state, &name)? {
+                Some(placed) if placed.is_closing => {
+                    return Err(Refusal::UnknownNamespace(name.clone()).into());
+                }
+                Some(placed) => (
+                    placed.shards.first().copied().unwrap_or(FIRST),
+                    placed.quotas,
+                ),
+                None => (FIRST, read::namespace(state, &name)?.quotas),
+            };
+            Ok((
+                without_gaps(first, read::partition_shards(state, &name)?),
+                quotas,
+            ))
+        };
+        loop {
+            let ((have, quotas), _) = self.query(context, [Need::Admin], lookup).await?;
+            if have.len() >= wanted || Instant::now() >= deadline {
+                if self.has_data_shards() {
+                    self.0.directory.await_spread(self.shard(context)?).await;
+                }
+                return Ok(have.len() as u32);
+            }
+            let add =
+                |k: usize, shard| self.add_partition(context, bind(&name, k as u32), quotas, shard);
+            if have.len() < distinct {
+                let (shard, _placing) = Box::pin(self.0.directory.choose_shard()).await?;
+                add(have.len(), shard).await?;
+            } else {
+                // Deduplicate the shards: early partitions may share a shard if they were created
+                // before the other shards existed.
+                let mut seen = BTreeSet::new();
+                let shards = Vec::from_iter(
+                    have.iter()
+                        .filter(|shard| seen.insert(**shard))
+                        .take(distinct),
+                );
+                let missing = (have.len()..wanted).take(CONCURRENCY_MAX);
+                try_join_all(missing.map(|k| add(k, *shards[k % shards.len()]))).await?;
+            }
+        }
+    }
+
+    async fn add_partition(
+        &self,
+        context: &Context,
+        name: String,
+        quotas: Quotas,
+        shard: ShardId,
+    ) -> Result<(), CommandError> {
+        let added = match shard {
+            FIRST => {
+                self.propose(
+                    context,
+                    PutNamespace {
+                        name,
+                        revision: 0,
+                        quotas: Some(quotas),
+                    },
+                )
+                .await
+            }
+            _ => {
+                self.propose(
+                    context,
+                    PlaceNamespace {
+                        name,
+                        quotas,
+                        shard,
+                    },
+                )
+                .await
+            }
+        };
+        match added {
+            Ok(_) | Err(CommandError::Refused(Refusal::NamespaceExists(_))) => Ok(()),
+            Err(e) => Err(e),
+        }
+    }
+
+    /// The hidden namespaces of a namespace's partitions, with their usage.
+    pub(super) async fn list_partitions(
+        &self,
+        context: &Context,
+        name: &str,
+    ) -> Result<Vec<Listed>, QueryError> {
+        let mut stored = Vec::new();
+        let mut placed = Vec::new();
+        {
+            let state = self.shard(context)?.state().read();
+            for hidden in read::partition_shards(&state, name)?
+                .into_keys()
+                .map(|k| bind(name, k))
+            {
+                match read::placement(&state, &hidden)? {
+                    Some(placement) => placed.push(placement),
+                    None => stored.push(Listed::stored(
+                        &state,
+                        FIRST,
+                        read::namespace(&state, &hidden)?,
+                    )?),
+                }
+            }
+        }
+        stored.extend(self.list_placed(placed).await);
+        Ok(stored)
+    }
+
+    /// Adds the usage of a namespace's other partitions to the listing of its partition 0.
+    pub(super) async fn with_partitions(
+        &self,
+        context: &Context,
+        mut all: Listed,
+    ) -> Result<Listed, QueryError> {
+        let shards = read::partition_shards(&self.shard(context)?.state().read(), &all.info.name)?;
+        all.partition_shards = without_gaps(all.shard, shards);
+        for Listed {
+            info, is_available, ..
+        } in self.list_partitions(context, &all.info.name).await?
+        {
+            all.is_available &= is_available;
+            all.info.consumers += info.consumers;
+            all.info.producers += info.producers;
+            all.info.keys += info.keys;
+            all.info.kv_bytes += info.kv_bytes;
+            all.info.idempotency_keys += info.idempotency_keys;
+            all.info.bytes += info.bytes;
+        }
+        Ok(all)
+    }
+}
+
+/// The shard of each partition, up to the first missing partition.
+pub(super) fn without_gaps(
+    first: ShardId,
+    others: std::collections::BTreeMap<u32, ShardId>,
+) -> Vec<ShardId> {
+    let others = (1..)
+        .zip(others)
+        .map_while(|(expected, (k, shard))| (k == expected).then_some(shard));
+    [first].into_iter().chain(others).collect()
+}

@@ -1,0 +1,133 @@
+//! Holds back the message of a relayed fan-in or event step in partition 0, until the step's source
+//! partition has relayed its earlier messages.
+//!
+//! A held message also delays the rest of its outbox. It therefore waits for earlier messages only
+//! if whatever blocks them would block that outbox too. It does not wait for a source that is down,
+//! or for messages that are blocked by the byte quota, because the held message is exempt from that
+//! quota. A source that cannot reach the target takes a [detour](super::detour).
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+use prost::Message as _;
+use quorate_machine::command::{Cargo, Join, Parcel, Relay};
+use quorate_machine::read::{self, Outbound};
+use quorate_raft::directory::RelayResponse;
+use quorate_terms::partitions::bind;
+
+use super::silence::Silence;
+use crate::Service;
+use crate::error::CommandError;
+use crate::served::Served;
+
+/// A probe's `source` if the held message has no target partition yet. Only unplaced messages then
+/// count as earlier.
+const UNPLACED: u32 = u32::MAX;
+
+impl Served {
+    /// Lists a partition's message outboxes, each with the number of the first parcel that the
+    /// target has not accepted. Skips outboxes that are blocked by a quota.
+    fn oldest_unsent(&self, namespace: &str) -> Vec<(Outbound, u64)> {
+        let state = self.shard.state().read();
+        let mut outboxes = read::outboxes(&state, Some(namespace)).unwrap_or_default();
+        outboxes.retain(|outbox| {
+            matches!(outbox.cargo, Cargo::Placed | Cargo::Unplaced)
+                && !self.relays.at_quota.lock().contains(&outbox.key)
+        });
+        let oldest = |outbox: Outbound| {
+            let number = read::first_parcel(&state, &outbox.key, self.taken(&outbox)).ok()??;
+            Some((outbox, number))
+        };
+        outboxes.into_iter().filter_map(oldest).collect()
+    }
+
+    /// Marks the steps whose messages could overtake earlier ones for the same queue.
+    pub(super) fn mark_behind(&self, joins: &Outbound, steps: &mut [Parcel]) {
+        let unsent = self.oldest_unsent(&bind(&joins.namespace, joins.source));
+        if unsent.is_empty() {
+            return;
+        }
+        for step in steps {
+            let join = Join::decode(step.messages.clone()).unwrap_or_default();
+            // Neither a removal nor a signal has a message of its own.
+            step.is_behind = !join.removes
+                && !join.queue.is_empty()
+                && unsent
+                    .iter()
+                    .any(|(outbox, oldest)| *oldest < step.number && outbox.queue == join.queue);
+        }
+    }
+
+    /// Answers a probe for this partition's oldest unsent parcel for a queue. The response's `next`
+    /// is the parcel's number. The probe's `source` field carries the held message's target
+    /// partition.
+    pub(super) async fn answer_oldest(
+        &self,
+        question: &Relay,
+    ) -> Result<RelayResponse, CommandError> {
+        // Wait for a read barrier, because a new leader may not have applied the parcel yet.
+        self.shard.read(|_| ()).await?;
+        let mut unsent = self.oldest_unsent(&question.namespace);
+        unsent.retain(|(outbox, _)| {
+            outbox.queue == question.queue
+                && (outbox.cargo == Cargo::Unplaced || outbox.target == question.source)
+        });
+        let oldest = unsent.iter().map(|(_, oldest)| *oldest).min();
+        Ok(RelayResponse {
+            next: oldest.unwrap_or(u64::MAX),
+            ..RelayResponse::default()
+        })
+    }
+}
+
+impl Service {
+    /// Truncates a relay before its first held message. If no parcel is left to send, fails with
+    /// the reason for the hold.
+    pub(super) async fn hold_back(
+        &self,
+        served: &Served,
+        outbox: &Outbound,
+        parcels: &mut Vec<Parcel>,
+    ) -> Result<(), String> {
+        let mut oldest_by_source = BTreeMap::new();
+        for at in 0..parcels.len() {
+            if !std::mem::take(&mut parcels[at].is_behind) {
+                continue;
+            }
+            let step = read::made_of(&served.shard.state().read(), parcels[at].number);
+            let Some((source, number)) = step.map_err(|e| e.to_string())? else {
+                continue;
+            };
+            if let Entry::Vacant(unknown) = oldest_by_source.entry(source) {
+                unknown.insert(self.ask_oldest(served, outbox, source).await);
+            }
+            if oldest_by_source[&source] < number {
+                parcels.truncate(at);
+                let why = format!(
+                    "a fan-in or an event waits for earlier messages of partition {source}"
+                );
+                return if at == 0 { Err(why) } else { Ok(()) };
+            }
+        }
+        Ok(())
+    }
+
+    async fn ask_oldest(&self, served: &Served, outbox: &Outbound, source: u32) -> u64 {
+        let question = Relay {
+            namespace: bind(&outbox.namespace, source),
+            source: if outbox.cargo == Cargo::Placed {
+                outbox.target
+            } else {
+                UNPLACED
+            },
+            cargo: Cargo::Placed.into(),
+            queue: outbox.queue.clone(),
+            ..Relay::default()
+        };
+        match self.ask_shard(served, question).await {
+            Ok(answer) => answer.next,
+            Err(Silence::Transient) => 0,
+            Err(Silence::Down) => u64::MAX,
+        }
+    }
+}

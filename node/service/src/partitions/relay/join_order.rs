@@ -1,0 +1,129 @@
+//! Keeps a relayed step of a fan-in or an event in order with the other messages of its partition.
+//!
+//! The step's message takes a detour through partition 0. So the step waits for earlier messages,
+//! and later transactions that publish with the same queue and key wait for the step. If the
+//! earlier messages are stuck, the step goes ahead, because other fan-ins and events would stall
+//! behind it; see [`super::hold`].
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quorate_machine::command::Cargo;
+use quorate_machine::read::{self, Outbound};
+use quorate_machine::reply::Refusal;
+use quorate_terms::partitions::bind;
+use tokio::time::{Instant, timeout};
+
+use super::probe;
+use super::send::RETRY_MIN;
+use crate::error::CommandError;
+use crate::messages::transactions::Transaction;
+use crate::served::Served;
+
+/// A relay without progress for this long counts as stuck. This bounds the wait for an unresponsive
+/// target, whose outbox is marked as blocked only later.
+const STUCK_AFTER: Duration = Duration::from_secs(2);
+/// How long a transaction waits for earlier relayed steps. It is short because the other
+/// transactions on the same stream wait too.
+const JOIN_WAIT: Duration = Duration::from_millis(50);
+const AWAITED_MAX: usize = 4096;
+
+/// For each relayed step, by number, the time at which it first caused a transaction to be
+/// postponed.
+#[derive(Default)]
+pub(super) struct Awaited(Mutex<BTreeMap<u64, Instant>>);
+
+impl Awaited {
+    fn age(&self, step: u64) -> Duration {
+        let mut all = self.0.lock();
+        let age = all.entry(step).or_insert_with(Instant::now).elapsed();
+        if all.len() > AWAITED_MAX {
+            all.clear();
+        }
+        age
+    }
+}
+
+impl Served {
+    /// Waits until the partition that owns the outbox `joins` has relayed its messages in the range
+    /// `numbers`. Ignores blocked outboxes, and gives up if nothing moves for [`STUCK_AFTER`].
+    pub(super) async fn await_earlier(&self, joins: &Outbound, numbers: Range<u64>) {
+        let namespace = bind(&joins.namespace, joins.source);
+        let mut changes = self.shard.hub.transit_changes();
+        let mut left = self.unsent(&namespace, &numbers);
+        let mut moved_at = Instant::now();
+        while !left.is_empty() && moved_at.elapsed() < STUCK_AFTER {
+            // Also poll, because an outbox can become blocked without a state change.
+            drop(timeout(RETRY_MIN, changes.changed()).await);
+            if std::mem::replace(&mut left, self.unsent(&namespace, &numbers)) != left {
+                moved_at = Instant::now();
+            }
+        }
+    }
+
+    fn unsent(&self, namespace: &str, numbers: &Range<u64>) -> Vec<u64> {
+        let state = self.shard.state().read();
+        let mut outboxes = read::outboxes(&state, Some(namespace)).unwrap_or_default();
+        outboxes.retain(|outbox| {
+            matches!(outbox.cargo, Cargo::Placed | Cargo::Unplaced)
+                && !self
+                    .relays
+                    .blocked
+                    .lock()
+                    .contains_key(&(outbox.key.clone(), outbox.target))
+        });
+        // Skip the parcels that partition 0 has already accepted: the step's message will queue
+        // behind them there.
+        let each = |outbox: &Outbound| {
+            let first = self.taken(outbox).max(numbers.start).min(numbers.end);
+            read::parcel_numbers(&state, &outbox.key, first..numbers.end)
+        };
+        outboxes.iter().flat_map(each).flatten().collect()
+    }
+
+    /// Waits for the relayed steps that a transaction's messages would overtake. If the steps take
+    /// too long, the client has to resend the transaction. Once they count as stuck, a different
+    /// refusal tells a worker to set the transaction aside and continue with other keys.
+    pub(super) async fn await_joins(
+        &self,
+        namespace: &str,
+        all: &Transaction,
+    ) -> Result<(), CommandError> {
+        // Ignore a failed lookup: an unknown namespace is refused later.
+        let ahead = {
+            // Skip queues in which this transaction settles a lease: the earlier message may be
+            // waiting for the capacity that the settle frees.
+            let is_settled =
+                |queue: &String| all.settle.iter().any(|(settled, ..)| settled == queue);
+            let keys = all
+                .publish
+                .iter()
+                .filter(|(queue, _)| !is_settled(queue))
+                .flat_map(|(queue, messages)| {
+                    messages
+                        .iter()
+                        .map(|encoded| (queue.as_str(), probe::decode(encoded).key))
+                });
+            read::joins_ahead(&self.shard.state().read(), namespace, keys).unwrap_or_default()
+        };
+        let deadline = Instant::now() + JOIN_WAIT;
+        for span in ahead {
+            if self
+                .arrived(span, deadline.saturating_duration_since(Instant::now()))
+                .await
+                .is_err()
+            {
+                let is_stuck = self.relays.awaited.age(span.last) >= STUCK_AFTER;
+                let refusal = if is_stuck {
+                    Refusal::BehindStep
+                } else {
+                    Refusal::Postponed
+                };
+                return probe::unless_committed(&self.shard, all, refusal.into()).await;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,310 @@
+//! Finds the partition that has the record of a fan-in or an event, and asks that partition whether
+//! it would accept a step.
+//!
+//! The record is in partition 0, unless a client from before version 7 left it in another
+//! partition. A shard that does not answer is skipped: the step then commits, and waits for
+//! partition 0. A signal fails instead if its waiter may be in the skipped shard, because the
+//! signal would never reach the waiter.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use futures::future::join_all;
+use prost::Message as _;
+use quorate_machine::command::{Cargo, Join, JoinKind, Parcel, Relay};
+use quorate_machine::message::Message;
+use quorate_machine::read::{self, ReadError};
+use quorate_machine::reply::Refusal;
+use quorate_machine::versions::JOINS;
+use quorate_raft::directory::RelayResponse;
+use quorate_terms::partitions::{bind, split, stored};
+use tokio::time::timeout;
+
+use super::silence::Silence;
+use super::{Purpose, probe, removals};
+use crate::error::{CommandError, Unavailable};
+use crate::messages::produce::pack;
+use crate::messages::transactions::Transaction;
+use crate::served::Served;
+use crate::shards::{FIRST, Shard, ShardId};
+use crate::{Context, Service};
+
+impl Service {
+    /// Checks the messages of a transaction's joins, and sets each join's `home` to the partition
+    /// that has its record.
+    pub(crate) async fn prepare_joins(
+        &self,
+        context: &Context,
+        all: &mut Transaction,
+    ) -> Result<(), CommandError> {
+        let served = context.served()?;
+        let shard = &served.shard;
+        // The responses must not reveal to an unauthorized caller what exists.
+        context.permit_command(&all.outline(context.namespace()).into())?;
+        for join in all
+            .joins
+            .iter_mut()
+            .filter(|join| join.kind() != JoinKind::Signal)
+        {
+            let mut messages = vec![std::mem::take(&mut join.message)];
+            context
+                .principal()
+                .remove_false_user_ids(context.namespace(), &mut messages);
+            (_, join.message, _) = pack(&messages, shard)?;
+            unassign_waiter(shard, context.namespace(), join);
+        }
+        if shard.replica.written_version() < JOINS {
+            // If this is a data shard that is about to raise its version to match shard 0, the
+            // client should retry. Otherwise the joins are rejected when they are proposed.
+            let is_raising =
+                shard.id() != FIRST && self.0.directory.catalogue().layout.version >= JOINS;
+            return if is_raising {
+                Err(Unavailable::NoQuorum.into())
+            } else {
+                Ok(())
+            };
+        }
+        // These flags are set only for the probes, and cleared below.
+        for put in all.put.iter().filter(|put| put.delete) {
+            let keeps_open = Join::is_continued(&all.joins, &put.key);
+            for join in all.joins.iter_mut().filter(|join| join.key == put.key) {
+                join.removes = true;
+                join.keeps_open = keeps_open;
+            }
+        }
+        // Probe only once for the children of a fan-in, which differ only in their indexes.
+        let mut seen = BTreeSet::new();
+        let mut distinct = Vec::from_iter(
+            all.joins
+                .iter()
+                .filter(|it| seen.insert((&it.key, it.kind, it.of, &it.queue)))
+                .cloned(),
+        );
+        let each = distinct
+            .iter_mut()
+            .map(|join| self.find_home(served, context.namespace(), join))
+            .collect();
+        let checked = probe::check_all(each).await;
+        for join in &mut all.joins {
+            let same = distinct
+                .iter()
+                .find(|it| it.key == join.key && it.kind == join.kind);
+            join.home = same.map_or(0, |it| it.home);
+            join.removes = false;
+            join.keeps_open = false;
+        }
+        let Err(error) = checked else { return Ok(()) };
+        probe::unless_committed(shard, all, error).await
+    }
+
+    async fn find_home(
+        &self,
+        served: &Served,
+        namespace: &str,
+        join: &mut Join,
+    ) -> Result<(), CommandError> {
+        let own = split(namespace).1.unwrap_or(0);
+        self.check_no_removal(served, namespace, join).await?;
+        // The state machine checks a step that stays in this partition.
+        let local =
+            read::join_home(&served.shard.state().read(), namespace, &join.key).unwrap_or_default();
+        if local == Some(own) || own == 0 && local.is_some() {
+            join.home = local.unwrap_or(own);
+            return Ok(());
+        }
+        let first = if own > 0 {
+            self.ask_about(served, namespace, 0, join).await.ok()
+        } else {
+            None
+        };
+        let has_first_answered = first.is_some();
+        let mut answer = first.unwrap_or_default();
+        // Search the other shards for an older client's record. A waiter needs no search: it runs
+        // in the partition of its message, which is also where an older signal was stored.
+        if answer.home.is_none() && join.kind() != JoinKind::Wait {
+            let shards = self.other_shards(namespace);
+            let each = shards
+                .values()
+                .map(|at| self.ask_about(served, namespace, *at, join));
+            let others = join_all(each).await;
+            let silent = shards
+                .keys()
+                .zip(&others)
+                .find_map(|(id, other)| other.is_err().then_some(*id));
+            answer = others
+                .into_iter()
+                .flatten()
+                .find(|other| other.home.is_some())
+                .unwrap_or(answer);
+            if let Some(shard) =
+                silent.filter(|_| answer.home.is_none() && join.kind() == JoinKind::Signal)
+                && (answer.next == probe::MAY_BE_ELSEWHERE
+                    || read::may_have_old_joins(&served.shard.state().read(), namespace)?)
+            {
+                return Err(Unavailable::ShardDown(shard).into());
+            }
+        }
+        // A new fan-in or event also uses a key in this partition, so check the key quota. The byte
+        // quota is not checked, because the step's own ack may free enough bytes.
+        if has_first_answered
+            && answer.home.is_none()
+            && let Err(ReadError::Refused(refusal @ Refusal::QuotaReached { what: "keys", .. })) =
+                read::check_join(&served.shard.state().read(), namespace, join)
+        {
+            return Err(refusal.into());
+        }
+        join.home = answer.home.unwrap_or(0);
+        let is_crowded = || read::is_crowded_with_joins(&served.shard.state().read(), namespace);
+        match probe::check(&answer, &join.queue) {
+            // Accept the step despite a full relay backlog, because the step may be what drains it.
+            Err(Refusal::TransitFull { .. }) if !is_crowded()? => Ok(()),
+            checked => Ok(checked?),
+        }
+    }
+
+    /// Picks one partition in each of the namespace's shards, except for the shard that holds
+    /// partition 0.
+    pub(super) fn other_shards(&self, namespace: &str) -> BTreeMap<ShardId, u32> {
+        let catalogue = self.0.directory.catalogue();
+        let first = bind(namespace, 0);
+        let prefix = format!("{}@", stored(&first));
+        let from = catalogue
+            .placements
+            .partition_point(|placement| placement.name < prefix);
+        let own = catalogue.placements[from..]
+            .iter()
+            .take_while(|placement| placement.name.starts_with(&prefix));
+        let mut shards: BTreeMap<ShardId, u32> = own
+            .filter_map(|placement| Some((*placement.shards.first()?, split(&placement.name).1?)))
+            .collect();
+        shards.remove(&catalogue.shard_of(&first));
+        shards
+    }
+
+    /// Asks a partition's shard about a join.
+    pub(super) async fn ask_about(
+        &self,
+        served: &Served,
+        namespace: &str,
+        partition: u32,
+        join: &Join,
+    ) -> Result<RelayResponse, Silence> {
+        let namespace = bind(namespace, partition);
+        let Message {
+            id,
+            key,
+            priority,
+            partition: assigned,
+            ..
+        } = probe::decode(&join.message);
+        let outline = Message {
+            id,
+            key,
+            priority,
+            partition: assigned,
+            ..Message::default()
+        };
+        let join = Join {
+            message: outline.encode_to_vec().into(),
+            ..join.clone()
+        };
+        let messages = Bytes::from(join.encode_to_vec());
+        let parcels = vec![Parcel {
+            lengths: vec![messages.len() as u32],
+            messages,
+            ..Parcel::default()
+        }];
+        let command = Relay {
+            namespace,
+            cargo: Cargo::Joins.into(),
+            parcels,
+            ..Relay::default()
+        };
+        self.ask_shard(served, command).await
+    }
+
+    /// Sends a probe, unless its shard is known to be down.
+    pub(super) async fn ask_shard(
+        &self,
+        served: &Served,
+        command: Relay,
+    ) -> Result<RelayResponse, Silence> {
+        let shard = self.0.directory.catalogue().shard_of(&command.namespace);
+        if served.relays.silent.is_skipped(shard) {
+            return Err(Silence::Down);
+        }
+        let answer = timeout(probe::TIMEOUT, self.deliver(command, Purpose::Probe)).await;
+        let Ok(Ok(answer)) = answer else {
+            let has_majority = timeout(probe::TIMEOUT, self.0.directory.has_majority(shard)).await;
+            return Err(served.relays.silent.failed(shard, has_majority == Ok(true)));
+        };
+        served.relays.silent.answered(shard);
+        Ok(answer)
+    }
+}
+
+/// Clears a waiter's partition assignment if the waiter's queue lacks that partition, so that the
+/// waiter's id selects one instead. Clients assign a waiter without a key to the partition of its
+/// step.
+fn unassign_waiter(shard: &Shard, namespace: &str, join: &mut Join) {
+    let (JoinKind::Wait, own @ Some(1..)) = (join.kind(), split(namespace).1) else {
+        return;
+    };
+    let message = probe::decode(&join.message);
+    if message.partition == own
+        && read::partitions(&shard.state().read(), namespace, &join.queue).is_err()
+    {
+        join.message = Message {
+            partition: None,
+            ..message
+        }
+        .encode_to_vec()
+        .into();
+    }
+}
+
+/// Answers another shard's probe about a join.
+pub(super) async fn answer(
+    served: &Served,
+    command: &Relay,
+) -> Result<RelayResponse, CommandError> {
+    let encoded = command
+        .parcels
+        .first()
+        .map(|parcel| parcel.messages.clone())
+        .unwrap_or_default();
+    let join = Join::decode(encoded).map_err(|e| CommandError::Internal(e.to_string()))?;
+    if removals::is_question(&join) {
+        return removals::answer(served, &command.namespace, &join).await;
+    }
+    let has_first = split(&command.namespace).1 == Some(0);
+    let (found, _) = served
+        .shard
+        .read(|state| {
+            let home = read::join_home(state, &command.namespace, &join.key)?;
+            let checked = match home.or_else(|| has_first.then_some(0)) {
+                Some(home) => read::check_join(state, &bind(&command.namespace, home), &join),
+                None => Ok(()),
+            };
+            let may_be_elsewhere =
+                has_first && home.is_none() && read::may_have_old_joins(state, &command.namespace)?;
+            let next = if may_be_elsewhere {
+                probe::MAY_BE_ELSEWHERE
+            } else {
+                0
+            };
+            Ok::<_, ReadError>((
+                home,
+                checked.map(|()| RelayResponse {
+                    next,
+                    ..RelayResponse::default()
+                }),
+            ))
+        })
+        .await?;
+    let (home, checked) = found?;
+    Ok(RelayResponse {
+        home,
+        ..probe::respond(checked)?
+    })
+}

@@ -1,0 +1,253 @@
+//! Relays messages and definitions between partitions, and delays a request's response until its
+//! messages have arrived.
+//!
+//! A shard's leader empties the outboxes of its partitions (`send`), and proposes the relays that
+//! other partitions send to them (`take`). All progress is in the state, so a new leader simply
+//! sends again. `probe` refuses a publish that partition 0 could not pass on. When partition 0
+//! passes messages on, the source partition keeps them until they have arrived (`onward`).
+
+mod detour;
+mod health;
+mod hold;
+mod join_order;
+mod joins;
+mod onward;
+mod probe;
+mod removals;
+mod send;
+mod silence;
+mod take;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use quorate_machine::command::Cargo;
+use quorate_machine::read::{self, ReadError};
+use quorate_machine::reply::Span;
+use quorate_simpoint::{Bug, planted};
+use tokio::sync::{RwLock, Semaphore};
+use tokio::time::Instant;
+
+use crate::access::Need;
+use crate::error::{CatalogueError, CommandError, QueryError};
+use crate::served::Served;
+use crate::shards::ShardId;
+use crate::{Context, Service};
+pub use take::Purpose;
+
+/// How long a call waits for its messages to reach other partitions.
+pub(crate) const CALL_WAIT: Duration = Duration::from_secs(2);
+/// How long a batch in a producer stream waits for its messages to reach other partitions. It is
+/// longer than [`CALL_WAIT`], because a timeout ends the whole stream.
+pub(crate) const STREAM_WAIT: Duration = Duration::from_secs(5);
+/// An outbox that has been blocked for this long gets a warning.
+const WARN_AFTER: Duration = Duration::from_secs(1);
+const WARNINGS_MAX: usize = 16;
+
+/// What a shard's leader knows about its relays.
+#[derive(Default)]
+pub(crate) struct Relays {
+    /// The blocked relays, by outbox and target partition: when each became blocked, and why.
+    blocked: Mutex<BTreeMap<(Bytes, u32), (Instant, String)>>,
+    /// The blocked outboxes whose target is at a quota.
+    at_quota: Mutex<BTreeSet<Bytes>>,
+    /// Limits the relays in flight to each shard, so that a stalled shard delays no other shard.
+    turns: Mutex<BTreeMap<ShardId, Arc<Semaphore>>>,
+    /// For each outbox, the number below which partition 0 has accepted all parcels and is passing
+    /// them on.
+    taken: Mutex<BTreeMap<Bytes, u64>>,
+    detours: detour::Detours,
+    probed: probe::Cache,
+    awaited: join_order::Awaited,
+    /// The shards that failed to answer a probe about a join.
+    silent: silence::SilentShards,
+    /// Incoming relays hold a read lock while they are proposed. A backup takes the write lock to
+    /// pause them.
+    pub(crate) gate: RwLock<()>,
+}
+
+impl Served {
+    /// Waits up to `patience` for this shard's messages in `span` to reach their partitions.
+    async fn arrived(&self, span: Span, patience: Duration) -> Result<(), CommandError> {
+        let mut changes = self.shard.hub.transit_changes();
+        let deadline = Instant::now() + patience;
+        loop {
+            let Some(outbox) = read::in_transit(&self.shard.state().read(), span)? else {
+                return Ok(());
+            };
+            if !matches!(
+                tokio::time::timeout_at(deadline, changes.changed()).await,
+                Ok(Ok(()))
+            ) {
+                let blocked = self.relays.blocked.lock();
+                let why = match blocked
+                    .range((outbox.clone(), 0)..=(outbox, u32::MAX))
+                    .next()
+                {
+                    Some(((_, target), (_, why))) => {
+                        format!("partition {target} has not taken it yet: {why}")
+                    }
+                    None => "another partition has not taken it yet".into(),
+                };
+                return Err(CommandError::InTransit(why));
+            }
+        }
+    }
+
+    /// Whether the messages in `span` wait in an outbox whose last relay was not accepted.
+    pub(crate) fn is_blocked(&self, span: Span) -> Result<bool, CommandError> {
+        let Some(outbox) = read::in_transit(&self.shard.state().read(), span)? else {
+            return Ok(false);
+        };
+        Ok(self
+            .relays
+            .blocked
+            .lock()
+            .range((outbox.clone(), 0)..=(outbox, u32::MAX))
+            .next()
+            .is_some())
+    }
+
+    /// The number of messages in all outboxes, and how long the oldest blocked outbox has made no
+    /// progress.
+    pub(crate) fn transit_totals(&self) -> Result<(u64, Duration), ReadError> {
+        let all = read::outboxes(&self.shard.state().read(), None)?;
+        let blocked = self
+            .relays
+            .blocked
+            .lock()
+            .values()
+            .map(|(since, _)| since.elapsed())
+            .max();
+        Ok((
+            all.iter().map(|outbox| outbox.messages).sum(),
+            blocked.unwrap_or_default(),
+        ))
+    }
+}
+
+impl Service {
+    /// Waits until a request's messages have arrived, so that nothing published after the request's
+    /// response overtakes them.
+    pub(crate) async fn await_transit(
+        &self,
+        context: &Context,
+        span: Option<Span>,
+        patience: Duration,
+    ) -> Result<(), CommandError> {
+        match span.filter(|_| !planted(Bug::ConfirmedBeforeRelay)) {
+            Some(span) => Box::pin(context.served()?.arrived(span, patience))
+                .await
+                .map_err(|e| context.to_client_error(e)),
+            None => Ok(()),
+        }
+    }
+
+    /// Waits until all changes to a queue's definition so far have reached every partition.
+    pub(crate) async fn await_definitions(
+        &self,
+        context: &Context,
+        queue: &str,
+    ) -> Result<(), CommandError> {
+        // The lookup is refused only if the namespace was deleted, which leaves nothing to wait
+        // for.
+        let last = read::defining(
+            &self.shard(context)?.state().read(),
+            context.namespace(),
+            queue,
+        );
+        self.await_transit(context, last.unwrap_or_default(), CALL_WAIT)
+            .await
+    }
+
+    /// Before a queue is created, waits until the deletion of an earlier queue of that name has
+    /// reached every partition, and fails on timeout. Otherwise messages for the new queue could be
+    /// deleted with the old one.
+    pub(crate) async fn await_deletion(
+        &self,
+        context: &Context,
+        queue: &str,
+    ) -> Result<(), CommandError> {
+        if read::partitions(
+            &self.shard(context)?.state().read(),
+            context.namespace(),
+            queue,
+        )
+        .is_ok()
+        {
+            return Ok(());
+        }
+        let busy = |_| {
+            CatalogueError::Busy(format!(
+                "the deletion of {queue:?} has not reached all its partitions yet"
+            ))
+        };
+        Ok(self.await_definitions(context, queue).await.map_err(busy)?)
+    }
+
+    /// The number of a queue's messages that are in transit from the context's partition.
+    ///
+    /// # Errors
+    /// See [`QueryError`].
+    pub async fn in_transit(&self, context: &Context, queue: &str) -> Result<u64, QueryError> {
+        context.permit(Need::Any(queue))?;
+        let all = read::outboxes(
+            &self.shard(context)?.state().read(),
+            Some(context.namespace()),
+        )?;
+        Ok(all
+            .iter()
+            .filter(|outbox| outbox.queue == queue)
+            .map(|outbox| outbox.messages)
+            .sum())
+    }
+
+    /// Warnings about blocked outboxes of the context's partition that affect a queue. A
+    /// partitioned queue shows all outboxes, because the messages that its steps and forward rules
+    /// publish to other queues cannot be attributed to it.
+    pub(crate) fn transit_warnings(
+        &self,
+        context: &Context,
+        queue: &str,
+    ) -> Result<Vec<String>, QueryError> {
+        let served = context.served()?;
+        let namespace = context.namespace();
+        let (partitions, all) = {
+            let state = served.shard.state().read();
+            (
+                read::partitions(&state, namespace, queue)?,
+                read::outboxes(&state, Some(namespace))?,
+            )
+        };
+        let blocked = served.relays.blocked.lock();
+        let mut found = Vec::new();
+        for outbox in all
+            .into_iter()
+            .filter(|outbox| partitions > 0 || outbox.queue == queue)
+        {
+            let source = outbox.source;
+            let count = outbox.messages;
+            let what = match outbox.queue.as_str() {
+                _ if outbox.cargo == Cargo::Definitions => "changes of queues".into(),
+                _ if outbox.cargo == Cargo::Joins => "steps of fan-ins and events".into(),
+                "" => "messages by subject".into(),
+                name if context.permit(Need::Any(name)).is_ok() => format!("messages for {name}"),
+                _ => continue,
+            };
+            let targets = blocked.range((outbox.key.clone(), 0)..=(outbox.key, u32::MAX));
+            for ((_, target), (_, why)) in
+                targets.filter(|(_, (since, _))| since.elapsed() >= WARN_AFTER)
+            {
+                found.push(format!(
+                    "partition {source} has {what} in transit to partition {target}: {count}. They are retried, \
+                     but {why}"
+                ));
+            }
+        }
+        found.truncate(WARNINGS_MAX);
+        Ok(found)
+    }
+}

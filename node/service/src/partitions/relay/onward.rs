@@ -1,0 +1,153 @@
+//! Relays parcels that the target may forward to further partitions.
+//!
+//! A publish is confirmed when its parcel is trimmed, so the source keeps an accepted parcel until
+//! all its messages have arrived. Meanwhile the source sends later parcels, which may be for other
+//! partitions.
+
+use std::time::Duration;
+
+use quorate_machine::command::{Cargo, Relay, TrimRelayed};
+use quorate_machine::limits::RELAY_PARCELS_MAX;
+use quorate_machine::read::{self, Outbound};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::Purpose;
+use super::send::{RETRY_MAX, RETRY_MIN};
+use crate::Service;
+use crate::error::CommandError;
+use crate::served::Served;
+
+/// How long a target waits for forwarded parcels to arrive before it reports them as pending.
+const ONWARD_WAIT: Duration = Duration::from_millis(250);
+/// The pause between polls for pending parcels. It grows to [`RETRY_MAX`] while nothing changes.
+const FOLLOW_PAUSE_MIN: Duration = Duration::from_millis(50);
+
+impl Served {
+    /// Returns the number below which the outbox's target has accepted every parcel.
+    pub(super) fn taken(&self, outbox: &Outbound) -> u64 {
+        self.relays
+            .taken
+            .lock()
+            .get(&outbox.key)
+            .copied()
+            .unwrap_or(0)
+    }
+
+    /// Waits briefly for the forwarded `parcels` to arrive, except blocked ones. Returns the
+    /// parcels that are still in transit.
+    pub(super) async fn await_onward(
+        &self,
+        outbox: &Relay,
+        parcels: &[u64],
+    ) -> Result<Vec<u64>, CommandError> {
+        let mut changes = self.shard.hub.transit_changes();
+        let deadline = Instant::now() + ONWARD_WAIT;
+        loop {
+            let onward = read::onward(&self.shard.state().read(), outbox, parcels)?;
+            let is_moving = onward
+                .iter()
+                .any(|one| matches!(self.is_blocked(one.span), Ok(false)));
+            if !is_moving || Instant::now() >= deadline {
+                return Ok(onward.into_iter().map(|one| one.parcel).collect());
+            }
+            // Also poll, because an outbox can become blocked without a state change.
+            drop(timeout(RETRY_MIN, changes.changed()).await);
+        }
+    }
+
+    /// Removes relayed parcels from their outbox. Returns whether that succeeded.
+    pub(super) async fn trim(&self, numbers: &[u64]) -> bool {
+        for some in numbers.chunks(RELAY_PARCELS_MAX) {
+            let command = TrimRelayed {
+                numbers: some.to_vec(),
+            }
+            .into();
+            if !matches!(self.shard.proposer.propose(command).await, Ok(Ok(_))) {
+                sleep(RETRY_MIN).await;
+                return false;
+            }
+        }
+        true
+    }
+}
+
+impl Service {
+    /// Empties an outbox whose target may forward the parcels. Returns when the outbox is empty.
+    pub(super) async fn drain_passed_on(&self, served: &Served, outbox: &Outbound) {
+        tokio::select! {
+            biased;
+            () = self.send_new(served, outbox) => {}
+            () = self.follow_taken(served, outbox) => {}
+        }
+    }
+
+    async fn send_new(&self, served: &Served, outbox: &Outbound) {
+        let mut changes = served.shard.hub.transit_changes();
+        let from = |first| {
+            read::waiting_from(&served.shard.state().read(), &outbox.key, first).unwrap_or_default()
+        };
+        loop {
+            changes.mark_unchanged();
+            let new = from(served.taken(outbox));
+            if new.is_empty() {
+                if served.is_empty(outbox) || changes.changed().await.is_err() {
+                    return;
+                }
+                continue;
+            }
+            if let Some(last) = new.last().filter(|_| outbox.cargo == Cargo::Joins) {
+                served
+                    .await_earlier(outbox, served.taken(outbox)..last.numbers.start)
+                    .await;
+            }
+            let numbers = new.iter().map(|parcel| parcel.numbers.start).collect();
+            let sent = self.send(served, outbox, outbox.target, numbers).await;
+            let whole = &new[..new.partition_point(|parcel| parcel.numbers.end <= sent.next)];
+            let starts = whole.iter().map(|parcel| parcel.numbers.start);
+            let arrived = Vec::from_iter(starts.filter(|number| !sent.pending.contains(number)));
+            if let Some(last) = whole.last()
+                && served.trim(&arrived).await
+            {
+                served
+                    .relays
+                    .taken
+                    .lock()
+                    .insert(outbox.key.clone(), last.numbers.end);
+            }
+        }
+    }
+
+    /// Asks the target about its accepted parcels page by page, and trims the parcels that have
+    /// reached their final partitions. Never returns.
+    async fn follow_taken(&self, served: &Served, outbox: &Outbound) {
+        let mut first = 0;
+        let mut end = 0;
+        let mut changed_at = Instant::now();
+        loop {
+            sleep(changed_at.elapsed().clamp(FOLLOW_PAUSE_MIN, RETRY_MAX)).await;
+            if std::mem::replace(&mut end, served.taken(outbox)) != end {
+                changed_at = Instant::now();
+            }
+            let page =
+                |first| read::parcel_numbers(&served.shard.state().read(), &outbox.key, first..end);
+            let mut numbers = page(first).unwrap_or_default();
+            if numbers.is_empty() {
+                numbers = page(0).unwrap_or_default();
+            }
+            let Some(last) = numbers.last() else { continue };
+            first = last + 1;
+            let question = read::relay(&served.shard.state().read(), outbox, outbox.target, &[]);
+            let answer = self
+                .deliver(
+                    question.unwrap_or_default(),
+                    Purpose::Follow(numbers.clone()),
+                )
+                .await;
+            let Ok(answer) = answer else { continue };
+            numbers.retain(|number| answer.pending.binary_search(number).is_err());
+            if !numbers.is_empty() && served.trim(&numbers).await {
+                changed_at = Instant::now();
+            }
+        }
+    }
+}

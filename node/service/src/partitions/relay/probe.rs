@@ -1,0 +1,456 @@
+//! Probes partition 0 about a transaction's messages before another partition commits them. Only
+//! partition 0 has all queues, routes and exchanges.
+//!
+//! Subjects and exchanges are resolved each time, and their messages are then relayed per queue, so
+//! that a full queue delays no other. The probe for a named queue only catches misspellings: if it
+//! gets no answer, the transaction commits and its messages wait.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::{StreamExt as _, TryStreamExt as _};
+use parking_lot::Mutex;
+use prost::Message as _;
+use quorate_machine::command::{Cargo, ExchangeRoute, Parcel, Publish, Relay, SubjectRoute};
+use quorate_machine::message::{Message, attributes};
+use quorate_machine::read::{self, ReadError};
+use quorate_machine::reply::Refusal;
+use quorate_raft::directory::RelayResponse;
+use quorate_terms::joins::{EVENT_PREFIX, STEP_FIELD};
+use quorate_terms::partitions::{bind, split};
+use quorate_terms::routing::EXCHANGES;
+use tokio::time::{Instant, timeout};
+
+use super::Purpose;
+use crate::error::{CommandError, Unavailable};
+use crate::messages::transactions::Transaction;
+use crate::shards::Shard;
+use crate::{Context, Service};
+
+pub(super) const TIMEOUT: Duration = Duration::from_millis(500);
+const CACHE_TTL: Duration = Duration::from_secs(10);
+/// The total timeout for the probes about one fan-in or event.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
+const CONCURRENCY_MAX: usize = 16;
+const REMEMBERED_MAX: usize = 1024;
+// Refusal codes in a response's `next`. With any other value, `blocked` says why the message is
+// invalid.
+/// The queue does not exist.
+const NO_QUEUE: u64 = 1;
+/// The exchange in `blocked` does not exist.
+const NO_EXCHANGE: u64 = 2;
+/// The binding or route of the queue in `blocked` is stopped.
+const STOPPED: u64 = 3;
+/// A step does not match the stored record of its fan-in or event.
+const UNFIT_STEP: u64 = 4;
+const KEY_QUOTA: u64 = 5;
+const BYTE_QUOTA: u64 = 6;
+/// The queue's relay backlog is full. `pending` holds the target partition, message count and byte
+/// count.
+const BACKLOG: u64 = 7;
+/// Not a refusal: the shard is relaying a step or a removal of the fan-in or event.
+pub(super) const IN_TRANSIT: u64 = 8;
+/// Not a refusal: this partition has no record of the fan-in or event, but a record from before
+/// version 7 may be in any partition.
+pub(super) const MAY_BE_ELSEWHERE: u64 = 9;
+/// Not a refusal: a step could still complete the fan-in or event.
+pub(super) const AWAITS_STEP: u64 = 10;
+
+/// The routes of a transaction's subjects and exchanges.
+pub(crate) type Routes = (Vec<SubjectRoute>, Vec<ExchangeRoute>);
+
+/// When each combination of namespace, queue and message outline last passed a probe.
+#[derive(Default)]
+pub(super) struct Cache(Mutex<BTreeMap<(String, String, Bytes), Instant>>);
+
+impl Service {
+    /// Refuses a transaction with messages that partition 0 could not pass on. Otherwise applies
+    /// the exchanges' delays to the messages, and returns their routes.
+    pub(crate) async fn probe(
+        &self,
+        context: &Context,
+        all: &mut Transaction,
+    ) -> Result<Routes, CommandError> {
+        let served = context.served()?;
+        let (_, Some(1..)) = split(context.namespace()) else {
+            return Ok(Routes::default());
+        };
+        // Only a transaction that both settles and publishes can overtake a relayed step. Other
+        // transactions follow a response that already waited for the step to arrive.
+        if !all.settle.is_empty() && !all.publish.is_empty() {
+            served.await_joins(context.namespace(), all).await?;
+        }
+        let state = served.shard.state();
+        let is_local =
+            |queue: &str| read::partitions(&state.read(), context.namespace(), queue).is_ok();
+        let mut outlines = BTreeMap::new();
+        for (queue, messages) in all
+            .publish
+            .iter()
+            .filter(|(queue, _)| queue != EXCHANGES && !is_local(queue))
+        {
+            let each = messages.iter().map(|encoded| outline(queue, encoded));
+            outlines
+                .extend(each.map(|one| ((queue.clone(), Bytes::from(one.encode_to_vec())), one)));
+        }
+        // The cancel of a waiter is relayed too, so probe its queue. The probe uses a message with
+        // a key, which every queue accepts.
+        for cancel in all
+            .cancel
+            .iter()
+            .filter(|it| it.id.starts_with(EVENT_PREFIX) && !is_local(&it.queue))
+        {
+            let keyed = Message {
+                key: Bytes::from_static(b"k"),
+                ..Message::default()
+            };
+            outlines.insert((cancel.queue.clone(), keyed.encode_to_vec().into()), keyed);
+        }
+        if outlines.is_empty() && all.publish.iter().all(|(queue, _)| queue != EXCHANGES) {
+            return Ok(Routes::default());
+        }
+        // The response must not reveal to an unauthorized caller what exists.
+        context.permit_command(&all.outline(context.namespace()).into())?;
+        let each: Vec<_> = outlines
+            .into_iter()
+            .map(|((queue, messages), message)| self.probe_one(context, queue, messages, message))
+            .collect();
+        let subjects = futures::stream::iter(each)
+            .buffered(CONCURRENCY_MAX)
+            .try_collect::<Vec<_>>();
+        match futures::future::try_join(subjects, self.probe_exchanges(context, all)).await {
+            Ok((subjects, exchanges)) => Ok((subjects.into_iter().flatten().collect(), exchanges)),
+            Err(error) => unless_committed(&served.shard, all, error)
+                .await
+                .map(|()| Routes::default()),
+        }
+    }
+
+    async fn probe_exchanges(
+        &self,
+        context: &Context,
+        all: &mut Transaction,
+    ) -> Result<Vec<ExchangeRoute>, CommandError> {
+        let batches = all
+            .publish
+            .iter_mut()
+            .filter(|(queue, _)| queue == EXCHANGES);
+        let routed: Vec<&mut Bytes> = batches.flat_map(|(_, messages)| messages).collect();
+        if routed.is_empty() {
+            return Ok(Vec::new());
+        }
+        let bodiless = |encoded: &&mut Bytes| {
+            Message {
+                body: Bytes::new(),
+                ..decode(encoded)
+            }
+            .encode_to_vec()
+        };
+        let (lengths, messages) = Publish::pack(&routed.iter().map(bodiless).collect::<Vec<_>>());
+        let answer = self
+            .probe_partition_zero(
+                context,
+                EXCHANGES,
+                Parcel {
+                    lengths,
+                    messages,
+                    ..Parcel::default()
+                },
+            )
+            .await?;
+        check(&answer, "")?;
+        for (encoded, delay_ms) in routed
+            .into_iter()
+            .zip(answer.delays_ms)
+            .filter(|(_, delay)| *delay > 0)
+        {
+            *encoded = Message {
+                delay_ms,
+                ..decode(encoded)
+            }
+            .encode_to_vec()
+            .into();
+        }
+        let routes = answer.routes.into_iter().map(ExchangeRoute::decode);
+        routes
+            .collect::<Result<_, _>>()
+            .map_err(|e| CommandError::Internal(e.to_string()))
+    }
+
+    async fn probe_partition_zero(
+        &self,
+        context: &Context,
+        queue: &str,
+        parcel: Parcel,
+    ) -> Result<RelayResponse, Unavailable> {
+        let namespace = bind(context.namespace(), 0);
+        let first = self.0.directory.catalogue().shard_of(&namespace);
+        let cargo = Cargo::Unplaced.into();
+        let command = Relay {
+            namespace,
+            source: 0,
+            cargo,
+            queue: queue.into(),
+            parcels: vec![parcel],
+            floor: 0,
+        };
+        self.deliver(command, Purpose::Probe)
+            .await
+            .map_err(|_| Unavailable::ShardDown(first))
+    }
+
+    async fn probe_one(
+        &self,
+        context: &Context,
+        queue: String,
+        messages: Bytes,
+        message: Message,
+    ) -> Result<Option<SubjectRoute>, CommandError> {
+        let namespace = bind(context.namespace(), 0);
+        let cache = &context.served()?.relays.probed.0;
+        let key = (namespace, queue.clone(), messages.clone());
+        if cache
+            .lock()
+            .get(&key)
+            .is_some_and(|at| at.elapsed() < CACHE_TTL)
+        {
+            return Ok(None);
+        }
+        let parcel = Parcel {
+            lengths: vec![messages.len() as u32],
+            messages,
+            ..Parcel::default()
+        };
+        if queue.is_empty() {
+            let answer = self.probe_partition_zero(context, &queue, parcel).await?;
+            check(&answer, "")?;
+            return Ok(Some(SubjectRoute {
+                subject: message.subject,
+                queues: answer.queues,
+            }));
+        }
+        if let Ok(Ok(answer)) =
+            timeout(TIMEOUT, self.probe_partition_zero(context, &queue, parcel)).await
+        {
+            check(&answer, &queue)?;
+        }
+        let mut cache = cache.lock();
+        if cache.len() >= REMEMBERED_MAX {
+            cache.clear();
+        }
+        cache.insert(key, Instant::now());
+        Ok(None)
+    }
+}
+
+/// Decodes a message. An invalid message becomes empty here, and is rejected when its command is
+/// built.
+pub(super) fn decode(encoded: &Bytes) -> Message {
+    let is_admitted = quorate_machine::admit(encoded, || u64::MAX).is_ok();
+    is_admitted
+        .then(|| Message::decode(encoded.clone()).ok())
+        .flatten()
+        .unwrap_or_default()
+}
+
+/// Reduces a message to the fields that decide whether a target accepts it.
+fn outline(queue: &str, encoded: &Bytes) -> Message {
+    let whole = decode(encoded);
+    if queue.is_empty() {
+        return Message {
+            subject: whole.subject,
+            ..Message::default()
+        };
+    }
+    let key = Bytes::from_static(if whole.key.is_empty() { b"" } else { b"k" });
+    Message {
+        key,
+        priority: whole.priority.min(1),
+        partition: whole.partition,
+        ..Message::default()
+    }
+}
+
+/// Runs a transaction's checks concurrently. The transaction is postponed if a check takes too
+/// long.
+pub(super) async fn check_all(
+    checks: Vec<impl Future<Output = Result<(), CommandError>>>,
+) -> Result<(), CommandError> {
+    let limited = |check| async {
+        timeout(CHECK_TIMEOUT, check)
+            .await
+            .unwrap_or_else(|_| Err(Refusal::Postponed.into()))
+    };
+    let each = Vec::from_iter(checks.into_iter().map(limited));
+    futures::stream::iter(each)
+        .buffer_unordered(CONCURRENCY_MAX)
+        .try_collect()
+        .await
+}
+
+/// Fails with `error`, unless an earlier attempt already committed the transaction before the error
+/// arose.
+pub(super) async fn unless_committed(
+    shard: &Shard,
+    all: &Transaction,
+    error: CommandError,
+) -> Result<(), CommandError> {
+    let (receipt, _) = shard
+        .read(|state| read::receipt(state, all.producer, all.seq))
+        .await?;
+    receipt?.map(drop).ok_or(error)
+}
+
+/// Extracts the refusal, if any, from the response to a probe about `queue`.
+pub(super) fn check(answer: &RelayResponse, queue: &str) -> Result<(), Refusal> {
+    let text = answer.blocked.clone();
+    Err(match answer.next {
+        _ if text.is_empty() => return Ok(()),
+        NO_QUEUE => Refusal::UnknownQueue(queue.into()),
+        NO_EXCHANGE => Refusal::UnknownExchange(text),
+        STOPPED => Refusal::Stopped(text),
+        UNFIT_STEP => Refusal::Invalid {
+            field: STEP_FIELD,
+            problem: text.into(),
+        },
+        KEY_QUOTA => Refusal::QuotaReached {
+            what: "keys",
+            limit: answer.limit,
+        },
+        BYTE_QUOTA => Refusal::QuotaReached {
+            what: "bytes",
+            limit: answer.limit,
+        },
+        BACKLOG if let [partition, messages, bytes] = answer.pending[..] => Refusal::TransitFull {
+            partition: partition as u32,
+            messages,
+            bytes,
+        },
+        _ => Refusal::Invalid {
+            field: "publish",
+            problem: text.into(),
+        },
+    })
+}
+
+/// Answers a probe, in partition 0.
+pub(super) async fn answer(shard: &Shard, command: &Relay) -> Result<RelayResponse, CommandError> {
+    let Parcel {
+        lengths,
+        mut messages,
+        ..
+    } = command.parcels.first().cloned().unwrap_or_default();
+    let all = Vec::from_iter(
+        lengths
+            .iter()
+            .map(|length| decode(&messages.split_to(*length as usize))),
+    );
+    let namespace = command.namespace.as_str();
+    let first = all.first().cloned().unwrap_or_default();
+    let none = RelayResponse::default;
+    let (found, _) = shard
+        .read(|state| match command.queue.as_str() {
+            "" => Ok(RelayResponse {
+                queues: read::routed_to(state, namespace, &first.subject)?,
+                ..none()
+            }),
+            EXCHANGES => {
+                let read::Routing { routes, delays_ms } = read::routing(state, namespace, &all)?;
+                let routes = routes
+                    .iter()
+                    .map(|route| route.encode_to_vec().into())
+                    .collect();
+                Ok(RelayResponse {
+                    routes,
+                    delays_ms,
+                    ..none()
+                })
+            }
+            queue => read::check_target(state, (namespace, queue), &first, attributes(&first))
+                .map(|()| none()),
+        })
+        .await?;
+    respond(found)
+}
+
+/// Encodes a refusal in a response, for [`check`] to decode.
+pub(super) fn respond(
+    found: Result<RelayResponse, ReadError>,
+) -> Result<RelayResponse, CommandError> {
+    let refusal = match found {
+        Ok(answer) => return Ok(answer),
+        Err(ReadError::Store(e)) => return Err(e.into()),
+        Err(ReadError::Refused(refusal)) => refusal,
+    };
+    let mut answer = RelayResponse {
+        blocked: refusal.to_string(),
+        ..RelayResponse::default()
+    };
+    match refusal {
+        Refusal::UnknownNamespace(_) => return Err(refusal.into()),
+        Refusal::UnknownQueue(_) => answer.next = NO_QUEUE,
+        Refusal::UnknownExchange(name) => {
+            answer = RelayResponse {
+                next: NO_EXCHANGE,
+                blocked: name,
+                ..answer
+            }
+        }
+        Refusal::Stopped(queue) => {
+            answer = RelayResponse {
+                next: STOPPED,
+                blocked: queue,
+                ..answer
+            }
+        }
+        Refusal::Invalid {
+            field: STEP_FIELD,
+            problem,
+        } => {
+            answer = RelayResponse {
+                next: UNFIT_STEP,
+                blocked: problem.to_string(),
+                ..answer
+            };
+        }
+        Refusal::QuotaReached { what, limit } => {
+            answer = RelayResponse {
+                next: if what == "keys" {
+                    KEY_QUOTA
+                } else {
+                    BYTE_QUOTA
+                },
+                limit,
+                ..answer
+            };
+        }
+        Refusal::TransitFull {
+            partition,
+            messages,
+            bytes,
+        } => {
+            answer = RelayResponse {
+                next: BACKLOG,
+                pending: vec![partition.into(), messages, bytes],
+                ..answer
+            };
+        }
+        _ => {}
+    }
+    Ok(answer)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn unfinished_check_postpones_its_transaction() {
+        let result = check_all(vec![std::future::pending()]).await;
+        assert!(matches!(
+            result,
+            Err(CommandError::Refused(Refusal::Postponed))
+        ));
+    }
+}

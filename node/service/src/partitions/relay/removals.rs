@@ -1,0 +1,254 @@
+//! Keeps the steps of a fan-in or an event in order with its removals (deletions and cancels).
+//!
+//! A request waits while another partition relays a step or removal of the same fan-in or event
+//! that the request must not overtake. A shard that is down is skipped, unless the request deletes
+//! a fan-in or event that a step from that shard could still complete.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::join_all;
+use quorate_machine::command::{Join, JoinKind};
+use quorate_machine::read::{self, Earlier, Outbound, ReadError};
+use quorate_machine::reply::Refusal;
+use quorate_machine::versions::JOINS;
+use quorate_raft::directory::RelayResponse;
+use quorate_terms::joins::{EVENT_PREFIX, FAN_IN_PREFIX};
+use quorate_terms::partitions::{bind, split};
+use tokio::time::{Instant, sleep};
+
+use super::probe;
+use super::silence::Silence;
+use crate::error::CommandError;
+use crate::messages::transactions::Transaction;
+use crate::served::Served;
+use crate::shards::ShardId;
+use crate::{Context, Service};
+
+/// The `kind` of a probe that asks about both steps and removals. The default kind asks only about
+/// removals.
+const WITH_STEPS: JoinKind = JoinKind::Wait;
+/// The `kind` of a probe that asks about signals and removals.
+const WITH_SIGNALS: JoinKind = JoinKind::Timeout;
+/// How long the answer to a probe waits for steps in transit to arrive. It must be well below
+/// [`probe::TIMEOUT`].
+const ARRIVAL_WAIT: Duration = Duration::from_millis(200);
+const ARRIVAL_POLL: Duration = Duration::from_millis(5);
+
+impl Transaction {
+    /// The ids that the transaction cancels and the keys that it deletes, if they may name a fan-in
+    /// or an event.
+    pub(crate) fn removed_names(&self) -> impl Iterator<Item = &String> {
+        let deleted = self.put.iter().filter(|put| put.delete).map(|put| &put.key);
+        let all = self.cancel.iter().map(|cancel| &cancel.id).chain(deleted);
+        all.filter(|name| name.starts_with(EVENT_PREFIX) || name.starts_with(FAN_IN_PREFIX))
+    }
+
+    /// Whether the transaction deletes the fan-in or event `key` even if it is still open, without
+    /// cancelling its waiter.
+    fn discards(&self, key: &str) -> bool {
+        !Join::is_continued(&self.joins, key) && self.cancel.iter().all(|cancel| cancel.id != key)
+    }
+}
+
+impl Service {
+    /// Postpones a transaction whose removals would overtake steps.
+    pub(crate) async fn prepare_removals(
+        &self,
+        context: &Context,
+        all: &Transaction,
+    ) -> Result<(), CommandError> {
+        context.permit_command(&all.outline(context.namespace()).into())?;
+        let each = all
+            .removed_names()
+            .map(|key| self.check_no_step(context, key, all.discards(key)))
+            .collect();
+        let Err(error) = probe::check_all(each).await else {
+            return Ok(());
+        };
+        probe::unless_committed(&context.served()?.shard, all, error).await
+    }
+
+    /// Checks that no step of the fan-in or event `key` is in transit, before it is removed or its
+    /// waiter is rescheduled.
+    pub(crate) async fn check_no_step(
+        &self,
+        context: &Context,
+        key: &str,
+        discards: bool,
+    ) -> Result<(), CommandError> {
+        let home = split(context.namespace()).1.unwrap_or(0);
+        let question = Join {
+            kind: WITH_STEPS.into(),
+            home,
+            keeps_open: !discards,
+            ..question(key)
+        };
+        self.check_outboxes(context.served()?, context.namespace(), &question)
+            .await
+    }
+
+    /// Checks that a step would not overtake a removal. While partition 0 is down, the step waits
+    /// only for other partitions' removals and signals.
+    pub(super) async fn check_no_removal(
+        &self,
+        served: &Served,
+        namespace: &str,
+        step: &Join,
+    ) -> Result<(), CommandError> {
+        let mut question = question(&step.key);
+        let first = self.0.directory.catalogue().shard_of(&bind(namespace, 0));
+        let is_down = served.relays.silent.is_down(first);
+        if is_down {
+            question.home = split(namespace).1.unwrap_or(0);
+        }
+        if step.kind() == JoinKind::Signal {
+            // The first signal wins, so a signal must not overtake an earlier signal either.
+            question.set_kind(if is_down { WITH_SIGNALS } else { WITH_STEPS });
+        }
+        match self.check_outboxes(served, namespace, &question).await {
+            // The outage was only just detected, so retry: the next attempt has less to wait for.
+            Err(CommandError::Refused(Refusal::StepsHeldUp { .. })) if !is_down => {
+                Err(Refusal::Postponed.into())
+            }
+            checked => checked,
+        }
+    }
+
+    async fn check_outboxes(
+        &self,
+        served: &Served,
+        namespace: &str,
+        question: &Join,
+    ) -> Result<(), CommandError> {
+        let is_partitioned = split(namespace).1 > Some(0)
+            || read::has_partitioned_queues(&served.shard.state().read(), namespace)
+                .unwrap_or(false);
+        if !is_partitioned || served.shard.replica.written_version() < JOINS {
+            return Ok(());
+        }
+        let first = self.0.directory.catalogue().shard_of(&bind(namespace, 0));
+        let mut shards = self.other_shards(namespace);
+        shards.insert(first, 0);
+        let answers = join_all(
+            shards
+                .values()
+                .map(|at| self.ask_about(served, namespace, *at, question)),
+        )
+        .await;
+        let answers = shards
+            .into_keys()
+            .zip(answers)
+            .map(|(id, answer)| (id, answer.map(|it| it.next)));
+        Ok(check_answers(question, first, &answers.collect())?)
+    }
+}
+
+/// Decides from the shards' responses whether a request may proceed. An outage is reported as
+/// backpressure, so it does not use up a message's attempts.
+fn check_answers(
+    question: &Join,
+    first: ShardId,
+    answers: &BTreeMap<ShardId, Result<u64, Silence>>,
+) -> Result<(), Refusal> {
+    let held_up = |shard| {
+        Err(Refusal::StepsHeldUp {
+            name: question.key.clone(),
+            shard,
+        })
+    };
+    let is_down = |shard: &ShardId| answers[shard] == Err(Silence::Down);
+    if answers
+        .values()
+        .any(|answer| matches!(answer, Ok(probe::IN_TRANSIT) | Err(Silence::Transient)))
+    {
+        return if is_down(&first) {
+            held_up(first)
+        } else {
+            Err(Refusal::Postponed)
+        };
+    }
+    let may_await_step = is_down(&first) || answers[&first] == Ok(probe::AWAITS_STEP);
+    match answers
+        .keys()
+        .find(|shard| **shard != first && is_down(shard))
+    {
+        Some(shard) if may_await_step && !question.keeps_open => held_up(*shard),
+        _ => Ok(()),
+    }
+}
+
+/// Builds a probe about the fan-in or event `key`. The answer ignores the outbox of the probe's
+/// `home` partition, because a single outbox is already ordered.
+fn question(key: &str) -> Join {
+    Join {
+        key: key.into(),
+        removes: true,
+        keeps_open: true,
+        ..Join::default()
+    }
+}
+
+/// Whether `join` is a probe built by [`question`]. No valid step has this form.
+pub(super) fn is_question(join: &Join) -> bool {
+    join.removes && join.queue.is_empty() && join.kind() != JoinKind::Signal
+}
+
+/// Answers another shard's probe. It waits only for the steps that are already in the outboxes,
+/// since a busy fan-in or event always has newer steps.
+pub(super) async fn answer(
+    served: &Served,
+    namespace: &str,
+    question: &Join,
+) -> Result<RelayResponse, CommandError> {
+    let mut outboxes = served
+        .shard
+        .read(|state| read::step_outboxes(state, namespace))
+        .await?
+        .0?;
+    outboxes.retain(|it| it.source != question.home);
+    let deadline = Instant::now() + ARRIVAL_WAIT;
+    for outbox in &outboxes {
+        let mut end = u64::MAX;
+        while let Some(last) = last_untaken(served, outbox, question, end)? {
+            if Instant::now() >= deadline {
+                return Ok(RelayResponse {
+                    next: probe::IN_TRANSIT,
+                    ..RelayResponse::default()
+                });
+            }
+            end = last + 1;
+            sleep(ARRIVAL_POLL).await;
+        }
+    }
+    let awaits_step = !question.keeps_open
+        && read::awaits_step(&served.shard.state().read(), namespace, &question.key)?;
+    Ok(RelayResponse {
+        next: if awaits_step { probe::AWAITS_STEP } else { 0 },
+        ..RelayResponse::default()
+    })
+}
+
+/// Finds the last step below `end` that matches the probe and that the target has not accepted.
+/// Accepted steps are skipped, because they stay in the outbox for as long as their messages wait
+/// for a full queue.
+fn last_untaken(
+    served: &Served,
+    outbox: &Outbound,
+    question: &Join,
+    end: u64,
+) -> Result<Option<u64>, ReadError> {
+    let earlier = match question.kind() {
+        WITH_STEPS => Earlier::Steps,
+        WITH_SIGNALS => Earlier::Signals,
+        _ => Earlier::Removals,
+    };
+    let numbers = served.taken(outbox)..end;
+    read::last_of_name(
+        &served.shard.state().read(),
+        &outbox.key,
+        &question.key,
+        numbers,
+        earlier,
+    )
+}

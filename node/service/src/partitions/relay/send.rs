@@ -1,0 +1,278 @@
+//! Empties a shard's outboxes. An outbox has at most one relay in flight to each target, which
+//! keeps its parcels in order.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
+use prost::Message as _;
+use quorate_machine::command::{Cargo, Parcel, Relay};
+use quorate_machine::limits::RELAY_PARCELS_MAX;
+use quorate_machine::read::{self, Outbound, Waiting};
+use quorate_raft::directory::{RelayRequest, RelayResponse};
+use quorate_simpoint::{Bug, buggify, planted};
+use quorate_terms::partitions::bind;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep};
+
+use super::Purpose;
+use crate::Service;
+use crate::error::describe::Describe as _;
+use crate::served::Served;
+
+/// The maximum number of relays in flight from one shard to another.
+const IN_FLIGHT_MAX: usize = 32;
+/// The bounds on a blocked outbox's retry delay, which otherwise equals the time for which the
+/// outbox has been blocked.
+pub(super) const RETRY_MIN: Duration = Duration::from_millis(20);
+pub(super) const RETRY_MAX: Duration = Duration::from_secs(1);
+
+/// The result of one relay.
+pub(super) struct Sent {
+    target: u32,
+    /// The target has accepted every parcel below this number.
+    pub(super) next: u64,
+    /// The accepted parcels whose messages the target still has to pass on.
+    pub(super) pending: Vec<u64>,
+}
+
+impl Served {
+    pub(super) fn is_empty(&self, outbox: &Outbound) -> bool {
+        !read::has_outbox(&self.shard.state().read(), &outbox.key).unwrap_or(false)
+    }
+}
+
+impl Service {
+    /// Relays the shard's outboxes whenever this node leads the shard.
+    pub(crate) async fn keep_relaying(self, served: Arc<Served>) {
+        let mut leadership = served.shard.leadership.clone();
+        while leadership.wait_for(|now| now.mine).await.is_ok() {
+            tokio::select! {
+                biased;
+                _ = served.shard.lost_leadership() => {}
+                () = self.drain_all(&served) => {}
+                () = self.watch_partitions(&served) => {}
+            }
+            served.relays.blocked.lock().clear();
+            served.relays.at_quota.lock().clear();
+            served.relays.taken.lock().clear();
+        }
+    }
+
+    async fn drain_all(&self, served: &Served) {
+        let mut changes = served.shard.hub.transit_changes();
+        let mut draining = FuturesUnordered::new();
+        let mut keys = BTreeSet::new();
+        loop {
+            // A read error can be ignored here, because an unreadable state stops the replica.
+            let all = read::outboxes(&served.shard.state().read(), None).unwrap_or_default();
+            let new = all
+                .into_iter()
+                .filter(|outbox| keys.insert(outbox.key.clone()));
+            draining.extend(new.map(|outbox| self.drain_outbox(served, outbox)));
+            loop {
+                tokio::select! {
+                    biased;
+                    Some(key) = draining.next() => drop(keys.remove(&key)),
+                    _ = changes.changed() => break,
+                }
+            }
+        }
+    }
+
+    /// Relays an outbox until it is empty, then returns its key.
+    async fn drain_outbox(&self, served: &Served, outbox: Outbound) -> Bytes {
+        match outbox.cargo.is_passed_on() {
+            true => self.drain_passed_on(served, &outbox).await,
+            false => self.drain_placed(served, &outbox).await,
+        }
+        served
+            .relays
+            .blocked
+            .lock()
+            .retain(|(key, _), _| *key != outbox.key);
+        served.relays.at_quota.lock().remove(&outbox.key);
+        served.relays.taken.lock().remove(&outbox.key);
+        outbox.key
+    }
+
+    /// Empties an outbox whose targets store the parcels instead of passing them on.
+    async fn drain_placed(&self, served: &Served, outbox: &Outbound) {
+        let mut changes = served.shard.hub.transit_changes();
+        let mut next = BTreeMap::new();
+        let mut busy = BTreeSet::new();
+        let mut sending = FuturesUnordered::new();
+        loop {
+            changes.mark_unchanged();
+            let waiting =
+                read::waiting(&served.shard.state().read(), &outbox.key).unwrap_or_default();
+            if waiting.is_empty() {
+                return;
+            }
+            let (arrived, lacking) = sort(&waiting, &next);
+            if !arrived.is_empty() {
+                served.trim(&arrived).await;
+                continue;
+            }
+            let idle = lacking
+                .into_iter()
+                .filter(|(target, _)| busy.insert(*target));
+            sending
+                .extend(idle.map(|(target, numbers)| self.send(served, outbox, target, numbers)));
+            let mut sent = tokio::select! {
+                biased;
+                sent = sending.next() => sent,
+                // Wake up for new definitions: a target that is down must not delay them for the
+                // other targets.
+                _ = changes.changed(), if outbox.cargo == Cargo::Definitions => None,
+            };
+            while let Some(Sent {
+                target,
+                next: reached,
+                ..
+            }) = sent
+            {
+                busy.remove(&target);
+                next.entry(target)
+                    .and_modify(|next| *next = reached.max(*next))
+                    .or_insert(reached);
+                sent = sending.next().now_or_never().flatten();
+            }
+        }
+    }
+
+    /// Sends one relay to `target`, with as many of the first parcels in `numbers` as fit.
+    pub(super) async fn send(
+        &self,
+        served: &Served,
+        outbox: &Outbound,
+        target: u32,
+        numbers: Vec<u64>,
+    ) -> Sent {
+        let shard = self
+            .0
+            .directory
+            .catalogue()
+            .shard_of(&bind(&outbox.namespace, target));
+        while self.0.directory.is_fenced(&served.shard) {
+            sleep(RETRY_MAX).await;
+        }
+        let new = || Arc::new(Semaphore::new(IN_FLIGHT_MAX));
+        let turns = served
+            .relays
+            .turns
+            .lock()
+            .entry(shard)
+            .or_insert_with(new)
+            .clone();
+        let mut turn = turns.acquire().await;
+        if buggify("node/send/late") {
+            sleep(10 * RETRY_MIN).await;
+        }
+        let mut command =
+            read::relay(&served.shard.state().read(), outbox, target, &numbers).unwrap_or_default();
+        let mut ready = Ok(());
+        if outbox.cargo == Cargo::Joins {
+            served.mark_behind(outbox, &mut command.parcels);
+        } else if command.parcels.iter().any(|parcel| parcel.is_behind) {
+            drop(turn);
+            ready = self.hold_back(served, outbox, &mut command.parcels).await;
+            turn = turns.acquire().await;
+        }
+        let end = command.parcels.last().map_or(0, Parcel::end);
+        let key = (outbox.key.clone(), target);
+        let is_blocked = served.relays.blocked.lock().contains_key(&key);
+        let mut answer = match ready {
+            Ok(()) => self.deliver_parcels(served, command, is_blocked).await,
+            Err(why) => Err(why),
+        };
+        drop(turn);
+        if buggify("node/send/lose_answer") {
+            answer = Err("the answer was lost (injected fault)".into());
+        }
+        let RelayResponse {
+            next,
+            blocked,
+            pending,
+            limit,
+            ..
+        } = answer.unwrap_or_else(|blocked| RelayResponse {
+            blocked,
+            ..RelayResponse::default()
+        });
+        if limit == 0 {
+            served.relays.at_quota.lock().remove(&outbox.key);
+        } else {
+            served.relays.at_quota.lock().insert(outbox.key.clone());
+        }
+        if blocked.is_empty() || numbers.get(1).is_some_and(|second| next >= *second) {
+            served.relays.blocked.lock().remove(&key);
+        } else {
+            let since = {
+                let mut all = served.relays.blocked.lock();
+                let since = all.get(&key).map_or_else(Instant::now, |(since, _)| *since);
+                all.insert(key, (since, blocked));
+                since
+            };
+            sleep(since.elapsed().clamp(RETRY_MIN, RETRY_MAX)).await;
+        }
+        Sent {
+            target,
+            next: if planted(Bug::OutboxTrimmedEarly) {
+                end
+            } else {
+                next
+            },
+            pending,
+        }
+    }
+
+    /// Hands a command to the leader of its target, on this node or another.
+    pub(super) async fn deliver(
+        &self,
+        command: Relay,
+        purpose: Purpose,
+    ) -> Result<RelayResponse, String> {
+        let id = self.0.directory.catalogue().shard_of(&command.namespace);
+        if self.served(id).is_some_and(|served| served.shard.leads()) {
+            return self
+                .answer_relay(command, purpose)
+                .await
+                .map_err(|e| e.describe().message);
+        }
+        let mut request = RelayRequest {
+            command: command.encode_to_vec().into(),
+            ..RelayRequest::default()
+        };
+        match purpose {
+            Purpose::Store => {}
+            Purpose::Probe => request.is_probe = true,
+            Purpose::Follow(taken) => request.taken = taken,
+        }
+        self.0.directory.relay(id, request).await
+    }
+}
+
+/// Sorts the waiting parcels into those that have reached all their targets and, for each target,
+/// those that it still lacks.
+fn sort(waiting: &[Waiting], next: &BTreeMap<u32, u64>) -> (Vec<u64>, BTreeMap<u32, Vec<u64>>) {
+    let mut arrived = Vec::new();
+    let mut lacking = BTreeMap::<u32, Vec<u64>>::new();
+    for Waiting {
+        numbers, targets, ..
+    } in waiting
+    {
+        let mut lack = targets
+            .clone()
+            .filter(|it| next.get(it).is_none_or(|next| *next < numbers.end))
+            .peekable();
+        if lack.peek().is_none() && arrived.len() < RELAY_PARCELS_MAX {
+            arrived.push(numbers.start);
+        }
+        lack.for_each(|target| lacking.entry(target).or_default().push(numbers.start));
+    }
+    (arrived, lacking)
+}

@@ -1,0 +1,164 @@
+//! Handles incoming relays for the partitions in shards that this node leads.
+
+use std::time::Duration;
+
+use quorate_machine::command::{Cargo, Measured, Op, Relay};
+use quorate_machine::read;
+use quorate_machine::reply::{Refusal, Reply};
+use quorate_machine::versions::JOINS;
+use quorate_raft::directory::RelayResponse;
+use quorate_simpoint::{Bug, planted};
+use quorate_terms::partitions::split;
+
+use super::{CALL_WAIT, joins, probe};
+use crate::Service;
+use crate::error::{CommandError, Unavailable};
+use crate::served::Served;
+use crate::shards::FIRST;
+use crate::shards::proposal::Urgency;
+
+/// Why a partition sends a [`Relay`] to another.
+pub enum Purpose {
+    /// The target should store the relay's parcels.
+    Store,
+    /// The source only asks whether the first parcel would be accepted, or which of the target's
+    /// waiting parcels is the oldest.
+    Probe,
+    /// The source asks which of these accepted parcels have not reached their final partition.
+    Follow(Vec<u64>),
+}
+
+impl Purpose {
+    /// Derives the purpose from the fields of a peer's request.
+    pub fn of(is_probe: bool, taken: Vec<u64>) -> Self {
+        match is_probe {
+            _ if !taken.is_empty() => Self::Follow(taken),
+            true => Self::Probe,
+            false => Self::Store,
+        }
+    }
+}
+
+impl Service {
+    /// Serves another partition's relay.
+    ///
+    /// # Errors
+    /// See [`CommandError`]. The source then resends the relay.
+    pub async fn answer_relay(
+        &self,
+        command: Relay,
+        purpose: Purpose,
+    ) -> Result<RelayResponse, CommandError> {
+        let catalogue = self.0.directory.catalogue();
+        let id = catalogue.shard_of(&command.namespace);
+        let served = self.served(id).ok_or(Unavailable::ShardDown(id))?;
+        let shard = &served.shard;
+        if id != FIRST {
+            self.0
+                .directory
+                .await_copy(shard, catalogue.revision)
+                .await?;
+        }
+        Op::Relay(command.clone()).validate()?;
+        match purpose {
+            Purpose::Store => self.take_relay(&served, command).await,
+            Purpose::Probe if command.cargo() == Cargo::Joins => {
+                joins::answer(&served, &command).await
+            }
+            Purpose::Probe if command.cargo() == Cargo::Placed => {
+                served.answer_oldest(&command).await
+            }
+            Purpose::Probe => probe::answer(shard, &command).await,
+            Purpose::Follow(taken) => {
+                let (onward, _) = shard
+                    .read(|state| read::onward(state, &command, &taken))
+                    .await?;
+                let pending = onward?.into_iter().map(|one| one.parcel).collect();
+                Ok(RelayResponse {
+                    pending,
+                    ..RelayResponse::default()
+                })
+            }
+        }
+    }
+
+    async fn take_relay(
+        &self,
+        served: &Served,
+        mut command: Relay,
+    ) -> Result<RelayResponse, CommandError> {
+        let shard = &served.shard;
+        // Definitions skip the disk space check, because deleting a queue has to work on a full
+        // disk.
+        if command.cargo() != Cargo::Definitions {
+            self.check_disk_space(shard)?;
+        }
+        if shard.replica.written_version() < JOINS {
+            command.floor = 0;
+            Op::Relay(command.clone()).check_before_joins()?;
+        }
+        let numbers: Vec<u64> = command.parcels.iter().map(|parcel| parcel.number).collect();
+        let outbox = Relay {
+            parcels: Vec::new(),
+            ..command.clone()
+        };
+        let command = Measured::of(Op::Relay(command))?;
+        let permit = served
+            .admission
+            .room(split(&outbox.namespace).0, command.bytes())
+            .await?;
+        let proposed = {
+            let _open = served.relays.gate.read().await;
+            shard.take(command, Urgency::AtOnce, permit).await?
+        };
+        let Reply::Relayed {
+            next,
+            blocked,
+            onward,
+        } = proposed.answer().await.map_err(|e| shard.not_done(e))??
+        else {
+            return Err(CommandError::Internal(
+                "unexpected reply type from the state machine".into(),
+            ));
+        };
+        // Before version 7, a source trims and confirms all accepted parcels, so their messages
+        // must arrive before this responds. For a named queue, `pending` below checks the arrival
+        // instead, because the span may include the source's own parcels.
+        if let Some(span) = onward.filter(|_| outbox.queue.is_empty()) {
+            // Waiting for a blocked outbox would hold up the source's other relays.
+            served
+                .arrived(
+                    span,
+                    if served.is_blocked(span)? {
+                        Duration::ZERO
+                    } else {
+                        CALL_WAIT
+                    },
+                )
+                .await?;
+        }
+        let mut pending = Vec::new();
+        if outbox.cargo().is_passed_on() {
+            pending = served.await_onward(&outbox, &numbers).await?;
+        }
+        if !pending.is_empty() && (onward.is_some() || planted(Bug::OnwardBlocksSource)) {
+            return Err(CommandError::InTransit(
+                "an earlier message has not arrived".into(),
+            ));
+        }
+        let limit = match blocked.as_deref() {
+            Some(Refusal::QuotaReached { limit, .. }) => *limit,
+            _ => 0,
+        };
+        let blocked = blocked
+            .map(|refusal| refusal.to_string())
+            .unwrap_or_default();
+        Ok(RelayResponse {
+            next,
+            blocked,
+            pending,
+            limit,
+            ..RelayResponse::default()
+        })
+    }
+}

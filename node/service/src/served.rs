@@ -1,0 +1,112 @@
+//! The service's state for each local replica. Shards share none of this state, so a stalled shard
+//! does not delay the others.
+
+use std::fmt;
+use std::sync::Arc;
+
+use tokio_util::sync::CancellationToken;
+
+use super::{Service, rates, schedules};
+use crate::budgets::admission::Admission;
+use crate::cluster::Members;
+use crate::cluster::directory::is_listed;
+use crate::messages::{idempotency, publish, routed};
+use crate::partitions::{key_use, relay};
+use crate::shards::{Shard, ShardId};
+
+pub(super) struct Served {
+    pub(super) shard: Shard,
+    pub(super) members: Members,
+    pub(super) admission: Admission,
+    pub(super) schedules: schedules::SchedulerState,
+    pub(super) rates: rates::RateHistory,
+    pub(super) lanes: publish::Lanes,
+    pub(super) turns: routed::Turns,
+    pub(super) relays: relay::Relays,
+    pub(super) idempotency: idempotency::Sessions,
+    pub(super) key_use: key_use::KeyUse,
+    /// Stops the replica's background tasks.
+    pub(super) stop: CancellationToken,
+}
+
+impl fmt::Debug for Served {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "shard {}", self.shard.id())
+    }
+}
+
+/// The optional background tasks of a shard's leader.
+#[derive(Clone, Copy)]
+pub struct Chores {
+    /// Samples message rates for the console.
+    pub samples_rates: bool,
+    /// Compacts members with more than this many bytes of free pages; 0: never.
+    pub compact_above_bytes: u64,
+}
+
+impl Service {
+    /// Starts serving a replica.
+    pub fn serve(&self, shard: Shard, members: Members, chores: Chores) {
+        let served = Arc::new(Served {
+            admission: self.0.admission.of_shard(shard.replica.refusal()),
+            shard,
+            members,
+            schedules: schedules::SchedulerState::default(),
+            rates: rates::RateHistory::default(),
+            lanes: publish::Lanes::default(),
+            turns: routed::Turns::default(),
+            relays: relay::Relays::default(),
+            idempotency: idempotency::Sessions::default(),
+            key_use: key_use::KeyUse::default(),
+            stop: self.0.stopping.child_token(),
+        });
+        self.0.directory.add(served.shard.clone());
+        self.0
+            .served
+            .write()
+            .insert(served.shard.id(), served.clone());
+        self.run_for(
+            &served,
+            schedules::publish_while_leader(self.clone(), served.clone()),
+        );
+        self.run_for(&served, self.clone().keep_relaying(served.clone()));
+        if chores.samples_rates {
+            self.run_for(&served, rates::sample_while_leader(served.clone()));
+        }
+        if chores.compact_above_bytes > 0 {
+            self.run_for(
+                &served,
+                self.clone()
+                    .compact_periodically(served.clone(), chores.compact_above_bytes),
+            );
+        }
+    }
+
+    /// Stops serving a replica. Open streams end when the replica shuts down.
+    pub fn stop_serving(&self, id: ShardId) {
+        self.0.directory.remove(id);
+        let served = self.0.served.write().remove(&id);
+        served.inspect(|served| served.stop.cancel());
+    }
+
+    /// The local replica of a shard, if it belongs to the Raft group that the catalogue names.
+    pub(super) fn served(&self, id: ShardId) -> Option<Arc<Served>> {
+        let served = self.0.served.read().get(&id).cloned()?;
+        is_listed(&self.0.directory.catalogue(), &served.shard).then_some(served)
+    }
+
+    pub(super) fn all_served(&self) -> Vec<Arc<Served>> {
+        let catalogue = self.0.directory.catalogue();
+        let all = self.0.served.read();
+        all.values()
+            .filter(|served| is_listed(&catalogue, &served.shard))
+            .cloned()
+            .collect()
+    }
+
+    fn run_for(&self, served: &Served, task: impl Future<Output = ()> + Send + 'static) {
+        self.0
+            .streams
+            .spawn(served.stop.clone().run_until_cancelled_owned(task));
+    }
+}
