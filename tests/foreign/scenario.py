@@ -1,4 +1,4 @@
-"""What tests/blackbox/foreign.rs runs: everything a foreign client does, and what it saw, as one line of JSON for each step.
+"""What tests/blackbox/manual/foreign.rs runs: everything a foreign client does, and what it saw, as one line of JSON for each step.
 
 It is told one endpoint, of a node that does not lead, and where the .proto files are.
 """

@@ -49,7 +49,7 @@ kcat_packages() {
     cp --dereference {.,usr}/lib/*/*.so.? libs
 }
 
-# The build is shared with `released` in tests/blackbox/upgrades.rs.
+# The build is shared with `released` in tests/blackbox/storage/upgrades.rs.
 old_image() {
     if [[ ! -x $old/target/debug/quorate ]]; then
         mkdir -p "$old"

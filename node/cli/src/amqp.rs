@@ -10,8 +10,8 @@ use serde_json::json;
 use super::Failure;
 use super::options::Options;
 use super::output::{Format, print_json, print_line, print_table, warn};
-use super::table::{lines, table};
 use super::units::pluralize;
+use crate::output::table::{lines, table};
 
 const FILE_BYTES_MAX: u64 = 256 << 20;
 

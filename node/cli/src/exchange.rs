@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::Failure;
 use super::options::Options;
 use super::output::{Format, print_done, print_json, print_table};
-use super::table::{Table, lines, table};
+use crate::output::table::{Table, lines, table};
 
 #[derive(clap::Subcommand)]
 #[command(after_help = "\

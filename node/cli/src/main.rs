@@ -6,10 +6,9 @@
 //! unresponsive disk), 7 (unsupported data format version), 8 (removed from the cluster) or 9
 //! (state diverged from the other replicas).
 
-mod advice;
+mod access;
 mod allocator;
 mod amqp;
-mod audit;
 #[cfg(feature = "node")]
 mod backup;
 mod bench;
@@ -19,81 +18,76 @@ mod chaos;
 mod choices;
 mod clock;
 mod cluster;
-mod completions;
-mod consumers;
-mod context;
-mod context_file;
-mod copy;
-mod debug;
 mod definitions;
-mod delayed;
-mod differs;
-mod excerpt;
 mod exchange;
-mod explain;
 mod failure;
-mod frame;
-mod grant;
-mod groups;
-mod habits;
-mod health;
 mod help;
 #[cfg(feature = "node")]
 mod inspect;
-mod json;
-mod kv;
-mod man;
-mod message;
+mod messages;
+mod monitor;
 mod namespace;
 mod options;
-mod outage;
 mod output;
-mod parked;
 mod partition;
-mod peek;
-mod producers;
-mod publish;
 mod queue;
-mod read;
-mod receive;
 #[cfg(all(test, feature = "node"))]
 mod released_test;
-mod request;
-mod route;
-mod schedule;
-mod secret;
 #[cfg(feature = "node")]
 mod server;
 mod shard;
-mod signal;
-mod stat;
 mod stop;
 #[cfg(feature = "node")]
 mod stopped;
 mod sub;
-mod suggest;
-mod table;
-mod terminal;
-mod tls;
-mod token;
-mod trace;
-mod transact;
-mod transactions;
 mod units;
-mod user;
-mod wait_notice;
-mod watch;
-mod whoami;
 
 use std::process::ExitCode;
 
 use clap::parser::ValueSource;
 use clap::{FromArgMatches as _, Parser, Subcommand};
 
-use advice::Invocation;
+use access::audit;
+use access::context;
+use access::grant;
+use access::tls;
+use access::token;
+use access::user;
+use access::whoami;
 use failure::Failure;
+use failure::advice;
+use failure::advice::Invocation;
+use failure::habits;
+use failure::outage;
+use failure::suggest;
+use help::completions;
+use help::man;
+use messages::copy;
+use messages::delayed;
+use messages::kv;
+use messages::message;
+use messages::parked;
+use messages::peek;
+use messages::publish;
+use messages::read;
+use messages::receive;
+use messages::request;
+use messages::route;
+use messages::schedule;
+use messages::signal;
+use messages::transact;
+use monitor::consumers;
+use monitor::debug;
+use monitor::explain;
+use monitor::groups;
+use monitor::health;
+use monitor::producers;
+use monitor::stat;
+use monitor::trace;
+use monitor::transactions;
 use options::Options;
 use output::Format;
+use output::table;
 
 /// A message broker replicated with Raft.
 #[derive(Parser)]

@@ -7,11 +7,11 @@ use serde_json::{Value, json};
 
 use super::Failure;
 use super::options::Options;
-use super::outage::Needs;
 use super::output::{Format, print_json, print_line, print_table, warn};
 use super::partition::{self, FIRST_DATA_SHARD, check_namespace};
-use super::table::table;
 use super::units::{human_size, size};
+use crate::failure::outage::Needs;
+use crate::output::table::table;
 
 #[derive(clap::Subcommand)]
 pub(super) enum Cmd {

@@ -10,12 +10,12 @@ use clap::{ArgMatches, FromArgMatches as _};
 use quorate_client::{Client, Error, Tls};
 
 use super::Failure;
-use super::context_file::{Context, path_text};
-use super::outage::{self, Needs};
 use super::output::Format;
-use super::secret;
 use super::units::duration;
-use super::wait_notice::WaitNotice;
+use crate::access::context_file::{Context, path_text};
+use crate::access::secret;
+use crate::failure::outage::{self, Needs};
+use crate::failure::wait_notice::WaitNotice;
 
 static IS_TIMEOUT_GIVEN: AtomicBool = AtomicBool::new(false);
 

@@ -137,7 +137,7 @@ pub(super) async fn ask_each<T>(
 ) -> Vec<Result<T, Failure>> {
     let ask = &ask;
     let calls = parts.iter().map(|part| async move {
-        match super::outage::partition_failure(&part.client).zip(part.number) {
+        match crate::failure::outage::partition_failure(&part.client).zip(part.number) {
             Some((failure, number)) => Err(failure.about(&format!("partition {number}"))),
             None => ask(&part.client).await.map_err(|why| part.failed(why)),
         }

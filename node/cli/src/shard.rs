@@ -9,14 +9,14 @@ use serde_json::{Value, json};
 
 use crate::Failure;
 use crate::cluster::status;
-use crate::frame::Frame;
+use crate::failure::outage::Needs;
+use crate::monitor::watch::Watch;
 use crate::options::Options;
-use crate::outage::Needs;
+use crate::output::frame::Frame;
+use crate::output::table::{table, verdict};
 use crate::output::{Format, print_json, print_line, warn};
 use crate::partition::list_text;
-use crate::table::{table, verdict};
 use crate::units::human_size;
-use crate::watch::Watch;
 
 /// How often to poll the layout while waiting for moves.
 pub(crate) const POLL: Duration = Duration::from_millis(250);

@@ -46,7 +46,7 @@ quorate kv put key value --partition 1
 "#;
 
 pub(super) fn add_extra_data(cluster: &Cluster) -> impl Sized {
-    crate::convert::unpack("stopped", cluster.dir());
+    crate::storage::convert::unpack("stopped", cluster.dir());
     Command::of("sh", &cluster.endpoints(), &["-e", "-c", EXTRA_DATA_SCRIPT])
         .env("QUORATE", QUORATE.as_ref())
         .run()

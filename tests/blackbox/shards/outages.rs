@@ -231,7 +231,7 @@ fn queue_that_only_partition_0_lacks_is_reported_with_its_repair() {
 #[test]
 fn data_node_without_replicas_exits_when_its_directory_is_removed() {
     let mut cluster = start(1, &[]);
-    crate::disks::remove(&cluster.nodes()[3].data_dir);
+    crate::storage::disks::remove(&cluster.nodes()[3].data_dir);
     let ended = cluster.node(3).wait_exit(s(30));
     ended.fails(5, &["changed while in use", "missing"]);
 }

@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 
 use super::Work;
 use crate::Failure;
+use crate::output::table::{Cell, table, verdict};
 use crate::output::{Format, print_json, print_table};
-use crate::table::{Cell, table, verdict};
 
 /// The results of one benchmark run.
 pub(super) struct Report {

@@ -21,9 +21,9 @@ use clap::ValueEnum as _;
 use serde_json::json;
 
 use crate::Failure;
+use crate::output::terminal::quoted;
 use crate::output::{Format, note, print_json, print_line, warn};
 use crate::stop::Stop;
-use crate::terminal::quoted;
 use crate::units::{duration, pluralize};
 use plan::{Kind, Plan};
 use report::Report;

@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use super::suspects;
 use super::timeline::{Content, Event, Kind, Place, Reason};
 use super::trial::Trial;
-use crate::json::printable;
-use crate::terminal::masked;
+use crate::output::json::printable;
+use crate::output::terminal::masked;
 use crate::units::pluralize;
 
 const TEXT_EVENTS_MAX: usize = 60;

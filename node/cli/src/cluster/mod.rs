@@ -14,9 +14,9 @@ use serde_json::json;
 
 use super::Failure;
 use super::options::Options;
-use super::outage::Needs;
 use super::output::{Format, print_json, print_line};
-use super::watch::Watch;
+use crate::failure::outage::Needs;
+use crate::monitor::watch::Watch;
 
 #[derive(clap::Subcommand)]
 pub(super) enum Cmd {

@@ -4,8 +4,8 @@ use quorate_client::{Layout, PlannedMove, ShardInfo};
 use serde_json::json;
 
 use crate::Failure;
+use crate::failure::outage::Needs;
 use crate::options::Options;
-use crate::outage::Needs;
 use crate::output::{Format, print_json, print_line};
 use crate::shard::{blocked, move_text, wait};
 

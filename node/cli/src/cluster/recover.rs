@@ -6,10 +6,10 @@ use quorate_client::{Cluster, Layout, Survivor};
 use serde_json::json;
 
 use crate::Failure;
+use crate::failure::outage::{LAYOUT_TIMEOUT, unreachable};
 use crate::options::Options;
-use crate::outage::{LAYOUT_TIMEOUT, unreachable};
+use crate::output::table::{table, verdict};
 use crate::output::{Format, print_json, print_line, print_table};
-use crate::table::{table, verdict};
 
 const RESTART_WAIT: Duration = Duration::from_secs(2);
 

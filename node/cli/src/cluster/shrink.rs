@@ -7,8 +7,8 @@ use quorate_client::{Cluster, Error, Layout, Reason};
 use serde_json::json;
 
 use crate::Failure;
+use crate::failure::outage::Needs;
 use crate::options::Options;
-use crate::outage::Needs;
 use crate::output::{Format, print_json, print_line};
 
 pub(super) async fn remove(name: &str, cancel: bool, options: &Options) -> Result<(), Failure> {

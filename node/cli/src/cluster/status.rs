@@ -5,12 +5,12 @@ use serde_json::{Value, json};
 
 use super::quorum::Quorum;
 use crate::Failure;
-use crate::frame::Frame;
+use crate::monitor::watch::Watch;
 use crate::options::Options;
 use crate::output::Format;
-use crate::table::{Cell, table, verdict};
+use crate::output::frame::Frame;
+use crate::output::table::{Cell, table, verdict};
 use crate::units::{human_size, ms};
-use crate::watch::Watch;
 
 /// Exit code when a shard has no quorum, for scripts.
 const NO_QUORUM: u8 = 4;

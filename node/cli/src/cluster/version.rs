@@ -5,9 +5,9 @@ use quorate_client::{MemberVersions, Versions};
 use serde_json::{Value, json};
 
 use crate::Failure;
-use crate::frame::Frame;
 use crate::output::Format;
-use crate::table::table;
+use crate::output::frame::Frame;
+use crate::output::table::table;
 
 /// Prints the format versions that each member reads and writes.
 pub(super) fn print(seen: &Versions, format: Format) -> Result<(), Failure> {

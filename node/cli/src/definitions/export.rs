@@ -7,8 +7,8 @@ use quorate_client::{Client, Reason};
 use super::document::Document;
 use super::subscription::Subscription;
 use crate::Failure;
+use crate::failure::outage::Needs;
 use crate::options::Options;
-use crate::outage::Needs;
 use crate::output::{Format, print_bytes_line, print_json, warn};
 
 #[derive(clap::Args)]

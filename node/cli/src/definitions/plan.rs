@@ -15,8 +15,9 @@ use super::document::{Document, Namespace, User};
 use super::queue::Queue;
 use super::subscription::{Limits, Subscription};
 use super::topology::{self, Options};
+use crate::Failure;
+use crate::access::grant;
 use crate::partition::check_namespace;
-use crate::{Failure, grant};
 
 const DEFAULT: &str = "default";
 

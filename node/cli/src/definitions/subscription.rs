@@ -7,8 +7,9 @@ use quorate_terms::limits::burst_default;
 use serde_json::Value;
 
 use super::values::{DeliveryOrder, OnExhausted, OnFull, Span, non_default, section};
+use crate::Failure;
+use crate::output::json;
 use crate::sub::settings::with_defaults;
-use crate::{Failure, json};
 
 section! {
     Subscription {

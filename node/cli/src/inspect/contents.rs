@@ -10,10 +10,11 @@ use quorate_machine::store::Read;
 use quorate_terms::partitions::split;
 use serde_json::{Map, Value};
 
+use crate::Failure;
+use crate::output::json;
 use crate::output::{print_json, warn};
 use crate::partition::with_partition;
 use crate::units::{pluralize, rfc3339};
-use crate::{Failure, json};
 
 /// Give up after this many consecutive unreadable positions, which is far more than one damaged
 /// batch.

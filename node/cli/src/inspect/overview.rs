@@ -10,9 +10,9 @@ use quorate_terms::partitions::{bind, split};
 use serde_json::json;
 
 use crate::Failure;
+use crate::output::table::table;
 use crate::output::{Format, print_json, print_line, print_table};
 use crate::partition::{namespace_text, with_partition};
-use crate::table::table;
 use crate::units::{human_size, rfc3339};
 
 pub(super) fn print(node: &Stopped, output: Format) -> Result<(), Failure> {

@@ -6,7 +6,7 @@ use super::flags::CreateFlags;
 use super::to_json;
 use crate::Failure;
 use crate::choices::{CompressionArg, OrderArg};
-use crate::differs;
+use crate::failure::differs;
 use crate::options::Options;
 use crate::output::{Format, print_json, print_line};
 use crate::partition;

@@ -15,18 +15,18 @@ use serde_json::{Value, json};
 
 use self::options::Extras;
 use super::Failure;
-use super::frame::Frame;
 use super::options::Options;
-use super::outage;
 use super::output::{Format, print_json, print_line};
 use super::partition::{Part, list_text};
-use super::stat::{self, Figures};
 use super::sub::settings;
-use super::table::table;
-use super::terminal::masked;
 use super::units::{human_size, ms, pluralize, rfc3339};
-use super::watch::Watch;
 use crate::choices::{OnFullArg, OrderArg};
+use crate::failure::outage;
+use crate::monitor::stat::{self, Figures};
+use crate::monitor::watch::Watch;
+use crate::output::frame::Frame;
+use crate::output::table::table;
+use crate::output::terminal::masked;
 
 #[derive(clap::Subcommand)]
 pub(super) enum Cmd {

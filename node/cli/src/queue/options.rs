@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 
 use crate::Failure;
 use crate::exchange::{binding_json, bindings_table};
-use crate::frame::Frame;
-use crate::table::table;
+use crate::output::frame::Frame;
+use crate::output::table::table;
 use crate::units::duration;
 
 #[derive(clap::Args)]

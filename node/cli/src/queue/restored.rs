@@ -4,9 +4,9 @@ use quorate_client::{Client, Error, QueueDetails, Reason};
 use tokio::time::timeout;
 
 use crate::Failure;
+use crate::output::terminal::quoted;
 use crate::output::warn;
 use crate::partition::{LOOKUP_MAX, list_text};
-use crate::terminal::quoted;
 
 const CAUSE: &str = "Unless the queue is just being created or deleted, a shard was restored";
 
@@ -76,7 +76,7 @@ async fn forgotten(client: &Client, only: Option<&str>) -> Vec<(String, String)>
             .partition_shards;
         let is_witness = |(number, shard): &(u32, &u32)| {
             **shard != shards[0]
-                && crate::outage::partition_failure(&client.partition(*number)).is_none()
+                && crate::failure::outage::partition_failure(&client.partition(*number)).is_none()
         };
         let (number, _) = (0..).zip(&shards).find(is_witness)?;
         let theirs = client

@@ -15,9 +15,9 @@ use super::amqp::Amqp;
 use super::log::{self, Log};
 use super::secured::Secured;
 use super::serve::{fit_descriptors, not_started};
+use crate::output::terminal::quoted;
 use crate::output::{note, print_line, warn};
 use crate::stop::Stop;
-use crate::terminal::quoted;
 use crate::{Failure, build_info};
 
 /// Distance between the ports of two nodes.

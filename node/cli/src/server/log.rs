@@ -128,7 +128,7 @@ pub(super) fn to_stderr(log: Log) -> Levels {
     let lines = match log.is_json {
         true => lines.json().flatten_event(true).boxed(),
         false => lines
-            .with_ansi(crate::terminal::errors_are_coloured())
+            .with_ansi(crate::output::terminal::errors_are_coloured())
             .boxed(),
     };
     // Below `info`, libraries log what they send, including credentials.

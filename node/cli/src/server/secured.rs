@@ -11,8 +11,9 @@ use quorate_node::config::{self, Config};
 use quorate_node::service::access::credentials::Secret;
 use quorate_tls::Identity;
 
-use crate::terminal::quoted;
-use crate::{Failure, secret, tls};
+use crate::Failure;
+use crate::access::{secret, tls};
+use crate::output::terminal::quoted;
 
 const ADMIN: &str = "admin";
 /// The host names and addresses that node certificates cover.

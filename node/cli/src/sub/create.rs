@@ -5,7 +5,7 @@ use quorate_client::{Reason, Start};
 use super::settings::{SubFlags, to_json, with_defaults};
 use crate::Failure;
 use crate::choices::OrderArg;
-use crate::differs;
+use crate::failure::differs;
 use crate::options::Options;
 use crate::output::{Format, print_json, print_line};
 use crate::units::start;

@@ -11,13 +11,13 @@ use quorate_client::{QueueStat, SubscriptionInfo};
 use serde_json::{Map, Value, json};
 
 use super::Failure;
-use super::frame::Frame;
 use super::options::Options;
 use super::output::{Format, print_json, print_line};
-use super::stat::{self, Figures};
-use super::table::table;
-use super::watch::Watch;
 use crate::choices::OrderArg;
+use crate::monitor::stat::{self, Figures};
+use crate::monitor::watch::Watch;
+use crate::output::frame::Frame;
+use crate::output::table::table;
 
 #[derive(clap::Subcommand)]
 pub(super) enum Cmd {

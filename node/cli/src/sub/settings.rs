@@ -190,7 +190,7 @@ pub(crate) fn to_json(settings: &SubscriptionSettings) -> Value {
             .headers
             .iter()
             .map(|(name, value)| (name.as_str(), &value[..]));
-        object["filter_headers"] = crate::json::headers(headers);
+        object["filter_headers"] = crate::output::json::headers(headers);
     }
     if settings.forward != Forward::default() {
         object["forward"] = forward::to_json(&settings.forward);

@@ -9,8 +9,10 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_simpoint::{Bug, local_clock_ms, planted};
 
-use super::producer_session::remove_producer;
-use super::{garbage, put, unpark};
+use super::consume::unpark;
+use super::produce::producer_session::remove_producer;
+use super::put;
+use super::queues::garbage;
 use crate::error::Done;
 use crate::limits::TICK_ROWS;
 use crate::reply::Reply;
@@ -153,7 +155,7 @@ fn process_deadline<S: Store>(
                 end: 0,
             })
         }),
-        Some(Due::Unused) => super::lifetime::expire(tx, row).map(|()| None),
+        Some(Due::Unused) => super::queues::lifetime::expire(tx, row).map(|()| None),
         Some(Due::Outbox) => {
             let (id, outbox) = key::of_deadline_outbox(row)?;
             tx.rows.remove(&Key::read(row)?, value)?;
@@ -167,7 +169,9 @@ fn process_deadline<S: Store>(
             limits::refill(tx, row).map(|(sub, tenant)| Some(Part::of_sub(sub, tenant, tenant + 1)))
         }
         Some(Due::Compaction) => crate::log::compact::run(tx, row).map(|()| Some(Part::single(0))),
-        Some(Due::Appender) => super::log_append::expire(tx, row).map(|()| Some(Part::single(0))),
+        Some(Due::Appender) => {
+            super::produce::log_append::expire(tx, row).map(|()| Some(Part::single(0)))
+        }
         Some(Due::Kv) => put::expire(tx, row).map(|()| Some(Part::single(0))),
         Some(Due::Join) => super::joins::time_out(tx, row).map(|()| {
             Some(Part {

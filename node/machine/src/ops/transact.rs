@@ -11,12 +11,14 @@ use std::collections::BTreeMap;
 use quorate_simpoint::{Bug, planted};
 use quorate_terms::routing::EXCHANGES;
 
-use super::append;
 use super::bounds::Bounds;
-use super::messages::Messages;
-use super::producer_session::current_in;
-use super::ranges::Range;
-use super::{cancel, joins, put, require, settle, split};
+use super::consume::ranges::Range;
+use super::consume::{cancel, settle};
+use super::partitioned::split;
+use super::produce::append;
+use super::produce::messages::Messages;
+use super::produce::producer_session::current_in;
+use super::{joins, put, require};
 use crate::command::{
     Join, Outcome, PublishTo, Put, QuotaUse, Report, SettleLease, TakeParked, Transact,
 };
@@ -73,9 +75,14 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
                 continue;
             }
             match publish.queue == EXCHANGES {
-                true => {
-                    super::routed::publish(tx, namespace, command, nth, &mut bounds, &mut done)?
-                }
+                true => super::routing::routed::publish(
+                    tx,
+                    namespace,
+                    command,
+                    nth,
+                    &mut bounds,
+                    &mut done,
+                )?,
                 false => publish_to(tx, command, nth, publish, &mut bounds, &mut done.published)?,
             }
         }
@@ -127,7 +134,7 @@ fn write_key<S: Store>(
     )
 }
 
-/// Applies acknowledgements and extensions first, then the other outcomes, as [`super::settle()`]
+/// Applies acknowledgements and extensions first, then the other outcomes, as [`super::consume::settle()`]
 /// does.
 fn settle_all<S: Store>(
     tx: &mut Tx<'_, S>,

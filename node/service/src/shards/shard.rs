@@ -45,7 +45,8 @@ pub struct Shard {
     pub hub: Arc<Hub>,
     /// Its current leader and term.
     pub leadership: watch::Receiver<Leadership>,
-    pub(crate) interceptor: Option<Arc<dyn Interceptor>>,
+    /// Injects faults into commands, in a test cluster.
+    pub interceptor: Option<Arc<dyn Interceptor>>,
 }
 
 impl Shard {

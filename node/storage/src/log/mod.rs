@@ -1,11 +1,11 @@
-//! The Raft logs of all shards of a node, in one sequence of segment files with a single writer.
+//! The Raft log of one replica, in a sequence of segment files with a single writer.
 //!
 //! ```text
 //! log/owner        the node that owns the log
 //! log/segment-<n>  batches of records: see batch, segment
 //! ```
 //!
-//! Appends from all shards that arrive while a batch is being written share the next batch (group
+//! Appends that arrive while a batch is being written share the next batch (group
 //! commit), which costs one synchronous write. A record is readable when [`ShardLog::append`]
 //! returns, and durable when its `done` callback is called. Only [`ShardLog::save_vote`] and
 //! [`ShardLog::truncate_after`] wait for the disk. Purging frees whole segments, which are reused.

@@ -34,7 +34,7 @@ const FILES: &[&str] = &[
     "node/console/src/screens/settings/fields.ts",
     "node/protocols/http/src/json/settings.rs",
     "node/protocols/http/src/problem.rs",
-    "node/machine/src/ops/lost_definitions.rs",
+    "node/machine/src/ops/partitioned/lost_definitions.rs",
     "node/machine/src/read/differences.rs",
     "node/protocols/grpc/src/settings.rs",
     "node/protocols/grpc/src/status.rs",

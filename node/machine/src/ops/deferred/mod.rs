@@ -61,7 +61,7 @@ pub(crate) fn apply<S: Store>(tx: &mut Tx<'_, S>, op: Op) -> Done {
         Err(Stop::Store(error)) => Err(error.into()),
         Ok(None) | Err(Stop::Refused(_)) => {
             write(tx)?;
-            super::partition_queue::apply(tx, op)
+            super::partitioned::partition_queue::apply(tx, op)
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::error::Stop;
 use crate::joins::{self, Found};
 use crate::lookup;
 use crate::names::KvKey;
-use crate::ops::cancel::cancel;
+use crate::ops::consume::cancel::cancel;
 use crate::ops::put;
 use crate::reply::Refusal;
 use crate::store::Store;

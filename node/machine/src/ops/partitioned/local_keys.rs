@@ -1,0 +1,92 @@
+//! Decides the partition count by which a namespace's local KV keys are placed. Only queues with
+//! that count may use the keys.
+//!
+//! Since version 7, a Kafka topic without native workers determines the count only until another
+//! queue is partitioned. Each function returns how many partitions need the queue's new definition.
+
+use crate::command::PartitionQueue;
+use crate::store::{Read, Store, StoreError};
+use crate::tables::{Key, QueueId, key, row};
+use crate::tx::Tx;
+use crate::versions::JOINS;
+
+const SEARCHED_QUEUES_MAX: usize = 4096;
+
+/// Updates the keys' partition count, if needed. Call before a queue's own count changes from
+/// `before` to the count in the command.
+pub(crate) fn on_partition_count<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    before: u32,
+    command: &PartitionQueue,
+) -> Result<u32, StoreError> {
+    let PartitionQueue {
+        partitions,
+        remaps_keys,
+        is_idempotent,
+        ..
+    } = *command;
+    let is_topic = tx.version >= JOINS && tx.queue(id)?.log.is_some();
+    let claims = !is_topic || !tx.queue(id)?.subs.is_empty();
+    let is_sole_user = is_topic && claims && !has_peer_with_workers(tx, id, before)?;
+    let row = tx.namespace(id.namespace)?;
+    let keys_before = if row.partitioned_queues == 0 {
+        0
+    } else {
+        row.key_partitions
+    };
+    // Repeating the current count with `remaps_keys` lets a queue take over the local keys.
+    let takes_over = remaps_keys && before == partitions && !is_idempotent;
+    // The keys follow a topic's new count only if no other queue uses them, because a Kafka client
+    // cannot confirm that those queues lose access.
+    let follow = remaps_keys
+        && before == keys_before
+        && (!is_topic || is_sole_user || row.partitioned_queues == 1);
+    if keys_before == 0 {
+        row.has_unclaimed_keys = !claims;
+    } else if takes_over || row.has_unclaimed_keys && !is_topic {
+        row.has_unclaimed_keys = false;
+    } else if !follow {
+        return Ok(partitions);
+    }
+    row.key_partitions = partitions;
+    Ok(partitions.max(keys_before))
+}
+
+/// Whether another queue with this partition count may have subscriptions.
+fn has_peer_with_workers<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    count: u32,
+) -> Result<bool, StoreError> {
+    let mut from = key::queue_names(id.namespace);
+    let end = from.end();
+    for _ in 0..SEARCHED_QUEUES_MAX {
+        let Some((place, value)) = tx.rows.first(&from, &end)? else {
+            return Ok(false);
+        };
+        let (queue, partitions) = row::to_queue_name(&value)?;
+        if queue != id.queue
+            && partitions == count
+            && !tx.queue(QueueId { queue, ..id })?.subs.is_empty()
+        {
+            return Ok(true);
+        }
+        from = Key::read(&place)?.next();
+    }
+    Ok(true)
+}
+
+/// Lets a partitioned queue claim the local keys if they are unclaimed. Call after it gains a
+/// subscription for native workers.
+pub(crate) fn on_worker_subscription<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    partitions: u32,
+) -> Result<u32, StoreError> {
+    let row = tx.namespace(id.namespace)?;
+    if !std::mem::take(&mut row.has_unclaimed_keys) {
+        return Ok(partitions);
+    }
+    Ok(partitions.max(std::mem::replace(&mut row.key_partitions, partitions)))
+}

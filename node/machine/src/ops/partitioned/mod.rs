@@ -1,0 +1,10 @@
+//! Moves messages and definitions between partitions.
+
+pub(crate) mod definitions;
+pub(crate) mod local_keys;
+pub(crate) mod lost_definitions;
+pub(crate) mod partition_queue;
+pub(crate) mod passed;
+pub(crate) mod relay;
+pub(crate) mod rotation;
+pub(crate) mod split;

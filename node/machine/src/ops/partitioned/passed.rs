@@ -1,0 +1,85 @@
+//! Keeps markers of how far partition 0 has received each outbox of unplaced messages: those for a
+//! queue that the sending partition lacks. Since version 7.
+//!
+//! Such an outbox is named after its queue and outlives it, so the marker has to outlive the queue
+//! too. Otherwise a new queue of that name would get the untrimmed messages again.
+
+use crate::command::{Cargo, Relay};
+use crate::store::{Read, Store, StoreError};
+use crate::tables::{Key, QueueId, Table, key, row};
+use crate::tx::Tx;
+
+/// How many markers are examined for removal whenever one is added. Examining more than one keeps
+/// their total small.
+const EXAMINED: usize = 4;
+
+/// The next number expected from the command's outbox. The partition has everything below it.
+pub(crate) fn next(rows: &impl Read, namespace: u32, command: &Relay) -> Result<u64, StoreError> {
+    let marker = read_marker(
+        rows,
+        &key::passed(namespace, command.source, &command.queue),
+    )?;
+    Ok(marker.max(read_marker(
+        rows,
+        &key::passed_floor(namespace, command.source),
+    )?))
+}
+
+pub(crate) fn advance<S: Store>(
+    tx: &mut Tx<'_, S>,
+    namespace: u32,
+    command: &Relay,
+    next: u64,
+) -> Result<(), StoreError> {
+    let all = key::passed_floor(namespace, command.source);
+    let place = key::passed(namespace, command.source, &command.queue);
+    let before = read_marker(&tx.rows, &place)?;
+    if next > before {
+        tx.rows.put(&place, row::of_u64(next))?;
+    }
+    let known = read_marker(&tx.rows, &all)?;
+    if command.floor > known {
+        tx.rows.put(&all, row::of_u64(command.floor))?;
+    }
+    // Remove the markers at or below the floor. The floor still rejects their duplicates, which a
+    // deposed leader may yet send.
+    let mut from = place.next();
+    for _ in 0..if before == 0 { EXAMINED } else { 0 } {
+        let Some((found, value)) = tx.rows.first(&from, &all.end())? else {
+            break;
+        };
+        let found = Key::read(&found)?;
+        if row::to_u64(&value)? <= known.max(command.floor) {
+            tx.rows.remove(&found, &value)?;
+        }
+        from = found.next();
+    }
+    Ok(())
+}
+
+/// Moves the markers that version 6 stored with a queue to rows that outlive it. Call before
+/// deleting the queue.
+pub(crate) fn migrate_markers<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    name: &str,
+) -> Result<(), StoreError> {
+    let all = key::of_queue(Table::Relayed, queue);
+    let mut from = all.clone();
+    while let Some((found, value)) = tx.rows.first(&from, &all.end())? {
+        from = Key::read(&found)?.next();
+        let Some(with_source) = found.strip_suffix(&[Cargo::Unplaced as u8]) else {
+            continue;
+        };
+        let place = key::passed(queue.namespace, key::Fields::of(with_source).u32()?, name);
+        let row::Relayed { next, .. } = row::decode(&found, value)?;
+        if next > read_marker(&tx.rows, &place)? {
+            tx.rows.put(&place, row::of_u64(next))?;
+        }
+    }
+    Ok(())
+}
+
+fn read_marker(rows: &impl Read, key: &Key) -> Result<u64, StoreError> {
+    rows.get(key)?.as_deref().map_or(Ok(0), row::to_u64)
+}

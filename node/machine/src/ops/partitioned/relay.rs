@@ -1,0 +1,320 @@
+//! Receives the parcels that another partition relays: each message once, and in order.
+//!
+//! The partition remembers the next number of each outbox. It stops at the first message that it
+//! cannot store; that message stays in the source's outbox.
+
+use prost::Message as _;
+use quorate_simpoint::{Bug, planted};
+
+use super::{lost_definitions, passed};
+use crate::command::{Cargo, Definition, Join, Parcel, PublishTo, Relay, Transact};
+use crate::error::{Done, Stop};
+use crate::exchanges::options::Adapter;
+use crate::joins::Joining;
+use crate::message::PRIORITISED;
+use crate::ops::joins;
+use crate::ops::produce::append;
+use crate::ops::produce::messages::Messages;
+use crate::ops::routing::copies::Copies;
+use crate::reply::{Refusal, Reply, Span};
+use crate::store::Store;
+use crate::tables::row::{self, Relayed, Via};
+use crate::tables::{QueueId, key};
+use crate::transit::{self, Placing};
+use crate::tx::Tx;
+use crate::versions::JOINS;
+use crate::{lookup, outbox};
+
+pub(crate) fn relay<S: Store>(tx: &mut Tx<'_, S>, command: &Relay) -> Done {
+    let is_by_name = tx.version >= JOINS
+        && command.cargo() == Cargo::Unplaced
+        && !planted(Bug::MarkerDiesWithQueue);
+    let queue = match command.queue.as_str() {
+        "" => QueueId::shared(lookup::namespace(&tx.rows, &command.namespace)?),
+        name => match lookup::queue(&tx.rows, &command.namespace, name) {
+            Err(Stop::Refused(_)) if planted(Bug::RelayOvertakesDefinition) => {
+                let next = command.parcels.last().map_or(0, Parcel::end);
+                return Ok(Reply::Relayed {
+                    next,
+                    blocked: None,
+                    onward: None,
+                });
+            }
+            // Only a missing queue may skip parcels. A missing namespace may just mean that a node
+            // with an old catalogue sent them to the wrong shard.
+            Err(Stop::Refused(refusal @ Refusal::UnknownQueue(_))) => {
+                let mut taken = 0;
+                if is_by_name {
+                    taken = passed::next(
+                        &tx.rows,
+                        lookup::namespace(&tx.rows, &command.namespace)?,
+                        command,
+                    )?;
+                }
+                return without_queue(command, taken, refusal);
+            }
+            found => found?,
+        },
+    };
+    if command.cargo() == Cargo::Placed {
+        check_definition(tx, command, queue)?;
+    }
+    let place = key::relayed(queue, command.source, command.cargo());
+    let mut before: Relayed = row::get(&tx.rows, &place)?.unwrap_or_default();
+    if is_by_name {
+        before.next = before
+            .next
+            .max(passed::next(&tx.rows, queue.namespace, command)?);
+    }
+    tx.placing = if command.cargo().is_passed_on() {
+        Placing::Passing
+    } else {
+        Placing::Arrived
+    };
+    let (next, blocked) = take_parcels(tx, command, queue, before.next)?;
+    if is_by_name {
+        passed::advance(tx, queue.namespace, command, next)?;
+        return Ok(Reply::Relayed {
+            next,
+            blocked,
+            onward: None,
+        });
+    }
+    let is_repeat = command
+        .parcels
+        .first()
+        .is_some_and(|first| first.number < before.next);
+    // Do not make a definition wait for the answer that it caused: the answer leads to another
+    // definition, which would be stuck behind this relay.
+    let sent = tx
+        .sent
+        .span
+        .filter(|_| command.cargo() != Cargo::Definitions && !transit::is_passing(tx));
+    let onward = Span::join(before.onward.filter(|_| is_repeat), sent);
+    if next > before.next {
+        tx.put_message(&place, &Relayed { next, onward })?;
+    }
+    Ok(Reply::Relayed {
+        next,
+        blocked,
+        onward,
+    })
+}
+
+/// Refuses parcels that were placed for another queue of this name, or by a definition that has not
+/// arrived yet.
+fn check_definition<S: Store>(
+    tx: &mut Tx<'_, S>,
+    command: &Relay,
+    queue: QueueId,
+) -> Result<(), Stop> {
+    // The queue was deleted and created again, and one of the two partitions does not know yet.
+    let origin = tx.queue(queue)?.origin();
+    if command
+        .parcels
+        .iter()
+        .any(|parcel| Some(parcel.origin) != origin)
+    {
+        return Err(Refusal::UnknownQueue(command.queue.clone()).into());
+    }
+    // Partition 0 is exempt: it lags behind another partition only after a data loss, and would
+    // never catch up.
+    let own = tx
+        .queue(queue)?
+        .partitioning
+        .as_ref()
+        .filter(|row| row.own > 0);
+    if own.is_some_and(|row| {
+        command
+            .parcels
+            .iter()
+            .any(|parcel| parcel.defined > row.defined)
+    }) {
+        let problem = "an earlier change of it has not reached this partition yet".into();
+        return Err(Refusal::Invalid {
+            field: "queue",
+            problem,
+        }
+        .into());
+    }
+    Ok(())
+}
+
+/// Stores the messages from the number `expected` on, until one is refused or the entry is full.
+/// Returns the next number, and the refusal.
+fn take_parcels<S: Store>(
+    tx: &mut Tx<'_, S>,
+    command: &Relay,
+    queue: QueueId,
+    expected: u64,
+) -> Result<(u64, Option<Box<Refusal>>), Stop> {
+    let mut next = if planted(Bug::RelayRepeatStored) {
+        0
+    } else {
+        expected
+    };
+    let mut blocked = None;
+    for parcel in &command.parcels {
+        tx.sent.via = transit::is_passing(tx).then_some(Via {
+            source: command.source,
+            number: parcel.number,
+        });
+        tx.sent.is_behind = parcel.is_behind && command.cargo() == Cargo::Joins;
+        let taken =
+            Joining::of(parcel).during(tx, |tx| take_parcel(tx, command, queue, parcel, &mut next));
+        tx.sent.via = None;
+        tx.sent.is_behind = false;
+        match taken {
+            Ok(()) if next >= parcel.end() && (next <= expected || !tx.is_full()) => continue,
+            Ok(()) => {}
+            Err(Stop::Refused(refusal)) => blocked = Some(Box::new(refusal)),
+            Err(failed) => return Err(failed),
+        }
+        break;
+    }
+    Ok((next, blocked))
+}
+
+/// Answers a relay to a missing queue. Skips the parcels that the queue took before it was deleted,
+/// and the copies that an exchange routed to it, since the deletion would have removed those too.
+/// The other parcels wait until the queue exists.
+fn without_queue(command: &Relay, taken: u64, refusal: Refusal) -> Done {
+    let is_gone = |parcel: &&Parcel| parcel.is_routed || parcel.end() <= taken;
+    let Some(last) = command.parcels.iter().take_while(is_gone).last() else {
+        return Err(refusal.into());
+    };
+    let blocked = command
+        .parcels
+        .iter()
+        .any(|parcel| !is_gone(&parcel))
+        .then(|| Box::new(refusal));
+    Ok(Reply::Relayed {
+        next: last.end().max(taken),
+        blocked,
+        onward: None,
+    })
+}
+
+/// Stores the messages of a parcel from the number `next` on, and advances `next`.
+fn take_parcel<S: Store>(
+    tx: &mut Tx<'_, S>,
+    command: &Relay,
+    queue: QueueId,
+    parcel: &Parcel,
+    next: &mut u64,
+) -> Result<(), Stop> {
+    let count = parcel.lengths.len();
+    let mut at = next.saturating_sub(parcel.number) as usize;
+    if at >= count {
+        return Ok(());
+    }
+    let size = |lengths: &[u32]| lengths.iter().map(|length| *length as usize).sum::<usize>();
+    let mut offset = size(&parcel.lengths[..at]);
+    let mut step = count - at;
+    while at < count {
+        let lengths = &parcel.lengths[at..at + step];
+        let bytes = parcel.messages.slice(offset..offset + size(lengths));
+        let some = Messages::new(lengths, &bytes, parcel.attributes, 0);
+        match store(
+            tx,
+            command,
+            queue,
+            Messages {
+                forwarded: parcel.is_forwarded,
+                is_copy: true,
+                ..some
+            },
+            parcel,
+        ) {
+            // The queue may still accept the messages one at a time.
+            Err(Stop::Refused(_)) if step > 1 => step = 1,
+            stored => {
+                stored?;
+                at += step;
+                offset += bytes.len();
+                *next = parcel.number + at as u64;
+                if tx.is_full() {
+                    break;
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+fn store<S: Store>(
+    tx: &mut Tx<'_, S>,
+    command: &Relay,
+    queue: QueueId,
+    mut messages: Messages<'_>,
+    parcel: &Parcel,
+) -> Result<(), Stop> {
+    let invalid = |e: prost::DecodeError| Refusal::Invalid {
+        field: "parcels",
+        problem: e.to_string().into(),
+    };
+    if command.cargo() == Cargo::Joins {
+        let join = Join::decode(messages.bytes.clone()).map_err(invalid)?;
+        return joins::take_relayed(tx, queue.namespace, &command.namespace, &join);
+    }
+    if command.cargo() == Cargo::Definitions {
+        let definition = Definition::decode(messages.bytes.clone()).map_err(invalid)?;
+        return tx.atomically(|tx| {
+            lost_definitions::receive(
+                tx,
+                queue.namespace,
+                &command.namespace,
+                parcel.number,
+                definition,
+            )
+        });
+    }
+    if queue == QueueId::shared(queue.namespace) {
+        let Messages {
+            lengths,
+            bytes,
+            attributes,
+            ..
+        } = messages;
+        let queue = command.queue.clone();
+        let lengths = lengths.to_vec();
+        let publish = vec![PublishTo {
+            queue,
+            lengths,
+            messages: bytes.clone(),
+            attributes,
+        }];
+        let namespace = command.namespace.clone();
+        return crate::ops::transact(
+            tx,
+            &Transact {
+                namespace,
+                publish,
+                ..Transact::default()
+            },
+        )
+        .map(drop);
+    }
+    let is_passed_on = transit::is_passing(tx) && tx.queue(queue)?.partitioning.is_some();
+    if !messages.forwarded && !is_passed_on {
+        outbox::check_pressure(tx.queue(queue)?)?;
+    }
+    if parcel.is_routed {
+        if parcel.origin != queue.queue {
+            return Ok(());
+        }
+        let adapter = Adapter::of(tx, queue)?;
+        let all = Vec::from_iter(0..messages.lengths.len() as u32);
+        return Copies::of_batch(queue.namespace, messages)
+            .append(tx, queue, &adapter, &all)
+            .map(drop);
+    }
+    // The source has checked priorities if it could. A queue without priorities still accepts the
+    // messages.
+    if !tx.queue(queue)?.settings.priorities {
+        messages.attributes &= !PRIORITISED;
+    }
+    messages.check_attributes(tx, queue)?;
+    append::plan(tx, queue, messages)?.execute(tx)?;
+    Ok(())
+}

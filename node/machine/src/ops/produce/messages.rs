@@ -1,0 +1,210 @@
+//! A batch of messages on its way into a queue.
+
+use std::borrow::Cow;
+use std::ops::Range;
+
+use bytes::{Bytes, BytesMut};
+use prost::Message as _;
+
+use crate::command::Parcel;
+use crate::compression::{self, Head};
+use crate::error::Stop;
+use crate::limits::LONG_ROW_BYTES;
+use crate::message::{Message, PRIORITISED, RecordFields, attributes};
+use crate::reply::Refusal;
+use crate::store::{Store, StoreError};
+use crate::tables::QueueId;
+use crate::tables::row::Link;
+use crate::tx::Tx;
+
+/// A batch for a queue: the encoded lengths, the concatenated bytes, and the union of the messages'
+/// attributes.
+#[derive(Clone, Copy)]
+pub(crate) struct Messages<'a> {
+    pub(crate) lengths: &'a [u32],
+    /// The encoded messages, which may be [compressed](compression).
+    pub(crate) bytes: &'a Bytes,
+    pub(crate) attributes: u32,
+    /// The producer session; 0: none.
+    pub(crate) producer: u64,
+    /// Whether the messages are forwarded copies or dead letters.
+    pub(crate) forwarded: bool,
+    /// Whether the messages were accepted earlier, so that backpressure does not apply to them.
+    pub(crate) is_copy: bool,
+    /// Set if the batch is a single message whose shared body is missing from `lengths` and
+    /// `bytes`.
+    pub(crate) link: Option<Link>,
+}
+
+impl<'a> Messages<'a> {
+    /// A batch as a client publishes it.
+    pub(crate) fn new(
+        lengths: &'a [u32],
+        bytes: &'a Bytes,
+        attributes: u32,
+        producer: u64,
+    ) -> Self {
+        Self {
+            lengths,
+            bytes,
+            attributes,
+            producer,
+            forwarded: false,
+            is_copy: false,
+            link: None,
+        }
+    }
+
+    /// The messages of `part`, with this batch's other fields.
+    pub(crate) fn with_parcel<'p>(self, part: &'p Parcel) -> Messages<'p>
+    where
+        'a: 'p,
+    {
+        Messages {
+            lengths: &part.lengths,
+            bytes: &part.messages,
+            attributes: part.attributes,
+            ..self
+        }
+    }
+
+    pub(crate) fn omitted(&self) -> u32 {
+        self.link.map_or(0, Link::omitted)
+    }
+
+    pub(crate) fn is_compressed(&self) -> bool {
+        compression::is_compressed(self.bytes)
+    }
+
+    /// The batch's uncompressed size, without a shared body. Limits and quotas count this.
+    pub(crate) fn size(&self) -> u64 {
+        compression::plain_bytes(self.bytes) as u64
+    }
+
+    /// The uncompressed bytes, for a batch that has to be split.
+    pub(crate) fn plain<S: Store>(&self, tx: &Tx<'_, S>) -> Result<Bytes, StoreError> {
+        if self.is_compressed() {
+            tx.rows.work(self.size() / LONG_ROW_BYTES as u64);
+        }
+        compression::decompress(self.bytes)
+    }
+
+    /// The bytes of consecutive messages. They stay compressed if they fill whole blocks.
+    pub(crate) fn slice(&self, some: Range<usize>) -> Result<Bytes, StoreError> {
+        compression::slice(self.lengths, self.bytes, some)
+    }
+
+    /// The messages' lengths, including a shared body.
+    pub(crate) fn whole_lengths(&self) -> Cow<'a, [u32]> {
+        match self.link {
+            Some(link) => self
+                .lengths
+                .iter()
+                .map(|length| length + link.omitted())
+                .collect(),
+            None => self.lengths.into(),
+        }
+    }
+
+    pub(crate) fn body_sizes(&self) -> Vec<u32> {
+        let size = |Head { fields, body_bytes }| {
+            let known = self.link.map(|link| link.bytes).or(body_bytes);
+            known.unwrap_or_else(|| Message::decode(fields).unwrap_or_default().body.len() as u32)
+        };
+        self.encoded_heads().map(size).collect()
+    }
+
+    /// Refuses messages that have a priority if the queue has not enabled priorities, and messages
+    /// without a key if the queue requires keys.
+    pub(crate) fn check_attributes<S: Store>(
+        &self,
+        tx: &mut Tx<'_, S>,
+        queue: QueueId,
+    ) -> Result<(), Stop> {
+        if self.attributes & PRIORITISED != 0 && !tx.queue(queue)?.settings.priorities {
+            let problem = "priorities are not enabled in the queue's settings";
+            return Err(Refusal::Invalid {
+                field: "priority",
+                problem: problem.into(),
+            }
+            .into());
+        }
+        let row = tx.queue(queue)?;
+        // A compacted log accepts a copy without a key. It is never compacted, but refusing it
+        // would block its outbox.
+        let is_compacted = !self.is_copy && row.log.is_some_and(|log| log.compaction.is_some());
+        let keys_only = row.settings.retain.latest_per_key || is_compacted;
+        if keys_only && self.heads().any(|message| message.key.is_empty()) {
+            let problem = "required, because the queue retains the latest message per key";
+            return Err(Refusal::Invalid {
+                field: "key",
+                problem: problem.into(),
+            }
+            .into());
+        }
+        Ok(())
+    }
+
+    /// Returns the lengths, bytes and attributes of the messages at these ascending indexes. They
+    /// are copied, because a chunk must be contiguous. `plain` and `offsets` come from the methods
+    /// of those names.
+    pub(crate) fn select(
+        &self,
+        plain: &Bytes,
+        numbers: &[usize],
+        offsets: &[usize],
+    ) -> (Vec<u32>, Bytes, u32) {
+        let mut lengths = Vec::new();
+        let mut bytes = BytesMut::new();
+        let mut found = 0;
+        for at in numbers.iter().copied() {
+            let end = offsets[at] + self.lengths[at] as usize;
+            let one = plain.slice(offsets[at]..end);
+            lengths.push(self.lengths[at]);
+            bytes.extend_from_slice(&one);
+            found |= attributes(&Message::decode(one).unwrap_or_default());
+        }
+        (lengths, bytes.freeze(), found)
+    }
+
+    /// Where each message begins.
+    pub(crate) fn offsets(&self) -> Vec<usize> {
+        let next = |at: &mut usize, length: &u32| {
+            let begin = *at;
+            *at += *length as usize;
+            Some(begin)
+        };
+        self.lengths.iter().scan(0, next).collect()
+    }
+
+    /// Decodes each message, without its body and content type if the batch is compressed. An
+    /// undecodable message, which admission rules out, comes out empty.
+    pub(crate) fn heads(&self) -> impl Iterator<Item = Message> {
+        self.encoded_heads()
+            .map(|head| Message::decode(head.fields).unwrap_or_default())
+    }
+
+    /// Whether every message is a Kafka record with a null value.
+    pub(crate) fn are_tombstones(&self) -> bool {
+        self.encoded_heads()
+            .all(|head| RecordFields::of(head.fields).has_null_body)
+    }
+
+    fn encoded_heads(&self) -> impl Iterator<Item = Head> {
+        let lengths = if self.is_compressed() {
+            &[]
+        } else {
+            self.lengths
+        };
+        let mut at = 0;
+        let plain = lengths.iter().map(move |length| {
+            let from = at;
+            at += *length as usize;
+            Head {
+                fields: self.bytes.slice(from..at),
+                body_bytes: None,
+            }
+        });
+        compression::heads(self.bytes).chain(plain)
+    }
+}

@@ -1,0 +1,66 @@
+//! Updates a queue's settings.
+
+use bytes::Bytes;
+
+use super::garbage;
+use crate::command::{Order, UpdateQueue};
+use crate::error::Done;
+use crate::reply::{Refusal, Reply};
+use crate::store::Store;
+use crate::subs::sweep;
+use crate::tables::{SubId, key};
+use crate::tx::Tx;
+use crate::{lookup, routes, settings};
+
+pub(crate) fn update_queue<S: Store>(tx: &mut Tx<'_, S>, command: &UpdateQueue) -> Done {
+    let id = lookup::queue(&tx.rows, &command.namespace, &command.name)?;
+    let queue = settings::resolve_queue(&command.queue)?;
+    check_revision(command.revision, tx.queue(id)?.revision)?;
+    for at in 0..tx.queue(id)?.subs.len() {
+        let sub = SubId {
+            queue: id,
+            sub: tx.queue(id)?.subs[at],
+        };
+        let order: Order = tx.sub(sub)?.settings.order();
+        settings::check_priorities("priorities", &queue, order)?;
+    }
+    let before = tx.queue(id)?.settings;
+    let queue = queue.for_existing(&before);
+    settings::check_retain(&before.retain, &queue.retain)?;
+    if before.retain != queue.retain && tx.queue(id)?.log.is_some() {
+        let problem = "a Kafka topic's retention follows its configuration; change retention.ms or \
+                       retention.bytes with a Kafka client";
+        return Err(Refusal::Invalid {
+            field: "retain",
+            problem: problem.into(),
+        }
+        .into());
+    }
+    let has_other_routes = routes::set(tx, id, &command.namespace, &command.name, &command.routes)?;
+    if before.retain != queue.retain {
+        // Delete what has already left the retention, so that wider limits do not bring it back.
+        garbage::sweep_unneeded(tx, id)?;
+    }
+    let row = tx.queue(id)?;
+    if before != queue || has_other_routes {
+        row.settings = queue;
+        row.revision += 1;
+    }
+    let revision = row.revision;
+    if row.traced_bytes > queue.trace_bytes {
+        tx.rows.put(&key::garbage_trace(id), Bytes::new())?;
+    }
+    if before.retain != queue.retain {
+        sweep::apply_settings(tx, id)?;
+    }
+    Ok(Reply::Updated { revision })
+}
+
+/// Refuses an update if the settings have changed since they were read. A `given` of 0 skips the
+/// check.
+pub(crate) fn check_revision(given: u64, current: u64) -> Result<(), Refusal> {
+    if given != 0 && given != current {
+        return Err(Refusal::RevisionChanged { given, current });
+    }
+    Ok(())
+}

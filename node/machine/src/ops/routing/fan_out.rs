@@ -1,0 +1,242 @@
+//! Continues a fan-out in later entries, when its queues exceed one entry's work budget.
+//!
+//! The messages are staged once, and an outbox lists the queues that have not got them yet. Dead
+//! letters use their source queue's outbox, and publishes use the namespace's. A queue that cannot
+//! accept its copies gets an outbox of its own, so that it does not hold up the others.
+
+use quorate_simpoint::{Bug, planted};
+
+use super::copies::Copies;
+use super::forward::Sent;
+use crate::error::Stop;
+use crate::exchanges::classes;
+use crate::exchanges::dead_routes::DeadRoutes;
+use crate::exchanges::options::Adapter;
+use crate::names::Name;
+use crate::outbox;
+use crate::reply::Refusal;
+use crate::store::{Read, Store, StoreError};
+use crate::tables::row::{self, Class, Outbox, Target, Unsent};
+use crate::tables::{Blocked, QueueId, key};
+use crate::tx::Tx;
+
+/// The maximum queues in one pending row. Each entry that makes progress on the row rewrites it.
+const TARGETS_PER_ROW: usize = 64;
+
+/// A template that identifies the fan-out outbox for a namespace's publishes.
+pub(crate) fn publish_template(namespace: u32) -> Unsent {
+    Unsent {
+        namespace,
+        staged: u64::MAX,
+        ..Unsent::default()
+    }
+}
+
+/// A template for the fan-out of the message at index `number` in `of`. It has the same source, but
+/// no targets yet.
+pub(crate) fn template_for(of: &Unsent, number: usize) -> Unsent {
+    let Unsent {
+        namespace,
+        queue,
+        sub,
+        on,
+        stopped,
+        ..
+    } = *of;
+    let first_position = of.position(number);
+    let to = of.to.clone();
+    let dead_letter = of.dead_letter.clone();
+    Unsent {
+        namespace,
+        queue,
+        sub,
+        on,
+        first_position,
+        to,
+        dead_letter,
+        stopped,
+        staged: u64::MAX,
+        ..Unsent::default()
+    }
+}
+
+/// How many copies of a namespace's publishes wait for their first attempt, and the number of the
+/// oldest fan-out among them.
+pub(crate) fn backlog(rows: &impl Read, namespace: u32) -> Result<Option<(u64, u64)>, StoreError> {
+    let Some(outbox) = row::get::<Outbox>(rows, &key::outbox(&publish_template(namespace)))? else {
+        return Ok(None);
+    };
+    let all = key::all_pending(outbox.id);
+    let Some((place, value)) = rows.first(&all, &all.end())? else {
+        return Ok(None);
+    };
+    Ok(Some((
+        outbox.messages,
+        row::decode::<Unsent>(&place, value)?.staged,
+    )))
+}
+
+/// Adds `targets` to the outbox, so that later entries store their copies.
+pub(crate) fn defer<S: Store>(
+    tx: &mut Tx<'_, S>,
+    copies: &mut Copies,
+    of: &Unsent,
+    targets: &[Target],
+) -> Result<(), StoreError> {
+    for some in targets.chunks(TARGETS_PER_ROW) {
+        let row = Unsent {
+            staged: copies.stage(tx)?,
+            targets: some.to_vec(),
+            ..of.clone()
+        };
+        outbox::push(tx, row, Blocked::Unspecified)?;
+    }
+    Ok(())
+}
+
+/// Tries one target of a pending row.
+pub(crate) fn resume<S: Store>(
+    tx: &mut Tx<'_, S>,
+    copies: &mut Copies,
+    of: &Unsent,
+    nth: usize,
+) -> Result<Sent, StoreError> {
+    let target = &of.targets[nth];
+    if of.only.is_empty() {
+        return first_attempt(tx, copies, of, target);
+    }
+    if let Some(class) = waiting_class(tx, copies, of)? {
+        return Ok(Sent::Aside(Blocked::Unspecified, class));
+    }
+    if let Some(copy) = copies.messages().next().filter(|_| of.stopped) {
+        match DeadRoutes::of(tx, of.namespace, copy) {
+            Ok(routes) if routes.working.iter().any(|(queue, _)| *queue == of.only) => {}
+            Ok(routes) if routes.stopped.contains(&of.only) => {
+                // Set this copy aside, because dead letters with other routing keys may reach the
+                // same queue through working bindings.
+                return Ok(match of.class {
+                    None => Sent::Aside(Blocked::NotPermitted, classes::by_keys(copy)),
+                    Some(_) => Sent::Blocked(Blocked::NotPermitted),
+                });
+            }
+            // No binding leads to this queue now. The queues of the working bindings already got
+            // the dead letter.
+            Ok(_) | Err(Stop::Refused(Refusal::UnknownExchange(_))) => {
+                return Ok(Sent::Dropped("its binding was removed"));
+            }
+            Err(Stop::Refused(_)) => return Ok(Sent::Blocked(Blocked::Unroutable)),
+            Err(Stop::Store(error)) => return Err(error),
+        }
+    }
+    // Look up the target by id for a publish, because a recreated queue has no bindings. Dead
+    // letters go by name, so a recreated queue does get them.
+    let id = match of.is_published() {
+        true => tx.find_queue(of.source())?.is_some().then(|| of.source()),
+        false => find(&tx.rows, of.namespace, &of.only)?,
+    };
+    id.map_or(Ok(Sent::Blocked(Blocked::NoQueue)), |id| {
+        store(tx, copies, of, id, &target.numbers)
+    })
+}
+
+/// Gives a queue its copies. Those that it cannot accept move to its own outbox.
+pub(crate) fn first_attempt<S: Store>(
+    tx: &mut Tx<'_, S>,
+    copies: &mut Copies,
+    of: &Unsent,
+    Target {
+        queue: name,
+        numbers,
+    }: &Target,
+) -> Result<Sent, StoreError> {
+    let id = find(&tx.rows, of.namespace, name)?;
+    let queue = match id {
+        _ if !of.is_published() => of.queue,
+        Some(id) => id.queue,
+        // The queue was deleted, which would have removed these copies anyway.
+        None => return Ok(Sent::HandedOn),
+    };
+    let mut own = Unsent {
+        queue,
+        only: name.clone(),
+        ..template_for(of, 0)
+    };
+    let mut rest = &numbers[..];
+    let mut sent = Sent::Blocked(Blocked::NoQueue);
+    if of.stopped || outbox::exists(tx, &own)? || waiting_class(tx, copies, &own)?.is_some() {
+        sent = Sent::Blocked(Blocked::Unspecified);
+    } else if let Some(id) = id {
+        let together = rest.len() > 1 && copies.can_share_chunk(rest);
+        if together && matches!(store(tx, copies, of, id, rest)?, Sent::Stored) {
+            return Ok(Sent::Stored);
+        }
+        while let [next, later @ ..] = rest {
+            sent = store(tx, copies, of, id, &[*next])?;
+            if !matches!(sent, Sent::Stored) {
+                break;
+            }
+            rest = later;
+        }
+    }
+    match sent {
+        Sent::Blocked(why) if planted(Bug::BlockedCopyDropped) => {
+            Ok(Sent::Dropped(why.as_reason()))
+        }
+        Sent::Blocked(why) => {
+            own.staged = copies.stage(tx)?;
+            own.targets = rest
+                .iter()
+                .map(|at| Target {
+                    queue: String::new(),
+                    numbers: vec![*at],
+                })
+                .collect();
+            own.lengths = rest
+                .iter()
+                .filter(|_| !of.is_published())
+                .map(|at| copies.length(*at))
+                .collect();
+            outbox::push(tx, own, why).map(|()| Sent::HandedOn)
+        }
+        done => Ok(done),
+    }
+}
+
+/// The class in which earlier dead letters with the same routing keys wait for a stopped binding.
+fn waiting_class<S: Store>(
+    tx: &mut Tx<'_, S>,
+    copies: &Copies,
+    of: &Unsent,
+) -> Result<Option<Class>, StoreError> {
+    match copies
+        .messages()
+        .next()
+        .filter(|_| of.class.is_none() && !of.is_published())
+    {
+        Some(copy) => classes::waiting(tx, of, copy),
+        None => Ok(None),
+    }
+}
+
+fn store<S: Store>(
+    tx: &mut Tx<'_, S>,
+    copies: &mut Copies,
+    of: &Unsent,
+    id: QueueId,
+    numbers: &[u32],
+) -> Result<Sent, StoreError> {
+    // Blocking here passes the queue's backpressure on to the publishers of the exchange.
+    if of.is_published() && outbox::is_full(tx.queue(id)?) {
+        return Ok(Sent::Blocked(Blocked::Full));
+    }
+    let adapter = Adapter::of(tx, id)?;
+    match copies.append(tx, id, &adapter, numbers) {
+        Ok(_) => Ok(Sent::Stored),
+        Err(Stop::Refused(refusal)) => Ok(Sent::refused(&refusal)),
+        Err(Stop::Store(error)) => Err(error),
+    }
+}
+
+fn find(rows: &impl Read, namespace: u32, name: &str) -> Result<Option<QueueId>, StoreError> {
+    crate::lookup::find_queue(rows, namespace, Name::stored(name)?)
+}

@@ -1,0 +1,360 @@
+//! Publishes the copies of forward rules and dead-letter exchanges after an entry's commands, in
+//! order and within its work budget. A copy that cannot be stored now moves to an
+//! [outbox](crate::outbox). Events beyond the budget stay in the state, and later entries handle
+//! them before anything newer.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use prost::Message as _;
+use quorate_simpoint::{Bug, planted};
+
+use super::copies::Copies;
+use super::{dead_letter, fan_out, forward_rule, retry_copies};
+use crate::compression::{self, Body};
+use crate::limits::{FORWARD_ROWS_MIN, FORWARDS_WAITING_MAX};
+use crate::message::Message;
+use crate::owner::Owners;
+use crate::reply::Refusal;
+use crate::store::{Read, Store, StoreError};
+use crate::subs::runs::{Run, State};
+use crate::subs::trace;
+use crate::tables::row::{self, Class, Owner, Unsent};
+use crate::tables::{Blocked, EventKind, Key, QueueId, SubId, key};
+use crate::tx::Tx;
+use crate::versions::OUTBOXES;
+use crate::work::{Kind, Step};
+use crate::{outbox, shared};
+
+/// The result of one attempt to copy a message.
+pub(crate) enum Sent {
+    Stored,
+    /// The copies were handed to the outboxes of their queues.
+    HandedOn,
+    /// The copy is blocked for now, and may succeed later.
+    Blocked(Blocked),
+    /// The copy must wait in the outbox of its class, which an earlier copy may have created.
+    Aside(Blocked, Class),
+    /// The copy is dropped for this reason.
+    Dropped(&'static str),
+}
+
+/// Retries the due outboxes, then handles the events of this entry and of earlier ones. Always
+/// handles at least one message.
+pub(crate) fn forward<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
+    let mut copier = Copier::default();
+    collect_events(tx, &mut copier.fresh);
+    if copier.fresh.is_empty() && tx.due_outboxes.is_empty() && !tx.has_unsent()? {
+        return Ok(());
+    }
+    tx.some_unsent = Some(true); // keeps the originals' bodies from being deleted
+    retry_copies::retry(tx, &mut copier)?;
+    let until = tx.until_at_least(FORWARD_ROWS_MIN);
+    let begun = tx.steps.len();
+    let mut copies = 0;
+    let mut postponed = 0;
+    tx.steps.push(Step {
+        time_ms: tx.now_ms,
+        kind: Kind::Forwarded,
+        queue: 0,
+        sub: 0,
+        first: 0,
+        end: 0,
+    });
+    while copies == 0 || tx.rows.touched() < until {
+        let stored = oldest_event(&tx.rows)?;
+        let (row, next) = match stored {
+            Some((number, value)) => (
+                Some((number, value.clone())),
+                row::decode(b"unsent", value)?,
+            ),
+            None => match copier.fresh.pop_front() {
+                Some(next) => (None, next),
+                None => break,
+            },
+        };
+        let sent = copier.send_new(tx, &next, copies == 0, until)?;
+        let count = next.lengths.len();
+        copies += sent as u64;
+        if let Some((number, value)) = &row {
+            tx.rows.remove(&key::unsent(*number), value)?;
+        }
+        match row {
+            _ if sent == count => {}
+            // Outboxes take turns, so that a large backlog of one queue does not hold up the
+            // others.
+            _ if tx.version >= OUTBOXES => {
+                postponed = (count - sent) as u64;
+                outbox::push(tx, next.behind(sent), Blocked::Unspecified)?;
+            }
+            // The row is keyed by the number of its first message.
+            Some((number, _)) => {
+                tx.put_message(&key::unsent(number + sent as u64), &next.behind(sent))?
+            }
+            None => copier.fresh.push_front(next.behind(sent)),
+        }
+    }
+    match tx.steps.get_mut(begun) {
+        Some(step) if copies > 0 => (step.first, step.end) = (postponed, copies),
+        _ => tx.steps.truncate(begun), // only leftover bodies were pending
+    }
+    store_remaining(tx, copier.fresh)?;
+    delete_kept_bodies(tx, until)
+}
+
+/// Moves the recorded events to `fresh`, sorted so that their order does not depend on how they
+/// arose.
+fn collect_events<S: Store>(tx: &mut Tx<'_, S>, fresh: &mut VecDeque<Unsent>) {
+    let mut noted = std::mem::take(&mut tx.unsent);
+    noted.sort_by_key(|one| (one.queue, one.sub, one.on, one.first_position));
+    fresh.extend(noted);
+}
+
+/// The oldest stored event, with its number.
+fn oldest_event(rows: &impl Read) -> Result<Option<(u64, Bytes)>, StoreError> {
+    let all = key::all_unsent();
+    let found = rows.first(&all, &all.end())?;
+    found
+        .map(|(key, value)| Ok((key::last_u64(&key)?, value)))
+        .transpose()
+}
+
+/// Stores the unhandled events for later entries, behind those already waiting. Entries before
+/// version 6 drop the copies beyond a limit.
+fn store_remaining<S: Store>(
+    tx: &mut Tx<'_, S>,
+    fresh: VecDeque<Unsent>,
+) -> Result<(), StoreError> {
+    if fresh.is_empty() {
+        return Ok(());
+    }
+    let all = key::all_unsent();
+    let first = oldest_event(&tx.rows)?.map_or(0, |(number, _)| number);
+    let mut next = match tx.rows.last(&all, &all.end())? {
+        Some((key, value)) => {
+            let last: Unsent = row::decode(&key, value)?;
+            key::last_u64(&key)? + last.lengths.len() as u64
+        }
+        None => 0,
+    };
+    for one in fresh {
+        let count = one.lengths.len() as u64;
+        if tx.version < OUTBOXES && next - first + count > FORWARDS_WAITING_MAX {
+            let run = Run::fresh(one.first_position, count, State::Ready);
+            record_result(tx, &one, &run, Err("too many wait to be forwarded"))?;
+            continue;
+        }
+        tx.put_message(&key::unsent(next), &one)?;
+        next += count;
+    }
+    Ok(())
+}
+
+/// Deletes the bodies that were kept for waiting messages, once none is waiting.
+fn delete_kept_bodies<S: Store>(tx: &mut Tx<'_, S>, until: u64) -> Result<(), StoreError> {
+    if oldest_event(&tx.rows)?.is_some() {
+        return Ok(());
+    }
+    tx.some_unsent = Some(false);
+    let all = key::all_garbage_bodies();
+    let mut begun = false;
+    while !begun || tx.rows.touched() < until {
+        let Some((garbage, value)) = tx.rows.first(&all, &all.end())? else {
+            break;
+        };
+        let mut fields = key::Fields::of(&garbage);
+        let first_position = fields.u64()?;
+        shared::release_body(tx, fields.queue()?, first_position)?;
+        tx.rows.remove(&Key::read(&garbage)?, &value)?;
+        begun = true;
+    }
+    Ok(())
+}
+
+/// Makes the copies of one entry.
+#[derive(Default)]
+pub(crate) struct Copier {
+    /// Events of this entry that are not handled yet. A copy can cause more.
+    fresh: VecDeque<Unsent>,
+    /// The body that was read last: consecutive messages mostly share one.
+    body: Option<(QueueId, u64, Body)>,
+    /// The staged messages that were read last.
+    staged: Copies,
+}
+
+impl Copier {
+    /// Copies the first messages of a new event, within the budget. Returns how many it handled.
+    fn send_new<S: Store>(
+        &mut self,
+        tx: &mut Tx<'_, S>,
+        of: &Unsent,
+        is_first: bool,
+        until: u64,
+    ) -> Result<usize, StoreError> {
+        let mut sent = 0;
+        let count = of.lengths.len();
+        if tx.version >= OUTBOXES && outbox::exists(tx, of)? {
+            return outbox::push(tx, of.clone(), Blocked::Unspecified).map(|()| count);
+        }
+        while sent < count && (is_first && sent == 0 || tx.rows.touched() < until) {
+            match self.send(tx, of, sent, None, false)? {
+                // Add the copy to the outbox. The next entry moves it to the outbox of its class.
+                Sent::Aside(..) if !planted(Bug::BlockedCopyDropped) => {
+                    return outbox::push(tx, of.clone().behind(sent), Blocked::Unspecified)
+                        .map(|()| count);
+                }
+                Sent::Blocked(why)
+                    if tx.version >= OUTBOXES && !planted(Bug::BlockedCopyDropped) =>
+                {
+                    return outbox::push(tx, of.clone().behind(sent), why).map(|()| count);
+                }
+                done => done.record_result(tx, of, sent)?,
+            }
+            sent += 1;
+        }
+        Ok(sent)
+    }
+
+    /// Tries to copy one message. If the rule's recorded owner lacks permission, the permissions of
+    /// `successor` are tried. `has_waited` is set if the message has been pending for lack of a
+    /// route.
+    pub(crate) fn send<S: Store>(
+        &mut self,
+        tx: &mut Tx<'_, S>,
+        of: &Unsent,
+        number: usize,
+        successor: Option<&Owner>,
+        has_waited: bool,
+    ) -> Result<Sent, StoreError> {
+        if of.staged != 0 {
+            if self.staged.staged != of.staged {
+                self.staged = Copies::load(&tx.rows, of)?;
+            }
+            let sent = fan_out::resume(tx, &mut self.staged, of, number)?;
+            collect_events(tx, &mut self.fresh);
+            return Ok(sent);
+        }
+        let mut owners = if of.dead_letter.is_some() {
+            Owners::of_topology(tx.version)
+        } else {
+            Owners::default()
+        };
+        let mut permits = |tx: &Tx<'_, S>, to: &str| {
+            let mut may = |owner| owners.may_forward(&tx.rows, owner, &of.from_queue, to);
+            Ok(may(of.owner.as_ref())? || successor.is_some() && may(successor)?)
+        };
+        if of.dead_letter.is_none() && !permits(tx, &of.to)? {
+            return Ok(Sent::Blocked(Blocked::NotPermitted));
+        }
+        let message = self.read(tx, of, number)?;
+        // Let the copy exceed the quota. Otherwise it would wait for compaction to free space,
+        // while compaction waits for the copy.
+        tx.quota_allowance = crate::log::compact::copy_allowance(tx, of.source(), of.chunk)?;
+        let sent = match &of.dead_letter {
+            Some(to) => dead_letter::publish(tx, of, number, to, &message, has_waited, permits)?,
+            None => forward_rule::publish(tx, of, of.first_position + number as u64, message)?,
+        };
+        tx.quota_allowance = 0;
+        collect_events(tx, &mut self.fresh);
+        Ok(sent)
+    }
+
+    fn read<S: Store>(
+        &mut self,
+        tx: &Tx<'_, S>,
+        of: &Unsent,
+        number: usize,
+    ) -> Result<Message, StoreError> {
+        let queue = of.source();
+        let chunk = of.chunk;
+        let body = match self.body.take() {
+            Some((known, first, body)) if (known, first) == (queue, chunk) => body,
+            _ => {
+                let missing = || {
+                    StoreError(format!(
+                        "{queue:?}: missing body at {chunk} for a pending forward"
+                    ))
+                };
+                let mut body = tx.rows.get(&key::body(queue, chunk))?.ok_or_else(missing)?;
+                let size = compression::plain_bytes(&body);
+                // Charge the decompression as if the uncompressed row were read.
+                tx.rows
+                    .work((size.saturating_sub(body.len()) / crate::limits::LONG_ROW_BYTES) as u64);
+                if (size as u64) < of.bytes(1) {
+                    body = shared::join(&tx.rows, queue, chunk, body)?;
+                }
+                Body::new(body)
+            }
+        };
+        let begin = of.offset as usize + of.bytes(number) as usize;
+        let bytes = body.plain(begin..begin + of.lengths[number] as usize)?;
+        self.body = Some((queue, chunk, body));
+        // Admission has already rejected messages that cannot be decoded.
+        Ok(Message::decode(bytes).unwrap_or_default())
+    }
+}
+
+impl Sent {
+    pub(crate) fn refused(refusal: &Refusal) -> Self {
+        Self::Blocked(match refusal {
+            Refusal::UnknownQueue(_) => Blocked::NoQueue,
+            Refusal::Invalid { .. } => Blocked::Unsuitable,
+            _ => Blocked::Full,
+        })
+    }
+
+    /// Records this as the final result of a copy.
+    pub(crate) fn record_result<S: Store>(
+        self,
+        tx: &mut Tx<'_, S>,
+        of: &Unsent,
+        number: usize,
+    ) -> Result<(), StoreError> {
+        let done = match self {
+            Self::Stored => Ok(()),
+            Self::HandedOn => return Ok(()),
+            Self::Blocked(why) => Err(why.as_reason()),
+            Self::Aside(..) => Err(Blocked::Unroutable.as_reason()),
+            Self::Dropped(why) => Err(why),
+        };
+        record_result(
+            tx,
+            of,
+            &Run::fresh(of.position(number), 1, State::Ready),
+            done,
+        )
+    }
+}
+
+/// Counts and traces the result of copying, unless the subscription was deleted or has a new id
+/// after a seek or purge.
+fn record_result<S: Store>(
+    tx: &mut Tx<'_, S>,
+    of: &Unsent,
+    run: &Run,
+    done: Result<(), &'static str>,
+) -> Result<(), StoreError> {
+    let id = SubId {
+        queue: of.source(),
+        sub: of.sub,
+    };
+    let Some(sub) = tx.find_sub(id)? else {
+        return Ok(());
+    };
+    match done {
+        Ok(()) => {
+            sub.counts.forwarded += run.count;
+            trace::record(tx, id, run, EventKind::Forwarded, &of.to)
+        }
+        Err(why) => {
+            sub.counts.not_forwarded += run.count;
+            trace::record(
+                tx,
+                id,
+                run,
+                EventKind::NotForwarded,
+                &format!("{}: {why}", of.to),
+            )
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! Retries the pending copies of the outboxes that a tick found due, in order and within the work
+//! budget.
+
+use bytes::Bytes;
+
+use super::forward::{Copier, Sent};
+use crate::error::Stop;
+use crate::exchanges::options;
+use crate::limits::FORWARD_ROWS_MIN;
+use crate::lookup;
+use crate::outbox;
+use crate::store::{Read, Store, StoreError};
+use crate::tables::row::{self, Class, Forwarding, Outbox, Owner, Unsent};
+use crate::tables::{Blocked, Key, key};
+use crate::tx::Tx;
+use crate::versions::OUTBOXES;
+use crate::work::{Kind, Step};
+
+pub(crate) fn retry<S: Store>(tx: &mut Tx<'_, S>, copier: &mut Copier) -> Result<(), StoreError> {
+    let until = tx.until_at_least(FORWARD_ROWS_MIN);
+    for (nth, place) in std::mem::take(&mut tx.due_outboxes).iter().enumerate() {
+        let mut outbox: Outbox = row::get(&tx.rows, place)?
+            .ok_or_else(|| StoreError("a timer refers to a missing outbox".into()))?;
+        if tx.version < OUTBOXES || nth > 0 && tx.rows.touched() >= until {
+            // Keep the old due time, so that this outbox goes before those that have had their
+            // turn.
+            tx.rows.insert(
+                &key::deadline_outbox(outbox.due_ms, outbox.id, place),
+                Bytes::new(),
+            )?;
+            continue;
+        }
+        let blocked = drain(tx, copier, &mut outbox, until)?;
+        if outbox.messages == 0 {
+            outbox::delete(tx, place)?;
+        } else {
+            outbox::schedule(tx, place, &mut outbox, blocked)?;
+            tx.put_message(place, &outbox)?;
+        }
+    }
+    Ok(())
+}
+
+/// Tries at least one copy, and stops at the first that is blocked. A copy that is blocked because
+/// of its own content is set aside instead.
+fn drain<S: Store>(
+    tx: &mut Tx<'_, S>,
+    copier: &mut Copier,
+    outbox: &mut Outbox,
+    until: u64,
+) -> Result<Blocked, StoreError> {
+    let all = key::all_pending(outbox.id);
+    let step = tx.steps.len();
+    let mut blocked = Blocked::Unspecified;
+    tx.steps.push(Step {
+        time_ms: tx.now_ms,
+        kind: Kind::Retried,
+        queue: 0,
+        sub: 0,
+        first: outbox.id,
+        end: 0,
+    });
+    if outbox.blocked() == Blocked::Unroutable {
+        outbox.waited_below = outbox.next;
+    }
+    let may_continue = |tx: &Tx<'_, S>, blocked| {
+        blocked == Blocked::Unspecified && (tx.steps[step].end == 0 || tx.rows.touched() < until)
+    };
+    while may_continue(tx, blocked)
+        && let Some((place, value)) = tx.rows.first(&all, &all.end())?
+    {
+        let of: Unsent = row::decode(&place, value)?;
+        let mut done = 0;
+        let (is_abandoned, successor) = source_status(tx, &of)?;
+        let has_waited = of.class.is_some() || key::last_u64(&place)? < outbox.waited_below;
+        while done < of.count() && may_continue(tx, blocked) {
+            tx.steps[step].end += 1;
+            match copier.send(tx, &of, done, successor.as_ref(), has_waited)? {
+                sent if is_abandoned => sent.record_result(tx, &of, done)?,
+                Sent::Aside(why, class) => outbox::push(tx, of.set_aside(done, class), why)?,
+                Sent::Blocked(why @ Blocked::Unsuitable) if of.class.is_none() => {
+                    outbox::push(tx, of.set_aside(done, Class::default()), why)?;
+                }
+                Sent::Blocked(why) => blocked = why,
+                sent => sent.record_result(tx, &of, done)?,
+            }
+            done += usize::from(blocked == Blocked::Unspecified);
+        }
+        outbox::remove(tx, outbox, &Key::read(&place)?, of, done)?;
+    }
+    Ok(blocked)
+}
+
+/// Returns whether a purge or deletion of the source has discarded the copies, and the current
+/// owner of their rule. That owner can stand in for a deleted one, whose copies would otherwise
+/// wait forever.
+fn source_status<S: Store>(
+    tx: &mut Tx<'_, S>,
+    of: &Unsent,
+) -> Result<(bool, Option<Owner>), StoreError> {
+    let Some(queue) = tx.find_queue(of.source())? else {
+        return Ok((true, None));
+    };
+    let is_purged = queue.purges != of.purges;
+    if of.staged != 0 {
+        return Ok((is_purged, None));
+    }
+    if of.dead_letter.is_some() {
+        return Ok((
+            is_purged,
+            options::of(tx, of.source())?.and_then(|row| row.owner),
+        ));
+    }
+    let rule: Option<Forwarding> = match lookup::sub(&tx.rows, of.source(), &of.from_subscription) {
+        Ok(sub) => row::get(&tx.rows, &key::forward(sub))?,
+        Err(Stop::Refused(_)) => return Ok((true, None)),
+        Err(Stop::Store(error)) => return Err(error),
+    };
+    // If the rule now has another target, its owner has not authorized copies to the old target.
+    Ok((
+        is_purged,
+        rule.filter(|rule| rule.rules.to(of.on()) == of.to)
+            .and_then(|rule| rule.owner),
+    ))
+}

@@ -1,0 +1,8 @@
+//! Limits, and clients that exceed them.
+
+pub(crate) mod bounds;
+pub(crate) mod hostile;
+pub(crate) mod limits;
+pub(crate) mod malformed;
+pub(crate) mod neighbours;
+pub(crate) mod refusals;
