@@ -134,8 +134,8 @@ fn write_key<S: Store>(
     )
 }
 
-/// Applies acknowledgements and extensions first, then the other outcomes, as [`super::consume::settle()`]
-/// does.
+/// Applies acknowledgements and extensions first, then the other outcomes, as
+/// [`super::consume::settle()`] does.
 fn settle_all<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &Transact,

@@ -1,7 +1,8 @@
 //! Publish streams, one producer session per stream.
 //!
 //! Batches are proposed in the order they are read, and responses are sent in the same order.
-//! [`Admission`](crate::budgets::admission::Admission) limits the bytes in flight across all streams.
+//! [`Admission`](crate::budgets::admission::Admission) limits the bytes in flight across all
+//! streams.
 
 use std::borrow::Cow;
 use std::cell::LazyCell;

@@ -10,6 +10,7 @@ mod joins;
 mod outage;
 mod raising;
 mod requests;
+mod spec;
 mod steps;
 mod transit;
 
