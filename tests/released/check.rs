@@ -7,9 +7,11 @@ use std::path::Path;
 /// Fails if a line of `tests/released/NAME.txt` is missing from `found`. Additions pass, and
 /// `QUORATE_GOLDEN=write` records them. Lines are never removed.
 pub fn assert_kept(name: &str, found: impl IntoIterator<Item = String>) {
-    // Every package that includes this file is two folders below the root.
-    let path =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../tests/released/{name}.txt"));
+    let mut folders = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();
+    let root = folders.find(|folder| folder.join("tests/released").is_dir());
+    let path = root
+        .expect("the repository")
+        .join(format!("tests/released/{name}.txt"));
     let found = BTreeSet::from_iter(found);
     let released = fs::read_to_string(&path).expect("the list is there");
     let gone: Vec<&str> = released
