@@ -228,9 +228,9 @@ impl Cx {
         &self,
         work: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Answer> {
-        match timeout(self.client.timeout() * 4 + Duration::from_secs(10), work).await {
-            Ok(result) => result.map_err(|error| answer(&error)),
-            Err(_) => {
+        match within_running_time(self.client.timeout() * 4 + Duration::from_secs(10), work).await {
+            Some(result) => result.map_err(|error| answer(&error)),
+            None => {
                 self.shared.history.note(format!(
                     "{:?}: a call hung beyond the client's timeout",
                     self.who
@@ -279,9 +279,35 @@ pub(crate) fn answer(error: &Error) -> Answer {
     }
 }
 
+/// A timeout in which a pause of the client counts as at most one second. Work of several calls
+/// cannot begin its next call while it is paused.
+async fn within_running_time<T>(limit: Duration, work: impl Future<Output = T>) -> Option<T> {
+    let mut work = Box::pin(work);
+    for _ in 0..limit.as_secs() {
+        if let Ok(done) = timeout(Duration::from_secs(1), &mut work).await {
+            return Some(done);
+        }
+    }
+    None
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_call_that_exceeds_its_limit_while_running_has_hung() {
+        for (second_call, expected) in [(3, Some(())), (30, None)] {
+            let calls = async {
+                sleep(Duration::from_secs(3)).await;
+                sleep(Duration::from_secs(second_call)).await;
+            };
+            let mut bounded = std::pin::pin!(within_running_time(Duration::from_secs(10), calls));
+            assert!(futures::poll!(&mut bounded).is_pending());
+            sleep(Duration::from_secs(60)).await;
+            assert_eq!(bounded.await, expected);
+        }
+    }
 
     #[test]
     fn ambiguous_client_errors_are_recorded_as_unknown_outcomes() {
