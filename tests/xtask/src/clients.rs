@@ -5,6 +5,7 @@ use std::time::SystemTime;
 
 use crate::run::{cargo, command, root, run};
 use crate::summary::step;
+use crate::unchanged::skip_or_run;
 
 const PYTHON: &str = "client/python";
 const TYPESCRIPT: &str = "client/typescript";
@@ -17,6 +18,8 @@ pub const KUBERNETES: &str = "tests/kubernetes";
 /// The client crate and those that it needs.
 const CRATES: &str =
     "-p quorate-simpoint -p quorate-terms -p quorate-proto -p quorate-tls -p quorate-client";
+/// What none of the suites builds or reads.
+const UNREAD: &[&str] = &["sim/src", "sim/tests", "tests/blackbox", "CHANGELOG.md"];
 
 pub fn lint() -> bool {
     let folders = [
@@ -36,7 +39,7 @@ pub fn lint() -> bool {
 /// Needs [`build`].
 pub fn test() -> bool {
     ![PYTHON, TYPESCRIPT, CONFORMANCE, AMQP, KAFKA, CHAOS]
-        .map(|folder| check(folder, "test"))
+        .map(|folder| skip_or_run(folder, UNREAD, || check(folder, "test")))
         .contains(&false)
 }
 

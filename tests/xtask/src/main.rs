@@ -13,6 +13,7 @@ mod summary;
 mod tidy;
 mod tiers;
 mod tools;
+mod unchanged;
 
 use std::process::ExitCode;
 

@@ -4,6 +4,7 @@ use std::process::Command;
 
 use crate::run::{PRODUCT, SIMULATOR, both, cargo, command, succeeds};
 use crate::summary::{run_tests, step, tests_run};
+use crate::unchanged::skip_or_run;
 use crate::{clients, lint};
 
 /// xtask's own tests are the source rules, which `tidy` runs.
@@ -13,6 +14,23 @@ const SHORT_SIMULATIONS: [&str; 3] = [
     "determinism::short",
     "drills::failover",
     "regressions::torn_batches",
+];
+/// What the simulator neither builds nor reads.
+const NOT_SIMULATED: &[&str] = &[
+    "bench",
+    "client/binding",
+    "client/python",
+    "client/typescript",
+    "helm",
+    "node/cli",
+    "node/console",
+    "node/protocols/http",
+    "tests/amqp",
+    "tests/blackbox",
+    "tests/conformance",
+    "tests/kafka",
+    "tests/released",
+    "CHANGELOG.md",
 ];
 
 pub fn tidy() -> bool {
@@ -76,7 +94,8 @@ pub fn suites() -> bool {
             cargo_tests("test --quiet --locked --package xtask -- --ignored")
         }) & tests("chart", PRODUCT, "--test chart")
             & both(clients::test, || {
-                tests("simulator tests", SIMULATOR, &others)
+                let name = "simulator tests";
+                skip_or_run(name, NOT_SIMULATED, || tests(name, SIMULATOR, &others))
             })
 }
 
