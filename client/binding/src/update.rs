@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_client::{
-    Client, Error, QueueSpec, Reason, Refusal, SubscriptionOptions, SubscriptionSettings,
-    Subscriptions,
+    Client, Compression, Error, QueueSpec, Reason, Refusal, SubscriptionOptions,
+    SubscriptionSettings, Subscriptions,
 };
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
@@ -141,6 +141,31 @@ pub(crate) async fn options_on_create(
         action: "update it instead".into(),
         retry: false,
         details: [("subscription", name)].into_iter().collect(),
+        unmet: None,
+    }))
+}
+
+/// Applies the compression of a create call. Fails if the queue already has a different,
+/// non-default one.
+pub(crate) async fn compression_on_create(
+    client: &Client,
+    name: &str,
+    wanted: Compression,
+) -> Result<(), Error> {
+    if [Compression::default(), wanted].contains(&client.queues().details(name).await?.compression)
+    {
+        return client
+            .queues()
+            .set_compression(name, wanted)
+            .await
+            .map(drop);
+    }
+    Err(Error::Refused(Refusal {
+        reason: Reason::QueueExists,
+        message: format!("queue {name:?} already exists with different settings (compression)"),
+        action: "update it instead".into(),
+        retry: false,
+        details: [("queue", name)].into_iter().collect(),
         unmet: None,
     }))
 }

@@ -129,7 +129,7 @@ impl Queues {
         name: &str,
         new: impl Into<NewQueue>,
     ) -> Result<CreatedQueue, Error> {
-        self.send_create(name, &new.into().into()).await
+        self.create_from(name, &new.into().into()).await
     }
 
     /// Lists all queues with their statistics, sorted by name.

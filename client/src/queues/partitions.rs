@@ -43,7 +43,7 @@ impl Queues {
         settings: QueueSettings,
     ) -> Result<CreatedQueue, Error> {
         let spec = QueueSpec::from(settings).default_subscription(subscription);
-        self.send_create(name, &spec.partitions(partitions).shards(shards))
+        self.create_from(name, &spec.partitions(partitions).shards(shards))
             .await
     }
 

@@ -5,45 +5,16 @@ use quorate_proto::v1;
 use super::{Queues, create_request};
 use crate::answers::CreatedQueue;
 use crate::error::{Error, Reason};
-use crate::settings::{Compression, QueueSpec};
+use crate::settings::QueueSpec;
 
 impl Queues {
     /// Creates a queue with all its settings in one atomic step; [`QueueSpec`] has an example.
-    /// Idempotent, like [`Queues::create`]. An existing queue that differs only in having the
-    /// default compression gets the given one.
+    /// Idempotent, like [`Queues::create`].
     ///
     /// # Errors
     /// Same as [`Queues::create_partitioned`]; [`Error::Protocol`] if the server is too old for a
     /// setting.
     pub async fn create_from(&self, name: &str, spec: &QueueSpec) -> Result<CreatedQueue, Error> {
-        let first = self.send_create(name, spec).await;
-        let (Err(error), Some(compression)) = (&first, spec.compression) else {
-            return first;
-        };
-        let is_separable = match error.reason() {
-            // Older clients set the compression in a second call, which a crash can have cut off.
-            Some(Reason::QueueExists) => {
-                self.definition(name).await?.compression == Compression::default()
-            }
-            // Before format version 6, a cluster refuses even the default.
-            Some(Reason::Invalid) => compression == Compression::default(),
-            _ => false,
-        };
-        if !is_separable {
-            return first;
-        }
-        let mut rest = spec.clone();
-        rest.compression = None;
-        let created = self.send_create(name, &rest).await?;
-        self.set_compression(name, compression).await?;
-        Ok(created)
-    }
-
-    pub(super) async fn send_create(
-        &self,
-        name: &str,
-        spec: &QueueSpec,
-    ) -> Result<CreatedQueue, Error> {
         let request = create_request(&self.calls, name, spec)?;
         let created = match request.partitions {
             0 => self.calls.change(request).await?,

@@ -27,15 +27,16 @@ pub struct QueueSpec {
     /// The time to live of new messages that have none of their own, counted from when they
     /// become due. Default: no expiry.
     pub ttl: Option<Duration>,
-    /// Enables message priorities. Requires unordered subscriptions.
+    /// Whether messages may have priorities. Requires `order` none in every subscription.
     pub priorities: Option<bool>,
     /// The maximum backlog of any one subscription, in messages. Default: no limit.
     pub max_length: Option<u64>,
     /// The maximum backlog of any one subscription, in bytes. Default: no limit.
     pub max_bytes: Option<u64>,
-    /// The overflow policy. Requires `max_length` or `max_bytes`. Default: reject.
+    /// The overflow policy of a queue that has `max_length` or `max_bytes`. Default:
+    /// reject.
     pub on_full: Option<OnFull>,
-    /// The size of the history that is kept for tracing messages, 64 KiB to 1 GiB. Default:
+    /// The size of the history that is kept for `quorate trace`, 64 KiB to 1 GiB. Default:
     /// no tracing.
     pub trace_bytes: Option<u64>,
     /// How new batches of 4 KiB or more are stored and replicated. Limits count

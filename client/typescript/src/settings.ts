@@ -12,15 +12,15 @@ export interface QueueSettings {
    * Default: no expiry.
    */
   ttl?: number;
-  /** Enables message priorities. Requires unordered subscriptions. */
+  /** Whether messages may have priorities. Requires `order` none in every subscription. */
   priorities?: boolean;
   /** The maximum backlog of any one subscription, in messages. Default: no limit. */
   maxLength?: number;
   /** The maximum backlog of any one subscription, in bytes. Default: no limit. */
   maxBytes?: number;
-  /** The overflow policy. Requires `maxLength` or `maxBytes`. Default: reject. */
+  /** The overflow policy of a queue that has `maxLength` or `maxBytes`. Default: reject. */
   onFull?: 'reject' | 'drop_oldest';
-  /** The size of the history that is kept for tracing messages, 64 KiB to 1 GiB. Default: no tracing. */
+  /** The size of the history that is kept for `quorate trace`, 64 KiB to 1 GiB. Default: no tracing. */
   traceBytes?: number;
   /**
    * How new batches of 4 KiB or more are stored and replicated. Limits count uncompressed bytes.

@@ -121,3 +121,19 @@ fn compression_setting_survives_unrelated_queue_updates_and_reimport() {
         ["zstd", "none", "lz4"]
     );
 }
+
+#[test]
+fn create_changes_the_default_compression_of_an_existing_queue_only_if_it_succeeds() {
+    let cluster = Cluster::start(1, &[]);
+    let create = |flags: &str| {
+        let line = format!("queue create q --partitions 2 --shards 1 {flags}");
+        cluster.quorate(&Vec::from_iter(line.split(' ')))
+    };
+    let setting = || cluster.json(&["queue", "show", "q"])["compression"].take();
+    create("--label a=b").ok();
+    create("--label a=c --compression zstd").fails(1, &["different options"]);
+    assert_eq!(setting(), "lz4");
+    create("--label a=b --compression zstd").ok();
+    assert_eq!(setting(), "zstd");
+    create("--ttl 1s --compression none").fails(1, &["QUEUE_EXISTS"]);
+}

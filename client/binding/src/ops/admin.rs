@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_client::{Error, QueueSpec, Reason, Selector, StatDetails, Unparked};
+use quorate_client::{
+    Compression, Error, QueueSpec, Queues, Reason, Selector, StatDetails, Unparked,
+};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -90,9 +92,13 @@ pub(super) async fn run(
                 ));
             }
             let spec = QueueSpec::new().default_subscription(default);
-            let spec = settings.apply_to(spec.partitions(partitions).shards(shards));
+            let mut spec = settings.apply_to(spec.partitions(partitions).shards(shards));
+            let later = defer_compression(&queues, &queue, &mut spec).await;
             let created = queues.create_from(&queue, &spec).await?.created;
             update::options_on_create(&subs, "default", &options, Reason::QueueExists).await?;
+            if let Some(compression) = later {
+                update::compression_on_create(&state.client, &queue, compression).await?;
+            }
             created.into()
         }
         Action::Partitions => queues.partitions(&queue).await?.into(),
@@ -178,4 +184,16 @@ fn stats(
         "last_position": Big(stat.last_position),
         "oldest_age_ms": stat.oldest_age.as_secs_f64() * 1000.0,
     })
+}
+
+/// Takes the compression out of `spec` unless a new queue needs it. An existing queue may still get
+/// it, but only after every other check has passed.
+async fn defer_compression(
+    queues: &Queues,
+    name: &str,
+    spec: &mut QueueSpec,
+) -> Option<Compression> {
+    let is_deferred =
+        spec.compression? == Compression::default() || queues.partitions(name).await.is_ok();
+    spec.compression.take_if(|_| is_deferred)
 }

@@ -168,15 +168,15 @@ class QueueOptions(SubscriptionOptions, total=False):
     """The time to live of new messages that have none of their own, counted from when they become due.
     Default: no expiry."""
     priorities: bool | None
-    """Enables message priorities. Requires unordered subscriptions."""
+    """Whether messages may have priorities. Requires `order` none in every subscription."""
     max_length: int | None
     """The maximum backlog of any one subscription, in messages. Default: no limit."""
     max_bytes: int | None
     """The maximum backlog of any one subscription, in bytes. Default: no limit."""
     on_full: Literal["reject", "drop_oldest"] | None
-    """The overflow policy. Requires `max_length` or `max_bytes`. Default: reject."""
+    """The overflow policy of a queue that has `max_length` or `max_bytes`. Default: reject."""
     trace_bytes: int | None
-    """The size of the history that is kept for tracing messages, 64 KiB to 1 GiB. Default: no tracing."""
+    """The size of the history that is kept for `quorate trace`, 64 KiB to 1 GiB. Default: no tracing."""
     compression: Literal["none", "lz4", "zstd"] | None
     """How new batches of 4 KiB or more are stored and replicated. Limits count uncompressed bytes.
     Default: lz4."""

@@ -1,6 +1,6 @@
 //! `quorate queue create`: creates a queue with its default subscription.
 
-use quorate_client::{Client, Compression, CreatedQueue, QueueInfo, QueueSpec, Reason, Retain};
+use quorate_client::{Compression, CreatedQueue, QueueInfo, QueueSpec, Queues, Reason, Retain};
 
 use super::flags::CreateFlags;
 use super::to_json;
@@ -64,15 +64,15 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         .settings
         .spec()?
         .default_subscription(default_subscription);
-    let new = new.partitions(partitions).shards(args.shards.unwrap_or(0));
+    let mut new = new.partitions(partitions).shards(args.shards.unwrap_or(0));
     let client = args.options.connect().await?;
-    let has_new_compression = changes_compression(&client, &args.name, &new).await?;
+    let queues = client.queues();
+    let later = defer_compression(&queues, &args.name, &mut new).await;
     let is_declared = partitions == 0
         && args
             .queue_options
             .declare(&client, &args.name, &new)
             .await?;
-    let queues = client.queues();
     let create = queues.create_from(&args.name, &new);
     let created = if partitions > 0 {
         partition::warn_on_first_data_shard(&client, create).await
@@ -107,6 +107,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         .limits
         .apply(&client, &args.name, "default")
         .await?;
+    let has_new_compression = apply_compression(&queues, &args.name, later).await?;
     let updated = match (has_new_limits, has_new_compression) {
         (true, true) => Some("limits and compression were"),
         (true, false) => Some("limits were"),
@@ -133,28 +134,36 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     report(&answer, has, updated, args.options.output)
 }
 
-/// Whether the queue exists with the default compression, and is to get another. Fails if it has a
-/// different explicit one.
-async fn changes_compression(
-    client: &Client,
+/// Takes the compression out of `spec` unless a new queue needs it. An existing queue may still get
+/// it, but only after every other check has passed.
+async fn defer_compression(
+    queues: &Queues,
     name: &str,
-    new: &QueueSpec,
+    spec: &mut QueueSpec,
+) -> Option<Compression> {
+    let is_deferred =
+        spec.compression? == Compression::default() || queues.partitions(name).await.is_ok();
+    spec.compression.take_if(|_| is_deferred)
+}
+
+/// Replaces the default compression, but not another explicit one. Returns whether it changed.
+async fn apply_compression(
+    queues: &Queues,
+    name: &str,
+    wanted: Option<Compression>,
 ) -> Result<bool, Failure> {
-    // The create reports any error of this read.
-    if let Some(wanted) = new.compression
-        && let Ok(existing) = client.queues().details(name).await
-        && existing.compression != wanted
-    {
-        if existing.compression == Compression::default() {
-            return Ok(true);
-        }
-        let existing = CompressionArg::name(existing.compression);
+    let Some(wanted) = wanted else {
+        return Ok(false);
+    };
+    let existing = queues.details(name).await?.compression;
+    if ![Compression::default(), wanted].contains(&existing) {
+        let existing = CompressionArg::name(existing);
         return Err(Failure::new(
             format!("queue {name:?} already exists with compression {existing}"),
             "change it with `quorate queue update --compression`",
         ));
     }
-    Ok(false)
+    Ok(queues.set_compression(name, wanted).await?)
 }
 
 fn report(

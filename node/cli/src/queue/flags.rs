@@ -12,19 +12,22 @@ use crate::{Failure, choices, units};
 pub(super) struct CreateFlags {
     // generated: create-flags queue ..on_full
     /// The time to live of new messages that have none of their own, counted from when they
-    /// become due [default: no expiry].
+    /// become due; 0: no expiry [default: no expiry].
     #[arg(long, value_name = "DURATION", value_parser = units::duration)]
     ttl: Option<Duration>,
-    /// Enables message priorities. Requires unordered subscriptions.
+    /// Whether messages may have priorities. Requires `--order` none in every subscription.
     #[arg(long)]
     priorities: bool,
-    /// The maximum backlog of any one subscription, in messages [default: no limit].
+    /// The maximum backlog of any one subscription, in messages; at least 1 [default: no
+    /// limit].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     max_length: Option<u64>,
-    /// The maximum backlog of any one subscription, in bytes [default: no limit].
+    /// The maximum backlog of any one subscription, in bytes; for example 64MiB [default:
+    /// no limit].
     #[arg(long, value_name = "SIZE", value_parser = units::size)]
     max_bytes: Option<u64>,
-    /// The overflow policy. Requires --max-length or --max-bytes [default: reject].
+    /// The overflow policy of a queue that has `--max-length` or `--max-bytes` [default:
+    /// reject].
     #[arg(long, value_enum)]
     on_full: Option<choices::OnFullArg>,
     // end generated
@@ -40,8 +43,8 @@ pub(super) struct CreateFlags {
     #[arg(long, value_name = "PATTERN")]
     route: Vec<String>,
     // generated: create-flags queue trace_bytes..
-    /// The size of the history that is kept for tracing messages, 64 KiB to 1 GiB [default:
-    /// no tracing].
+    /// The size of the history that is kept for `quorate trace`, 64 KiB to 1 GiB; for
+    /// example 64MiB [default: no tracing].
     #[arg(long, value_name = "SIZE", value_parser = units::size)]
     trace: Option<u64>,
     /// How new batches of 4 KiB or more are stored and replicated. Limits count
@@ -75,7 +78,7 @@ pub(super) struct UpdateFlags {
     /// become due; 0: no expiry.
     #[arg(long, value_name = "DURATION", value_parser = units::duration)]
     ttl: Option<Duration>,
-    /// Enables message priorities. Requires unordered subscriptions.
+    /// Whether messages may have priorities. Requires `--order` none in every subscription.
     #[arg(long, value_name = "BOOL")]
     priorities: Option<bool>,
     /// The maximum backlog of any one subscription, in messages; 0: no limit.
@@ -84,7 +87,7 @@ pub(super) struct UpdateFlags {
     /// The maximum backlog of any one subscription, in bytes; 0: no limit.
     #[arg(long, value_name = "SIZE", value_parser = units::size)]
     max_bytes: Option<u64>,
-    /// The overflow policy. Requires --max-length or --max-bytes.
+    /// The overflow policy of a queue that has `--max-length` or `--max-bytes`.
     #[arg(long, value_enum)]
     on_full: Option<choices::OnFullArg>,
     // end generated
@@ -103,7 +106,7 @@ pub(super) struct UpdateFlags {
     #[arg(long, conflicts_with = "route")]
     no_routes: bool,
     // generated: update-flags queue trace_bytes..
-    /// The size of the history that is kept for tracing messages, 64 KiB to 1 GiB; 0: no
+    /// The size of the history that is kept for `quorate trace`, 64 KiB to 1 GiB; 0: no
     /// tracing.
     #[arg(long, value_name = "SIZE", value_parser = units::size)]
     trace: Option<u64>,

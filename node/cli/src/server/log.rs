@@ -83,23 +83,22 @@ fn parse(levels: &str) -> Result<Targets, ParseError> {
 
 /// Gives the node's other crates the levels that are set for `quorate_node` and its former modules.
 fn with_aliases(given: Targets) -> Targets {
-    let mut all = Targets::new();
-    // A later entry replaces an earlier one, and `given` lists the most specific target first.
-    for (target, level) in Vec::from_iter(&given).into_iter().rev() {
-        for (old, new) in MOVED_MODULES {
-            if old.starts_with(target) {
-                all = all.with_target(new, level);
-            } else if let Some(rest) = target.strip_prefix(old) {
+    let mut all = given.clone();
+    for (old, new) in MOVED_MODULES {
+        // `given` lists the most specific target first.
+        let level_of = |path: &str| given.iter().find(|(target, _)| path.starts_with(target));
+        let own = level_of(new).filter(|(target, _)| !old.starts_with(target));
+        let level = own.or_else(|| level_of(old)).map(|(_, level)| level);
+        let level = level.or_else(|| given.default_level());
+        all = all.with_target(new, level.unwrap_or(LevelFilter::OFF));
+        for (target, level) in &given {
+            if let Some(rest) = target.strip_prefix(old).filter(|rest| !rest.is_empty()) {
                 let groups = SERVICE_GROUPS.map(|group| (format!("{new}{group}{rest}"), level));
                 all = all.with_targets(groups);
             }
         }
     }
-    match given.default_level() {
-        Some(level) => all.with_default(level),
-        None => all,
-    }
-    .with_targets(given)
+    all
 }
 
 /// The value of `RUST_LOG`, unless it is unset or empty.
@@ -185,6 +184,17 @@ mod tests {
                 false,
             ),
             ("quorate_net=off,quorate_node=debug", "quorate_net", false),
+            (
+                "debug,quorate_node::service=off",
+                "quorate_service::cluster",
+                true,
+            ),
+            (
+                "quorate_node::service=debug",
+                "quorate_service::shards",
+                false,
+            ),
+            ("quorate=debug,quorate_node=off", "quorate_net", false),
             ("debug,quorate_node=off", "quorate_raft", true),
         ] {
             let levels = parse(setting).expect(setting);

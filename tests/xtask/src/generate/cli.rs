@@ -35,9 +35,17 @@ pub fn render(list: &str, setting: &Setting, tables: &Tables) -> Option<String> 
 
 fn flag(setting: &Setting, tables: &Tables, is_create: bool) -> String {
     let doc = tables.describe(setting, |it| format!("--{}", it.flag()));
-    let doc = doc.trim_end_matches('.').replace('`', "");
+    let doc = doc.trim_end_matches('.');
     let doc = rust_doc(&match (&setting.default, &setting.kind) {
-        (Some(default), _) if is_create => format!("{doc} [default: {default}]."),
+        (Some(default), kind) if is_create => {
+            let hint = match kind {
+                Kind::Duration => &format!("; 0: {default}"),
+                Kind::Count => "; at least 1",
+                Kind::Size => "; for example 64MiB",
+                _ => "",
+            };
+            format!("{doc}{hint} [default: {default}].")
+        }
         (None, _) | (_, Kind::Choice(_) | Kind::Flag) => format!("{doc}."),
         (Some(default), _) => format!("{doc}; 0: {default}."),
     });

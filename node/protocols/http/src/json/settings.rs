@@ -190,7 +190,7 @@ with_delivery! {
         /// become due. Default: no expiry.
         #[serde(skip_serializing_if = "Option::is_none")]
         ttl_ms: Option<u64>,
-        /// Enables message priorities. Requires unordered subscriptions.
+        /// Whether messages may have priorities. Requires `order` none in every subscription.
         #[serde(skip_serializing_if = "Option::is_none")]
         priorities: Option<bool>,
         /// The maximum backlog of any one subscription, in messages. Default: no limit.
@@ -199,7 +199,8 @@ with_delivery! {
         /// The maximum backlog of any one subscription, in bytes. Default: no limit.
         #[serde(skip_serializing_if = "Option::is_none")]
         max_bytes: Option<u64>,
-        /// The overflow policy. Requires `max_length` or `max_bytes`. Default: reject.
+        /// The overflow policy of a queue that has `max_length` or `max_bytes`. Default:
+        /// reject.
         #[serde(skip_serializing_if = "Option::is_none")]
         on_full: Option<OnFull>,
         // end generated
@@ -210,7 +211,7 @@ with_delivery! {
         #[serde(skip_serializing_if = "Option::is_none")]
         routes: Option<Vec<String>>,
         // generated: http-fields queue trace_bytes..trace_bytes
-        /// The size of the history that is kept for tracing messages, 64 KiB to 1 GiB. Default:
+        /// The size of the history that is kept for `quorate trace`, 64 KiB to 1 GiB. Default:
         /// no tracing.
         #[serde(skip_serializing_if = "Option::is_none")]
         trace_bytes: Option<u64>,

@@ -41,32 +41,13 @@ async fn each_create_and_change_is_one_revision() {
 }
 
 #[tokio::test]
-async fn create_replaces_only_the_default_compression_of_an_otherwise_equal_queue() {
+async fn create_never_changes_an_existing_queue() {
     let (_cluster, client) = start(0).await;
     let queues = client.queues();
-    let zstd = queues
-        .details("q")
-        .await
-        .unwrap()
-        .spec
-        .compression(Compression::Zstd);
-    for (spec, reason, after) in [
-        (
-            zstd.clone().max_length(1),
-            Some(&Reason::QueueExists),
-            Compression::Lz4,
-        ),
-        (zstd.clone(), None, Compression::Zstd),
-        (
-            zstd.compression(Compression::None),
-            Some(&Reason::QueueExists),
-            Compression::Zstd,
-        ),
-    ] {
-        let error = queues.create_from("q", &spec).await.err();
-        assert_eq!(error.as_ref().map(Error::reason), reason.map(Some));
-        assert_eq!(queues.details("q").await.unwrap().compression, after);
-    }
+    let before = queues.details("q").await.unwrap().spec;
+    let zstd = before.clone().compression(Compression::Zstd);
+    assert_refused(queues.create_from("q", &zstd).await, &Reason::QueueExists);
+    assert_eq!(queues.details("q").await.unwrap().spec, before);
 }
 
 #[tokio::test]
