@@ -42,6 +42,9 @@ class AtQuota(Layout):
     def scenario(self, entry: Entry) -> Iterator[None]:
         self.refused: list[str] = []
         self.stays_lifted = False
+        # The replies of earlier scenarios would expire between two counts of the keys.
+        while replies := self.http("GET", "kv?prefix=reply/&limit=50")["entries"]:
+            self.transact(put=[{"key": it["key"], "delete": True} for it in replies])
         with super().scenario(entry):
             yield
 
