@@ -134,8 +134,8 @@ impl Session {
             wait,
             attempts: Mutex::default(),
         };
-        let may_relay =
-            wait != Wait::Never && calls.bound().is_some() && !request.publish.is_empty();
+        let has_messages = !request.publish.is_empty() || !request.joins.is_empty();
+        let may_relay = wait != Wait::Never && calls.bound().is_some() && has_messages;
         let attempt_timeout = if may_relay {
             ATTEMPT_RELAYED
         } else {

@@ -80,12 +80,14 @@ pub(crate) fn draining_allowance<S: Store>(
             .iter()
             .any(|one| one.queue.is_empty() || one.queue == EXCHANGES)
     };
-    // Keys and records outlive the messages, so they get no allowance once they alone fill the
-    // quota. Otherwise a loop could add them forever.
+    // A fan-in or event can add a message without quota, whose bytes the next step may turn into
+    // keys. That loop must end once keys and records alone fill the quota.
     let lasting = stored
         .saturating_sub(counts.bytes)
-        .saturating_sub(counts.pinned_bytes);
-    if tx.version < JOINS || stored <= quota || lasting >= quota || is_routed() {
+        .saturating_sub(counts.pinned_bytes)
+        .saturating_sub(counts.failure_bytes);
+    let may_grow = lasting >= quota && !command.joins.is_empty();
+    if tx.version < JOINS || quota == 0 || stored <= quota || may_grow || is_routed() {
         return Ok(0);
     }
     let acks = command

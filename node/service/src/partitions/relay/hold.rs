@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use prost::Message as _;
-use quorate_machine::command::{Cargo, Join, Parcel, Relay};
+use quorate_machine::command::{Cargo, Join, JoinKind, Parcel, Relay};
 use quorate_machine::read::{self, Outbound};
 use quorate_raft::directory::RelayResponse;
 use quorate_terms::partitions::bind;
@@ -49,12 +49,12 @@ impl Served {
         }
         for step in steps {
             let join = Join::decode(step.messages.clone()).unwrap_or_default();
-            // Neither a removal nor a signal has a message of its own.
-            step.is_behind = !join.removes
-                && !join.queue.is_empty()
-                && unsent
-                    .iter()
-                    .any(|(outbox, oldest)| *oldest < step.number && outbox.queue == join.queue);
+            // A signal does not know its waiter's queue. Partition 0 does, and asks about that one.
+            let is_earlier = |(outbox, oldest): &(Outbound, u64)| {
+                *oldest < step.number
+                    && (join.kind() == JoinKind::Signal || outbox.queue == join.queue)
+            };
+            step.is_behind = !join.removes && unsent.iter().any(is_earlier);
         }
     }
 

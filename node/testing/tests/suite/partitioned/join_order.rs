@@ -1,6 +1,6 @@
 //! The messages of relayed fan-ins and events while their queue, or their namespace, is full.
 
-use quorate_client::{Job, Quotas};
+use quorate_client::{Job, Quotas, Transaction};
 
 use super::*;
 
@@ -273,4 +273,93 @@ async fn loop_of_fan_ins_stops_when_its_keys_fill_the_quota() {
         }
     }
     panic!("the keys have three times the quota");
+}
+
+#[tokio::test]
+async fn step_that_does_not_grow_commits_while_keys_alone_exceed_the_quota() {
+    let (_cluster, client) = start(0).await;
+    let queue = client.queue::<String>("q");
+    let text = |bytes| "x".repeat(bytes);
+    let fill = client.transaction().put_json("old", &text(20_000));
+    fill.publish(&queue, text(1000)).commit().await.unwrap();
+    let quotas = Quotas {
+        bytes: 10_000,
+        ..Quotas::default()
+    };
+    client
+        .namespaces()
+        .update("default", quotas, None)
+        .await
+        .unwrap();
+    let mut consumer = queue.consumer().attach().await.unwrap();
+    let delivery = within_timeout(consumer.next()).await.unwrap().unwrap();
+    let step = |key_bytes| {
+        client
+            .transaction()
+            .ack_lease("q", "", delivery.position, delivery.token)
+            .publish(&queue, text(1))
+            .put_json("new", &text(key_bytes))
+    };
+    assert_refused(step(2000).commit().await, &Reason::QuotaReached);
+    step(100).commit().await.unwrap();
+}
+
+#[tokio::test]
+async fn fan_in_commits_while_failure_records_alone_exceed_the_quota() {
+    let (_cluster, client) = start(0).await;
+    let queue = client.queue::<String>("q");
+    let mut consumer = queue.consumer().attach().await.unwrap();
+    let mut receive = async || {
+        let publish = client.transaction().publish(&queue, "x".repeat(1000));
+        publish.commit().await.unwrap();
+        within_timeout(consumer.next()).await.unwrap().unwrap()
+    };
+    for _ in 0..20 {
+        receive().await.park("x".repeat(200)).await.unwrap();
+    }
+    let delivery = receive().await;
+    let quotas = Quotas {
+        bytes: 2000,
+        ..Quotas::default()
+    };
+    client
+        .namespaces()
+        .update("default", quotas, None)
+        .await
+        .unwrap();
+    let step = client
+        .transaction()
+        .ack_lease("q", "", delivery.position, delivery.token);
+    step.fan_in("f", (0, 2), &queue, String::new())
+        .commit()
+        .await
+        .unwrap();
+}
+
+/// Commits in partition 1, and checks that a call with a short timeout learns of the commit.
+async fn commit_in_transit(client: &Client, build: impl FnOnce(Transaction) -> Transaction) {
+    let source = client.with_timeout(Duration::from_secs(5)).partition(1);
+    let done = build(source.transaction()).commit().await;
+    assert_refused(done, &Reason::InTransit);
+}
+
+#[tokio::test]
+async fn signal_follows_messages_that_wait_for_a_full_partition() {
+    let (_cluster, client) = start_with_short_queue(3).await;
+    let target = client.queue::<u32>("next");
+    let keyed = |value| Message::new(value).key(key_in(2, 3));
+    let wait = client
+        .partition(1)
+        .transaction()
+        .wait_for_event("e", DAY, &target, keyed(EARLIER));
+    wait.commit().await.unwrap();
+    let publish = |step: Transaction, value| step.publish(&target, keyed(value));
+    commit_in_transit(&client, |step| (0..EARLIER).fold(step, publish)).await;
+    commit_in_transit(&client, |step| step.signal("e", &1)).await;
+    let mut consumer = target.consumer().attach().await.unwrap();
+    for value in 0..=EARLIER {
+        let delivery = next(&mut consumer).await;
+        assert_eq!(delivery.value, value);
+        delivery.ack().await.unwrap();
+    }
 }
