@@ -136,11 +136,12 @@ impl Rpc for Api {
         let command =
             Relay::decode(command).map_err(|e| Status::invalid_argument(e.to_string()))?;
         let stopping = self.0.until_stopping();
+        let purpose = Purpose::of(is_probe, taken);
         let serving = async {
             if is_detour {
-                return self.0.serve_detour(command).await;
+                return self.0.serve_detour(command, purpose).await;
             }
-            let answer = self.0.answer_relay(command, Purpose::of(is_probe, taken));
+            let answer = self.0.answer_relay(command, purpose);
             answer.await.map_err(|e| e.describe().message)
         };
         let answer = stopping.run_until_cancelled(serving).await;

@@ -1,26 +1,29 @@
-//! Cuts the link between the leaders of partitions 1 and 2. Partition 0 holds a fan-in's message
-//! for partition 2 until partition 1's earlier message has arrived, and must not stall behind it.
+//! Cuts each link between the leaders of three partitions in turn. Partition 1 sends messages and a
+//! fan-in to a full partition 2. Partition 0 must hold the fan-in's message until the others have
+//! arrived, and must not stall behind it.
 
-use quorate_client::{Client, Error, Message, QueueSettings, Reason, SubscriptionSettings};
+use quorate_client::{Client, Error, Message, QueueSpec, Reason};
 
 use super::catalogue::pause;
 use super::{SLOW, audit, create_admin, ignore_reason, replica, set_partitioned, settle};
-use crate::drills::harness::{NODES, Outcome, Shape, Stage};
+use crate::drills::harness::{NODES, Outcome, Shape, Stage, ms};
 
 pub(in crate::drills) const SHAPE: Shape = Shape {
     is_sharded: true,
     ..Shape::ONE_SHARD
 };
 const QUEUE: &str = "events";
+/// The messages before the fan-in. There are enough that it would overtake one.
+const EARLIER: u32 = 6;
 
 pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     create_admin(stage)?;
     stage.operator_call("create the queue", async |client| {
-        let sub = SubscriptionSettings::default();
+        let spec = QueueSpec::new().partitions(3).shards(3).max_length(1);
         client
             .with_timeout(SLOW)
             .queues()
-            .create_partitioned(QUEUE, 3, 3, sub, QueueSettings::default())
+            .create_from(QUEUE, &spec)
             .await
     })?;
     settle(stage)?;
@@ -32,41 +35,51 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
             shard.transfer_leader(Some(&name)).await
         })?;
     }
-    set_partitioned(stage, &[1], &[2], true);
-    let received = stage.operator_call("publish and receive", publish_and_receive)?;
-    if received != [1, 2, 3] {
-        return Err(format!("partition 2 delivered {received:?}"));
+    for (one, other) in [(1, 2), (0, 1), (0, 2)] {
+        set_partitioned(stage, &[one], &[other], true);
+        let name = format!("cut-{one}-{other}");
+        let received = stage.operator_call("publish and receive", move |client| {
+            publish_and_receive(client, name.clone())
+        })?;
+        if received != Vec::from_iter(0..EARLIER + 2) {
+            return Err(format!(
+                "without link {one}-{other}, the order is {received:?}"
+            ));
+        }
+        let leads = |node| replica(stage, node, node as u32).is_some_and(|shard| shard.leads());
+        if !NODES.into_iter().all(leads) {
+            return Err("a leader moved, so the broken link was not tested".into());
+        }
+        set_partitioned(stage, &[one], &[other], false);
+        stage.wait(ms(3000))?;
     }
-    let leads = |node| replica(stage, node, node as u32).is_some_and(|shard| shard.leads());
-    if !NODES.into_iter().all(leads) {
-        return Err("a leader moved, so the broken link was not tested".into());
-    }
-    set_partitioned(stage, &[1], &[2], false);
     pause(stage, false)?;
     audit(stage)
 }
 
-async fn publish_and_receive(client: Client) -> Result<Vec<u32>, Error> {
+async fn publish_and_receive(client: Client, fan_in: String) -> Result<Vec<u32>, Error> {
     let client = client.with_timeout(SLOW);
     let queue = client.queue::<u32>(QUEUE);
     let message = |value| Message::new(value).partition(2);
-    let step = client
-        .partition(1)
-        .transaction()
-        .publish(&queue, message(1))
-        .fan_in("done", (0, 1), &queue, message(2));
+    let step = (0..EARLIER).fold(client.partition(1).transaction(), |step, value| {
+        step.publish(&queue, message(value))
+    });
+    // This waits until its timeout, which is longer than partition 0 waits for a silent source.
+    let step = step.fan_in(&fan_in, (0, 1), &queue, message(EARLIER));
     ignore_reason(Reason::InTransit, step.commit().await)?;
-    let other = client.partition(0).transaction();
-    other.publish(&queue, message(3)).commit().await?;
+    let other = client.with_timeout(ms(4000)).partition(0).transaction();
+    let other = other.publish(&queue, message(EARLIER + 1));
+    ignore_reason(Reason::InTransit, other.commit().await)?;
 
     let target = client.partition(2).queue::<u32>(QUEUE);
     let mut consumer = target.consumer().attach().await?;
     let mut received = Vec::new();
-    while received.len() < 3
+    while received.len() < EARLIER as usize + 2
         && let Some(delivery) = consumer.next().await.transpose()?
     {
         received.push(delivery.value);
         delivery.ack().await?;
     }
+    consumer.detach().await?;
     Ok(received)
 }

@@ -186,11 +186,20 @@ impl Directory {
     pub async fn relay(&self, id: ShardId, request: RelayRequest) -> Result<RelayResponse, String> {
         let leader = self.find_host(id).await.filter(|host| host.leads);
         let leader = leader.ok_or_else(|| format!("shard {id} has no leader"))?;
+        self.relay_to(&leader.peer_addr, request).await
+    }
+
+    /// Like [`Self::relay`], to the node with this peer address.
+    pub async fn relay_to(
+        &self,
+        addr: &str,
+        request: RelayRequest,
+    ) -> Result<RelayResponse, String> {
         let request = RelayRequest {
             cluster_id: self.cluster_id(),
             ..request
         };
-        self.0.relay_links.relay(&leader.peer_addr, request).await
+        self.0.relay_links.relay(addr, request).await
     }
 }
 

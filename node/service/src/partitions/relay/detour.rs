@@ -1,13 +1,12 @@
-//! Sends a relay through the leader of partition 0 when the source cannot reach its target.
+//! Sends a relay through another node when this one cannot reach the target's leader.
 //!
-//! Partition 0 may [hold](super::hold) its own outbox for that target until the source's messages
-//! have arrived. Without the detour, one broken link would stall both partitions.
+//! One broken link between two leaders causes no election, so their partitions would otherwise
+//! stall until it is repaired.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use prost::Message as _;
 use quorate_machine::command::Relay;
 use quorate_raft::directory::{RelayRequest, RelayResponse};
 use quorate_simpoint::{Bug, planted};
@@ -22,55 +21,79 @@ use crate::shards::ShardId;
 /// How long relays use a working detour before they try the direct route again.
 const DETOUR_TTL: Duration = Duration::from_secs(5);
 
-/// When each detour began, by the shard of partition 0 and the target shard.
+/// By target shard, the peer address of the node that forwards, and since when.
 #[derive(Default)]
-pub(super) struct Detours(Mutex<BTreeMap<(ShardId, ShardId), Instant>>);
+pub(super) struct Detours(Mutex<BTreeMap<ShardId, (String, Instant)>>);
 
 impl Service {
-    /// Hands parcels to their target. A new detour is tried only if the outbox `is_blocked`, so
-    /// that it does not delay the first report of a target that is down.
-    pub(super) async fn deliver_parcels(
+    /// Like [`Self::deliver`], with detours. It looks for a new one only if `may_search`, because
+    /// that would delay the first report of a target that is down.
+    pub(super) async fn deliver_with_detour(
         &self,
         served: &Served,
         command: Relay,
-        is_blocked: bool,
+        purpose: Purpose,
+        may_search: bool,
     ) -> Result<RelayResponse, String> {
-        let catalogue = self.0.directory.catalogue();
-        let via = catalogue.shard_of(&bind(&command.namespace, 0));
-        let target = catalogue.shard_of(&command.namespace);
-        let route = (via, target);
+        let directory = &self.0.directory;
+        let target = directory.catalogue().shard_of(&command.namespace);
         let detours = &served.relays.detours.0;
-        let began = detours.lock().get(&route).copied();
-        let has_detour = via != target && via != served.shard.id() && !planted(Bug::NoDetour);
-        if !has_detour || !is_blocked && began.is_none() {
-            return self.deliver(command, Purpose::Store).await;
+        let known = detours.lock().get(&target).cloned();
+        if !may_search && known.is_none() || planted(Bug::NoDetour) {
+            return self.deliver(command, purpose).await;
         }
-        let detour = async || {
-            let request = RelayRequest {
-                command: command.encode_to_vec().into(),
-                is_detour: true,
-                ..RelayRequest::default()
-            };
-            self.0.directory.relay(via, request).await
+        let request = || RelayRequest {
+            is_detour: true,
+            ..purpose.clone().request(&command)
         };
-        let is_current = began.is_some_and(|began| began.elapsed() < DETOUR_TTL);
-        if is_current && let Ok(response) = detour().await {
+        if let Some((addr, since)) = known
+            && since.elapsed() < DETOUR_TTL
+            && let Ok(response) = directory.relay_to(&addr, request()).await
+        {
             return Ok(response);
         }
-        detours.lock().remove(&route);
-        let direct = self.deliver(command.clone(), Purpose::Store).await;
-        if direct.is_err()
-            && !is_current
-            && let Ok(response) = detour().await
-        {
-            detours.lock().insert(route, Instant::now());
-            return Ok(response);
+        detours.lock().remove(&target);
+        let direct = self.deliver(command.clone(), purpose.clone()).await;
+        if direct.is_err() {
+            for addr in self.forwarders(&command.namespace, target).await {
+                if let Ok(response) = directory.relay_to(&addr, request()).await {
+                    detours.lock().insert(target, (addr, Instant::now()));
+                    return Ok(response);
+                }
+            }
         }
         direct
     }
 
-    /// Forwards another partition's parcels directly to their target.
-    pub async fn serve_detour(&self, command: Relay) -> Result<RelayResponse, String> {
-        self.deliver(command, Purpose::Store).await
+    /// The nodes to try if the target's leader is unreachable: one of its followers, and the leader
+    /// of partition 0, which may be [holding](super::hold) its own outbox for these messages.
+    async fn forwarders(&self, namespace: &str, target: ShardId) -> Vec<String> {
+        let directory = &self.0.directory;
+        if !self.is_follower(target) {
+            return Vec::new();
+        }
+        let follower = directory.ask_hosts(target).await;
+        if follower.as_ref().is_some_and(|host| host.leads) {
+            return Vec::new();
+        }
+        let first = directory.catalogue().shard_of(&bind(namespace, 0));
+        let mut hosts = Vec::from_iter(follower);
+        if first != target && self.is_follower(first) {
+            hosts.extend(directory.ask_hosts(first).await.filter(|host| host.leads));
+        }
+        hosts.dedup_by_key(|host| host.id);
+        hosts.into_iter().map(|host| host.peer_addr).collect()
+    }
+
+    /// Forwards another node's relay directly to its target.
+    ///
+    /// # Errors
+    /// Why the target has not taken it.
+    pub async fn serve_detour(
+        &self,
+        command: Relay,
+        purpose: Purpose,
+    ) -> Result<RelayResponse, String> {
+        self.deliver(command, purpose).await
     }
 }

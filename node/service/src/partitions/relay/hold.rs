@@ -8,13 +8,16 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::time::Duration;
 
 use prost::Message as _;
 use quorate_machine::command::{Cargo, Join, JoinKind, Parcel, Relay};
 use quorate_machine::read::{self, Outbound};
 use quorate_raft::directory::RelayResponse;
 use quorate_terms::partitions::bind;
+use tokio::time::timeout;
 
+use super::Purpose;
 use super::silence::Silence;
 use crate::Service;
 use crate::error::CommandError;
@@ -23,6 +26,8 @@ use crate::served::Served;
 /// A probe's `source` if the held message has no target partition yet. Only unplaced messages then
 /// count as earlier.
 const UNPLACED: u32 = u32::MAX;
+/// Long enough for a direct call that times out, and then a detour.
+const ASK_TIMEOUT: Duration = Duration::from_secs(7);
 
 impl Served {
     /// Lists a partition's message outboxes, each with the number of the first parcel that the
@@ -124,10 +129,18 @@ impl Service {
             queue: outbox.queue.clone(),
             ..Relay::default()
         };
-        match self.ask_shard(served, question).await {
-            Ok(answer) => answer.next,
-            Err(Silence::Transient) => 0,
-            Err(Silence::Down) => u64::MAX,
+        // Always ask: a source that missed other probes may be back, and have just sent this step.
+        let directory = &self.0.directory;
+        let shard = directory.catalogue().shard_of(&question.namespace);
+        let asked = self.deliver_with_detour(served, question, Purpose::Probe, true);
+        let sources = &served.relays.silent_sources;
+        if let Ok(Ok(answer)) = timeout(ASK_TIMEOUT, asked).await {
+            sources.answered(shard);
+            return answer.next;
+        }
+        match sources.failed(shard, directory.has_majority(shard).await) {
+            Silence::Transient => 0,
+            Silence::Down => u64::MAX,
         }
     }
 }

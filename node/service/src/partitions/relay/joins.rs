@@ -224,11 +224,7 @@ impl Service {
     }
 
     /// Sends a probe, unless its shard is known to be down.
-    pub(super) async fn ask_shard(
-        &self,
-        served: &Served,
-        command: Relay,
-    ) -> Result<RelayResponse, Silence> {
+    async fn ask_shard(&self, served: &Served, command: Relay) -> Result<RelayResponse, Silence> {
         let shard = self.0.directory.catalogue().shard_of(&command.namespace);
         if served.relays.silent.is_skipped(shard) {
             return Err(Silence::Down);

@@ -138,9 +138,11 @@ impl Service {
             first = last + 1;
             let question = read::relay(&served.shard.state().read(), outbox, outbox.target, &[]);
             let answer = self
-                .deliver(
+                .deliver_with_detour(
+                    served,
                     question.unwrap_or_default(),
                     Purpose::Follow(numbers.clone()),
+                    true,
                 )
                 .await;
             let Ok(answer) = answer else { continue };

@@ -8,11 +8,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
-use prost::Message as _;
 use quorate_machine::command::{Cargo, Parcel, Relay};
 use quorate_machine::limits::RELAY_PARCELS_MAX;
 use quorate_machine::read::{self, Outbound, Waiting};
-use quorate_raft::directory::{RelayRequest, RelayResponse};
+use quorate_raft::directory::RelayResponse;
 use quorate_simpoint::{Bug, buggify, planted};
 use quorate_terms::partitions::bind;
 use tokio::sync::Semaphore;
@@ -186,7 +185,10 @@ impl Service {
         let key = (outbox.key.clone(), target);
         let is_blocked = served.relays.blocked.lock().contains_key(&key);
         let mut answer = match ready {
-            Ok(()) => self.deliver_parcels(served, command, is_blocked).await,
+            Ok(()) => {
+                self.deliver_with_detour(served, command, Purpose::Store, is_blocked)
+                    .await
+            }
             Err(why) => Err(why),
         };
         drop(turn);
@@ -243,16 +245,7 @@ impl Service {
                 .await
                 .map_err(|e| e.describe().message);
         }
-        let mut request = RelayRequest {
-            command: command.encode_to_vec().into(),
-            ..RelayRequest::default()
-        };
-        match purpose {
-            Purpose::Store => {}
-            Purpose::Probe => request.is_probe = true,
-            Purpose::Follow(taken) => request.taken = taken,
-        }
-        self.0.directory.relay(id, request).await
+        self.0.directory.relay(id, purpose.request(&command)).await
     }
 }
 

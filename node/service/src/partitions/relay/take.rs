@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use prost::Message as _;
 use quorate_machine::command::{Cargo, Measured, Op, Relay};
 use quorate_machine::read;
 use quorate_machine::reply::{Refusal, Reply};
 use quorate_machine::versions::JOINS;
-use quorate_raft::directory::RelayResponse;
+use quorate_raft::directory::{RelayRequest, RelayResponse};
 use quorate_simpoint::{Bug, planted};
 use quorate_terms::partitions::split;
 
@@ -18,6 +19,7 @@ use crate::shards::FIRST;
 use crate::shards::proposal::Urgency;
 
 /// Why a partition sends a [`Relay`] to another.
+#[derive(Clone)]
 pub enum Purpose {
     /// The target should store the relay's parcels.
     Store,
@@ -36,6 +38,20 @@ impl Purpose {
             true => Self::Probe,
             false => Self::Store,
         }
+    }
+
+    /// The reverse of [`Self::of`].
+    pub(super) fn request(self, command: &Relay) -> RelayRequest {
+        let mut request = RelayRequest {
+            command: command.encode_to_vec().into(),
+            ..RelayRequest::default()
+        };
+        match self {
+            Self::Store => {}
+            Self::Probe => request.is_probe = true,
+            Self::Follow(taken) => request.taken = taken,
+        }
+        request
     }
 }
 
