@@ -77,7 +77,7 @@ def test_a_pipeline_keeps_its_order_while_leaders_fail(layout, start, language, 
             if len(sent) - len(received) < 50:
                 batch = list(range(len(sent) + 1, len(sent) + 6))
                 receipts = producer.publish_many(source, messages(batch, key=b64("a")))
-                assert [it["position"] for it in receipts] == batch
+                assert [it.get("position", it) for it in receipts] == batch
                 sent.extend(batch)
         producer.publish(source, "end", key=b64("a"))
 

@@ -67,9 +67,14 @@ def await_detection(client: Driver, probes: Queue) -> None:
 @pytest.mark.parametrize("named", [False, pytest.param(True, marks=pytest.mark.full)])
 @pytest.mark.outage
 @everywhere(quota=Needs("publish"))
-def test_published_messages_without_keys_are_spread(layout: Layout, client: Driver, named: bool) -> None:
+def test_published_messages_without_keys_are_spread(
+    layout: Layout, client: Driver, start, language, named: bool
+) -> None:
     queue = layout.spread()
     if named:
+        # Its messages enter at partition 0, like those of a transaction.
+        if KEYS[-1] not in layout.keys:
+            await_detection(start(language, timeout_ms=1500), layout.spread())
         client.producer(queue)
     # A driver may open a producer for each publish, and that starts at a random partition.
     count = 0

@@ -60,7 +60,8 @@ class AtQuota(Layout):
                 self.is_imposed = is_imposed
 
     def impose(self) -> None:
-        self.set_imposed(not self.stays_lifted)
+        with self.lock:  # another thread may lift it for good while this one waits
+            self.set_imposed(not self.stays_lifted)
 
     def lift(self) -> None:
         self.set_imposed(False)
