@@ -71,6 +71,7 @@ impl Invariants {
         if now < self.checked_at + CHECK_INTERVAL {
             return Ok(());
         }
+        let is_first = self.checked_at.is_zero();
         self.checked_at = now;
         for (id, node) in world
             .nodes
@@ -78,7 +79,7 @@ impl Invariants {
             .enumerate()
             .filter(|(_, node)| !node.is_gone())
         {
-            self.check_node(id, node, now)
+            self.check_node(id, node, now, is_first)
                 .map_err(|why| format!("{} at {now:?}: {why}", node.name()))?;
         }
         for (_, group, id) in self
@@ -101,7 +102,7 @@ impl Invariants {
         Ok(())
     }
 
-    fn check_node(&mut self, id: usize, node: &NodeHost, now: Duration) -> Outcome {
+    fn check_node(&mut self, id: usize, node: &NodeHost, now: Duration, is_first: bool) -> Outcome {
         let Some(service) = node.service() else {
             return Ok(());
         };
@@ -129,9 +130,11 @@ impl Invariants {
             .entry((id, node.lives()))
             .or_insert_with(|| NodeProcess {
                 replicas: BTreeSet::new(),
-                // Some entries may have been committed since the node started.
+                // Some entries may have been committed since the node started. At the first check
+                // it may have been running for long, so what was committed at its start is unknown.
                 catch_up_to: replicas
                     .iter()
+                    .filter(|_| !is_first)
                     .filter_map(catch_up_to)
                     .map(|(of, index)| (of, index.saturating_sub(4)))
                     .collect(),
