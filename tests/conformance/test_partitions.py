@@ -70,6 +70,8 @@ def test_a_step_publishes_to_the_partition_of_another_key(layout: Layout, client
 @everywhere(quota=Needs("publish", "finish"))
 def test_keys_beside_a_partitioned_lease_need_the_local_client(layout: Layout, client: Driver) -> None:
     queue = partitioned(layout)
+    # Each partition has its own quota of keys, which is used up only if it has one.
+    layout.transact(2, put=[{"key": "ballast", "value": "x"}])
     client.publish(queue, 1, key=b64(KEYS[2]))
     client.worker(queue)
     client.finish(client.job(), "commit", steps=[put(queue.name, "shared")], local=False)
