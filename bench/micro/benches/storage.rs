@@ -48,7 +48,7 @@ impl Disk {
         }
     }
 
-    /// Appends an entry without waiting for it.
+    /// Appends an entry without waiting for the sync.
     fn append(&mut self, payload: &Bytes) -> LogId {
         let id = LogId {
             term: 1,
@@ -129,7 +129,7 @@ fn appending(c: &mut Criterion) {
     group.finish();
 }
 
-/// Applies entries to the state's overlay, with flushes running in the background.
+/// Applies entries to the state's in-memory write overlay, with flushes running in the background.
 fn applying(c: &mut Criterion) {
     let mut group = c.benchmark_group("state");
     group
@@ -165,7 +165,7 @@ fn applying(c: &mut Criterion) {
     group.finish();
 }
 
-/// Applies entries as a busy leader packs them: one short batch from each producer.
+/// Applies entries like those of a busy leader: each has one short batch from every producer.
 fn applying_short_batches(c: &mut Criterion) {
     const EACH: u32 = 32;
     let mut group = c.benchmark_group("state");

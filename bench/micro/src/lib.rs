@@ -1,4 +1,4 @@
-//! Entries as a busy leader packs them, for the benchmarks.
+//! Builds log entries for the benchmarks, batched as a busy leader would batch them.
 
 use bytes::Bytes;
 use prost::Message as _;

@@ -1,4 +1,4 @@
-//! CPU time, from /proc: of the servers, of the generator, and of everything else on the machine.
+//! Reads from /proc the CPU time of the servers, the load generator and the rest of the machine.
 
 use std::fs;
 

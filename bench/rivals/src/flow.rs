@@ -10,7 +10,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 use crate::broker::Cluster;
 use crate::cost::Sample;
 
-/// How long to wait for a broker's message count to reach what it confirmed. Some update it late.
+/// How long to wait for a broker's message count to reach the number of confirmed publishes. Some
+/// brokers update the count late.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often to poll the count.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

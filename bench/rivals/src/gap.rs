@@ -1,4 +1,4 @@
-//! The gap that a publisher sees when the process of its queue's leader is killed, or stopped.
+//! Measures the gap in publish confirmations when the queue's leader is killed or stopped.
 
 use std::time::Duration;
 
@@ -94,7 +94,7 @@ struct OneInFlight<P> {
     size: usize,
     began: Instant,
     sent: u64,
-    /// When each confirmation came.
+    /// The arrival time of each confirmation.
     confirmed: Vec<Instant>,
     tally: Tally,
 }
@@ -124,7 +124,7 @@ impl<P: Producer> OneInFlight<P> {
         }
     }
 
-    /// Whether confirmations came for a while after the longest gap so far.
+    /// Whether confirmations have continued for [`AFTER`] since the longest gap so far.
     fn has_recovered(&self, killed: Instant) -> bool {
         let (Some(last), Some(end)) = (self.confirmed.last(), self.end_of_gap(killed)) else {
             return false;

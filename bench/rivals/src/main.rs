@@ -1,5 +1,5 @@
-//! One load (`client/load`) for Quorate, RabbitMQ and NATS: the same code measures all three.
-//! `bench/compare.sh` and `bench/workflow.sh` drive it.
+//! Measures Quorate, RabbitMQ and NATS with the same load generator (`client/load`). Run by
+//! `bench/compare.sh` and `bench/workflow.sh`.
 
 mod arguments;
 mod broker;
@@ -77,7 +77,7 @@ async fn run<C: Cluster>(cluster: C, args: &Args) -> Result<Value> {
         Work::Pipeline => flow::pipeline(&cluster, load, pids).await,
         Work::Drain => flow::drain(&cluster, load, args.load.messages, pids).await,
         Work::Transact => cluster.transact(load, args.load.batch, pids).await,
-        // The cluster has lost a node and is thrown away.
+        // These skip deleting the queue: the cluster loses a node and is discarded.
         Work::Gap => return gap::run(&cluster, load, pids, Signal::KILL).await,
         Work::Silence => return gap::run(&cluster, load, pids, Signal::STOP).await,
     }?;

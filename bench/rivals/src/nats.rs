@@ -32,9 +32,9 @@ const DURABLE: &str = "workers";
 const READY_ATTEMPTS: usize = 40;
 const READY_PAUSE: Duration = Duration::from_millis(500);
 
-/// A cluster, by the addresses of its nodes.
+/// A NATS cluster and the stream to measure.
 pub struct Nats {
-    /// `host:port` of each, in the order of their names `n1`, `n2`, `n3`.
+    /// `host:port` of the nodes `n1`, `n2` and `n3`, in that order.
     pub nodes: Vec<String>,
     /// Name of the stream and of its subject.
     pub queue: String,

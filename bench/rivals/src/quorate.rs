@@ -1,4 +1,4 @@
-//! Quorate, through its own client, which finds the leader by itself.
+//! Quorate, driven through its Rust client, which finds the leader itself.
 
 use std::time::Duration;
 
@@ -17,9 +17,9 @@ const CREDIT: u32 = 256;
 /// Maximum deliveries taken at once.
 const CHUNK: usize = 64;
 
-/// A cluster, by the addresses of its nodes.
+/// A Quorate cluster and the queue to measure.
 pub struct Quorate {
-    /// `host:port` of each, in the order of their names `n1`, `n2`, `n3`.
+    /// `host:port` of the nodes `n1`, `n2` and `n3`, in that order.
     pub nodes: Vec<String>,
     /// Name of the queue.
     pub queue: String,

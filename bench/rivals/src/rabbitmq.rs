@@ -27,12 +27,12 @@ const PREFETCH: u16 = 256;
 const CHUNK: usize = 64;
 /// The delivery mode of durable messages.
 pub const PERSISTENT: u8 = 2;
-/// The queue is declared here, and the locator `client-local` makes this node its leader.
+/// The node that declares the queue. The `client-local` leader locator makes it the leader.
 const HOME: usize = 0;
 
-/// A cluster, by the addresses of its nodes.
+/// A RabbitMQ cluster and the queue to measure.
 pub struct RabbitMq {
-    /// `host:port` of each.
+    /// `host:port` of each node.
     pub nodes: Vec<String>,
     /// Name of the queue.
     pub queue: String,

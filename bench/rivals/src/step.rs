@@ -25,7 +25,7 @@ pub async fn run(jobs: &RabbitMq, load: Load, batch: u16, pids: &[i32]) -> Resul
     };
     next.create().await?;
     let prefetch = (4 * batch).max(PREFETCH_MIN);
-    // A longer backlog would charge the steps for publishes that they never consume.
+    // Limit the backlog, or the CPU cost per step would include publishes that are never consumed.
     let load = Load {
         waiting: Some(2 * u32::from(prefetch) * load.consumers),
         ..load
@@ -151,7 +151,7 @@ impl Consumer for Worker {
     }
 }
 
-/// Writes the frames of one step.
+/// Sends one step's acknowledgement and follow-up publish, without committing.
 async fn step(channel: &Channel, next: &str, job: Delivery) -> Result<()> {
     let properties = BasicProperties::default().with_delivery_mode(PERSISTENT);
     tokio::try_join!(

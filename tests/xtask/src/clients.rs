@@ -1,4 +1,4 @@
-//! The clients and the suites outside Rust, each of which has a `check.sh`.
+//! Checks the non-Rust clients and test suites, each through its `check.sh`.
 
 use std::path::PathBuf;
 use std::time::SystemTime;
@@ -15,10 +15,10 @@ pub const KAFKA: &str = "tests/kafka";
 pub const CHAOS: &str = "tests/chaos";
 pub const OVERLOAD: &str = "tests/overload";
 pub const KUBERNETES: &str = "tests/kubernetes";
-/// The client crate and those that it needs.
+/// The client crate and the workspace crates it depends on.
 const CRATES: &str =
     "-p quorate-simpoint -p quorate-terms -p quorate-proto -p quorate-tls -p quorate-client";
-/// What none of the suites builds or reads.
+/// Paths that none of these suites builds or reads, so changes there need no rerun.
 const UNREAD: &[&str] = &["sim/src", "sim/tests", "tests/blackbox", "CHANGELOG.md"];
 
 pub fn lint() -> bool {
@@ -36,7 +36,7 @@ pub fn lint() -> bool {
     !folders.map(|folder| check(folder, "lint")).contains(&false)
 }
 
-/// Needs [`build`].
+/// Runs the non-Rust suites. Call [`build`] first.
 pub fn test() -> bool {
     ![PYTHON, TYPESCRIPT, CONFORMANCE, AMQP, KAFKA, CHAOS]
         .map(|folder| skip_or_run(folder, UNREAD, || check(folder, "test")))
@@ -51,8 +51,8 @@ pub fn dist(parts: &[&str]) -> bool {
     run(command("tests/release/build.sh").args(parts))
 }
 
-/// Cargo caches packaged crates by version and target directory, and would verify against an
-/// earlier run's.
+/// Packages the client crates in a fresh target directory. Cargo caches packaged crates by version
+/// and target directory, and would otherwise verify against an earlier run's packages.
 fn crates() -> bool {
     let target = format!(
         "target/package-{}",
@@ -66,7 +66,8 @@ fn crates() -> bool {
         && std::fs::remove_dir_all(root().join(target)).is_ok()
 }
 
-/// With `--tests`, dependencies have the same features as for the Rust tests, and are built once.
+/// Builds the native modules. `--tests` gives dependencies the same features as in the Rust tests,
+/// so they are built only once.
 pub fn build() -> bool {
     step("native modules", || {
         cargo(
@@ -76,7 +77,7 @@ pub fn build() -> bool {
     })
 }
 
-/// The directory of a profile's output.
+/// The output directory of a Cargo profile.
 pub fn built(profile: &str) -> PathBuf {
     let target =
         std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| "target".into(), PathBuf::from);
@@ -87,7 +88,7 @@ pub fn check(folder: &str, what: &str) -> bool {
     check_with("debug", folder, what)
 }
 
-/// The same with the server of another profile.
+/// Runs `check.sh` in `folder` against the server built with `profile`.
 pub fn check_with(profile: &str, folder: &str, what: &str) -> bool {
     let mut script = command(&format!("{folder}/check.sh"));
     script

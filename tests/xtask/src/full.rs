@@ -70,7 +70,8 @@ impl<'a> Options<'a> {
 }
 
 pub fn run(options: &Options<'_>) -> bool {
-    // Results count only for an unchanged commit. The fuzzers add files to their corpus.
+    // Recorded passes are valid only for a clean checkout of the same commit. The fuzz corpus is
+    // exempt, because fuzzing adds files to it.
     let commit = || {
         output(
             r#"test -z "$(git status --porcelain -- ':!tests/fuzz/corpus')" && git rev-parse HEAD"#,
@@ -79,7 +80,7 @@ pub fn run(options: &Options<'_>) -> bool {
     step("tools", tools::install) && run_steps(&STEPS, options, &root().join("target/full"), commit)
 }
 
-/// `records` has a file for each step that passed, which holds the commit.
+/// Runs the steps. Each one that passes writes the commit hash to its own file in `records`.
 fn run_steps(
     steps: &[Step],
     options: &Options<'_>,
@@ -135,8 +136,8 @@ fn kafka() -> bool {
     }) && clients::check_with("dist", clients::KAFKA, "full")
 }
 
-/// The image's size limit applies only to an optimised server, which the product's tests do not
-/// have.
+/// Runs the release checks with an optimised server. The image's size limit applies only to such a
+/// build, so the ordinary tests cannot check it.
 fn release() -> bool {
     let server = clients::built("dist").join("quorate");
     let image = || run::run(command("helm/image/test.sh").arg(&server));
@@ -149,7 +150,7 @@ fn more_model_cases() -> bool {
     run_tests(tests)
 }
 
-/// A range that no earlier run has used.
+/// A range of simulator seeds that no earlier run has used.
 fn fresh_seeds(count: u64) -> String {
     let first = SystemTime::UNIX_EPOCH
         .elapsed()

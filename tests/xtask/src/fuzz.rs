@@ -3,17 +3,17 @@
 use std::path::Path;
 use std::process::Command;
 
-/// What LLVM's fuzzer has to see of the program: which ways it goes, and what it compares.
+/// Compiler flags that instrument branches and comparisons for libFuzzer.
 const WATCHED: &str = "--cfg fuzzing -Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \
                        -Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table \
                        -Cllvm-args=-sanitizer-coverage-trace-compares";
 
-/// Runs every fuzz target for so many seconds. Inputs that lead to new places are kept in its
-/// corpus, of which the first ones are in the repository; one that fails lies in `tests/fuzz`.
+/// Runs each fuzz target for `seconds`. Inputs that reach new code are added to the target's
+/// corpus, whose seed inputs are committed. A failing input is saved in `tests/fuzz`.
 pub fn run(seconds: &str) -> bool {
     let dir = Path::new("tests/fuzz");
     let host = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
-    // With a target named, build scripts are not watched.
+    // An explicit `--target` keeps build scripts from being instrumented.
     let build = [
         "build",
         "--release",

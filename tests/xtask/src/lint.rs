@@ -4,8 +4,8 @@ use crate::run::{PRODUCT, SIMULATOR, both, cargo, command, root, run};
 use crate::summary::step;
 
 const WORKSPACES: [&str; 2] = [PRODUCT, SIMULATOR];
-/// Warnings are errors. Pages may link to private items, except the client's, whose crate denies
-/// that itself.
+/// Makes rustdoc warnings errors, but allows links to private items. The client crate denies such
+/// links itself.
 const RUSTDOC: &str =
     r#"build.rustdocflags=["-D","warnings","-A","rustdoc::private_intra_doc_links"]"#;
 
@@ -29,7 +29,7 @@ pub fn lint() -> bool {
             &["--", "-D", "warnings"],
         )
     };
-    // Clippy often has only one crate to work on.
+    // Clippy often compiles only one crate at a time, so other checks run in parallel with it.
     format()
         && both(
             || step("Clippy", clippy),
@@ -51,9 +51,9 @@ fn console() -> bool {
     npm("ci --no-audit --no-fund") && npm("run check")
 }
 
-/// What the full tier checks besides.
+/// The additional checks of the full tier.
 pub fn everything_else() -> bool {
-    // Of the whole workspace, so that dependencies keep their features and are not built again.
+    // Select the whole workspace, so that dependencies keep their features and are not rebuilt.
     let client_only = "clippy --workspace --no-default-features --bins --locked -- -D warnings";
     let simulator = format!("doc --no-deps --locked --manifest-path {SIMULATOR} --config");
     let example = "clippy -p quorate-client --example outbox --features postgres-example --locked -- -D warnings";

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-/// The product, and the simulator with its own build of it.
+/// The manifests of the two workspaces. The simulator builds the product separately.
 pub const PRODUCT: &str = "Cargo.toml";
 pub const SIMULATOR: &str = "sim/Cargo.toml";
 
@@ -22,8 +22,8 @@ pub fn cargo(args: &str, more: &[&str]) -> bool {
 pub fn command(program: &str) -> Command {
     let mut command = Command::new(program);
     command.current_dir(root());
-    // `cargo run` sets these for xtask. Build scripts that watch them would run again in the inner
-    // cargo.
+    // Remove the variables that `cargo run` sets for xtask. Otherwise the nested cargo would rerun
+    // build scripts that depend on them.
     let is_own =
         |name: &String| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
     for name in std::env::vars_os()
@@ -55,7 +55,7 @@ pub fn succeeds(script: &str) -> bool {
     output(script).is_some()
 }
 
-/// What a shell command prints, if it succeeds.
+/// A shell command's standard output, or `None` if it fails.
 pub fn output(script: &str) -> Option<String> {
     let output = command("sh")
         .args(["-c", script])
@@ -65,7 +65,7 @@ pub fn output(script: &str) -> Option<String> {
     Some(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
-/// Runs two jobs at once, and tells whether both succeeded.
+/// Runs two jobs in parallel, and returns whether both succeeded.
 pub fn both(one: impl FnOnce() -> bool, other: impl FnOnce() -> bool + Send) -> bool {
     std::thread::scope(|scope| {
         let other = scope.spawn(other);

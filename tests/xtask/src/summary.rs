@@ -23,7 +23,7 @@ impl Summary {
         failures: Vec::new(),
     };
 
-    /// Reads a line of nextest or `cargo test`. nextest indents the output of a failed test.
+    /// Parses one output line of nextest or `cargo test`. nextest indents a failed test's output.
     fn read(&mut self, line: &str) {
         let words: Vec<&str> = line
             .split([' ', ',', ';'])

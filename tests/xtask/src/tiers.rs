@@ -1,4 +1,4 @@
-//! The tests of the edit loop and of CI. A test belongs to the full tier by being marked `ignore`.
+//! The test tiers for local editing and for CI. Tests marked `ignore` run only in the full tier.
 
 use std::process::Command;
 
@@ -7,15 +7,15 @@ use crate::summary::{run_tests, step, tests_run};
 use crate::unchanged::skip_or_run;
 use crate::{clients, lint};
 
-/// xtask's own tests are the source rules, which `tidy` runs.
+/// Excludes xtask, whose tests are the source rules that `tidy` runs.
 const PACKAGES: &str = "--workspace --exclude xtask --locked";
-/// The simulations of `test`. `suites` runs the others.
+/// The simulations that `test` runs. `suites` runs the others.
 const SHORT_SIMULATIONS: [&str; 3] = [
     "determinism::short",
     "drills::failover",
     "regressions::torn_batches",
 ];
-/// What the simulator neither builds nor reads.
+/// Paths that the simulator neither builds nor reads, so changes there need no rerun.
 const NOT_SIMULATED: &[&str] = &[
     "bench",
     "client/binding",
@@ -39,10 +39,10 @@ pub fn tidy() -> bool {
     })
 }
 
-/// The edit loop. It selects the whole workspace, so that it shares its features and builds with
-/// `test`.
+/// The quick checks to run while editing. They select the whole workspace, to get the same features
+/// as `test` and share its build.
 pub fn check() -> bool {
-    // The one that is skipped fills entries to their limits, which takes a minute.
+    // The skipped test fills entries to their limits, which takes a minute.
     let mut tests = runner(
         PRODUCT,
         "check",
@@ -52,16 +52,16 @@ pub fn check() -> bool {
     lint::format() && tidy() && step("unit and state-machine tests", || run_tests(tests))
 }
 
-/// What needs only Rust, a C compiler and curl. Later steps run although one fails, to show every
-/// failure.
+/// Runs the tests that need only Rust, a C compiler and curl. Continues after a failed step, to
+/// show every failure.
 pub fn test() -> bool {
     if !succeeds("curl --version") {
         eprintln!("the tests need curl");
         return false;
     }
     let product = || {
-        // Only nextest leaves them out. They are selected by name, because `--doc` would rebuild
-        // the node.
+        // nextest does not run doc tests, so run them separately. They are selected by name,
+        // because `--doc` would rebuild the node.
         let doc_tests = !has_nextest()
             || step("doc tests", || {
                 cargo_tests(&format!("test --quiet {PACKAGES} -- .rs"))
@@ -74,7 +74,7 @@ pub fn test() -> bool {
         & (build(SIMULATOR) && tests("short simulations", SIMULATOR, &short))
 }
 
-/// The Rust tests whose names contain one of these parts.
+/// Runs the Rust tests whose names contain one of `parts`.
 pub fn named(parts: &[&str]) -> bool {
     let of = |name, manifest| build(manifest) && tests(name, manifest, &parts.join(" "));
     let done = of("product tests", PRODUCT) & of("simulator tests", SIMULATOR);
@@ -85,7 +85,8 @@ pub fn named(parts: &[&str]) -> bool {
     done
 }
 
-/// What CI runs besides `test`. The clients' tests mostly wait, so the simulations run beside them.
+/// The suites that CI runs in addition to `test`. The clients' tests mostly wait, so the
+/// simulations run in parallel with them.
 pub fn suites() -> bool {
     let others = format!("-- --skip {}", SHORT_SIMULATIONS.join(" --skip "));
     clients::build()
@@ -147,13 +148,15 @@ pub fn has_nextest() -> bool {
     succeeds("cargo nextest --version")
 }
 
-/// nextest with a profile of `.config/nextest.toml`, or else `cargo test`.
+/// The test command: nextest with a profile from `.config/nextest.toml` if it is installed,
+/// otherwise `cargo test`.
 pub fn runner(manifest: &str, profile: &str, args: &str) -> Command {
     let runner = match has_nextest() {
         true => format!("nextest run --no-tests=warn --profile {profile}"),
         false => "test --no-fail-fast".to_owned(),
     };
-    // Simulated time does not suffer when the simulations yield to tests that have real deadlines.
+    // Simulations use virtual time, so they can run at a lower priority than tests with real
+    // deadlines.
     let mut cargo = command("nice");
     cargo.args([
         "-n",

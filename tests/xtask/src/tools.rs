@@ -2,7 +2,7 @@
 
 use crate::run::{cargo, command, run, succeeds};
 
-/// A Debian package, and a shell test for it.
+/// Debian packages, each with a shell command that checks whether it is installed.
 const PACKAGES: [(&str, &str); 12] = [
     ("bubblewrap", "command -v bwrap"),
     ("chromium", "command -v chromium"),

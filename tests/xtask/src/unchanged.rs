@@ -1,4 +1,4 @@
-//! Skips a suite that has passed in the CI cache on identical inputs.
+//! Skips a suite if the CI cache records that it passed on identical inputs.
 //!
 //! Every committed file is an input unless the suite lists it as unread, so an incomplete list
 //! only makes the suite run more often.
@@ -9,7 +9,7 @@ use std::path::Path;
 use crate::run::{command, root};
 use crate::summary::skip;
 
-/// The folder for the records. Only `.ci/cached` sets it.
+/// The environment variable that names the directory of recorded passes. Only `.ci/cached` sets it.
 const RECORDS: &str = "QUORATE_CI_PASSED";
 
 /// Runs `suite`, unless it has passed and only files under the paths `unread` have changed since.
@@ -41,7 +41,8 @@ fn run_in(
     passed
 }
 
-/// The files' hashes, the tools' versions and the tests' variables; `None` if a file is modified.
+/// The suite's inputs: file hashes, tool versions and test environment variables. `None` if the
+/// checkout has uncommitted changes.
 fn inputs(checkout: &Path, unread: &[&str]) -> Option<Vec<u8>> {
     let script = r#"
         test -z "$(git status --porcelain)"

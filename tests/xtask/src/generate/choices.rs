@@ -1,4 +1,4 @@
-//! The lists of the values that an enumerated setting can have.
+//! Generates the lists of values for enumerated settings.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ pub fn render(list: &str, choices: &[Choice]) -> Option<String> {
     }
 }
 
-/// Choices share the label of a common value, such as `none`.
+/// Emits one label per value name, since settings can share a value such as `none`.
 fn labels(choices: &[Choice], label: fn(&Value) -> &String) -> String {
     let line = |it: &Value| format!("'choice.{}': '{}',\n", kebab(&it.name), label(it));
     let values = choices.iter().flat_map(|choice| &choice.values);

@@ -1,4 +1,4 @@
-//! A queue setting's lines in the command line: its flags, its output and its key in definitions.
+//! Generates the CLI code for a queue setting: its flags, output and key in definition files.
 
 use super::tables::{Kind, Setting, Tables};
 use super::text::rust_doc;

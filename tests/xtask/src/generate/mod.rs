@@ -59,7 +59,7 @@ fn outdated(tables: &Tables) -> Vec<(&'static str, String)> {
     FILES.iter().filter_map(refill).collect()
 }
 
-/// Drops what a formatter may add or remove, so that the check needs no formatter.
+/// Strips characters that a formatter may add or remove, so the comparison needs no formatter.
 fn without_layout(text: &str) -> String {
     text.replace(|c: char| c.is_whitespace() || ",{}".contains(c), "")
 }

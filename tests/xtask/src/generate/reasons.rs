@@ -1,4 +1,4 @@
-//! The lists of error reasons.
+//! Generates the lists of error reasons.
 
 use super::tables::Reason;
 use super::text::{pascal, python_doc, rust_doc, typescript_doc};

@@ -1,7 +1,7 @@
-//! A setting's lines in the Rust client, the binding and the server.
+//! Generates the code for a setting in the Rust client, the binding and the server.
 //!
-//! On the wire and in the state machine, an unset choice or original setting is zero. Any other
-//! setting is an `Option`, so that an update can tell "keep" from "reset".
+//! On the wire and in the state machine, zero means unset for enumerated settings and those marked
+//! `original`. Other settings are an `Option`, so an update can tell "keep" from "reset".
 
 use super::tables::{Kind, Setting, Tables};
 use super::text::rust_doc;

@@ -1,4 +1,4 @@
-//! A setting's lines in the Python and TypeScript clients and in the console.
+//! Generates the code for a setting in the Python and TypeScript clients and the console.
 
 use super::tables::{Kind, Setting, Tables};
 use super::text::{camel, join, python_doc, typescript_doc};

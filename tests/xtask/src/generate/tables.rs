@@ -1,4 +1,4 @@
-//! The rows of `proto/tables/`, whose files describe the fields.
+//! The row types of the tables in `proto/tables/`. The fields are documented in those files.
 
 use serde::Deserialize;
 
@@ -89,7 +89,7 @@ impl Tables {
         found.unwrap_or_else(|| panic!("proto/tables: unknown kind {name:?}"))
     }
 
-    /// A setting's description, with the names of other settings in an interface's spelling.
+    /// A setting's description, with the settings it mentions spelled as in the target interface.
     pub fn describe(&self, setting: &Setting, spell: fn(&Setting) -> String) -> String {
         let all = self.queue.iter().chain(&self.subscription);
         all.fold(setting.doc.clone(), |doc, other| {
@@ -120,7 +120,7 @@ impl Setting {
         kebab(self.flag.as_ref().unwrap_or(&self.name))
     }
 
-    /// The Rust type of a value, given the one for durations.
+    /// The setting's Rust type. `duration` is the type to use for durations.
     pub fn rust_type<'a>(&'a self, duration: &'a str) -> &'a str {
         match &self.kind {
             Kind::Duration => duration,

@@ -1,4 +1,4 @@
-//! Spells names, and wraps comments.
+//! Converts the case of names, and wraps comments.
 
 /// Leaves space for three levels of indentation within 100 columns.
 const COMMENT_COLUMNS: usize = 84;

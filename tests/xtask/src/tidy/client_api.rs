@@ -1,5 +1,5 @@
-//! Lists the client's public API from its source, a line for each thing that a program can depend
-//! on.
+//! Lists the client's public API from its source, with one line for each item that a program can
+//! depend on.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -52,7 +52,7 @@ fn names(tree: &UseTree, found: &mut BTreeSet<String>) {
     }
 }
 
-/// Without what only the formatting decides.
+/// Renders tokens as text, normalised so that formatting makes no difference.
 fn text(tokens: &impl ToTokens) -> String {
     let tight = [
         (" ,", ","),
@@ -75,13 +75,13 @@ fn text(tokens: &impl ToTokens) -> String {
     })
 }
 
-/// The name that an item belongs to, and its lines.
+/// The name of the type or function that an item belongs to, and its lines in the API listing.
 fn describe(item: &Item) -> Option<(String, Vec<String>)> {
     let (name, lines) = match item {
         Item::Struct(item) if is_public(&item.vis) => {
             let public = item.fields.iter().filter(|field| is_public(&field.vis));
             let mut lines: Vec<String> = public.map(field).collect();
-            // A program can build or match all of it, so a new field breaks that program.
+            // Callers can construct or destructure this struct, so a new field would break them.
             if lines.len() == item.fields.len() && is_exhaustive(&item.attrs) {
                 lines.push(format!("has only {}", fields(&item.fields)));
             }
@@ -127,7 +127,7 @@ fn describe(item: &Item) -> Option<(String, Vec<String>)> {
             (&item.ident, vec![format!("= {}", text(&item.ty))])
         }
         Item::Impl(item) => return implementation(item),
-        // The variants of `Reason` are the names at the start of its lines.
+        // In `reasons!`, each line starts with the name of a `Reason` variant.
         Item::Macro(item) if item.mac.path.is_ident("reasons") => {
             let text = item.mac.tokens.to_string();
             let words: Vec<&str> = text.split_whitespace().collect();
@@ -170,7 +170,7 @@ fn implementation(item: &syn::ItemImpl) -> Option<(String, Vec<String>)> {
     Some((path.path.segments.last()?.ident.to_string(), lines))
 }
 
-/// Without the names of arguments, on which no caller depends.
+/// Renders a signature without argument names, which callers cannot depend on.
 fn signature(signature: &Signature) -> String {
     let mut signature = signature.clone();
     for input in &mut signature.inputs {

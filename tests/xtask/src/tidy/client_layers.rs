@@ -1,8 +1,9 @@
-//! The client's crate: what it shows is its own, and nothing in it knows what is above.
+//! Rules for the client crate: its public API exposes no wire types, and no module imports from a
+//! higher layer.
 
 use super::sources::{Source, assert_none, sources};
 
-/// Its modules from the bottom up: each knows those before it.
+/// The client's modules, lowest layer first. Each may import only from those before it.
 const LAYERS: [&str; 48] = [
     "random",
     "reason",
@@ -53,7 +54,7 @@ const LAYERS: [&str; 48] = [
     "compat",
     "lib",
 ];
-/// The wire, by the names under which the crate knows it.
+/// The path prefixes by which the client refers to protobuf and gRPC types.
 const WIRE: [&str; 3] = ["v1::", "quorate_proto", "tonic::"];
 
 fn of_the_client(sources: &[Source]) -> impl Iterator<Item = (&str, &Source)> {
@@ -66,7 +67,7 @@ fn of_the_client(sources: &[Source]) -> impl Iterator<Item = (&str, &Source)> {
         })
 }
 
-/// What a module names that does not come before it.
+/// Finds a module's references to modules that are not below it in `layers`.
 fn upward(module: &str, source: &Source, layers: &[&str]) -> Vec<String> {
     let Some(layer) = layers.iter().position(|known| *known == module) else {
         return vec![format!(
@@ -99,8 +100,7 @@ fn client_modules_do_not_import_higher_layers() {
     );
 }
 
-/// Public items and what is in them, as far as others see it: the lines where each begins, and its
-/// text.
+/// The externally visible declarations in a file, each with its first line number and its text.
 fn shown(text: &str) -> Vec<(usize, String)> {
     let lines: Vec<&str> = text
         .lines()
@@ -142,7 +142,7 @@ fn leaks(path: &str, text: &str) -> Vec<String> {
 #[test]
 fn client_api_exposes_no_wire_types() {
     let sources = sources();
-    // `compat` keeps the names that were released before this rule.
+    // `compat` is exempt: it keeps released names that expose wire types.
     let broken: Vec<String> = of_the_client(&sources)
         .filter(|(module, _)| *module != "compat")
         .flat_map(|(_, source)| leaks(&source.path, source.product()))

@@ -1,4 +1,4 @@
-//! Who may depend on what, and in which version.
+//! Rules on which crates may depend on which, and on dependency versions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -6,7 +6,7 @@ use std::fs;
 use super::sources::{assert_none, uses};
 use crate::run::root;
 
-/// Names in the `[dependencies]` of a member.
+/// The crate names in a workspace member's `[dependencies]`.
 pub fn dependencies(member: &str) -> BTreeSet<String> {
     let text = fs::read_to_string(root().join(member).join("Cargo.toml")).expect("a Cargo.toml");
     let manifest: toml::Table = text.parse().expect("a manifest");
@@ -143,7 +143,7 @@ fn every_dependency_is_pinned_in_the_workspace_table() {
     );
 }
 
-/// A table of dependencies with what is asked for, a version alone and a table alike.
+/// Maps each dependency to its version requirement, whether written as a string or in a table.
 fn asked_for(manifest: &toml::Table) -> BTreeMap<String, String> {
     let version = |value: &toml::Value| match value {
         toml::Value::Table(table) => table
@@ -158,7 +158,7 @@ fn asked_for(manifest: &toml::Table) -> BTreeMap<String, String> {
     entries.collect()
 }
 
-/// The simulator is a workspace of its own, so its versions stand in its own file.
+/// The simulator is a separate workspace, so its manifest repeats the versions.
 #[test]
 fn simulator_uses_the_same_dependency_versions_as_the_product() {
     let product = table_of("Cargo.toml");
@@ -219,7 +219,7 @@ fn simulator_and_workspace_tests_enable_the_same_cargo_features() {
     let edges = "--edges no-build,no-proc-macro";
     let product = resolved(&format!("--workspace --exclude xtask {edges}"));
     let package = |line: &str| line.split(' ').take(2).collect::<Vec<_>>().join(" ");
-    // No large crate depends on these.
+    // These may be built twice, because no large crate depends on them.
     let may_differ = [
         "quorate-",
         "futures ",
@@ -275,7 +275,7 @@ fn table_of(path: &str) -> toml::Table {
         .expect("TOML")
 }
 
-/// How a workspace builds what both of them build and is not the project's own.
+/// A workspace's profile overrides for the third-party crates that both workspaces build.
 fn product_profile(manifest: &toml::Table) -> BTreeMap<&String, String> {
     let of = |profile| manifest["profile"].get(profile)?["package"].as_table();
     let packages = ["dev", "test"].into_iter().filter_map(of).flatten();
@@ -301,7 +301,7 @@ fn only_the_simulator_intercepts_system_calls() {
             .flat_map(toml::Table::keys)
             .any(|name| name == "turmoil" || name == "libc")
     };
-    // The storage takes room by libc's name for it, since that is what a simulation answers.
+    // The storage crate calls `fallocate` through libc, so that the simulator can intercept it.
     let may = |member: &String| member != "node/storage";
     let linking: Vec<String> = members().into_iter().filter(may).filter(links).collect();
     assert_none(

@@ -8,7 +8,7 @@ use super::sources::{assert_none, sources};
 const FILE_LINES_MAX: usize = 800;
 const FUNCTION_LINES_MAX: usize = 100;
 const COMMENT_COLUMNS_MAX: usize = 100;
-/// For code blocks, tables and trailing comments.
+/// The limit for lines that cannot be wrapped: code blocks, tables and trailing comments.
 const UNWRAPPABLE_COLUMNS_MAX: usize = 110;
 
 #[test]
@@ -50,7 +50,7 @@ fn wide_comments(text: &str) -> Vec<usize> {
     wide
 }
 
-/// rustfmt leaves comments as they are.
+/// rustfmt does not wrap comments.
 #[test]
 fn comment_lines_are_at_most_100_columns() {
     let mut wide = Vec::new();
@@ -75,8 +75,8 @@ fn functions_stay_small() {
     assert_none(&long, "split it: a function has at most 100 lines");
 }
 
-/// Name, first line and length of every function with a body, in code that rustfmt has formatted:
-/// it closes a function with a brace at the indentation of its first line.
+/// The name, first line and length of every function with a body. Relies on rustfmt, which puts the
+/// closing brace at the indentation of the function's first line.
 fn functions(text: &str) -> Vec<(String, usize, usize)> {
     let lines: Vec<&str> = text.lines().collect();
     let mut found = Vec::new();
@@ -130,7 +130,7 @@ impl Visit<'_> for PairedLets {
             Pat::Type(typed) => &*typed.pat,
             other => other,
         };
-        // With `else`, the tuple is one condition.
+        // `let ... else` is allowed, because its tuple pattern is a single condition.
         if let Pat::Tuple(_) = pattern
             && let Some(init) = &local.init
             && matches!(*init.expr, Expr::Tuple(_))

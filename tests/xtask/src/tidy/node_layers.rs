@@ -1,4 +1,4 @@
-//! The layers of the node. Cargo orders its crates; these rules cover the rest.
+//! Layering rules for the node. Cargo prevents cycles between crates; these rules cover the rest.
 
 use super::dependencies::dependencies;
 use super::sources::{assert_none, sources, uses};

@@ -1,5 +1,5 @@
-//! What was released stays: the client's API, metric names, and the stored files of each format
-//! version.
+//! Checks compatibility with earlier releases: the client's API, metric names, and the golden files
+//! of each format version.
 
 #[path = "../../../released/check.rs"]
 mod check;
@@ -14,7 +14,7 @@ fn client_api_keeps_every_public_item_from_earlier_releases() {
     check::assert_kept("client-api", client_api::lines(&root().join("client/src")));
 }
 
-/// A black-box test holds the page against what a node serves.
+/// A black-box test checks `docs/metrics.md` against the metrics that a node serves.
 #[test]
 fn every_metric_and_label_from_earlier_releases_is_still_documented() {
     let page = fs::read_to_string(root().join("docs/metrics.md")).expect("the page");

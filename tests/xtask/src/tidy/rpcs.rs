@@ -6,7 +6,7 @@ use std::fs;
 use super::sources::{assert_none, sources};
 use crate::run::root;
 
-/// `Service.Call`, as the .proto files of the public API have them, and the type of its request.
+/// Maps each public RPC, named `Service.Method`, to its request type.
 fn offered() -> BTreeMap<String, String> {
     let wire = fs::read_to_string(root().join("proto/descriptors.txt")).expect("the wire as text");
     let call = |line: &str| {

@@ -1,4 +1,4 @@
-//! Rules on determinism and simulation hooks. A failure says what to do.
+//! Rules on determinism and simulation hooks. Each failure message explains the fix.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -76,8 +76,9 @@ fn nondeterministic_apis_are_confined_to_allowed_files() {
         ),
         "take the injected Random; only node/service/src/random.rs and client/src/random.rs draw from the system",
     );
-    // A simulation has the one thread of `on_a_fresh_thread`; a bench, which no simulation runs,
-    // the one that keeps its pace; a Python or TypeScript client, that of its runtime.
+    // Besides disk threads, these are allowed: a simulation's single thread (`on_a_fresh_thread`),
+    // the load generator's pacing thread (never simulated), and the runtime thread of the Python
+    // and TypeScript clients.
     let starting = [
         "client/binding/src/engine.rs",
         "node/storage/src/disk.rs",
@@ -96,15 +97,15 @@ fn nondeterministic_apis_are_confined_to_allowed_files() {
         ),
         "take the injected DiskRunner; only node/storage/src/disk.rs starts threads",
     );
-    // The simulator's commands run simulations in processes of their own: they count the cores, and
-    // sleep while they wait.
+    // The simulator's commands run simulations in child processes. They use `std::thread` to count
+    // cores and to sleep while waiting.
     let waiting = [
         "sim/src/cli/mutants.rs",
         "sim/src/cli/process.rs",
         "sim/src/cli/sweep.rs",
         "sim/src/simulation/explore.rs",
     ];
-    // A dropped delivery only asks whether its own code is unwinding.
+    // Dropping a delivery only checks whether the thread is panicking.
     let unwinding = ["client/src/consumer/held.rs"];
     assert_none(
         &uses(
@@ -124,8 +125,8 @@ fn nondeterministic_apis_are_confined_to_allowed_files() {
     assert_none(
         &uses(
             &["TcpListener::bind", "TcpStream::connect"],
-            // Those of the simulator are turmoil's: they stand in for the network.
-            // The gateway of a chaos test keeps its port while its runtime is replaced.
+            // The simulator uses turmoil's types of the same names, which simulate the network. The
+            // chaos gateway binds its own port, to keep it while its runtime is replaced.
             &[
                 "node/raft/src/transport.rs",
                 "client/src/connect.rs",
@@ -177,7 +178,7 @@ fn watch_channel_borrow_guards_are_not_held_across_other_calls() {
     );
 }
 
-/// Every `buggify("…")` of the product: where it stands and its name.
+/// The location and name of every `buggify("…")` call in the product.
 fn sites() -> Vec<(String, String)> {
     let mut found = Vec::new();
     for source in sources()
@@ -194,8 +195,8 @@ fn sites() -> Vec<(String, String)> {
     found
 }
 
-/// The beginning of the name of a site in this file: its crate and its file, or the directory of a
-/// `mod.rs`.
+/// The required prefix of hook names in this file: the crate and the file name, or the directory
+/// name for a `mod.rs`.
 fn site_prefix(path: &str) -> String {
     let (krate, below) = path.split_once("/src/").unwrap_or_default();
     let file = below
@@ -306,11 +307,11 @@ fn wire_types_are_confined_to_conversion_modules() {
             &["quorate_proto"],
             &[
                 "proto/",
-                // Nothing of it is shown: client_layers.rs sees to that.
+                // `client_layers.rs` checks that the client's public API exposes none of them.
                 "client/src/",
                 "node/raft/",
                 "node/protocols/grpc/src/",
-                // How a cluster forms is raft's, and passes by here.
+                // Only passes Raft's cluster-formation types through.
                 "node/server/src/node.rs",
             ],
         ),
@@ -341,10 +342,11 @@ fn wire_types_are_confined_to_conversion_modules() {
             &["unsafe"],
             &[
                 "node/storage/src/map.rs",
-                // One system call that takes no pointer, by the name that a simulation answers.
+                // One system call without pointers, made through libc so the simulator intercepts
+                // it.
                 "node/storage/src/preallocate.rs",
                 "node/cli/src/allocator.rs",
-                // System calls, and the symbols that answer them in the system's place.
+                // Raw system calls, and the symbols that override libc's.
                 "sim/src/interpose/",
                 "sim/src/disk/mod.rs",
                 "sim/src/disk/medium.rs",
@@ -379,7 +381,7 @@ fn no_unfinished_work_markers_remain() {
     );
 }
 
-/// What ARCHITECTURE.md points to, above all the tests that guard the invariants, is there.
+/// Every file that ARCHITECTURE.md names must exist, especially the tests of its invariants.
 #[test]
 fn the_architecture_page_names_files_that_exist() {
     let read = |page| fs::read_to_string(root().join(page)).expect(page);

@@ -5,14 +5,14 @@ use std::path::Path;
 
 use crate::run::root;
 
-/// A source file: where it is, from the root, and its lines.
+/// A source file: its path relative to the repository root, and its text.
 pub struct Source {
     pub path: String,
     pub text: String,
 }
 
 impl Source {
-    /// Without what is only compiled for tests: by convention a `tests` module ends its file.
+    /// The text without test-only code. By convention, the `tests` module is last in its file.
     pub fn product(&self) -> &str {
         match self.text.find("#[cfg(test)]\nmod tests {") {
             Some(end) => &self.text[..end],
@@ -26,7 +26,7 @@ impl Source {
         in_tests || name == "tests.rs" || name.ends_with("_test.rs") || name.ends_with("_tests.rs")
     }
 
-    /// Lines of code, with their numbers: comments do not count as uses.
+    /// Numbered lines of non-test code. Comments are excluded, so they do not count as uses.
     pub fn code(&self) -> impl Iterator<Item = (usize, &str)> {
         let lines = self
             .product()
@@ -73,7 +73,7 @@ fn collect(root: &Path, dir: &Path, found: &mut Vec<Source>) {
     }
 }
 
-/// Fails with every place that breaks a rule, and what to do about it.
+/// Panics if `broken` is not empty, listing each violation and how to fix it.
 #[track_caller]
 pub fn assert_none(broken: &[String], what_to_do: &str) {
     assert!(broken.is_empty(), "{what_to_do}\n  {}", broken.join("\n  "));
@@ -96,7 +96,7 @@ pub fn uses(words: &[&str], allowed: &[&str]) -> Vec<String> {
     places
 }
 
-/// Whether a word stands in a line and is not the end of a longer one.
+/// Whether `word` occurs in `line`, other than as the suffix of a longer identifier.
 pub fn has_word(line: &str, word: &str) -> bool {
     let part_of_name = |c: char| c.is_alphanumeric() || c == '_';
     line.match_indices(word)
