@@ -164,7 +164,7 @@ pub const KV_RESERVE_KEYS: u64 = 16_384;
 /// The number of bytes by which [`QuotaUse::Reserve`](crate::command::QuotaUse) may exceed the KV
 /// quota.
 pub const KV_RESERVE_BYTES: u64 = 4 << 20;
-/// The longest that compaction spares a record when its namespace is near its byte quota.
+/// The longest that compaction leaves a new record alone when its namespace is near its byte quota.
 pub const SPARED_NEAR_QUOTA_MS: u64 = 10_000;
 /// By how much forwarded copies of a compacted log's messages may exceed the byte quota, on top of
 /// the bytes that compaction is about to free.

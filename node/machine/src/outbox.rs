@@ -1,8 +1,9 @@
 //! Stores the copies that cannot be published yet, in order, in one outbox per source queue and
 //! target.
 //!
-//! A pending copy refers to the body of its original instead of duplicating it. A pin keeps that
-//! body after its chunk is deleted. `ops/retry_copies.rs` empties the outboxes.
+//! A pending copy refers to the body of its original instead of duplicating it. A pin (reference
+//! count) keeps that body after its chunk is deleted. `ops/routing/retry_copies.rs` empties the
+//! outboxes.
 
 use bytes::Bytes;
 

@@ -1,8 +1,9 @@
 //! Stores the messages that a partition has to relay to other partitions, in order, in one outbox
 //! per queue and target.
 //!
-//! Parcels keep their messages in [shared rows](crate::shared), as pending copies do. The shard's
-//! leader sends them (`ops/relay.rs` receives them), and trims those that have arrived.
+//! Messages that were published together form a parcel, whose bytes are kept in [shared
+//! rows](crate::shared), like those of pending copies. The shard's leader sends the parcels
+//! (`ops/partitioned/relay.rs` receives them), and trims those that have arrived.
 
 use bytes::Bytes;
 use prost::Message as _;

@@ -21,7 +21,7 @@ pub struct Unsent {
     pub(crate) position: u64,
     /// The path of the target queue.
     pub(crate) to: String,
-    /// Id of that namespace.
+    /// Id of the target queue's namespace.
     pub(crate) namespace: u32,
     /// The owners of the rule.
     pub(crate) owners: Vec<u64>,

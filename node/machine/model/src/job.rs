@@ -8,7 +8,7 @@ use quorate_machine::command::{Action, Selector};
 pub struct Job {
     /// Id of its queue.
     pub queue: u64,
-    /// Number of its subscription.
+    /// Id of its subscription.
     pub sub: u32,
     /// Whether it redrives or discards.
     pub action: Action,

@@ -106,7 +106,7 @@ pub struct Row {
     pub position: u64,
     /// Its key; may be empty.
     pub key: Bytes,
-    /// 9 goes first.
+    /// Its priority; the highest goes first.
     pub priority: u32,
     /// When it is due.
     pub due_ms: u64,
@@ -260,7 +260,7 @@ pub struct Consumer {
     pub session: Bytes,
     /// Id of its queue.
     pub queue: u64,
-    /// Number of its subscription.
+    /// Id of its subscription.
     pub sub: u32,
     /// How many times it has attached.
     pub generation: u64,
@@ -417,7 +417,7 @@ pub struct Naive {
     pub(crate) hints: VecDeque<(Option<crate::hints::Hint>, Vec<Step>)>,
     /// The hint for the current command.
     pub(crate) hint: Option<crate::hints::Hint>,
-    /// Messages between partitions.
+    /// The messages in transit between partitions.
     pub transit: crate::partitions::Transit,
     /// The first mismatch between the machine's reported steps and the model.
     pub wrong: Option<String>,
@@ -439,8 +439,8 @@ pub struct Naive {
     pub(crate) data_loss_epoch: u64,
     /// No position, token or version below this is issued any more.
     pub(crate) numbers_from: u64,
-    /// For each subscription that waits to scan: the first other one that had a turn in the
-    /// meantime.
+    /// For the fairness check: maps each subscription that is waiting to scan its backlog to the
+    /// first other subscription that was scanned in the meantime.
     pub(crate) passed_over: BTreeMap<(u64, u32), (u64, u32)>,
 }
 

@@ -28,7 +28,7 @@ pub struct Producer {
     pub look_at_ms: u64,
     /// The queue id and position of every message that it published, by sequence number.
     pub receipts: BTreeMap<u64, (u64, u64)>,
-    /// For each sequence number whose message was relayed: what its command sent.
+    /// For each sequence number whose message was relayed: the relay numbers that its command used.
     pub relayed: BTreeMap<u64, Span>,
     /// The producer has acknowledged the transaction receipts up to this sequence number.
     pub transactions_acked: u64,

@@ -260,7 +260,8 @@ impl Naive {
         queue.is_unswept = true;
         self.purge_pending(id);
         for (name, before) in subs {
-            // Consumers that hold messages move to the new number at once, and the others migrate.
+            // A purge gives the subscription a new id. Consumers that hold leases keep them and
+            // switch at once. The others are marked for migration, which may take several entries.
             let consumers = self.consumers_of(id, before);
             let Some(queue) = self
                 .queues

@@ -260,7 +260,7 @@ impl Naive {
         };
         let some = is_left(self);
         let mut steps = self.end_reported_consumers();
-        // A step for an unknown subscription number belongs to a later command of the same entry.
+        // A step with an unknown subscription id belongs to a later command of the same entry.
         while let Some(Step {
             queue,
             sub,
@@ -283,7 +283,7 @@ impl Naive {
         !is_left(self)
     }
 
-    /// Moves a subscription's consumers to its new number.
+    /// Points a subscription's consumers at the new id that a seek or purge gave it.
     pub(crate) fn renumber(&mut self, queue: u64, before: u32, after: u32) {
         let is_here = |row: &&mut Consumer| (row.queue, row.sub) == (queue, before);
         self.consumers

@@ -20,7 +20,7 @@ pub(super) struct View {
 }
 
 impl View {
-    /// The subscription that owns a seat (a consumer list).
+    /// Maps a subscription's permanent id (its seat) to its current id.
     pub(super) fn seated(&self, seat: SubId) -> Option<SubId> {
         let sub = self.queues.get(&seat.queue)?.seated(seat.sub)?;
         Some(SubId { sub, ..seat })

@@ -55,7 +55,7 @@ pub enum Compression {
     Unspecified = 0,
     /// Batches are stored as they are.
     None = 1,
-    /// Fast.
+    /// Faster than Zstandard, but compresses less.
     Lz4 = 2,
     /// Compresses better than LZ4, but uses more CPU time.
     Zstd = 3,

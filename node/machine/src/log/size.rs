@@ -1,5 +1,5 @@
-//! Measures a log as Kafka does: compressed, and without what compaction has removed. Since
-//! version 7.
+//! Measures a log as Kafka does: compressed, and without what compaction has removed. Since version
+//! 7.
 //!
 //! Each chunk has a fixed-point weight per byte, so the sums stay exact when compaction splits it.
 
@@ -12,10 +12,11 @@ use crate::tables::{Key, QueueId, Table, key};
 use crate::tx::Tx;
 use crate::versions::JOINS;
 
-/// The weight of a byte that is not compressed.
+/// The fixed-point weight of an uncompressed byte, which represents 1.
 pub(crate) const BYTE: u64 = 1 << 16;
 
-/// The weight of each of `plain` bytes that compress to `compressed`, if that is known.
+/// A chunk's compression ratio as a fixed-point weight per byte; [`BYTE`] if the compressed size is
+/// unknown.
 pub(crate) fn byte_weight(plain: u64, compressed: Option<u64>) -> u64 {
     compressed.map_or(BYTE, |bytes| (bytes * BYTE / plain.max(1)).clamp(1, BYTE))
 }
@@ -108,12 +109,12 @@ pub(super) fn removed_bytes(chunk: &Chunk, info: &LogChunk) -> u64 {
         .sum()
 }
 
-/// Counts a chunk that is new, or has just changed.
+/// Adds a new or changed chunk to the log's size counters.
 pub(crate) fn add(queue: &mut Queue, chunk: &Chunk, info: &LogChunk) {
     update(queue, chunk, info, u64::saturating_add);
 }
 
-/// Stops counting a chunk, before any change to its [`weights`].
+/// Subtracts a chunk from the log's size counters. Call before changing its [`weights`].
 pub(crate) fn subtract(queue: &mut Queue, chunk: &Chunk, info: &LogChunk) {
     update(queue, chunk, info, u64::saturating_sub);
 }

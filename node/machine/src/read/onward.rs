@@ -1,4 +1,5 @@
-//! Follows relayed parcels whose target has passed messages on to further partitions.
+//! Tracks relayed batches (parcels) whose messages the receiving partition has passed on to further
+//! partitions.
 
 use std::ops::Range;
 

@@ -1,4 +1,4 @@
-//! Reads the parcels that are waiting to be relayed to other partitions.
+//! Reads the parcels (batches of messages) that are waiting to be relayed to other partitions.
 
 use std::ops::Range;
 

@@ -1,5 +1,5 @@
 //! Collects the messages that match a forward rule while an entry's commands are applied.
-//! `ops/forward.rs` publishes the copies afterwards.
+//! `ops/routing/forward.rs` publishes the copies afterwards.
 
 use quorate_terms::routing::parks_rejects;
 

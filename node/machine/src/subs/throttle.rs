@@ -121,7 +121,7 @@ pub(crate) fn next(
     };
     let both = first_in(Table::ReadyRun)?.into_iter().chain(unthrottled);
     match both.min_by(|one, other| key::turn_of(one).cmp(key::turn_of(other))) {
-        // In order `total`, it may be retrying or blocked.
+        // In order `total`, the ready index also lists retrying and blocked runs.
         Some(row) => {
             Ok(Some(load_run(rows, id, key::last_u64(&row)?)?)
                 .filter(|run| run.state == State::Ready))

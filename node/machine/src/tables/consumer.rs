@@ -32,7 +32,7 @@ pub(crate) struct Consumer {
     pub session_timeout_ms: u64,
     #[prost(string, tag = "9")]
     pub label: String,
-    /// The [seat](super::row::Sub::seat) of its subscription.
+    /// Its subscription's permanent id; see [`Sub::seat`](super::row::Sub::seat).
     #[prost(uint32, tag = "10")]
     pub seat: u32,
     /// Deliveries pause while it holds this many bytes.
@@ -60,7 +60,7 @@ pub(crate) struct Consumer {
 }
 
 impl Consumer {
-    /// Its subscription, identified by seat.
+    /// Its subscription, identified by the permanent id, which survives seeks and purges.
     pub(crate) fn seat_id(&self) -> SubId {
         SubId {
             sub: self.seat,

@@ -349,7 +349,8 @@ pub(crate) fn looking(id: SubId) -> Key {
     Key::table(Table::Garbage).u8(0).sub(id)
 }
 
-/// The row that records which [`looking`] subscription the next tick scans first.
+/// The row that records which subscription the next tick scans first, among those with unscanned
+/// messages (see [`looking`]).
 pub(crate) fn looking_turn() -> Key {
     Key::table(Table::Meta).u8(7)
 }

@@ -136,7 +136,7 @@ pub(crate) struct LogSize {
     pub replaced_bytes: u64,
 }
 
-/// What a log queue knows about a chunk.
+/// A log queue's metadata for one chunk.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct LogChunk {
     /// An upper bound on the event times of the chunk's messages.

@@ -23,7 +23,7 @@ pub(crate) struct Namespace {
     /// Rows in [`super::Table::Tombstone`].
     #[prost(uint64, tag = "6")]
     pub tombstones: u64,
-    /// The number of the most recent queue tombstone.
+    /// The sequence number of the most recently created queue tombstone.
     #[prost(uint64, tag = "7")]
     pub last_former: u64,
     /// The first position of a new queue whose name has no row in [`super::Table::Tombstone`]; 0
@@ -67,7 +67,8 @@ pub(crate) struct Namespace {
     /// Size of its exchanges and bindings.
     #[prost(uint64, tag = "20")]
     pub topology_bytes: u64,
-    /// The sum of `inbound` over its queues, deleted ones included.
+    /// The number of published copies that are waiting for space in their queues: the sum of
+    /// `inbound` over all queues, including deleted ones.
     #[prost(uint64, tag = "21")]
     pub inbound: u64,
     /// The number of idempotency key records. They are stored in the KV, but not counted in

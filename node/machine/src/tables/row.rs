@@ -130,7 +130,7 @@ pub(crate) struct Queue {
     /// issued, in this queue or an earlier one of the same name.
     #[prost(uint64, tag = "11")]
     pub first_token: u64,
-    /// The seats of the subscriptions, in the order of `subs`.
+    /// The permanent ids ([seats](Sub::seat)) of the subscriptions, in the order of `subs`.
     #[prost(uint32, repeated, tag = "12")]
     pub seats: Vec<u32>,
     /// Number of the last row of its trace.
@@ -220,7 +220,7 @@ impl Queue {
         self.partitioning.as_ref().map(|row| row.origin)
     }
 
-    /// How many messages were published from a position on.
+    /// The number of messages published at or after `position`, excluding skipped positions.
     pub(crate) fn published_from(&self, position: u64) -> u64 {
         let skipped = self
             .skipped
@@ -232,13 +232,14 @@ impl Queue {
             .saturating_sub(skipped)
     }
 
-    /// The id of the subscription with this seat.
+    /// Maps a subscription's permanent id (its seat) to its current id, which changes with each
+    /// seek or purge.
     pub(crate) fn seated(&self, seat: u32) -> Option<u32> {
         let at = self.seats.iter().position(|one| *one == seat)?;
         self.subs.get(at).copied()
     }
 
-    /// Removes a subscription id and its seat.
+    /// Removes a subscription's current id and its permanent id (its seat).
     pub(crate) fn forget(&mut self, sub: u32) {
         if let Some(at) = self.subs.iter().position(|one| *one == sub) {
             self.subs.remove(at);
@@ -335,7 +336,8 @@ pub(crate) struct Lane {
     /// The key is parked.
     #[prost(bool, tag = "6")]
     pub parked: bool,
-    /// Position of its row in [`super::Table::Next`]; 0: none.
+    /// The position in the lane's [`super::Table::Next`] row: the message that the key's holder may
+    /// get next. 0: none.
     #[prost(uint64, tag = "7")]
     pub next: u64,
 }

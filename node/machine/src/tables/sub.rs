@@ -64,8 +64,9 @@ pub(crate) struct Sub {
     pub queued_parked: u64,
     #[prost(message, required, tag = "19")]
     pub counts: Counts,
-    /// The subscription's first id. Consumers are listed under this id, so that their rows stay in
-    /// place when the subscription gets a new id.
+    /// The subscription's permanent id, called its seat. It is the id that the subscription was
+    /// created with. Consumers are listed under it, so that their rows stay in place when a seek or
+    /// purge gives the subscription a new id.
     #[prost(uint32, tag = "20")]
     pub seat: u32,
     /// Suspected poison messages in ready runs, which are delivered alone. Not counted in order

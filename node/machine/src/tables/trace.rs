@@ -22,7 +22,7 @@ pub(crate) struct Event {
     pub first_position: u64,
     #[prost(uint64, tag = "3")]
     pub count: u64,
-    /// The subscription's seat; 0 if the event is about the whole queue.
+    /// The subscription's permanent id; 0 if the event is about the whole queue.
     #[prost(uint32, tag = "4")]
     pub seat: u32,
     /// The consumer that holds or held the messages; 0 if the event involves no lease.

@@ -1,5 +1,5 @@
-//! Row types for partitioned queues, and for the parcels that are waiting to be relayed to other
-//! partitions.
+//! Row types for partitioned queues, and for parcels: batches that are waiting to be relayed to
+//! other partitions.
 
 use bytes::Bytes;
 
@@ -88,7 +88,7 @@ pub(crate) struct StoredParcel {
     pub tags: Vec<u64>,
 }
 
-/// A parcel of another partition. See [`super::Table::Onward`].
+/// Identifies the relayed parcel that a local one was created from. See [`super::Table::Onward`].
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub(crate) struct Via {
     #[prost(uint32, tag = "1")]

@@ -210,7 +210,7 @@ fn is_after_commands(step: &Step) -> bool {
     matches!(step.kind, Kind::Retried | Kind::Forwarded | Kind::Assigned)
 }
 
-/// How often each case occurred.
+/// How often each coverage case occurred.
 type Tally = BTreeMap<&'static str, u64>;
 
 /// Two replicas of the state machine. The second is occasionally serialized and rebuilt.
@@ -337,7 +337,7 @@ impl Machine {
             self.rows_max,
         );
         let applied = applied.map_err(|error| format!("the machine failed: {error}"))?;
-        // A storm of dead letters can use up even the whole budget.
+        // Many dead letters at once can exhaust even the production budget.
         let defers_work = self.defers_work || applied.rows >= ENTRY_ROWS;
         Ok(defers_work.then(|| {
             applied
@@ -614,7 +614,7 @@ fn generated_command_sequences_cover_every_listed_edge_case() {
         })
         .collect();
     assert!(rare.is_empty(), "{rare:?} of {tally:#?}");
-    // `suite/partitions/` and `suite/logs/` draw these for their own models.
+    // `suite/partitions/` and `suite/logs/` generate these operations for their own models.
     let elsewhere = [
         "PartitionQueue",
         "Relay",

@@ -178,7 +178,7 @@ pub fn op() -> impl Strategy<Value = Input> {
         1 => (0i32..25, prop::bool::weighted(0.1)).prop_map(|(act, long)| Input::RecordAudit { act, long }),
         6 => namespaces::namespace_change().prop_map(Input::PutNamespace),
         1 => (0u32..=FORMAT_VERSION).prop_map(|to| Input::RaiseVersion { to }),
-        // Sometimes below the numbers already in use.
+        // The new epoch sometimes starts below the numbers already in use.
         1 => (0u64..60).prop_map(|numbers_from| Input::BeginEpoch { numbers_from }),
     ]
 }

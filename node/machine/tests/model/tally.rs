@@ -1,4 +1,4 @@
-//! Counts the cases that the random search has covered.
+//! Counts how often the random histories reach each coverage case, such as "key expired".
 
 use std::collections::BTreeMap;
 
@@ -143,7 +143,7 @@ impl Before {
         }
     }
 
-    /// Counts the cases that a command caused.
+    /// Counts the coverage cases that a command reached.
     pub fn count(&self, naive: &Naive, op: &Op, answer: &Outcome, tally: &mut Tally) {
         match answer {
             Ok(reply) => add(tally, reply_case(reply), 1),
@@ -233,7 +233,8 @@ impl Before {
         );
     }
 
-    /// Counts the cases in a command's effects. Returns whether a lease was revoked.
+    /// Counts the coverage cases shown by a command's effects, such as key expiries and lease
+    /// revocations. Returns whether a lease was revoked.
     fn count_effects(&self, naive: &Naive, op: &Op, tally: &mut Tally) -> bool {
         let mut revoked = false;
         for effect in &naive.effects[self.effects..] {
@@ -377,7 +378,7 @@ fn start_case(start: &Start) -> &'static str {
     }
 }
 
-/// Counts the cases for a message whose state changed.
+/// Counts the coverage cases reached by a message's change of state.
 fn count_transition(old: &Row, row: &Row, sub: &Sub, tally: &mut Tally) {
     let noted = row.failures.len() > old.failures.len();
     let reason = row.failures.last().map(|failure| failure.reason.as_str());
@@ -436,7 +437,7 @@ fn count_transition(old: &Row, row: &Row, sub: &Sub, tally: &mut Tally) {
     );
 }
 
-/// Counts the cases in the effects of an entry and in the state after it.
+/// Counts the coverage cases shown by an entry's effects and by the state after it.
 pub fn count(naive: &Naive, tally: &mut Tally) {
     for effect in &naive.effects {
         let case = match effect {

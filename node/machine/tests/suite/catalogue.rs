@@ -163,7 +163,8 @@ fn sync(from: &Both, to: &mut Both, shard: u32) {
     );
 }
 
-/// What the leader of shard 0 does once a shard has seen that its namespace is closing.
+/// Acts as the leader of shard 0: records whether the data shard deleted or kept a namespace that
+/// was marked for deletion.
 fn close(first: &mut Both, shard: &Both, name: &str) {
     let revision = read::placement(&first.store, name)
         .expect("a readable state")

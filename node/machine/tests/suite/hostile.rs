@@ -496,8 +496,8 @@ proptest! {
         check_entry(&Bytes::from(bytes))?;
     }
 
-    /// Valid entries with a few bytes changed, inserted or cut off: near misses reach deeper than
-    /// noise.
+    /// Valid entries with a few bytes changed, inserted or cut off. These reach more code than
+    /// random bytes do.
     #[test]
     fn mutated_entries_do_not_panic(
         ops in prop::sample::subsequence(valid(), 1..6),

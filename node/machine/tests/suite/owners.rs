@@ -238,7 +238,7 @@ fn a_forward_rule_works_only_while_its_owner_may_read_and_publish() {
         both.as_ben(Op::CreateQueue(ring("secret", "mine")));
         both.run(publish("secret", &[])).expect("the first");
         let all = Some(vec![peek.clone(), write.clone()]);
-        // The last is another user of the same name.
+        // The last two steps delete the user, and create another one with the same name.
         let steps = [
             all.clone(),
             Some(vec![write.clone()]),

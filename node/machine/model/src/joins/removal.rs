@@ -1,4 +1,4 @@
-//! Deletes the names of fan-ins and events, and cancels waiters, from any partition.
+//! Deletes the records of fan-ins and events, and cancels waiters, from any partition.
 
 use prost::Message as _;
 use quorate_machine::command::{Cancel, Cargo, Join, Put};

@@ -18,7 +18,8 @@ use crate::publish::split_messages;
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Marker {
     next: u64,
-    /// What it relayed onward when it last received something.
+    /// The relay numbers of the messages that this partition passed on from the last relay that it
+    /// accepted.
     onward: Option<Span>,
 }
 

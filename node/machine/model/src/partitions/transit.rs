@@ -114,7 +114,7 @@ pub struct Transit {
     /// How far unplaced messages have been received, by namespace id, source partition and queue
     /// name.
     pub(super) passed: BTreeMap<(u32, u32, String), u64>,
-    /// The highest floor of each source, by the namespace's id and the source.
+    /// The highest `Relay::floor` received, by namespace id and source partition.
     pub(super) floors: BTreeMap<(u32, u32), u64>,
     /// The partitions that are down, by the namespace's id.
     pub(super) avoided: BTreeMap<u32, Vec<u32>>,
@@ -130,7 +130,7 @@ pub struct Transit {
     pub(crate) replaces_timer: bool,
     /// The source of the messages being stored.
     pub(crate) source: Source,
-    /// What the current command has sent.
+    /// The relay numbers of the messages that the current command has sent.
     pub(crate) span: Option<Span>,
 }
 

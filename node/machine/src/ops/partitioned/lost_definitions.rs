@@ -41,8 +41,8 @@ pub(crate) fn receive<S: Store>(
         {
             let own = definitions::of(tx, id, &name)?;
             let known = sent.known;
-            // The highest origin lets this definition replace a queue whose immutable settings
-            // differ.
+            // Use the highest possible `origin` (queue id), so that this definition can replace a
+            // queue whose immutable settings differ.
             definitions::adopt(
                 tx,
                 namespace,

@@ -1,4 +1,4 @@
-//! Receives the parcels that another partition relays: each message once, and in order.
+//! Receives the batches (parcels) that another partition relays: each message once, and in order.
 //!
 //! The partition remembers the next number of each outbox. It stops at the first message that it
 //! cannot store; that message stays in the source's outbox.

@@ -26,7 +26,7 @@ use crate::tx::Tx;
 use crate::versions::JOINS;
 use crate::{lookup, quotas, routes, shared};
 
-/// A batch that does not simply stay in this partition.
+/// A batch with messages for other partitions, split by destination.
 pub(crate) struct Split {
     /// For each message, whether it stays in this partition.
     stays: Vec<bool>,
@@ -37,7 +37,7 @@ pub(crate) struct Split {
     pub(crate) rotated: Option<u32>,
 }
 
-/// Where the messages of a batch go.
+/// The destination partitions of a batch's messages.
 pub(crate) struct Homes {
     /// The partition of each message.
     pub(crate) each: Vec<u32>,

@@ -20,7 +20,7 @@ pub(crate) fn status(set: SubId, id: u128) -> Key {
     Key::table(Table::Status).sub(set).u128(id)
 }
 
-/// Parses the subscription id or seat that follows the table byte in a key.
+/// Parses the subscription id, current or permanent, that follows the table byte in a key.
 pub(crate) fn leading_sub(key: &[u8]) -> Result<SubId, StoreError> {
     const BYTES: usize = 1 + 4 + 8 + 4;
     super::Fields::of(key.get(..BYTES).unwrap_or_default()).sub()

@@ -62,8 +62,8 @@ pub(crate) fn all_passed(namespace: u32) -> Key {
     Key::table(Table::Passed).u32(namespace)
 }
 
-/// The row with a source partition's relay floor. This key is also the prefix of every [`passed`]
-/// key of that source.
+/// The row with the number below which a source partition has trimmed all its parcels. This key is
+/// also the prefix of every [`passed`] key of that source.
 pub(crate) fn passed_floor(namespace: u32, source: u32) -> Key {
     all_passed(namespace).u32(source)
 }

@@ -251,7 +251,7 @@ fn largest_batch_for_an_indexed_queue_stays_within_the_bound_of_every_entry() {
                 None,
             )
         };
-        // Each record then replaces a chunk of its own.
+        // Give each key its own chunk, so that the next batch replaces a record in every chunk.
         (0..count).for_each(|key| drop(world.ok(batch(key..key + 1))));
         world.ok(batch(0..count));
         assert!(

@@ -45,9 +45,9 @@ enum Step {
     Resend(u32),
     Transact(Option<u32>, Vec<(&'static str, Vec<Message>)>),
     Joins(u32, Vec<Join>),
-    /// Cancels the step's waiter if the flag is set, and otherwise deletes its name.
+    /// Cancels the step's waiter if the flag is set, and otherwise deletes its record.
     Remove(u32, Join, bool),
-    /// Steps, with the deletion of the first one's name.
+    /// A transaction with these join steps that also deletes the first step's record.
     Reuse(u32, Vec<Join>),
     /// These partitions are down.
     Avoid(BTreeSet<u32>),

@@ -405,7 +405,7 @@ fn settling(queue: &str, outcome: Outcome) -> Transact {
     }
 }
 
-/// The operations that see the messages or consumers of `jobs`.
+/// The operations that access the messages or consumers of `jobs`.
 fn ops_on_messages(namespace: &str) -> Vec<Op> {
     let own = || namespace.to_owned();
     let queue = jobs;

@@ -554,7 +554,7 @@ fn deletion(at: u32, key: &str) -> Transact {
     }
 }
 
-/// Deletes the name of a step, or cancels its waiter.
+/// A transaction that deletes the record of a step's fan-in or event, or cancels its waiter.
 pub fn removal(at: u32, join: &Join, cancels: bool) -> Transact {
     let cancel = Cancel {
         queue: join.queue.clone(),
