@@ -109,7 +109,7 @@ impl Caller {
             return Ok(());
         };
         let is_proof = match credentials {
-            // The user may have had this password before.
+            // A successful login alone proves nothing: the user may already have had this password.
             Some(CredentialSource::Password(..)) => {
                 error.reason() == Some(&Reason::Unauthenticated)
             }

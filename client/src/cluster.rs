@@ -11,7 +11,8 @@ use crate::calls::Caller;
 use crate::connect::{Address, MESSAGE_BYTES_MAX};
 use crate::error::Error;
 
-/// Allows for the second that a replica waits for unresponsive members.
+/// The timeout for asking a replica for the survivors. The replica itself waits one second for
+/// unresponsive members.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Inspects and manages cluster members. Any node serves status requests; the leader handles

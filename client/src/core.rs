@@ -66,7 +66,7 @@ impl Core {
         request: &v1::TransactRequest,
     ) -> Result<v1::TransactResponse, Error> {
         let namespace = &self.calls.namespace;
-        // Includes an out-of-range partition, which the server then reports.
+        // An out-of-range partition also counts as bound; the server reports the error.
         let is_bound = namespace.contains('@');
         let bound = is_bound.then(|| {
             self.shared

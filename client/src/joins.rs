@@ -156,7 +156,7 @@ impl Transaction {
         let key = format!("{EVENT_PREFIX}{name}");
         let mut message = message.into();
         if message.meta.key.is_empty() && message.meta.partition().is_none() {
-            // Otherwise its id would take it to another partition.
+            // Pin the message to this partition, or its id would route it to another one.
             message.meta.set_partition(self.core.calls.bound());
         }
         // A message that was passed on may carry an earlier event.
@@ -243,7 +243,7 @@ impl Transaction {
         self
     }
 
-    /// A join with only its queue and message.
+    /// Builds a step that has only the queue and the message to publish.
     fn continuation<T, C: Codec<T>>(
         &self,
         queue: &Queue<T, C>,

@@ -33,12 +33,12 @@ pub const REPLY_PARTITION: &str = "quorate-reply-partition";
 const REPLY_TTL: Duration = Duration::from_secs(60);
 /// How long a partition may take to answer before further ones are asked.
 const PROBE_DELAY: Duration = Duration::from_millis(50);
-/// A TTL of 0 would mean none.
+/// The minimum TTL of a request, because 0 would mean no expiry.
 const TTL_MIN: Duration = Duration::from_millis(1);
 /// Minimum publish timeout, even if the request has less time left.
 const PUBLISH_MIN: Duration = Duration::from_secs(1);
-/// A request is not retried on another partition once full ones have rejected this many of its
-/// bytes.
+/// Once this many bytes have been sent for one request, it is not retried on another partition
+/// after a full one rejects it.
 const RESENT_BYTES_MAX: usize = 1 << 20;
 
 impl<T, C: Codec<T>> Queue<T, C> {
@@ -127,7 +127,8 @@ impl<T, C: Codec<T>> Queue<T, C> {
                 }
             };
             if let Some(partition) = partition {
-                // Explicit, so that it stays there even if the queue has just gained partitions.
+                // Set the partition explicitly, so that the request stays in it even if the queue
+                // has just gained partitions.
                 meta.set_partition(Some(partition));
                 meta.headers
                     .push((REPLY_PARTITION.into(), partition.to_string().into()));

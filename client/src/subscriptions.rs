@@ -80,7 +80,7 @@ impl Subscriptions {
                     .into_iter()
                     .map(move |one| SubscriptionInfo::from_wire(one, index))
             });
-        // Partition 0 has the definitions first.
+        // Use partition 0's list, because changes to subscriptions reach that partition first.
         let mut all: Vec<SubscriptionInfo> = lists.next().into_iter().flatten().collect();
         for other in lists.flatten() {
             if let Some(known) = all.iter_mut().find(|known| known.name == other.name) {

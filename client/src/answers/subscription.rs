@@ -282,7 +282,8 @@ pub enum Obstacle {
         name: String,
         /// Why that step was rejected.
         reason: String,
-        /// How many of the last 16 rejections concern this queue.
+        /// How many steps for this queue were rejected. Only the namespace's last 16 rejections are
+        /// kept, and a rejected signal counts for every queue.
         steps: u64,
     },
 }

@@ -245,7 +245,8 @@ impl State {
         self.stalled > 0 && self.in_use(now).max(self.stalled) >= self.held_max
     }
 
-    /// Stalled leases do not count, which leaves their credit to the other partitions.
+    /// The session's load, for dividing credit among partitions. Stalled leases do not count, which
+    /// leaves their credit to the other partitions.
     pub(super) fn load(&self, now: Instant) -> Load {
         let held = self.in_use(now).saturating_sub(self.stalled);
         // Auto-acked messages cannot be released.

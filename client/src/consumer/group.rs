@@ -27,7 +27,7 @@ use crate::router::Failed;
 
 /// How long an attach waits for the partitions after the first. Those that take longer join later.
 const ATTACH_OTHERS: Duration = Duration::from_secs(2);
-/// How often to poll them meanwhile.
+/// How often to check whether those partitions have attached.
 const ATTACH_POLL: Duration = Duration::from_millis(5);
 
 /// A delivery and its session.

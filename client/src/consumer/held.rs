@@ -97,7 +97,7 @@ impl PendingAck {
         &self.shared.place
     }
 
-    /// Tells its consumer that a queue has partitions now.
+    /// Notifies the lease's consumer of the new partition count, if it consumes from `queue`.
     pub(crate) fn raised(&self, queue: &str, partitions: u32) {
         if self.shared.place.queue == queue {
             self.shared.signal.raise(partitions);
@@ -350,7 +350,8 @@ impl Drop for Held {
             return;
         }
         if std::thread::panicking() && !*self.may_drop_unsettled.get_mut() {
-            // Otherwise a message that crashes its consumer would never be counted.
+            // Count a failed attempt, or a message that makes its consumer panic would never reach
+            // its retry limit.
             return self.settle_later(Outcome::retry().because("the consumer panicked").into());
         }
         self.common.shared.forget(self.token);

@@ -20,7 +20,8 @@ pub trait BufferLimit: Send + Sync {
     /// a response that may be behind further messages, and takes none meanwhile.
     fn has_room(&self, is_awaited: bool) -> bool;
 
-    /// Charges received bytes to the limit. The returned guard is dropped with the last of them.
+    /// Charges received bytes to the limit. The returned guard is dropped once all of those bytes
+    /// are freed.
     fn charge(&self, bytes: usize) -> Box<dyn Send + Sync>;
 }
 

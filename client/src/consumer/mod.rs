@@ -277,7 +277,7 @@ impl<T, C> ConsumerBuilder<T, C> {
 pub struct Consumer<T, C> {
     codec: C,
     group: Arc<Group>,
-    /// The supervisor.
+    /// The background task that finds new partitions and divides the credit among them.
     task: JoinHandle<()>,
     of: PhantomData<fn() -> T>,
 }

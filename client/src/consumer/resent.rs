@@ -3,11 +3,12 @@
 
 use std::collections::BTreeSet;
 
-/// Remembers only leases from earlier streams, so the credit bounds it.
+/// Tracks redelivered leases that a transaction has already committed. Only leases from earlier
+/// streams are remembered, so the credit bounds their number.
 #[derive(Debug, Default)]
 pub(super) struct Resent {
     highest_token: u64,
-    /// Tokens up to this one may come again.
+    /// Tokens up to this one are from earlier streams, and may be redelivered.
     inherited: u64,
     committed: BTreeSet<u64>,
 }

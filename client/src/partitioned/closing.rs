@@ -26,7 +26,7 @@ pub(crate) async fn close_all(sessions: Vec<Closing<'_>>) -> Result<(), Error> {
         let expendable = async move {
             idle.await;
             tokio::time::sleep(GRACE).await;
-            // The sender outlives this.
+            // Cannot fail: the sender outlives this future.
             let _ = any_ended.subscribe().wait_for(|ended| *ended).await;
         };
         all.push(async move {

@@ -58,7 +58,7 @@ impl Health {
 }
 
 impl Session {
-    /// Whether it is new, and may still connect in time.
+    /// Whether the session is still within the time allowed for its first connection.
     pub(super) fn is_connecting(&self, now: Instant) -> bool {
         now < self.health.connect_by && !*self.shared.connected.borrow()
     }

@@ -18,13 +18,13 @@ use crate::error::Error;
 pub(super) struct Item {
     /// The encoded message.
     pub(super) message: Bytes,
-    /// Permits of the byte window that it holds. With 0, it counts against another session's
-    /// window.
+    /// The permits that the message holds in the session's byte window. 0 if it counts against
+    /// another session's window.
     pub(super) share: u32,
     pub(super) submitted_at: Instant,
     pub(super) deadline: Instant,
     pub(super) reply: oneshot::Sender<Result<Confirmed, Error>>,
-    /// Set if another partition may take it.
+    /// Set if the message may go to another partition when this one is full.
     pub(super) detour: Option<Detour>,
 }
 

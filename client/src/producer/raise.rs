@@ -102,8 +102,8 @@ impl Sessions {
         Some(())
     }
 
-    /// Reads the count from a probe session, which gets it only once all partitions have it, and 0
-    /// before.
+    /// Reads the partition count by opening a temporary session. The server reports 0 until the
+    /// count has reached all partitions.
     async fn settled_count(&self) -> Option<u32> {
         let calls = &self.settings.calls;
         let name = random::name(calls.router.random());

@@ -50,7 +50,7 @@ pub(super) struct Sessions {
     /// Read-locked by a send from choosing its session until its message is queued. Write-locked to
     /// change the partition count.
     pub(super) routing: RwLock<()>,
-    /// A send need not be polled within the runtime.
+    /// Used to spawn tasks, because a send may be polled outside the runtime.
     pub(super) runtime: Handle,
 }
 
@@ -226,7 +226,8 @@ impl Sessions {
 }
 
 impl Session {
-    /// Without a stream, the task opens one while messages wait.
+    /// Starts the session's task. If `stream` is `None`, the task opens one while messages queue
+    /// up.
     fn start(
         settings: &Settings,
         opener: Opener,

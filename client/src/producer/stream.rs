@@ -39,7 +39,7 @@ pub(super) struct Stream {
 pub(super) struct Opener {
     pub(super) router: Arc<Router>,
     request: v1::OpenProducer,
-    /// The producer's own caller and the partition, if this session was added to its first one.
+    /// The producer's caller and this session's partition. `None` for the producer's first session.
     pub(super) added: Option<(Caller, u32)>,
 }
 

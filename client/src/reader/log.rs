@@ -175,7 +175,8 @@ impl Log {
             .delay
             .map(|delay| at(published_at_ms) + delay)
             .or(meta.deliver_at);
-        // A time that had passed at the publish counts as the time of the publish.
+        // Detect a rescheduled message. A delivery time that was already past when the message was
+        // published counts as the publish time.
         if due_at_ms != 0
             && as_published.is_some_and(|time| time.max(at(published_at_ms)) != at(due_at_ms))
         {

@@ -19,11 +19,11 @@ use crate::silence::{ELECTION_POLL_INTERVAL, SILENCE};
 const CONGESTED_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often the other nodes are asked while a call is slow.
 const SLOW_CALL_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How often a node that forwards an idle stream is asked for the leader. It answers even if that
-/// is frozen.
+/// How often to ask a node that forwards an idle stream who the leader is. That node answers even
+/// if the leader is frozen.
 const FORWARDER_POLL_INTERVAL: Duration = Duration::from_millis(300);
 
-/// A request for the members, shared by the streams of a channel.
+/// A pending members request that checks the leader. All streams on a channel share it.
 #[derive(Clone)]
 pub(super) struct Check {
     link: Link,
@@ -182,7 +182,8 @@ impl ShardRouter {
 
     async fn ask_others(&self, suspect: Suspect<'_>) -> PeerReport {
         let others = self.others(suspect);
-        // Without other nodes, only a new connection can tell.
+        // If there is no other node to ask, assume the same leader: only a new connection can
+        // reveal a change.
         let mut leads_on = others.is_empty();
         let mut asking = FuturesUnordered::new();
         for other in others {

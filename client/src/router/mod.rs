@@ -259,7 +259,8 @@ impl ShardRouter {
                     });
                 }
             }
-            // A node's own errors have details.
+            // Errors from a Quorate node carry details, so one without them came from the
+            // transport.
             let is_silent = !matches!(&result, Some(Err(status)) if !status.details().is_empty());
             let referrer = search
                 .redirect

@@ -13,7 +13,7 @@ use super::ShardRouter;
 use super::members::{leader_of, members, members_within};
 use crate::connect::{Address, channel};
 
-/// Several at once, because each may lead to the silent node again.
+/// The number of spare connections. Several are used, because each may reach the silent node again.
 const SPARES: usize = 3;
 /// Calls are forwarded to a new leader that does not answer directly within this time.
 const DIRECT_TIMEOUT: Duration = Duration::from_millis(150);
@@ -33,7 +33,8 @@ impl Source {
 }
 
 impl ShardRouter {
-    /// The leader that a source names. A spare that does not answer is replaced.
+    /// Asks a node or a spare connection who the leader is. A spare that does not answer is
+    /// replaced.
     pub(super) async fn leader_reported_by(&self, source: &Source) -> Option<Address> {
         let spare = match source {
             Source::Node(address) => return leader_of(&self.members_at(address).await?),

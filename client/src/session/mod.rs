@@ -49,7 +49,8 @@ pub(crate) struct Session {
     /// Notified when a transaction has to wait for a sequence number.
     crowded: Notify,
     commits: stream::Commits,
-    /// A stream answers in order, so transactions that never wait for a relay have their own.
+    /// A separate stream for transactions that never wait for a relay. A stream answers in order,
+    /// so they would otherwise be delayed by those that do.
     prompt_commits: stream::Commits,
 }
 

@@ -100,7 +100,8 @@ impl Commits {
                 // The stream keeps the credentials that it was opened with. A new call uses the
                 // current ones.
                 Verdict::Final(error) if error.reason() == Some(&Reason::Unauthenticated) => None,
-                // A node decides at the start of a stream whether it forwards it.
+                // Open a new stream, because a node decides whether to forward a stream only when
+                // it starts.
                 Verdict::Redirect { .. } | Verdict::Retry { busy: false, .. } => {
                     self.replace(link, None);
                     return Err(status);

@@ -182,8 +182,8 @@ impl QueueSpec {
         }
     }
 
-    /// The update that leads from `current` to these settings. The server keeps a newer setting
-    /// that an update omits, and an older cluster may refuse it, so only changes of those are sent.
+    /// Builds the update from `current` to these settings. Newer settings are included only if they
+    /// changed: the server keeps those that an update omits, and an older cluster may refuse them.
     pub(crate) fn into_update(self, current: &Self) -> Self {
         Self {
             // generated: spec-changes queue compression..

@@ -39,7 +39,7 @@ impl Transaction {
 
     async fn send_joins(&mut self) -> Result<v1::TransactResponse, Error> {
         let mut parts = self.parts.clone();
-        // An older server would ignore the joins, but it refuses this.
+        // An older server would silently ignore the joins, so add a requirement that it rejects.
         parts.require.push(v1::Require {
             condition: Some(Condition::Joins(true)),
         });
@@ -70,8 +70,8 @@ impl Transaction {
         } = parts;
         let only_removes = publish.is_empty() && put.is_empty() && joins.is_empty();
         let only_settles = only_removes && cancel.is_empty() && take_parked.is_empty();
-        // A session needs the permission to publish. A lease or a message ends only once, so these
-        // are safe without one.
+        // A session needs the `publish` permission. Settles, cancels and removals of parked
+        // messages take effect only once, so they are safe without a session.
         let without_session = || Box::pin(self.core.calls.change(parts.clone()));
         let transacting = async {
             if only_settles && settle.iter().any(|lease| lease.report.is_some()) {

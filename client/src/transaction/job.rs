@@ -73,7 +73,8 @@ impl Transaction {
             self.core = core;
             self.leases = leases;
         }
-        // One log entry cannot hold both, so the leases are checked just before.
+        // The lease checks and this transaction cannot share a log entry, so check the leases just
+        // before the commit.
         for some in jobs.chunks(TRANSACTION_PARTS_MAX) {
             Transaction::new(self.core.unbound())
                 .commit_requiring_leases(some)
@@ -86,7 +87,8 @@ impl Transaction {
         &mut self,
         jobs: &[JobLease],
     ) -> Result<v1::TransactResponse, Error> {
-        // They come last, so that the application's requirements keep their indexes.
+        // Add the lease requirements last, so that the application's requirements keep their
+        // indexes.
         let first = self.parts.require.len();
         for job in jobs {
             let place = job.lease.place();

@@ -382,7 +382,7 @@ fn release<T>(reruns: &Reruns, batch: &[Arc<Delivery<T>>]) {
     }
 }
 
-/// [`commit`], which releases the batch if it is refused after the worker has moved on.
+/// Like [`commit`], but releases the batch if the commit stalls and is then refused.
 async fn commit_watched<T>(
     transaction: Transaction,
     batch: Vec<Arc<Delivery<T>>>,

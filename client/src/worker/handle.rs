@@ -150,7 +150,7 @@ impl<T> Handling<T> {
         let may_take_long =
             !transaction.parts.joins.is_empty() || self.message.delivery.partition().is_some();
         let renew = async {
-            // The commit reports a loss.
+            // Ignore a lost lease here: the commit reports it.
             let _ = self.message.delivery.while_held(pending::<()>()).await;
             pending().await
         };

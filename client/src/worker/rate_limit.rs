@@ -10,8 +10,8 @@ use crate::error::Error;
 const SECOND: Duration = Duration::from_secs(1);
 /// Maximum configurable rate, in handler starts per second.
 const RATE_MAX: u32 = 1_000_000;
-/// Unused starts from this long ago may be used in a burst, since timers are no finer than a
-/// millisecond.
+/// How much unused allowance may be spent as a burst. Bursts are needed because timers have only
+/// millisecond resolution.
 const BURST: Duration = Duration::from_millis(100);
 
 /// Spaces out handler starts with the generic cell rate algorithm (GCRA): each start advances the

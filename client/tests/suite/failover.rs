@@ -118,7 +118,7 @@ async fn forwarded_idle_consumer_leaves_a_frozen_leader_within_two_seconds() {
         let ([forwarder], client) = behind_balancer(TIMEOUT);
         forwarder.state.lock().leader_addr = Some("old:1".into());
         forwarder.state.lock().leader_elsewhere = Some("old:1".into());
-        // It redirects once. When the client returns, it serves the calls as if it forwarded them.
+        // The fake redirects the first attach, then serves calls as if it were forwarding them.
         let queue = client.raw_queue("q");
         let (consumer, ()) = tokio::join!(queue.consumer().attach(), async {
             sleep(Duration::from_millis(100)).await;

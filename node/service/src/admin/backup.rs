@@ -116,7 +116,7 @@ impl Service {
         };
         let sending = async {
             for mut part in parts {
-                // If the part has ended, its stream reports why.
+                // If this shard's part of the backup has ended, its stream reports why.
                 let _ = part.steps.send(true).await;
                 while let Some(bytes) = part.pieces.next().await {
                     send(

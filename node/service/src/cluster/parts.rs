@@ -24,7 +24,7 @@ pub struct Parts {
     pub proposer: Proposer,
     /// The shard's replicated time.
     pub time: Arc<LeaderTime>,
-    /// Knows the cluster's other nodes.
+    /// The node's view of the cluster, for finding other nodes.
     pub directory: Directory,
     /// Opens connections to new members.
     pub transport: Arc<dyn Transport>,

@@ -1,4 +1,4 @@
-//! The members that the catalogue wants for a data shard. The shard's leader reads them from the
+//! The members that the catalogue assigns to a data shard. The shard's leader reads them from the
 //! shard's own copy of the catalogue, which never regresses, and moves the Raft membership towards
 //! them.
 

@@ -44,7 +44,7 @@ struct Reader {
     shard: Shard,
     namespace: String,
     queue: String,
-    /// Messages still wanted.
+    /// How many more messages the client asked for.
     left: u64,
     follow: bool,
     send_budget: SendBudget,

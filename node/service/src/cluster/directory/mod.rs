@@ -58,7 +58,7 @@ pub struct Setup {
     pub seeds: Vec<String>,
     /// Opens connections to other nodes.
     pub transport: Arc<dyn Transport>,
-    /// Knows whether the node is drained.
+    /// The node's side of the peer API, which records whether the node is drained.
     pub peer_api: PeerApi,
     /// Disk space above the reserve.
     pub free_bytes: Box<dyn Fn() -> u64 + Send + Sync>,

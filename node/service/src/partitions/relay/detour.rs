@@ -21,13 +21,14 @@ use crate::shards::ShardId;
 /// How long relays use a working detour before they try the direct route again.
 const DETOUR_TTL: Duration = Duration::from_secs(5);
 
-/// By target shard, the peer address of the node that forwards, and since when.
+/// For each target shard: the peer address of the node that forwards its relays, and when that
+/// detour began.
 #[derive(Default)]
 pub(super) struct Detours(Mutex<BTreeMap<ShardId, (String, Instant)>>);
 
 impl Service {
-    /// Like [`Self::deliver`], with detours. It looks for a new one only if `may_search`, because
-    /// that would delay the first report of a target that is down.
+    /// Like [`Self::deliver`], but may send through another node. It searches for a new detour only
+    /// if `may_search` is set, because a search would delay the first report that a target is down.
     pub(super) async fn deliver_with_detour(
         &self,
         served: &Served,

@@ -23,10 +23,11 @@ use crate::Service;
 use crate::error::CommandError;
 use crate::served::Served;
 
-/// A probe's `source` if the held message has no target partition yet. Only unplaced messages then
-/// count as earlier.
+/// The value of a probe's `source` if the held message has no target partition yet. Only messages
+/// that also have no target partition yet then count as earlier.
 const UNPLACED: u32 = u32::MAX;
-/// Long enough for a direct call that times out, and then a detour.
+/// The timeout for probing a source partition: enough for a direct call to time out and for a retry
+/// through another node.
 const ASK_TIMEOUT: Duration = Duration::from_secs(7);
 
 impl Served {
@@ -54,7 +55,8 @@ impl Served {
         }
         for step in steps {
             let join = Join::decode(step.messages.clone()).unwrap_or_default();
-            // A signal does not know its waiter's queue. Partition 0 does, and asks about that one.
+            // A signal does not name its waiter's queue, so a message for any queue counts as
+            // earlier. Partition 0 knows the queue, and probes only for that one.
             let is_earlier = |(outbox, oldest): &(Outbound, u64)| {
                 *oldest < step.number
                     && (join.kind() == JoinKind::Signal || outbox.queue == join.queue)

@@ -64,7 +64,7 @@ pub(crate) struct Relays {
     awaited: join_order::Awaited,
     /// The shards that failed to answer a probe about a join.
     silent: silence::SilentShards,
-    /// The shards that failed to say whether a held message may go.
+    /// The shards that failed to answer a probe about whether a held message may be sent.
     silent_sources: silence::SilentShards,
     /// Incoming relays hold a read lock while they are proposed. A backup takes the write lock to
     /// pause them.

@@ -1,4 +1,5 @@
-//! Relays parcels that the target may forward to further partitions.
+//! Relays parcels (batches of messages) that the target partition may forward to further
+//! partitions.
 //!
 //! A publish is confirmed when its parcel is trimmed, so the source keeps an accepted parcel until
 //! all its messages have arrived. Meanwhile the source sends later parcels, which may be for other
@@ -72,7 +73,8 @@ impl Served {
 }
 
 impl Service {
-    /// Empties an outbox whose target may forward the parcels. Returns when the outbox is empty.
+    /// Relays an outbox whose target partition may forward the messages to further partitions.
+    /// Returns once all have reached their final partitions and the outbox is empty.
     pub(super) async fn drain_passed_on(&self, served: &Served, outbox: &Outbound) {
         tokio::select! {
             biased;

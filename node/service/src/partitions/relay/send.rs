@@ -1,5 +1,5 @@
-//! Empties a shard's outboxes. An outbox has at most one relay in flight to each target, which
-//! keeps its parcels in order.
+//! Empties a shard's outboxes, which hold parcels: batches of messages for other partitions. An
+//! outbox has at most one relay in flight to each target, which keeps its parcels in order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -36,7 +36,7 @@ pub struct Parts {
     pub proposer: Proposer,
     /// The replicated time that deadlines are compared with.
     pub time: Arc<LeaderTime>,
-    /// The consumers.
+    /// The consumer sessions and their streams.
     pub hub: Arc<Hub>,
     /// The effects of applied entries.
     pub applied: mpsc::UnboundedReceiver<Applied>,

@@ -190,7 +190,7 @@ impl LeaderTime {
     }
 }
 
-/// What a replica has applied.
+/// The timestamp and term that a replica has last applied.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct AppliedStamp {
     /// The latest timestamp.
