@@ -67,7 +67,7 @@ impl Recipe {
         })
     }
 
-    fn of(bug: Bug, args: &Args) -> Self {
+    fn for_bug(bug: Bug, args: &Args) -> Self {
         let random = || Self {
             checks: Vec::new(),
             seconds: 30,
@@ -145,7 +145,7 @@ pub(super) fn run(args: Args) -> ExitCode {
 
 fn test_bug(args: &Args, bug: Bug) -> std::io::Result<Row> {
     let scratch = crate::scratch()?;
-    let recipe = Recipe::of(bug, args);
+    let recipe = Recipe::for_bug(bug, args);
     let jobs = args
         .jobs
         .unwrap_or_else(|| std::thread::available_parallelism().map_or(1, Into::into));

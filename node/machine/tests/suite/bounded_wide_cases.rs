@@ -238,7 +238,7 @@ fn settle_all(world: &mut World, consumer: u64) {
 
 /// One consumer that holds the maximum number of leases for each of several keys. Releasing a key's
 /// first message revokes the rest.
-fn with_many_of_a_key(traced: Traced) -> World {
+fn with_max_leases_per_key(traced: Traced) -> World {
     let mut world = new_world(keyed(PER_KEY_INFLIGHT_MAX), traced.queue());
     for number in 0..2 {
         world
@@ -446,7 +446,7 @@ impl Worlds {
             consumers: with_consumers(traced),
             settled,
             subs,
-            many_of_a_key: with_many_of_a_key(traced),
+            many_of_a_key: with_max_leases_per_key(traced),
             latest: with_latest(traced),
             routes: with_routes(traced),
             receipts,

@@ -11,7 +11,7 @@ use quorate_machine::tables::Table;
 use quorate_terms::routing::{EXCHANGE_HEADER, EXCHANGES};
 
 use super::{
-    Cluster, add_partition, batch, messages_for, namespace_of, partitioned, plain, transact,
+    Cluster, add_partition, batch, messages_for, partition_namespace, partitioned, plain, transact,
 };
 use crate::common::World;
 use crate::exchanges::bind;
@@ -20,14 +20,14 @@ use crate::outbox::{delete, set_limit, target};
 impl Cluster {
     /// A transaction with the routes that the partition's leader gets from partition 0.
     fn routed(&self, at: u32, batches: &[&[Message]]) -> Transact {
-        let found = read::routing(self.store(0), &namespace_of(0), &batches.concat())
+        let found = read::routing(self.store(0), &partition_namespace(0), &batches.concat())
             .expect("they are valid");
         let publish = batches
             .iter()
             .map(|messages| batch(EXCHANGES, messages))
             .collect();
         Transact {
-            namespace: namespace_of(at),
+            namespace: partition_namespace(at),
             publish,
             exchange_routes: found.routes,
             ..Transact::default()
@@ -119,7 +119,7 @@ fn deleting_a_queue_drops_in_transit_messages_from_exchanges_but_keeps_direct_pu
     cluster.ok(1, cluster.routed(1, &[&[direct("both", "a")]]));
     cluster.ok(
         1,
-        transact(&namespace_of(1), "small", &messages_for(0, "b")),
+        transact(&partition_namespace(1), "small", &messages_for(0, "b")),
     );
     cluster.define(delete("small"));
     assert_eq!(
@@ -163,7 +163,7 @@ fn cross_partition_fan_out_is_accepted_up_to_its_limit_and_rejected_above() {
     cluster.ok(1, cluster.routed(1, &[&message]));
     assert_eq!(cluster.in_transit(), PARTITION_FAN_OUT_MAX);
     add(cluster, PARTITION_FAN_OUT_MAX);
-    let found = read::routing(cluster.store(0), &namespace_of(0), &message);
+    let found = read::routing(cluster.store(0), &partition_namespace(0), &message);
     assert!(
         matches!(found, Err(ReadError::Refused(Refusal::LimitReached { .. }))),
         "{found:?}"

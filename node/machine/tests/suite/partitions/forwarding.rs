@@ -2,7 +2,7 @@
 
 use quorate_machine::command::{Cargo, CreateSub, DeleteQueue, Forward, OnFull, Op, Settings};
 
-use super::{Cluster, messages_for, namespace_of, partitioned, plain, publish};
+use super::{Cluster, messages_for, partition_namespace, partitioned, plain, publish};
 
 #[test]
 fn copy_is_relayed_although_its_entry_deletes_the_source() {
@@ -34,7 +34,7 @@ fn copy_is_relayed_although_its_entry_deletes_the_source() {
         },
     );
     let deletion = cluster.relay_of(0, 1, Cargo::Definitions);
-    let overflow = publish(&namespace_of(1), "jobs", &messages_for(1, "ab"));
+    let overflow = publish(&partition_namespace(1), "jobs", &messages_for(1, "ab"));
     cluster
         .world(1)
         .entry(vec![overflow.into(), deletion.into()]);

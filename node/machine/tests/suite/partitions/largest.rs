@@ -66,7 +66,7 @@ fn widest_relay() -> Relay {
             ..Default::default()
         }
     };
-    let namespace = super::namespace_of(0);
+    let namespace = super::partition_namespace(0);
     let cargo = Cargo::Unplaced.into();
     let parcels = (0..32).map(wide).collect();
     Relay {

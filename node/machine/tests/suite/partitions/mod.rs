@@ -93,7 +93,8 @@ impl Cluster {
     }
 
     fn outboxes(&self, at: u32) -> Vec<Outbound> {
-        read::outboxes(self.store(at), Some(&namespace_of(at))).expect("the partition exists")
+        read::outboxes(self.store(at), Some(&partition_namespace(at)))
+            .expect("the partition exists")
     }
 
     fn waiting(&self, outbox: &Outbound) -> Vec<Waiting> {
@@ -176,8 +177,16 @@ impl Cluster {
     /// The messages of the default subscription in one partition.
     #[track_caller]
     fn messages(&self, at: u32, queue: &str) -> Vec<Message> {
-        let (found, _) = read::peek(self.store(at), &namespace_of(at), queue, "", 0, 1000, None)
-            .expect("it exists");
+        let (found, _) = read::peek(
+            self.store(at),
+            &partition_namespace(at),
+            queue,
+            "",
+            0,
+            1000,
+            None,
+        )
+        .expect("it exists");
         found
             .into_iter()
             .map(|one| Message::decode(one.message).expect("a message"))
@@ -194,13 +203,13 @@ impl Cluster {
     }
 }
 
-fn namespace_of(at: u32) -> String {
+fn partition_namespace(at: u32) -> String {
     bind("default", at)
 }
 
 pub fn add_partition(at: u32) -> Op {
     PutNamespace {
-        name: namespace_of(at),
+        name: partition_namespace(at),
         revision: 0,
         quotas: Some(Quotas::default()),
     }
@@ -316,7 +325,7 @@ pub fn sample_ops() -> Vec<Op> {
         ..Parcel::default()
     };
     let relay = |(source, target), cargo: Cargo, queue: &str, parcel| {
-        let namespace = namespace_of(target);
+        let namespace = partition_namespace(target);
         let queue = queue.into();
         Op::from(Relay {
             namespace,
@@ -371,14 +380,14 @@ pub fn sample_ops() -> Vec<Op> {
             },
         ),
         relay((1, 0), Cargo::Unplaced, "jobs", passed),
-        transact(&namespace_of(1), "jobs", &messages_for(0, "d")).into(),
+        transact(&partition_namespace(1), "jobs", &messages_for(0, "d")).into(),
         Transact {
             exchange_routes: vec![ExchangeRoute {
                 queue: "jobs".into(),
                 numbers: vec![0],
                 id: 1,
             }],
-            ..transact(&namespace_of(1), EXCHANGES, &messages_for(0, "e"))
+            ..transact(&partition_namespace(1), EXCHANGES, &messages_for(0, "e"))
         }
         .into(),
         // The definition's parcel number, without and with a preceding `BeginEpoch`.
@@ -410,7 +419,7 @@ fn sample_cross_partition_commands_are_accepted_and_store_their_messages() {
         );
     }
     assert_eq!(
-        read::stat(&world.store, &namespace_of(1), "parts", "")
+        read::stat(&world.store, &partition_namespace(1), "parts", "")
             .map(|stat| stat.length)
             .ok(),
         Some(2)

@@ -8,7 +8,7 @@ use quorate_machine::reply::Refusal;
 use quorate_machine::tables::Table;
 use quorate_machine::versions::OUTBOXES;
 
-use super::{Cluster, messages_for, namespace_of, partitioned, plain, publish, transact};
+use super::{Cluster, messages_for, partition_namespace, partitioned, plain, publish, transact};
 use crate::outbox::{delete, set_limit};
 
 /// Partition 3 lacks this queue.
@@ -19,7 +19,7 @@ fn with_two_partitions() -> Cluster {
 impl Cluster {
     /// Publishes in partition 3, and relays the messages to partition 0 without trimming them.
     fn relay_to_partition_0(&mut self, queue: &str, messages: &[Message]) -> Relay {
-        self.ok(3, transact(&namespace_of(3), queue, messages));
+        self.ok(3, transact(&partition_namespace(3), queue, messages));
         let outbox = self
             .outboxes(3)
             .into_iter()
@@ -86,7 +86,10 @@ fn recreated_queue_does_not_get_the_untrimmed_messages_again() {
             "the source can trim without the queue"
         );
         cluster.ok(0, create);
-        cluster.ok(3, transact(&namespace_of(3), "mail", &messages_for(0, "c")));
+        cluster.ok(
+            3,
+            transact(&partition_namespace(3), "mail", &messages_for(0, "c")),
+        );
         cluster.drain();
         assert_eq!(cluster.bodies(0, "mail"), "c");
     }
@@ -135,7 +138,10 @@ fn only_the_parcels_for_a_stalled_partition_stay_pending() {
 #[test]
 fn parcel_that_was_passed_on_in_version_6_is_taken_once_and_stays_pending() {
     let mut cluster = with_two_partitions();
-    cluster.ok(3, transact(&namespace_of(3), "mail", &messages_for(1, "a")));
+    cluster.ok(
+        3,
+        transact(&partition_namespace(3), "mail", &messages_for(1, "a")),
+    );
     let old = Relay {
         floor: 0,
         ..cluster.relay_of(3, 0, Cargo::Unplaced)
@@ -197,7 +203,10 @@ fn messages_without_a_key_avoid_a_full_partition_0_and_are_refused_when_all_are_
 #[test]
 fn recreated_queue_does_not_get_what_it_took_in_version_6_again() {
     let mut cluster = Cluster::modelled().defining([plain("mail").into()]);
-    cluster.ok(3, transact(&namespace_of(3), "mail", &messages_for(0, "a")));
+    cluster.ok(
+        3,
+        transact(&partition_namespace(3), "mail", &messages_for(0, "a")),
+    );
     let relay = Relay {
         floor: 0,
         ..cluster.relay_of(3, 0, Cargo::Unplaced)
@@ -217,7 +226,7 @@ fn parcel_of_version_6_does_not_wait_for_itself_in_the_shard_of_partition_0() {
     for body in ["a", "b"] {
         cluster.ok(
             2,
-            transact(&namespace_of(2), "mail", &messages_for(1, body)),
+            transact(&partition_namespace(2), "mail", &messages_for(1, body)),
         );
         cluster.deliver(
             0,

@@ -20,7 +20,9 @@ use quorate_model::partitions::Movement;
 use quorate_terms::routing::EXCHANGES;
 
 use super::joins::{any_step, removal, steps};
-use super::{Cluster, PARTITIONS, attach, batch, namespace_of, partitioned, plain, publish, raise};
+use super::{
+    Cluster, PARTITIONS, attach, batch, partition_namespace, partitioned, plain, publish, raise,
+};
 use crate::common::{holder, range};
 use crate::outbox::delete;
 
@@ -182,7 +184,7 @@ struct Run {
 }
 
 fn entry_point(at: Option<u32>) -> (u32, String) {
-    at.map_or((0, String::new()), |at| (at, namespace_of(at)))
+    at.map_or((0, String::new()), |at| (at, partition_namespace(at)))
 }
 
 fn routes(name: &str) -> Vec<String> {
@@ -203,7 +205,7 @@ impl Run {
         let mut cluster = Cluster::modelled();
         let open = |at| {
             let open = OpenProducer {
-                namespace: namespace_of(at),
+                namespace: partition_namespace(at),
                 session: "p".into(),
                 holder: holder(1),
                 ..OpenProducer::default()
@@ -262,7 +264,8 @@ impl Run {
                     .collect();
                 let routed = parts.iter().filter(|(queue, _)| *queue == EXCHANGES);
                 let routed = Vec::from_iter(routed.flat_map(|(_, messages)| messages.clone()));
-                let routing = read::routing(self.cluster.store(0), &namespace_of(0), &routed);
+                let routing =
+                    read::routing(self.cluster.store(0), &partition_namespace(0), &routed);
                 let exchange_routes = routing.expect("the default exchange exists").routes;
                 let command = Transact {
                     namespace,
@@ -440,7 +443,7 @@ impl Run {
     fn consume(&mut self, at: u32, queue: &str, count: u32, fails: bool) {
         let Ok(Reply::Attached(session)) = self
             .cluster
-            .run(at, attach(&namespace_of(at), queue, count))
+            .run(at, attach(&partition_namespace(at), queue, count))
         else {
             return;
         };
@@ -575,8 +578,8 @@ impl Run {
 
     fn settings(&self, at: u32, name: &str) -> Option<Settings> {
         let store = self.cluster.store(at);
-        let queue = read::queue(store, &namespace_of(at), name).ok()?;
-        let subs = read::subs(store, &namespace_of(at), name).ok()?;
+        let queue = read::queue(store, &partition_namespace(at), name).ok()?;
+        let subs = read::subs(store, &partition_namespace(at), name).ok()?;
         let forwards = subs[0].forward.exhausted == DEAD;
         let spare = subs.get(1).map(|sub| sub.paused);
         Some(Settings {

@@ -12,8 +12,8 @@ use quorate_machine::reply::{PositionRun, Refusal, Reply, Span};
 use quorate_machine::tables::Table;
 
 use super::{
-    Cluster, add_partition, attach, messages_for, namespace_of, partitioned, plain, publish, raise,
-    transact,
+    Cluster, add_partition, attach, messages_for, partition_namespace, partitioned, plain, publish,
+    raise, transact,
 };
 use crate::common::{World, holder};
 use crate::outbox::{delete, limited, set_limit};
@@ -32,7 +32,7 @@ impl Cluster {
     /// Returns the producer and its epoch.
     fn open(&mut self, at: u32) -> (u64, u64) {
         let open = OpenProducer {
-            namespace: namespace_of(at),
+            namespace: partition_namespace(at),
             session: "p".into(),
             holder: holder(1),
             ..OpenProducer::default()
@@ -45,7 +45,7 @@ impl Cluster {
 
     /// The subscriptions of `jobs`, without the fields that differ between partitions.
     fn subs(&self, at: u32) -> Vec<SubInfo> {
-        let all = read::subs(self.store(at), &namespace_of(at), "jobs").expect("it exists");
+        let all = read::subs(self.store(at), &partition_namespace(at), "jobs").expect("it exists");
         all.into_iter()
             .map(|sub| SubInfo {
                 revision: 0,
@@ -91,7 +91,10 @@ fn messages_for_another_partition_wait_until_their_queue_exists_there() {
 #[test]
 fn in_transit_messages_never_enter_another_incarnation_of_a_recreated_queue() {
     let cluster = &mut with_jobs();
-    cluster.ok(1, publish(&namespace_of(1), "jobs", &messages_for(0, "o")));
+    cluster.ok(
+        1,
+        publish(&partition_namespace(1), "jobs", &messages_for(0, "o")),
+    );
     cluster.ok(0, delete("jobs"));
     cluster.ok(0, partitioned(plain("jobs"), 2));
     cluster.ok(0, publish("", "jobs", &messages_for(1, "n")));
@@ -209,12 +212,15 @@ fn messages_from_a_partition_restored_from_backup_are_not_mistaken_for_duplicate
     let backup = cluster.store(1).clone();
     cluster.ok(
         1,
-        publish(&namespace_of(1), "jobs", &messages_for(0, "abc")),
+        publish(&partition_namespace(1), "jobs", &messages_for(0, "abc")),
     );
     cluster.drain();
     cluster.world(1).store = backup;
     cluster.ok(1, BeginEpoch { numbers_from: 1000 });
-    cluster.ok(1, publish(&namespace_of(1), "jobs", &messages_for(0, "d")));
+    cluster.ok(
+        1,
+        publish(&partition_namespace(1), "jobs", &messages_for(0, "d")),
+    );
     cluster.drain();
     assert_eq!(cluster.bodies(0, "jobs"), "abcd");
 }
@@ -260,7 +266,8 @@ fn partition_that_lost_its_state_recovers_the_queue_configuration_on_the_next_up
             (cluster.subs(1), cluster.in_transit()),
             (cluster.subs(0), 0)
         );
-        let shown = read::queue(cluster.store(1), &namespace_of(1), "jobs").expect("it exists");
+        let shown =
+            read::queue(cluster.store(1), &partition_namespace(1), "jobs").expect("it exists");
         assert_eq!((shown.partitions, shown.queue.max_length), (2, limit));
     }
 }
@@ -276,9 +283,9 @@ fn offsets_of_a_lost_partition_do_not_go_back_after_a_second_data_loss() {
     let next_offset = |cluster: &mut Cluster| {
         cluster.ok(
             1,
-            publish(&namespace_of(1), "events", &messages_for(1, "a")),
+            publish(&partition_namespace(1), "events", &messages_for(1, "a")),
         );
-        read::log(cluster.store(1), &namespace_of(1), "events")
+        read::log(cluster.store(1), &partition_namespace(1), "events")
             .expect("it exists")
             .bounds
             .end
@@ -369,8 +376,8 @@ fn restored_partition_adopts_the_immutable_settings_of_a_queue_recreated_since_t
             key: "k".into(),
             ..messages_for(1, "a").remove(0)
         };
-        cluster.ok(1, publish(&namespace_of(1), "jobs", &[message]));
-        cluster.ok(1, attach(&namespace_of(1), "jobs", 1));
+        cluster.ok(1, publish(&partition_namespace(1), "jobs", &[message]));
+        cluster.ok(1, attach(&partition_namespace(1), "jobs", 1));
         let backup = cluster.store(1).clone();
         cluster.define(delete("jobs"));
         cluster.define(partitioned(new.clone(), 2));
@@ -384,7 +391,7 @@ fn restored_partition_adopts_the_immutable_settings_of_a_queue_recreated_since_t
             "{old:?} to {new:?}"
         );
         let settings = [0, 1].map(|at| {
-            read::queue(cluster.store(at), &namespace_of(at), "jobs")
+            read::queue(cluster.store(at), &partition_namespace(at), "jobs")
                 .expect("it")
                 .queue
         });
@@ -434,7 +441,7 @@ fn recreated_queue_keeps_messages_in_other_partitions_when_partition_0_is_rolled
             key: "k".into(),
             ..messages_for(1, "a").remove(0)
         };
-        cluster.ok(1, publish(&namespace_of(1), "jobs", &[message]));
+        cluster.ok(1, publish(&partition_namespace(1), "jobs", &[message]));
         cluster.world(0).store = backup;
         cluster.ok(0, BeginEpoch { numbers_from: 1000 });
         for _ in 0..2 {
@@ -453,9 +460,9 @@ fn subscription_update_on_partition_0_also_applies_to_a_partition_with_leased_me
     let cluster = &mut with_jobs();
     cluster.ok(
         1,
-        publish(&namespace_of(1), "jobs", &messages_for(1, "abc")),
+        publish(&partition_namespace(1), "jobs", &messages_for(1, "abc")),
     );
-    cluster.ok(1, attach(&namespace_of(1), "jobs", 1));
+    cluster.ok(1, attach(&partition_namespace(1), "jobs", 1));
     let none = Settings::default();
     for settings in [
         Settings {
@@ -513,7 +520,7 @@ fn new_subscription_starts_at_the_same_point_in_every_partition() {
         });
         for at in 0..2 {
             assert_eq!(
-                read::stat(cluster.store(at), &namespace_of(at), "jobs", name)
+                read::stat(cluster.store(at), &partition_namespace(at), "jobs", name)
                     .map(|it| it.length)
                     .ok(),
                 Some(length)
@@ -525,7 +532,10 @@ fn new_subscription_starts_at_the_same_point_in_every_partition() {
 #[test]
 fn latest_subscription_gets_what_a_partition_stored_before_it_learned_of_it() {
     let cluster = &mut Cluster::modelled().defining([partitioned(plain("jobs"), 2)]);
-    cluster.ok(1, transact(&namespace_of(1), "jobs", &messages_for(1, "a")));
+    cluster.ok(
+        1,
+        transact(&partition_namespace(1), "jobs", &messages_for(1, "a")),
+    );
     cluster.world(0).advance(100);
     let start = Start {
         kind: StartKind::Latest.into(),
@@ -543,11 +553,11 @@ fn latest_subscription_gets_what_a_partition_stored_before_it_learned_of_it() {
     cluster.world(1).advance(5000);
     cluster.ok(
         1,
-        transact(&namespace_of(1), "jobs", &messages_for(1, "bc")),
+        transact(&partition_namespace(1), "jobs", &messages_for(1, "bc")),
     );
     cluster.drain();
     assert_eq!(
-        read::stat(cluster.store(1), &namespace_of(1), "jobs", "new")
+        read::stat(cluster.store(1), &partition_namespace(1), "jobs", "new")
             .expect("it exists")
             .length,
         2
@@ -562,22 +572,28 @@ fn partition_is_not_deleted_while_it_has_messages_in_transit() {
     }
     .into()]);
     let remove = PutNamespace {
-        name: namespace_of(1),
+        name: partition_namespace(1),
         revision: 1,
         quotas: None,
     };
-    cluster.ok(1, transact(&namespace_of(1), "jobs", &messages_for(0, "a")));
+    cluster.ok(
+        1,
+        transact(&partition_namespace(1), "jobs", &messages_for(0, "a")),
+    );
     assert_eq!(
         cluster.run(1, remove.clone()),
         Err(Refusal::InUse {
-            name: namespace_of(1),
+            name: partition_namespace(1),
             what: "messages in transit"
         })
     );
     cluster.define(raise("jobs", 2));
     assert_eq!(cluster.bodies(0, "jobs"), "a");
     // Messages in transit to a deleted queue are discarded with it.
-    cluster.ok(1, publish(&namespace_of(1), "jobs", &messages_for(0, "b")));
+    cluster.ok(
+        1,
+        publish(&partition_namespace(1), "jobs", &messages_for(0, "b")),
+    );
     cluster.define(delete("jobs"));
     assert!(cluster.has_rows(1, &[Table::Relayed]));
     cluster.ok(1, remove);
@@ -658,7 +674,7 @@ fn retried_cross_partition_transaction_does_not_duplicate_its_in_transit_message
         producer,
         epoch,
         seq: 1,
-        ..transact(&namespace_of(3), "jobs", &messages_for(1, "a"))
+        ..transact(&partition_namespace(3), "jobs", &messages_for(1, "a"))
     };
     let spans = [false, true].map(|duplicate| match cluster.ok(3, command.clone()) {
         Reply::Transacted(done) if done.duplicate == duplicate => done.transit,

@@ -13,7 +13,7 @@ use quorate_machine::command::{
 use quorate_machine::message::Message;
 use quorate_machine::read;
 
-use super::{Cluster, messages_for, namespace_of, partitioned, plain, publish, raise};
+use super::{Cluster, messages_for, partition_namespace, partitioned, plain, publish, raise};
 use crate::outbox::{delete, set_limit};
 
 /// These are not in the shard of partition 0.
@@ -28,14 +28,15 @@ impl Cluster {
 
     /// The backlog of each subscription, and whether it is paused.
     fn backlogs(&self, at: u32) -> BTreeMap<String, (u64, bool)> {
-        let all = read::subs(self.store(at), &namespace_of(at), "jobs").expect("it exists");
+        let all = read::subs(self.store(at), &partition_namespace(at), "jobs").expect("it exists");
         all.into_iter()
             .map(|sub| (sub.name, (sub.stat.length, sub.paused)))
             .collect()
     }
 
     fn settings(&self, at: u32) -> (u32, QueueSettings) {
-        let shown = read::queue(self.store(at), &namespace_of(at), "jobs").expect("it exists");
+        let shown =
+            read::queue(self.store(at), &partition_namespace(at), "jobs").expect("it exists");
         (shown.partitions, shown.queue)
     }
 
@@ -43,7 +44,7 @@ impl Cluster {
         self.ok(
             at,
             publish(
-                &namespace_of(at),
+                &partition_namespace(at),
                 "jobs",
                 &[Message {
                     key: "k".into(),
@@ -253,7 +254,9 @@ fn deleting_a_queue_after_a_partition_0_restore_deletes_it_in_every_partition() 
     cluster.define(subscribe("audit"));
     cluster.restore_partition_0(backup, 1000);
     cluster.define(delete("jobs"));
-    assert!((0..4).all(|at| read::queue(cluster.store(at), &namespace_of(at), "jobs").is_err()));
+    assert!(
+        (0..4).all(|at| read::queue(cluster.store(at), &partition_namespace(at), "jobs").is_err())
+    );
 }
 
 #[derive(Clone, Copy, Debug)]

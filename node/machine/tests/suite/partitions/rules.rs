@@ -12,7 +12,9 @@ use quorate_machine::command::{
 use quorate_machine::read::{self, ReadError};
 use quorate_machine::reply::{Refusal, Reply};
 
-use super::{Cluster, attach, messages_for, namespace_of, partitioned, plain, publish, raise};
+use super::{
+    Cluster, attach, messages_for, partition_namespace, partitioned, plain, publish, raise,
+};
 use crate::common::{Delivery, range};
 use crate::outbox::delete;
 
@@ -201,7 +203,7 @@ fn settings_that_cannot_be_enforced_across_partitions_are_rejected() {
             "queue",
         );
     }
-    (0..2).for_each(|at| cluster.assert_invalid(at, exclusive(&namespace_of(at)), "role"));
+    (0..2).for_each(|at| cluster.assert_invalid(at, exclusive(&partition_namespace(at)), "role"));
     for count in [0, 1, 1025] {
         cluster.assert_invalid(0, partitioned(plain("new"), count), "partitions");
     }
@@ -299,10 +301,10 @@ fn queue_and_subscription_changes_addressed_to_one_partition_are_rejected() {
     let cluster = &mut with_jobs(2);
     for at in 0..2 {
         let create = || CreateQueue {
-            namespace: namespace_of(at),
+            namespace: partition_namespace(at),
             ..plain("new")
         };
-        let namespace = || namespace_of(at);
+        let namespace = || partition_namespace(at);
         let name = jobs;
         let queue = jobs;
         let ops: [Op; 12] = [
@@ -493,14 +495,14 @@ fn operations_on_stored_messages_of_a_partitioned_queue_must_name_a_partition() 
     };
     let cluster = &mut with_jobs(3);
     cluster.ok(0, publish("", "jobs", &messages_for(0, "a")));
-    cluster.ok(0, attach(&namespace_of(0), "jobs", 1));
+    cluster.ok(0, attach(&partition_namespace(0), "jobs", 1));
     for op in ops_on_messages("")
         .into_iter()
         .chain(ops_on_messages("default"))
     {
         assert_eq!(cluster.refusal(0, op.clone()), required, "{op:?}");
     }
-    for op in ops_on_messages(&namespace_of(0)) {
+    for op in ops_on_messages(&partition_namespace(0)) {
         assert_ne!(cluster.run(0, op.clone()), Err(required.clone()), "{op:?}");
     }
 }
@@ -551,7 +553,8 @@ fn reading_messages_of_a_partitioned_queue_requires_naming_a_partition() {
             }))
         )
     };
-    for ((name, unbound), (_, in_one)) in reads("").into_iter().zip(reads(&namespace_of(0))) {
+    for ((name, unbound), (_, in_one)) in reads("").into_iter().zip(reads(&partition_namespace(0)))
+    {
         assert!(
             is_required(&unbound) && !is_required(&in_one),
             "{name}: {unbound:?}, {in_one:?}"
@@ -563,7 +566,9 @@ fn reading_messages_of_a_partitioned_queue_requires_naming_a_partition() {
         read::queues(store, "", "", 0).ok(),
         Some((vec![shown], false))
     );
-    assert!(read::queue(store, &namespace_of(0), "jobs").is_ok_and(|shown| shown.stat.is_some()));
+    assert!(
+        read::queue(store, &partition_namespace(0), "jobs").is_ok_and(|shown| shown.stat.is_some())
+    );
 }
 
 fn put(key: &str) -> Vec<Put> {
@@ -584,7 +589,7 @@ impl Cluster {
         let answer = |at| match self.run(
             at,
             Transact {
-                namespace: namespace_of(at),
+                namespace: partition_namespace(at),
                 put: put("k"),
                 ..requiring(held(queue))
             },
@@ -610,17 +615,20 @@ fn transaction_on_a_queue_and_a_kv_store_with_different_partition_counts_is_reje
         partitioned(plain("jobs"), 3),
     ]);
     for (queue, session) in [("first", 1), ("jobs", 2)] {
-        cluster.ok(1, publish(&namespace_of(1), queue, &messages_for(1, "a")));
+        cluster.ok(
+            1,
+            publish(&partition_namespace(1), queue, &messages_for(1, "a")),
+        );
         cluster.ok(
             1,
             Attach {
                 session: crate::common::holder(session),
-                ..attach(&namespace_of(1), queue, 1)
+                ..attach(&partition_namespace(1), queue, 1)
             },
         );
     }
     let in_one = |command| Transact {
-        namespace: namespace_of(1),
+        namespace: partition_namespace(1),
         ..command
     };
     let version = requiring(Condition::Version(RequireVersion {

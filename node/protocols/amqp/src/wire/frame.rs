@@ -98,7 +98,7 @@ fn parse_method(payload: &[u8]) -> Result<AMQPClass, Exception> {
     }
 }
 
-fn put(out: &mut Vec<u8>, kind: u8, channel: u16, parts: &[&[u8]]) {
+fn write_frame(out: &mut Vec<u8>, kind: u8, channel: u16, parts: &[&[u8]]) {
     out.put_u8(kind);
     out.put_u16(channel);
     out.put_u32(parts.iter().map(|part| part.len() as u32).sum());
@@ -109,7 +109,7 @@ fn put(out: &mut Vec<u8>, kind: u8, channel: u16, parts: &[&[u8]]) {
 /// Appends a method frame.
 pub fn put_method(out: &mut Vec<u8>, channel: u16, method: &AMQPClass) {
     match gen_class(method)(Vec::with_capacity(128).into()) {
-        Ok(encoded) => put(out, 1, channel, &[&encoded.write]),
+        Ok(encoded) => write_frame(out, 1, channel, &[&encoded.write]),
         Err(error) => tracing::error!(%error, "failed to encode an AMQP method"),
     }
 }
@@ -122,7 +122,7 @@ pub fn put_content(
     body: &[u8],
     bytes_max: u32,
 ) {
-    put(
+    write_frame(
         out,
         2,
         channel,
@@ -133,7 +133,7 @@ pub fn put_content(
         ],
     );
     body.chunks(bytes_max as usize - HEAD_BYTES - 1)
-        .for_each(|part| put(out, 3, channel, &[part]));
+        .for_each(|part| write_frame(out, 3, channel, &[part]));
 }
 
 #[cfg(test)]

@@ -51,7 +51,7 @@ pub(super) fn by_topic(partitions: &[Partition]) -> impl Iterator<Item = (Uuid, 
     topics.map(|all| (all[0].topic(), all.iter().map(|it| it.index).collect()))
 }
 
-fn names(topics: Option<Vec<TopicName>>) -> Option<Vec<String>> {
+fn sorted_topic_names(topics: Option<Vec<TopicName>>) -> Option<Vec<String>> {
     topics.map(|all| {
         BTreeSet::from_iter(all.iter().map(|name| name.to_string()))
             .into_iter()
@@ -83,7 +83,7 @@ pub(crate) async fn consumer(
         epoch: request.member_epoch,
         instance: request.instance_id.map(|it| it.to_string()),
         rebalance_ms: request.rebalance_timeout_ms.try_into().ok(),
-        topics: names(request.subscribed_topic_names),
+        topics: sorted_topic_names(request.subscribed_topic_names),
         regex: request.subscribed_topic_regex.map(|it| it.to_string()),
         assignor: request.server_assignor.map(|it| it.to_string()),
         owned,
@@ -121,7 +121,7 @@ pub(crate) async fn share(
     request: ShareGroupHeartbeatRequest,
 ) -> ShareGroupHeartbeatResponse {
     let id = request.member_id.to_string();
-    let topics = names(request.subscribed_topic_names);
+    let topics = sorted_topic_names(request.subscribed_topic_names);
     let beat = Heartbeat {
         id,
         epoch: request.member_epoch,

@@ -45,7 +45,12 @@ fn waiters_of_other_partitions_do_not_use_the_limits_of_partition_0() {
         assert_eq!(cluster.step(0, wait(&at.to_string(), "parts", at)), Kept);
     }
     cluster.ok(0, transact("", "parts", &messages_for(0, "x")));
-    let status = read::current_status(cluster.store(0), &namespace_of(0), ("parts", ""), "event/1");
+    let status = read::current_status(
+        cluster.store(0),
+        &partition_namespace(0),
+        ("parts", ""),
+        "event/1",
+    );
     assert_eq!(
         status.expect("the queue").map(|it| it.message.state),
         Some(read::State::Delayed)
@@ -61,7 +66,7 @@ fn waiters_of_other_partitions_do_not_use_the_limits_of_partition_0() {
 #[test]
 fn waiter_with_or_without_a_timer_ends_with_a_cancel_a_purge_or_its_queue() {
     let purge = Purge {
-        namespace: namespace_of(0),
+        namespace: partition_namespace(0),
         name: "parts".into(),
     };
     let endings = [
@@ -184,7 +189,7 @@ fn new_names_cannot_fill_another_partition_beyond_its_reserve() {
     cluster.ok(
         1,
         Purge {
-            namespace: namespace_of(1),
+            namespace: partition_namespace(1),
             name: "parts".into(),
         },
     );
@@ -231,7 +236,12 @@ fn client_needs_quota_to_reopen_a_fan_in() {
 fn no_child_of_an_open_fan_in_is_relayed_for_a_missing_queue() {
     let mut cluster = start();
     let fits = |cluster: &Cluster| {
-        read::check_join(cluster.store(0), &namespace_of(0), &child(0, 3, "typo")).is_ok()
+        read::check_join(
+            cluster.store(0),
+            &partition_namespace(0),
+            &child(0, 3, "typo"),
+        )
+        .is_ok()
     };
     assert!(!fits(&cluster));
     cluster.step(0, child(1, 3, "jobs"));
@@ -247,7 +257,7 @@ fn search_for_steps_in_transit_leaves_out_other_outboxes() {
     let mut cluster = start();
     cluster.ok(
         1,
-        transact(&namespace_of(1), "parts", &messages_for(2, "m")),
+        transact(&partition_namespace(1), "parts", &messages_for(2, "m")),
     );
     cluster.ok(1, steps(1, [child(0, 2, "parts")]));
     let cargo = |namespace| {
@@ -300,8 +310,14 @@ fn full_queue_gets_only_a_share_of_the_outbox_for_steps() {
             ..child(0, 1, "jobs")
         },
     );
-    let fits =
-        |queue| read::check_join(cluster.store(0), &namespace_of(0), &child(0, 1, queue)).is_ok();
+    let fits = |queue| {
+        read::check_join(
+            cluster.store(0),
+            &partition_namespace(0),
+            &child(0, 1, queue),
+        )
+        .is_ok()
+    };
     assert_eq!(["jobs", "parts"].map(fits), [false, true]);
 }
 
@@ -380,7 +396,7 @@ fn waiter_without_a_timer_can_be_rescheduled() {
         cluster.ok(
             0,
             Reschedule {
-                namespace: namespace_of(0),
+                namespace: partition_namespace(0),
                 queue,
                 id: id.into(),
                 position: 0,
@@ -506,7 +522,7 @@ fn step_in_transit_is_found_behind_any_number_of_newer_ones() {
         );
     }
     let store = cluster.store(1);
-    let outbox = read::outboxes(store, Some(&namespace_of(1)))
+    let outbox = read::outboxes(store, Some(&partition_namespace(1)))
         .expect("the outboxes")
         .remove(0);
     let is_found = |key, earlier| {

@@ -19,7 +19,7 @@ use quorate_machine::reply::{Refusal, Reply};
 use quorate_machine::tables::Table;
 use quorate_terms::joins::{EVENT_HEADER, KEPT_MS, TIMEOUT_HEADER};
 
-use super::{Cluster, batch, messages_for, namespace_of, partitioned, plain, transact};
+use super::{Cluster, batch, messages_for, partition_namespace, partitioned, plain, transact};
 use crate::outbox::{delete, set_limit};
 
 const TIMEOUT_MS: u64 = 60_000;
@@ -85,7 +85,7 @@ fn signal(name: &str) -> Join {
 
 pub fn steps(at: u32, joins: impl IntoIterator<Item = Join>) -> Transact {
     Transact {
-        namespace: namespace_of(at),
+        namespace: partition_namespace(at),
         joins: joins.into_iter().collect(),
         ..Transact::default()
     }
@@ -98,7 +98,7 @@ fn put(at: u32, key: &str, value: String) -> Transact {
         ..Put::default()
     }];
     Transact {
-        namespace: namespace_of(at),
+        namespace: partition_namespace(at),
         put,
         ..Transact::default()
     }
@@ -109,7 +109,7 @@ pub fn sample_ops() -> Vec<Op> {
     let relay = |cargo: Cargo, queue: &str, parcel| {
         let queue = queue.into();
         Relay {
-            namespace: namespace_of(0),
+            namespace: partition_namespace(0),
             source: 1,
             cargo: cargo.into(),
             queue,
@@ -229,7 +229,7 @@ impl Cluster {
     fn ready(&self, queue: &str) -> Vec<String> {
         let mut found = Vec::new();
         for at in 0..4 {
-            let Ok(stat) = read::stat(self.store(at), &namespace_of(at), queue, "") else {
+            let Ok(stat) = read::stat(self.store(at), &partition_namespace(at), queue, "") else {
                 continue;
             };
             for message in self
@@ -253,8 +253,8 @@ impl Cluster {
     }
 
     fn obstacle(&self, queue: &str) -> Option<Obstacle> {
-        let (all, _) =
-            read::explain(self.store(0), &namespace_of(0), queue, "").expect("the queue exists");
+        let (all, _) = read::explain(self.store(0), &partition_namespace(0), queue, "")
+            .expect("the queue exists");
         all.into_iter()
             .find(|one| matches!(one, Obstacle::FanIn { .. } | Obstacle::StepRejected { .. }))
     }
@@ -350,7 +350,7 @@ fn waiter_times_out_in_its_own_partition_and_a_later_signal_is_late() {
         let mut cluster = start();
         cluster.step(1, wait("e", "parts", target));
         assert_eq!(
-            read::stat(cluster.store(0), &namespace_of(0), "parts", "")
+            read::stat(cluster.store(0), &partition_namespace(0), "parts", "")
                 .expect("it exists")
                 .delayed,
             1
@@ -369,7 +369,7 @@ fn timer_for_another_partition_can_be_purged_or_rescheduled() {
     cluster.ok(
         0,
         Purge {
-            namespace: namespace_of(0),
+            namespace: partition_namespace(0),
             name: "parts".into(),
         },
     );
@@ -381,7 +381,7 @@ fn timer_for_another_partition_can_be_purged_or_rescheduled() {
     cluster.ok(
         0,
         Reschedule {
-            namespace: namespace_of(0),
+            namespace: partition_namespace(0),
             queue: "parts".into(),
             id,
             deliver_at_ms,
@@ -491,7 +491,11 @@ fn records_that_an_older_client_left_in_another_partition_are_finished_there() {
         };
         cluster.ok(
             3,
-            transact(&namespace_of(3), "parts", std::slice::from_ref(&timer)),
+            transact(
+                &partition_namespace(3),
+                "parts",
+                std::slice::from_ref(&timer),
+            ),
         );
         cluster.ok(
             3,
