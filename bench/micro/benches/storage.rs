@@ -9,13 +9,12 @@ use quorate_bench_micro::{MESSAGES, PRODUCERS, ack, apply, entry, publish, publi
 use quorate_storage::DataDir;
 use quorate_storage::disk::{DiskRunner, Threads};
 use quorate_storage::identity::{FORMAT, Identity};
-use quorate_storage::log::{Kind, Log, LogId, LogOptions, Record, ShardLog};
+use quorate_storage::log::{Kind, Log, LogId, LogOptions, Record};
 use quorate_storage::state::{State, StateOptions};
 use tempfile::TempDir;
 
 struct Disk {
     log: Log,
-    shard: ShardLog,
     state: State,
     next: u64,
     _dir: TempDir,
@@ -36,12 +35,10 @@ impl Disk {
         };
         data.create(identity).expect("an identity");
         let runner: Arc<dyn DiskRunner> = Arc::new(Threads);
-        let log = Log::open(&data, LogOptions::default(), &runner).expect("a log");
-        let shard = log.shard(0).expect("a shard");
-        let state = State::open(&data, &shard, StateOptions::default(), &runner).expect("a state");
+        let log = Log::open(&data, 0, LogOptions::default(), &runner).expect("a log");
+        let state = State::open(&data, &log, StateOptions::default(), &runner).expect("a state");
         Disk {
             log,
-            shard,
             state,
             next: 0,
             _dir: dir,
@@ -61,7 +58,7 @@ impl Disk {
             kind: Kind::Commands,
             payload: payload.clone(),
         };
-        self.shard
+        self.log
             .append(vec![record], Box::new(|done| done.expect("the disk works")))
             .expect("it is taken");
         id
@@ -76,7 +73,6 @@ impl Disk {
 
     async fn close(self) {
         self.state.close().await.expect("the disk works");
-        drop(self.shard);
         self.log.close().await;
     }
 }
@@ -108,12 +104,12 @@ fn appending(c: &mut Criterion) {
                     let began = Instant::now();
                     for _ in 0..rounds {
                         let last = (0..at_once).map(|_| disk.append(&payload)).last();
-                        disk.shard
+                        disk.log
                             .wait_durable(last.map_or(0, |id| id.index))
                             .await
                             .expect("the disk works");
                         // Purge, so that the log reuses its pages.
-                        let _ = disk.shard.purge(LogId {
+                        let _ = disk.log.purge(LogId {
                             term: 1,
                             node: 1,
                             index: disk.next - 1,
@@ -151,7 +147,7 @@ fn applying(c: &mut Criterion) {
                         let mut entries = vec![entry(n, vec![publish(n, 1024)])];
                         entries.extend(consumes.then(|| entry(n, vec![ack(n)])));
                         disk.state.ready().await;
-                        disk.shard.ready().await;
+                        disk.log.ready().await;
                         let began = Instant::now();
                         entries.iter().for_each(|entry| disk.apply(entry));
                         took += began.elapsed();
@@ -184,7 +180,7 @@ fn applying_short_batches(c: &mut Criterion) {
                         for n in 0..rounds {
                             let entry = entry(n, publish_all(n, EACH, body_bytes));
                             disk.state.ready().await;
-                            disk.shard.ready().await;
+                            disk.log.ready().await;
                             let began = Instant::now();
                             disk.apply(&entry);
                             took += began.elapsed();

@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_simpoint::{Bug, planted};
 use quorate_storage::FreeSpace;
-use quorate_storage::log::ShardLog;
+use quorate_storage::log::Log;
 use quorate_storage::state::State;
 use tokio::time::Instant;
 
@@ -15,7 +15,7 @@ use crate::disk_policy::Report;
 
 /// The local node's disk health and drain status.
 pub struct Health {
-    log: ShardLog,
+    log: Log,
     state: State,
     silent_after: Duration,
     progress: Mutex<Progress>,
@@ -27,7 +27,7 @@ pub struct Health {
 #[derive(Debug, Default)]
 struct Progress {
     durable: Option<u64>,
-    /// See [`ShardLog::chores`].
+    /// See [`Log::chores`].
     chores: u64,
     /// When pending writes stopped making progress.
     since: Option<Instant>,
@@ -73,7 +73,7 @@ impl Progress {
 impl Health {
     /// Creates the monitor. `silent_after` is the longest expected gap between two messages from a
     /// leader.
-    pub fn new(log: ShardLog, state: State, silent_after: Duration) -> Self {
+    pub fn new(log: Log, state: State, silent_after: Duration) -> Self {
         Self {
             log,
             state,

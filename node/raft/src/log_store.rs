@@ -1,4 +1,4 @@
-//! Adapts [`ShardLog`] to openraft's log storage interface.
+//! Adapts [`Log`] to openraft's log storage interface.
 //!
 //! openraft awaits these calls in its single core task, so only `save_vote` and `truncate_after`
 //! wait for the disk, as they must.
@@ -13,7 +13,7 @@ use openraft::alias::VoteOf;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogState, OptionalSend, RaftLogReader};
 use quorate_simpoint::buggify;
-use quorate_storage::log::{Record, ShardLog};
+use quorate_storage::log::{Log, Record};
 
 use crate::gate::Gate;
 use crate::types::{
@@ -32,7 +32,7 @@ const PROBE_BYTES_MAX: u64 = 16 * 1024;
 /// The log of one shard, for openraft.
 #[derive(Clone)]
 pub struct LogStore {
-    log: ShardLog,
+    log: Log,
     gate: Gate,
     /// The index after the last entry that was read for replication. Each follower's replication
     /// task has its own clone of the store.
@@ -41,7 +41,7 @@ pub struct LogStore {
 
 impl LogStore {
     /// Wraps a shard's log. Unreadable entries are reported to `gate`.
-    pub fn new(log: ShardLog, gate: Gate) -> Self {
+    pub fn new(log: Log, gate: Gate) -> Self {
         Self {
             log,
             gate,
@@ -50,7 +50,7 @@ impl LogStore {
     }
 
     /// The underlying log.
-    pub fn shard_log(&self) -> &ShardLog {
+    pub fn shard_log(&self) -> &Log {
         &self.log
     }
 

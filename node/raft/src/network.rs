@@ -31,7 +31,7 @@ use openraft::{AnyError, OptionalSend};
 use quorate_proto::peer::v1 as wire;
 use quorate_proto::peer::v1::peer_client::PeerClient;
 use quorate_simpoint::buggify;
-use quorate_storage::log::ShardLog;
+use quorate_storage::log::Log;
 use quorate_storage::state::State;
 use tokio::time::Instant;
 use tonic::Status;
@@ -90,7 +90,7 @@ pub struct Network {
     /// The local state, from which snapshots are read.
     pub state: State,
     /// The local log, to check what has been purged.
-    pub log: ShardLog,
+    pub log: Log,
     /// A snapshot transfer is aborted after this long without progress.
     pub snapshot_stall: Duration,
     /// The snapshot rate limit in bytes per second; 0 means unlimited.

@@ -12,7 +12,7 @@ use openraft::Membership;
 use quorate_machine::command::{Actor, Batch, BeginEpoch, Command, GiveNodeIds, Op, RecordAudit};
 use quorate_machine::read;
 use quorate_simpoint::{Bug, planted};
-use quorate_storage::log::{LogId, ShardLog, Vote};
+use quorate_storage::log::{Log, LogId, Vote};
 use quorate_storage::state::State;
 
 use crate::error::Error;
@@ -43,7 +43,7 @@ pub struct Survivor {
 ///
 /// # Errors
 /// The disk failed.
-pub async fn go_on_alone(log: &ShardLog, state: &State, survivor: Survivor) -> Result<(), Error> {
+pub async fn go_on_alone(log: &Log, state: &State, survivor: Survivor) -> Result<(), Error> {
     let id = survivor.id;
     let batch = new_epoch(state, &survivor)?;
     let last = log.last().or_else(|| log.purged());

@@ -17,7 +17,7 @@ use quorate_machine::Versions;
 use quorate_machine::limits::ENTRY_BYTES_MAX;
 use quorate_machine::reply::Outcome;
 use quorate_simpoint::{Bug, planted};
-use quorate_storage::log::ShardLog;
+use quorate_storage::log::Log;
 use quorate_storage::state::State;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
@@ -79,7 +79,7 @@ pub struct Parts {
     /// Timeouts and size limits.
     pub settings: Settings,
     /// The shard's log.
-    pub log: ShardLog,
+    pub log: Log,
     /// The shard's state.
     pub state: State,
     /// Opens connections to peers.
@@ -102,7 +102,7 @@ struct Inner {
     me: Me,
     settings: Settings,
     raft: Raft,
-    log: ShardLog,
+    log: Log,
     state: State,
     leadership: watch::Receiver<Leadership>,
     gate: Gate,
@@ -412,7 +412,7 @@ impl Replica {
     }
 
     /// The shard's log.
-    pub fn log(&self) -> &ShardLog {
+    pub fn log(&self) -> &Log {
         &self.0.log
     }
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use quorate_service::shards::{FIRST, ShardId};
-use quorate_storage::log::{Log, LogOptions, SegmentSize, ShardLog};
+use quorate_storage::log::{Log, LogOptions, SegmentSize};
 use quorate_storage::state::{MapSize, State, StateOptions};
 use quorate_storage::{DataDir, Error, Watch};
 use tokio::task::JoinHandle;
@@ -88,7 +88,6 @@ fn map_size(config: &Config) -> MapSize {
 /// A replica's open files.
 pub(crate) struct Files {
     pub(crate) log: Log,
-    pub(crate) shard_log: ShardLog,
     pub(crate) state: State,
 }
 
@@ -99,19 +98,10 @@ pub(crate) async fn open(
     dir: &DataDir,
     shard: ShardId,
 ) -> Result<Files, Error> {
-    let log = Log::open(dir, log_options(config, parts, shard), &parts.disk)?;
+    let log = Log::open(dir, shard, log_options(config, parts, shard), &parts.disk)?;
     let options = state_options(config, parts, shard);
-    match log.shard(shard).and_then(|shard_log| {
-        Ok((
-            State::open(dir, &shard_log, options, &parts.disk)?,
-            shard_log,
-        ))
-    }) {
-        Ok((state, shard_log)) => Ok(Files {
-            log,
-            shard_log,
-            state,
-        }),
+    match State::open(dir, &log, options, &parts.disk) {
+        Ok(state) => Ok(Files { log, state }),
         Err(e) => {
             log.close().await; // release the directory, which may be set aside next
             Err(e)

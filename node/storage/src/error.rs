@@ -54,18 +54,18 @@ pub enum Error {
         /// What is wrong.
         what: String,
     },
-    /// The directory contains an environment of another cluster or node.
+    /// The directory contains an environment or a log of another cluster, node or shard.
     #[error(
         "{} was written by {found}, but this directory belongs to {expected}: restore the correct files, or \
          {REJOIN}",
         .path.display()
     )]
     Foreign {
-        /// The environment.
+        /// The environment or log.
         path: PathBuf,
-        /// The cluster and node that wrote it.
+        /// The cluster and node, or the shard, that wrote it.
         found: String,
-        /// The cluster and node that own the directory.
+        /// The cluster and node, or the shard, that owns the directory.
         expected: String,
     },
     /// Written by a newer build.

@@ -4,8 +4,8 @@
 //! <data directory>/
 //!   LOCK             held by the process that uses the directory
 //!   identity.a, .b   two copies of the node's identity (identity)
-//!   log/             segment files with the logs of all shards (log)
-//!   state-<shard>/   one LMDB environment per shard: the state machine's rows (state);
+//!   log/             the segment files of the Raft log (log)
+//!   state-<shard>/   an LMDB environment: the state machine's rows (state);
 //!                    suffixed .1, .2, … after each installed snapshot,
 //!                    with a .new sibling while a snapshot is being received
 //!   pod              the pod in which the node was last a member, if it runs in one
@@ -16,7 +16,7 @@
 //! Guarantees by module:
 //!
 //! * [`log`]: a write is reported only after it is synced, and every read verifies the record's
-//!   checksum and position. One writer serves all shards and uses group commit.
+//!   checksum and position. One writer uses group commit.
 //! * [`state`]: applying an entry never waits for the disk, and the on-disk state is never ahead of
 //!   the on-disk log.
 //! * [`backup`]: the state as of one entry, as a byte stream in which any corruption is detected.

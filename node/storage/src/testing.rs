@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 use crate::disk::{DiskRunner, Inline, Running, Threads, Volume};
 use crate::identity::{FORMAT, Identity};
-use crate::log::{Kind, Log, LogId, LogOptions, Record};
+use crate::log::{Kind, Log, LogId, LogOptions, Record, ShardId};
 use crate::owner::OWNER_FILE;
 use crate::{DataDir, Error, OnFatal};
 
@@ -110,8 +110,8 @@ pub(crate) fn record(term: u64, index: u64, bytes: usize) -> Record {
     }
 }
 
-pub(crate) fn open_log(dir: &DataDir, threads: bool) -> Log {
-    Log::open(dir, LogOptions::default(), &runner(threads)).unwrap()
+pub(crate) fn open_log(dir: &DataDir, shard: ShardId, threads: bool) -> Log {
+    Log::open(dir, shard, LogOptions::default(), &runner(threads)).unwrap()
 }
 
 /// Waits until the environment or log at `path` is closed.

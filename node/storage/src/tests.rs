@@ -22,15 +22,12 @@ use crate::watch::Watch;
 fn used(path: &Path) -> Identity {
     runtime().block_on(async {
         let dir = member(path);
-        let log = open_log(&dir, false);
-        let shard = log.shard(0).unwrap();
+        let log = open_log(&dir, 0, false);
         for index in 0..50 {
-            shard
-                .append(vec![record(1, index, 3000)], Box::new(|r| r.unwrap()))
+            log.append(vec![record(1, index, 3000)], Box::new(|r| r.unwrap()))
                 .unwrap();
         }
-        shard.wait_durable(49).await.unwrap();
-        drop(shard);
+        log.wait_durable(49).await.unwrap();
         log.close().await;
         wait_until_closed(&path.join("log")).await;
         dir.identity().unwrap()
@@ -43,14 +40,8 @@ fn used_state(path: &Path) -> std::path::PathBuf {
     runtime().block_on(async {
         let dir = member(path);
         let runner = runner(false);
-        let log = open_log(&dir, false);
-        let state = State::open(
-            &dir,
-            &log.shard(0).unwrap(),
-            StateOptions::default(),
-            &runner,
-        )
-        .unwrap();
+        let log = open_log(&dir, 0, false);
+        let state = State::open(&dir, &log, StateOptions::default(), &runner).unwrap();
         state.close().await.unwrap();
         log.close().await;
         wait_until_closed(&path.join("state-0")).await;
@@ -70,7 +61,7 @@ fn new_data_directory_is_assigned_a_node_identity_only_once() {
     let dir = DataDir::open(tmp.path()).unwrap();
     assert_eq!(dir.contents(), Contents::New);
     assert!(matches!(
-        Log::open(&dir, LogOptions::default(), &runner(true)),
+        Log::open(&dir, 0, LogOptions::default(), &runner(true)),
         Err(Error::Identity { .. })
     ));
     dir.create(identity(1)).unwrap();
@@ -207,7 +198,7 @@ fn log_from_another_node_is_rejected() {
     .unwrap();
     fs::rename(one.path().join("log"), two.path().join("log")).unwrap();
     assert!(matches!(
-        Log::open(&dir, LogOptions::default(), &runner(true)),
+        Log::open(&dir, 0, LogOptions::default(), &runner(true)),
         Err(Error::Foreign { .. })
     ));
 }
@@ -297,8 +288,8 @@ fn log_reports_the_free_space_of_its_volume() {
         let tmp = tempfile::tempdir().unwrap();
         let dir = member(tmp.path());
         let quick: Arc<dyn DiskRunner> = Arc::new(Quick);
-        let log = Log::open(&dir, LogOptions::default(), &quick).unwrap();
-        assert_eq!(log.shard(0).unwrap().disk_free_bytes(), 47 << 30);
+        let log = Log::open(&dir, 0, LogOptions::default(), &quick).unwrap();
+        assert_eq!(log.disk_free_bytes(), 47 << 30);
         let there = runner(true).volume(tmp.path());
         let nowhere = runner(true).volume(Path::new("/nowhere"));
         assert!(
@@ -336,10 +327,9 @@ fn health_check_fails_when_the_volume_becomes_read_only() {
         let turning = Arc::new(ReadOnlySwitch::default());
         let dir = member(tmp.path());
         let disk = turning.clone() as Arc<dyn DiskRunner>;
-        let log = Log::open(&dir, LogOptions::default(), &disk).unwrap();
-        let shard = log.shard(0).unwrap();
-        let state = State::open(&dir, &shard, StateOptions::default(), &disk).unwrap();
-        let watch = Watch::start(&dir, &shard, &state, &disk).unwrap();
+        let log = Log::open(&dir, 0, LogOptions::default(), &disk).unwrap();
+        let state = State::open(&dir, &log, StateOptions::default(), &disk).unwrap();
+        let watch = Watch::start(&dir, &log, &state, &disk).unwrap();
         watch.look().await.unwrap();
         turning.0.store(true, Ordering::Relaxed);
         assert!(matches!(watch.look().await, Err(Error::Gone { .. })));

@@ -9,7 +9,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::data_dir::{DataDir, FileId};
 use crate::disk::{DiskRunner, Running, Volume};
 use crate::error::Error;
-use crate::log::ShardLog;
+use crate::log::Log;
 use crate::state::State;
 
 type Answer = oneshot::Sender<Result<(), Error>>;
@@ -29,7 +29,7 @@ struct Watched {
 struct ReplicaFiles {
     /// The device and inode of the log's owner file.
     number: FileId,
-    log: ShardLog,
+    log: Log,
     state: State,
 }
 
@@ -40,7 +40,7 @@ impl Watch {
     /// [`Error::Disk`] if the log's owner file cannot be inspected.
     pub fn start(
         dir: &DataDir,
-        log: &ShardLog,
+        log: &Log,
         state: &State,
         runner: &Arc<dyn DiskRunner>,
     ) -> Result<Watch, Error> {
@@ -74,7 +74,7 @@ impl Watch {
         }
     }
 
-    /// Checks the directory and refreshes [`ShardLog::room`] and [`State::room`]. Takes as long as
+    /// Checks the directory and refreshes [`Log::room`] and [`State::room`]. Takes as long as
     /// the disk takes to respond.
     ///
     /// # Errors

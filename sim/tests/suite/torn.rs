@@ -138,17 +138,17 @@ fn open_and_append(dir: &Path, appends: &[Record]) -> Result<Vec<Record>, Error>
     runtime.block_on(async {
         let log = Log::open(
             &dir,
+            0,
             LogOptions {
                 segment,
                 ..LogOptions::default()
             },
             &runner,
         )?;
-        let shard = log.shard(0)?;
-        let found = shard.read(0, u64::MAX, u64::MAX)?;
+        let found = log.read(0, u64::MAX, u64::MAX)?;
         for record in appends {
-            shard.append(vec![record.clone()], Box::new(drop))?;
-            shard.wait_durable(record.id.index).await?;
+            log.append(vec![record.clone()], Box::new(drop))?;
+            log.wait_durable(record.id.index).await?;
         }
         Ok(found)
     })

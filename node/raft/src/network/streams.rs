@@ -6,7 +6,7 @@ use futures::{FutureExt, Stream, StreamExt};
 use openraft::errors::{RPCError, Unreachable};
 use openraft::raft::{AppendEntriesRequest, AppendResult};
 use openraft::{AnyError, EntryPayload};
-use quorate_storage::log::ShardLog;
+use quorate_storage::log::Log;
 
 use crate::peers::ENTRY_HEAD_BYTES;
 use crate::types::{Entry, Types};
@@ -62,7 +62,7 @@ pub(super) fn until_deposed<S: Stream + Unpin>(
 /// Whether the request's entries were purged before they could be read (see `log_store.rs`).
 /// openraft sends such a follower a snapshot, but its replication task may still be working on an
 /// older command. Ending the stream makes the task pick up the newer one.
-pub(super) fn needs_purged_entries(request: &AppendEntriesRequest<Types>, log: &ShardLog) -> bool {
+pub(super) fn needs_purged_entries(request: &AppendEntriesRequest<Types>, log: &Log) -> bool {
     let next = request.prev_log_id.map_or(0, |prev| prev.index + 1);
     request.entries.is_empty() && log.purged().is_some_and(|purged| next <= purged.index)
 }

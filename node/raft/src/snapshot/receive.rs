@@ -5,7 +5,7 @@ use openraft::storage::Snapshot;
 use quorate_proto::peer::v1 as wire;
 use quorate_proto::peer::v1::snapshot_request::Part;
 use quorate_storage::Error;
-use quorate_storage::log::ShardLog;
+use quorate_storage::log::Log;
 use quorate_storage::state::Arrived;
 use tonic::{Status, Streaming};
 
@@ -155,7 +155,7 @@ fn to_status(e: ReceiveError) -> Status {
 /// not know a follower's progress may send a needless snapshot. Installing it would move openraft
 /// back to the snapshot's end, which trips its debug assertions. Returns false if the log's vote is
 /// not `vote`, which leaves the decision to openraft.
-fn log_covers(log: &ShardLog, vote: &Vote, last: &LogId) -> Result<bool, Error> {
+fn log_covers(log: &Log, vote: &Vote, last: &LogId) -> Result<bool, Error> {
     let last = log_id_to_store(last);
     if log.vote() != Some(vote_to_store(vote))
         || log
@@ -185,7 +185,7 @@ mod tests {
     use quorate_storage::DataDir;
     use quorate_storage::disk::{DiskRunner, Threads};
     use quorate_storage::identity::{FORMAT, Identity};
-    use quorate_storage::log::{Kind, Log, LogId as Id, LogOptions, Record};
+    use quorate_storage::log::{Kind, LogId as Id, LogOptions, Record};
 
     use super::*;
     use crate::types::log_id_from_store;
@@ -207,7 +207,7 @@ mod tests {
     }
 
     /// A log with this vote, and with entries of these terms starting at index 0.
-    async fn log(dir: &std::path::Path, voted: &Vote, terms: &[u64]) -> (Log, ShardLog) {
+    async fn log(dir: &std::path::Path, voted: &Vote, terms: &[u64]) -> Log {
         let data = DataDir::open(dir).expect("a new data directory");
         let identity = Identity {
             format_version: FORMAT,
@@ -220,38 +220,34 @@ mod tests {
         };
         data.create(identity).expect("an identity");
         let runner: Arc<dyn DiskRunner> = Arc::new(Threads);
-        let log = Log::open(&data, LogOptions::default(), &runner).expect("a log");
-        let shard = log.shard(0).expect("a shard");
+        let log = Log::open(&data, 0, LogOptions::default(), &runner).expect("a log");
         let records = terms.iter().zip(0..).map(|(term, index)| Record {
             id: id(*term, index),
             kind: Kind::Blank,
             payload: Bytes::new(),
         });
-        shard
-            .append(
-                records.collect(),
-                Box::new(|result| result.expect("it is written")),
-            )
-            .expect("it is taken");
-        shard
-            .save_vote(vote_to_store(voted))
+        log.append(
+            records.collect(),
+            Box::new(|result| result.expect("it is written")),
+        )
+        .expect("it is taken");
+        log.save_vote(vote_to_store(voted))
             .await
             .expect("it is written");
-        shard
-            .wait_durable(terms.len() as u64 - 1)
+        log.wait_durable(terms.len() as u64 - 1)
             .await
             .expect("it is written");
-        (log, shard)
+        log
     }
 
-    fn held(log: &ShardLog, vote: &Vote, last: Id) -> bool {
+    fn held(log: &Log, vote: &Vote, last: Id) -> bool {
         log_covers(log, vote, &log_id_from_store(last)).expect("it can be read")
     }
 
     #[tokio::test]
     async fn snapshot_already_covered_by_the_log_is_not_installed() {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let (_log, log) = log(dir.path(), &vote(4, 1), &[1, 1, 2, 2, 4]).await;
+        let log = log(dir.path(), &vote(4, 1), &[1, 1, 2, 2, 4]).await;
         for (last, expected) in [
             (id(2, 3), true),
             (id(4, 4), true),
@@ -279,7 +275,7 @@ mod tests {
         let x = id(2, 7);
         let y = id(3, 7);
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let (_log, s5) = log(dir.path(), &vote(4, 1), &[1, 1, 1, 1, 1, 1, 1, y.term]).await;
+        let s5 = log(dir.path(), &vote(4, 1), &[1, 1, 1, 1, 1, 1, 1, y.term]).await;
         assert_eq!(s5.durable(), Some(y));
         assert!(
             y >= x && y.index >= x.index,

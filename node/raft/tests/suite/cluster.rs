@@ -137,7 +137,6 @@ pub struct Node {
     pub disk: Arc<Disk>,
     server: JoinHandle<()>,
     monitor: JoinHandle<()>,
-    _log: Log,
     _dir: TempDir,
 }
 
@@ -160,10 +159,9 @@ impl Node {
         };
         data.create(identity).expect("an identity");
         let runner: Arc<dyn DiskRunner> = Arc::new(Runner(disk.clone()));
-        let log = Log::open(&data, log_options(), &runner).expect("a log");
-        let shard = log.shard(0).expect("a shard");
-        let state = State::open(&data, &shard, state_options(), &runner).expect("a state");
-        let watch = Watch::start(&data, &shard, &state, &runner).expect("a watch");
+        let log = Log::open(&data, 0, log_options(), &runner).expect("a log");
+        let state = State::open(&data, &log, state_options(), &runner).expect("a state");
+        let watch = Watch::start(&data, &log, &state, &runner).expect("a watch");
         let monitor = tokio::spawn(async move {
             while watch.look().await.is_ok() {
                 tokio::time::sleep(Duration::from_millis(50)).await;
@@ -196,7 +194,7 @@ impl Node {
         let replica = Replica::start(Parts {
             me: me.clone(),
             settings,
-            log: shard,
+            log,
             state,
             transport,
             applied,
@@ -232,7 +230,6 @@ impl Node {
                 disk,
                 server,
                 monitor,
-                _log: log,
                 _dir: dir,
             },
             peer,

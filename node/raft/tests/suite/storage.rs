@@ -1,6 +1,7 @@
 //! openraft's own storage suite, on the real log and the real state.
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 
 use futures::{Stream, StreamExt};
@@ -14,59 +15,57 @@ use quorate_raft::{Gate, LogStore, SnapshotData, StateMachine};
 use quorate_storage::DataDir;
 use quorate_storage::disk::{DiskRunner, Threads};
 use quorate_storage::identity::{FORMAT, Identity};
-use quorate_storage::log::{Kind, Log, LogId as LogIdInStore, LogOptions, Record, ShardLog};
+use quorate_storage::log::{Kind, Log, LogId as LogIdInStore, LogOptions, Record, ShardId};
 use quorate_storage::state::{State, StateOptions};
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 
 struct OnDisk;
 
-/// Resources that must outlive one test's stores. The directory is dropped last.
-struct Guard {
-    _log: Log,
-    _dir: TempDir,
-}
+/// The directory that must outlive one test's stores.
+type Guard = TempDir;
 
 /// The suite applies entries that it never appended, but a state flush waits for its entries to be
-/// durable in the log. So the state gets a separate shard's log, to which this wrapper appends each
-/// applied entry.
+/// durable in the log. So the state gets a separate log, to which this wrapper appends each applied
+/// entry.
 struct LoggedStateMachine {
     machine: StateMachine,
-    log: ShardLog,
+    log: Log,
+}
+
+/// Creates a data directory with the log of `shard`.
+fn new_log(root: &Path, shard: ShardId, runner: &Arc<dyn DiskRunner>) -> (DataDir, Log) {
+    let data = DataDir::open(&root.join(shard.to_string())).expect("a new data directory");
+    let identity = Identity {
+        format_version: FORMAT,
+        cluster_id: [1; 16],
+        node_id: 1,
+        name: "n1".into(),
+        incarnation: [2; 16],
+        joined_at: 0,
+        voted: false,
+    };
+    data.create(identity).expect("an identity");
+    let log = Log::open(&data, shard, LogOptions::default(), runner).expect("a log");
+    (data, log)
 }
 
 impl StoreBuilder<Types, LogStore, LoggedStateMachine, Guard> for OnDisk {
     async fn build(&self) -> Result<(Guard, LogStore, LoggedStateMachine), StorageError<Types>> {
         let dir = TempDir::new().expect("a temporary directory");
-        let data = DataDir::open(dir.path()).expect("a new data directory");
-        let identity = Identity {
-            format_version: FORMAT,
-            cluster_id: [1; 16],
-            node_id: 1,
-            name: "n1".into(),
-            incarnation: [2; 16],
-            joined_at: 0,
-            voted: false,
-        };
-        data.create(identity).expect("an identity");
         let runner: Arc<dyn DiskRunner> = Arc::new(Threads);
-        let log = Log::open(&data, LogOptions::default(), &runner).expect("a log");
-        let shard = log.shard(0).expect("a shard");
-        let witness = log.shard(1).expect("a second shard");
+        let (_, log) = new_log(dir.path(), 0, &runner);
+        let (data, witness) = new_log(dir.path(), 1, &runner);
         let state =
             State::open(&data, &witness, StateOptions::default(), &runner).expect("a state");
         #[expect(clippy::disallowed_methods, reason = "nobody reads it")]
         let (applied, _) = mpsc::unbounded_channel();
         let gate = Gate::new(Versions::OWN);
-        let guard = Guard {
-            _log: log,
-            _dir: dir,
-        };
         let machine = LoggedStateMachine {
             machine: StateMachine::new(state, applied, gate.clone()),
             log: witness,
         };
-        Ok((guard, LogStore::new(shard, gate), machine))
+        Ok((dir, LogStore::new(log, gate), machine))
     }
 }
 

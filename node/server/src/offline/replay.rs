@@ -1,14 +1,14 @@
 //! Replays log entries into the state without running Raft.
 
 use quorate_machine::Versions;
-use quorate_storage::log::{Kind, Record, ShardLog};
+use quorate_storage::log::{Kind, Log, Record};
 use quorate_storage::state::State;
 
 use crate::start_error::StartError;
 
 /// The first record that the state has not applied. Records are read one at a time, so that a
 /// damaged record does not affect earlier ones.
-pub(super) fn next(log: &ShardLog, state: &State) -> Result<Option<Record>, StartError> {
+pub(super) fn next(log: &Log, state: &State) -> Result<Option<Record>, StartError> {
     let index = state
         .applied()
         .last

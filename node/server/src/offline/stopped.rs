@@ -4,7 +4,7 @@ use quorate_machine::Versions;
 use quorate_service::shards::{FIRST, ShardId};
 use quorate_storage::DataDir;
 use quorate_storage::identity::{DATA_NODE, Identity};
-use quorate_storage::log::{Log, ShardLog};
+use quorate_storage::log::Log;
 use quorate_storage::state::{State, StateOptions};
 
 use super::replay;
@@ -19,10 +19,9 @@ pub struct Stopped {
     /// The identity of the directory's node.
     pub identity: Identity,
     /// The log of the shard.
-    pub log: ShardLog,
+    pub log: Log,
     /// The state of the shard.
     pub state: State,
-    logs: Log,
     versions: Versions,
 }
 
@@ -54,25 +53,26 @@ impl Stopped {
         if identity.joined_at == DATA_NODE {
             return Err(StartError::DataNode);
         }
-        let logs = Log::open(dir, disk::log_options(config, parts, shard), &parts.disk)?;
+        let log = Log::open(
+            dir,
+            shard,
+            disk::log_options(config, parts, shard),
+            &parts.disk,
+        )?;
         let options = StateOptions {
             flush_bytes: u64::MAX / 2,
             flush_entries: u64::MAX,
             ..disk::state_options(config, parts, shard)
         };
-        match logs
-            .shard(shard)
-            .and_then(|log| Ok((State::open(dir, &log, options, &parts.disk)?, log)))
-        {
-            Ok((state, log)) => Ok(Self {
+        match State::open(dir, &log, options, &parts.disk) {
+            Ok(state) => Ok(Self {
                 identity,
                 log,
                 state,
-                logs,
                 versions: parts.versions,
             }),
             Err(e) => {
-                logs.close().await;
+                log.close().await;
                 Err(e.into())
             }
         }
@@ -106,13 +106,13 @@ impl Stopped {
 
     /// Makes later writes fail instead of waiting for disk space.
     pub(super) fn stop_waiting_for_space(&self) {
-        self.logs.stop_waiting_for_space();
+        self.log.stop_waiting_for_space();
         self.state.stop_waiting_for_space();
     }
 
     /// Discards changes that were applied only in memory, and closes the files.
     pub async fn close(self) {
         self.state.abandon().await;
-        self.logs.close().await;
+        self.log.close().await;
     }
 }

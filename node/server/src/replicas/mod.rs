@@ -60,11 +60,7 @@ impl Base {
         files: disk::Files,
         members: Members,
     ) -> Result<Running, StartError> {
-        let disk::Files {
-            log,
-            shard_log,
-            state,
-        } = files;
+        let disk::Files { log, state } = files;
         let config = &self.config;
         let parts = &self.parts;
         let stop = self.stop.child_token();
@@ -77,7 +73,7 @@ impl Base {
         let replica = Replica::start(quorate_raft::Parts {
             settings: disk::raft_settings(config, me.shard),
             me,
-            log: shard_log,
+            log: log.clone(),
             state,
             transport: parts.transport.clone(),
             applied: applied_tx,

@@ -12,10 +12,9 @@ fn backup(stray: bool) -> Vec<u8> {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let dir = member(tmp.path());
-        let log = open_log(&dir, true);
-        let shard = log.shard(0).unwrap();
-        let state = State::open(&dir, &shard, StateOptions::default(), &runner(true)).unwrap();
-        shard.append(vec![record(1, 0, 1)], Box::new(drop)).unwrap();
+        let log = open_log(&dir, 0, true);
+        let state = State::open(&dir, &log, StateOptions::default(), &runner(true)).unwrap();
+        log.append(vec![record(1, 0, 1)], Box::new(drop)).unwrap();
         let create = Op::CreateQueue(CreateQueue {
             name: "q".into(),
             ..CreateQueue::default()

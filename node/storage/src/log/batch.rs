@@ -1,5 +1,5 @@
-//! A batch, the unit of atomic writes to the log: the pending records of all shards and the heads
-//! that they change. All numbers are little-endian:
+//! A batch, the unit of atomic writes to the log: the pending records and the resulting head. All
+//! numbers are little-endian:
 //!
 //! ```text
 //!  0 magic "QBAT" | 4 version u16 | 6 zero u16
@@ -9,6 +9,10 @@
 //! 40 checksum u64, seeded with the directory's incarnation: of bytes 0..40, each head, each record's header
 //! 48 heads | records | zeros up to the next block
 //! ```
+//!
+//! The first batch of a new log has no head, and every other has one. Recovery also accepts blank
+//! heads of other shards, which release `63de46c` added when it inspected a replica under the wrong
+//! shard id.
 //!
 //! A reused segment still contains old batches. Their segment and batch numbers are lower, so they
 //! cannot be mistaken for new ones. A payload cannot be mistaken for a batch either, because the
@@ -80,28 +84,28 @@ impl Buffer {
         &mut self,
         segment: u32,
         chain: Chain,
-        heads: &[(ShardId, Head)],
+        head: Option<[u8; head::BYTES]>,
         records: &[([u8; HEADER_BYTES], &Record)],
     ) -> (Vec<usize>, u64) {
         let record_bytes: u64 = records
             .iter()
             .map(|(_, record)| record::encoded_bytes(record))
             .sum();
-        self.begin(padded_len(heads.len(), record_bytes) as usize);
+        let heads = usize::from(head.is_some());
+        self.begin(padded_len(heads, record_bytes) as usize);
         let mut h = [0; BATCH_HEADER_BYTES];
         h[..4].copy_from_slice(MAGIC);
         h[4..6].copy_from_slice(&VERSION.to_le_bytes());
         h[8..12].copy_from_slice(&segment.to_le_bytes());
-        h[12..16].copy_from_slice(&(heads.len() as u32).to_le_bytes());
+        h[12..16].copy_from_slice(&(heads as u32).to_le_bytes());
         h[16..20].copy_from_slice(&(records.len() as u32).to_le_bytes());
-        let bytes = (heads.len() * head::BYTES) as u32 + record_bytes as u32;
+        let bytes = (heads * head::BYTES) as u32 + record_bytes as u32;
         h[20..24].copy_from_slice(&bytes.to_le_bytes());
         h[24..32].copy_from_slice(&chain.number.to_le_bytes());
         h[32..40].copy_from_slice(&chain.prev.to_le_bytes());
         let mut sum = XxHash3_64::oneshot_with_seed(chain.seed, &h[..CHECKSUMMED_BYTES]);
         self.put(&h);
-        for (shard, head) in heads {
-            let row = head.encode(*shard);
+        if let Some(row) = head {
             sum = XxHash3_64::oneshot_with_seed(sum, &row);
             self.put(&row);
         }

@@ -37,14 +37,11 @@ impl Written {
     fn new(appends: &[Vec<Record>], close: bool) -> Written {
         let tmp = tempfile::tempdir().unwrap();
         runtime().block_on(async {
-            let log = Log::open(&member(tmp.path()), options(), &runner(false)).unwrap();
-            let shard = log.shard(0).unwrap();
+            let log = Log::open(&member(tmp.path()), 0, options(), &runner(false)).unwrap();
             for records in appends {
-                shard
-                    .append(records.clone(), Box::new(|result| result.unwrap()))
+                log.append(records.clone(), Box::new(|result| result.unwrap()))
                     .unwrap();
-                shard
-                    .wait_durable(records.last().unwrap().id.index)
+                log.wait_durable(records.last().unwrap().id.index)
                     .await
                     .unwrap();
             }
@@ -61,8 +58,8 @@ impl Written {
     fn with(&self, bytes: &[u8]) -> Result<Vec<Record>, Error> {
         fs::write(&self.file, bytes).unwrap();
         runtime().block_on(async {
-            let log = Log::open(&member(self.tmp.path()), options(), &runner(false))?;
-            log.shard(0)?.read(0, ALL, ALL)
+            let log = Log::open(&member(self.tmp.path()), 0, options(), &runner(false))?;
+            log.read(0, ALL, ALL)
         })
     }
 }
@@ -125,7 +122,7 @@ fn log_with_a_sparse_hole_before_later_batches_is_reported_as_corrupt() {
             .write_all_at(&log.bytes[block(number)], block(number).start as u64)
             .unwrap();
     }
-    let opened = Log::open(&member(log.tmp.path()), options(), &runner(true));
+    let opened = Log::open(&member(log.tmp.path()), 0, options(), &runner(true));
     assert!(matches!(opened.map(drop), Err(Error::Corrupt { .. })));
 }
 
@@ -185,12 +182,11 @@ fn torn_batch_does_not_reappear_after_later_appends() {
         )
         .unwrap();
         runtime().block_on(async {
-            let opened = Log::open(&member(log.tmp.path()), options(), &runner(false)).unwrap();
-            let shard = opened.shard(0).unwrap();
-            shard
+            let opened = Log::open(&member(log.tmp.path()), 0, options(), &runner(false)).unwrap();
+            opened
                 .append(vec![all[1].clone()], Box::new(|result| result.unwrap()))
                 .unwrap();
-            shard.wait_durable(1).await.unwrap();
+            opened.wait_durable(1).await.unwrap();
         });
         // Simulate a second crash before the first segment's summary was written.
         let mut bytes = fs::read(&log.file).unwrap();
@@ -219,22 +215,20 @@ fn appends_after_recovery_overwrite_a_torn_write() {
     assert_eq!(log.with(&bytes).unwrap().len(), 3);
     runtime().block_on(async {
         for index in 3..6 {
-            let opened = Log::open(&member(log.tmp.path()), options(), &runner(false)).unwrap();
-            let shard = opened.shard(0).unwrap();
-            assert_eq!(shard.read(0, ALL, ALL).unwrap().len() as u64, index);
-            shard
+            let opened = Log::open(&member(log.tmp.path()), 0, options(), &runner(false)).unwrap();
+            assert_eq!(opened.read(0, ALL, ALL).unwrap().len() as u64, index);
+            opened
                 .append(
                     vec![record(2, index, 100)],
                     Box::new(|result| result.unwrap()),
                 )
                 .unwrap();
-            shard.wait_durable(index).await.unwrap();
+            opened.wait_durable(index).await.unwrap();
             if index == 4 {
                 opened.close().await;
             } else {
                 drop(opened);
             }
-            drop(shard);
             wait_until_closed(&log.tmp.path().join("log")).await;
         }
     });
@@ -244,23 +238,21 @@ fn appends_after_recovery_overwrite_a_torn_write() {
 fn corrupt_vote_is_not_mistaken_for_a_torn_write() {
     let tmp = tempfile::tempdir().unwrap();
     runtime().block_on(async {
-        let log = Log::open(&member(tmp.path()), options(), &runner(false)).unwrap();
-        log.shard(0)
-            .unwrap()
-            .save_vote(Vote {
-                term: 7,
-                node: 2,
-                committed: false,
-            })
-            .await
-            .unwrap();
+        let log = Log::open(&member(tmp.path()), 0, options(), &runner(false)).unwrap();
+        log.save_vote(Vote {
+            term: 7,
+            node: 2,
+            committed: false,
+        })
+        .await
+        .unwrap();
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     });
     let file = tmp.path().join("log/segment-1");
     let mut bytes = fs::read(&file).unwrap();
     bytes[block(1).start + 100] ^= 1;
     fs::write(&file, bytes).unwrap();
-    let opened = Log::open(&member(tmp.path()), options(), &runner(false));
+    let opened = Log::open(&member(tmp.path()), 0, options(), &runner(false));
     assert!(matches!(opened.map(drop), Err(Error::Corrupt { .. })));
 }
 

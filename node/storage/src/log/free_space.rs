@@ -22,7 +22,7 @@ pub(crate) struct LogSpace {
     live: AtomicU64,
     /// The unused bytes in free segments and at the end of the last live one.
     inside: AtomicU64,
-    /// See [`ShardLog::chores`](super::ShardLog::chores).
+    /// See [`Log::chores`](super::Log::chores).
     pub chores: AtomicU64,
     /// The size limit of all segments together.
     pub max_bytes: u64,

@@ -51,12 +51,12 @@ fn open(dir: &DataDir, volume: &Small) -> (Log, Arc<AtomicUsize>) {
         ..LogOptions::default()
     };
     let runner: Arc<dyn DiskRunner> = Arc::new(volume.clone());
-    (Log::open(dir, options, &runner).unwrap(), failures)
+    (Log::open(dir, 0, options, &runner).unwrap(), failures)
 }
 
 /// Appends 100 KB records until one does not become durable in time. Returns the last durable
 /// index.
-async fn fill(log: &ShardLog, mut next: u64) -> u64 {
+async fn fill(log: &Log, mut next: u64) -> u64 {
     loop {
         log.append(vec![record(1, next, 100_000)], Box::new(drop))
             .unwrap();
@@ -76,54 +76,52 @@ fn append_on_a_full_disk_waits_until_space_is_freed_or_the_log_is_purged() {
         volume.0.store(1 << 40, Ordering::Relaxed);
         let dir = member(tmp.path());
         let (log, failures) = open(&dir, &volume);
-        let shard = log.shard(0).unwrap();
         for index in 0..6 {
-            shard
-                .append(vec![record(1, index, 100_000)], Box::new(|r| r.unwrap()))
+            log.append(vec![record(1, index, 100_000)], Box::new(|r| r.unwrap()))
                 .unwrap();
-            shard.wait_durable(index).await.unwrap();
+            log.wait_durable(index).await.unwrap();
         }
         volume.0.store(0, Ordering::Relaxed);
-        shard.look();
-        let room = shard.room();
+        log.look();
+        let room = log.room();
         assert!(
             room.free_bytes > 3 * MIB && room.admits(0) && room.bound == Bound::Volume,
             "{room:?}"
         );
-        let last = fill(&shard, 6).await;
+        let last = fill(&log, 6).await;
         assert!(last > 35, "the segment is used to its end: {last}");
-        let room = shard.room();
+        let room = log.room();
         assert!(
             room.waiting && !room.admits(0) && room.free_bytes < MIB,
             "{room:?}"
         );
         assert!(
-            (100_000..=shard.queued_bytes()).contains(&shard.writing_bytes()),
+            (100_000..=log.queued_bytes()).contains(&log.writing_bytes()),
             "that write is under way"
         );
         volume.0.store(64 * MIB, Ordering::Relaxed);
-        tokio::time::timeout(Duration::from_secs(20), shard.wait_durable(last + 1))
+        tokio::time::timeout(Duration::from_secs(20), log.wait_durable(last + 1))
             .await
             .unwrap()
             .unwrap();
-        assert!(!shard.room().waiting);
+        assert!(!log.room().waiting);
         volume.0.store(0, Ordering::Relaxed);
-        let last = fill(&shard, last + 2).await;
-        assert!(shard.room().waiting);
+        let last = fill(&log, last + 2).await;
+        assert!(log.room().waiting);
         // The purge overtakes the blocked append and frees segments for it, although the volume is
         // full.
-        shard.purge(id(1, last - 5)).unwrap();
-        tokio::time::timeout(Duration::from_secs(20), shard.wait_durable(last + 1))
+        log.purge(id(1, last - 5)).unwrap();
+        tokio::time::timeout(Duration::from_secs(20), log.wait_durable(last + 1))
             .await
             .unwrap()
             .unwrap();
-        let room = shard.room();
+        let room = log.room();
         assert!(
             !room.waiting && room.free_bytes > 3 * MIB && room.admits(0),
             "{room:?}"
         );
         assert_eq!(
-            (failures.load(Ordering::SeqCst), shard.queued_bytes()),
+            (failures.load(Ordering::SeqCst), log.queued_bytes()),
             (0, 0)
         );
     });
@@ -144,19 +142,17 @@ async fn sizes_after_purges(volume_bytes: u64) -> Vec<u64> {
         steady_bytes: segment.steady_bytes(16 * MIB),
         ..LogOptions::default()
     };
-    let log = Log::open(&dir, options, &(Arc::new(volume) as Arc<dyn DiskRunner>)).unwrap();
-    let shard = log.shard(0).unwrap();
+    let log = Log::open(&dir, 0, options, &(Arc::new(volume) as Arc<dyn DiskRunner>)).unwrap();
     let mut sizes = Vec::new();
     let mut passes = 0;
     for index in 0.. {
-        shard
-            .append(vec![record(1, index, 100_000)], Box::new(drop))
+        log.append(vec![record(1, index, 100_000)], Box::new(drop))
             .unwrap();
-        shard.wait_durable(index).await.unwrap();
-        if shard.bytes() > 16 * MIB + passes * MIB / 2 {
-            shard.purge(shard.index_leaving(8 * MIB).unwrap()).unwrap();
+        log.wait_durable(index).await.unwrap();
+        if log.bytes() > 16 * MIB + passes * MIB / 2 {
+            log.purge(log.index_leaving(8 * MIB).unwrap()).unwrap();
             passes += 1;
-        } else if sizes.len() < passes as usize && shard.bytes() > 12 * MIB {
+        } else if sizes.len() < passes as usize && log.bytes() > 12 * MIB {
             let files = std::fs::read_dir(dir.log_path())
                 .unwrap()
                 .map(|file| file.unwrap().metadata().unwrap().len());
@@ -187,19 +183,17 @@ fn closing_a_log_that_waits_for_space_is_not_a_failure() {
         volume.0.store(5 * MIB, Ordering::Relaxed);
         let (log, failures) = open(&dir, &volume);
         volume.0.store(0, Ordering::Relaxed);
-        let shard = log.shard(0).unwrap();
         let told = Arc::new(Mutex::new(Vec::new()));
         for index in 0..2 {
             let told = Arc::clone(&told);
             let done = move |result: Result<(), Error>| told.lock().push(result);
-            shard
-                .append(vec![record(1, index, 3_500_000)], Box::new(done))
+            log.append(vec![record(1, index, 3_500_000)], Box::new(done))
                 .unwrap();
             let durable =
-                tokio::time::timeout(Duration::from_millis(200), shard.wait_durable(index)).await;
+                tokio::time::timeout(Duration::from_millis(200), log.wait_durable(index)).await;
             assert_eq!(durable.is_ok(), index == 0, "there is room for one");
         }
-        assert!(shard.room().waiting);
+        assert!(log.room().waiting);
         log.stop_waiting_for_space();
         tokio::time::timeout(Duration::from_secs(5), log.close())
             .await
@@ -222,18 +216,17 @@ fn pending_writes_count_against_free_disk_space_and_the_log_size_limit() {
             reserve_bytes: 99 * MIB,
             ..LogOptions::default()
         };
-        let shard = Log::open(&dir, options, &runner).unwrap().shard(0).unwrap();
-        let room = shard.room();
+        let log = Log::open(&dir, 0, options, &runner).unwrap();
+        let room = log.room();
         assert_eq!((room.bound, room.reserve_bytes), (Bound::Volume, 99 * MIB));
         let before = room.free_bytes;
-        shard
-            .append(vec![record(1, 0, 1_000_000)], Box::new(|r| r.unwrap()))
+        log.append(vec![record(1, 0, 1_000_000)], Box::new(|r| r.unwrap()))
             .unwrap();
-        let owed = before - shard.room().free_bytes;
+        let owed = before - log.room().free_bytes;
         assert!((1_000_000..1_001_000).contains(&owed), "{owed}");
         volume.0.store(500 * MIB, Ordering::Relaxed);
-        shard.look();
-        let room = shard.room();
+        log.look();
+        let room = log.room();
         assert_eq!((room.bound, room.reserve_bytes), (Bound::Quota, 2 * MIB));
         assert!(room.free_bytes < 20 * MIB - 1_000_000);
     });

@@ -1,6 +1,5 @@
-//! The head of a shard's log: its metadata, such as the vote and the last, purged and committed
-//! ids. It is written with each batch that changes it and at the start of each segment.
-//! Little-endian:
+//! The head of the log: its metadata, such as the vote and the last, purged and committed ids. It
+//! is written with every batch except the first of a new log. Little-endian:
 //!
 //! ```text
 //!   0 magic "QHED" | 4 version u16 | 6 flags u16 (last, purged, committed, vote, vote committed)
@@ -22,7 +21,7 @@ const MAGIC: &[u8; 4] = b"QHED";
 pub(crate) const BYTES: usize = 136;
 const CHECKSUMMED_BYTES: usize = 128;
 
-/// The persisted metadata of a shard's log.
+/// The persisted metadata of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Head {
     /// The last record, or the last purged one if the log is empty.
@@ -47,6 +46,11 @@ impl Head {
     /// Whether the log has any record after the purged ones.
     pub fn has_records(&self) -> bool {
         self.last.is_some() && self.last.map(|id| id.index) != self.purged.map(|id| id.index)
+    }
+
+    /// Whether nothing was ever stored under this head, not even a vote.
+    pub fn is_blank(&self) -> bool {
+        *self == Head::default()
     }
 
     pub fn encode(&self, shard: ShardId) -> [u8; BYTES] {

@@ -26,7 +26,7 @@ struct LeaderRun {
     node: u64,
 }
 
-/// The locations of a shard's records on disk, which have consecutive indexes.
+/// The locations of the records on disk, which have consecutive indexes.
 #[derive(Debug, Default)]
 pub(crate) struct Index {
     start: u64,

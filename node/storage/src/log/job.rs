@@ -1,10 +1,7 @@
 //! Requests to the log writer.
 
-use std::sync::Arc;
-
 use tokio::sync::oneshot;
 
-use super::shared::Shard;
 use super::types::{LogId, Record, Vote};
 use crate::error::Error;
 
@@ -15,23 +12,19 @@ type Reply = oneshot::Sender<Result<(), Error>>;
 /// A request to the log writer.
 pub(crate) enum Job {
     Append {
-        shard: Arc<Shard>,
         records: Vec<Record>,
         bytes: u64,
         done: Done,
     },
     Vote {
-        shard: Arc<Shard>,
         vote: Vote,
         done: Reply,
     },
     Truncate {
-        shard: Arc<Shard>,
         last: Option<LogId>,
         done: Reply,
     },
     Purge {
-        shard: Arc<Shard>,
         upto: LogId,
     },
     /// Writes one more batch, so that corruption of the last one is not mistaken for a torn write.

@@ -1,5 +1,5 @@
-//! The in-memory view of a shard's log that readers see. It is ahead of the disk and holds the
-//! recent records.
+//! The in-memory view of the log that readers see. It is ahead of the disk and holds the recent
+//! records.
 
 use std::collections::VecDeque;
 
@@ -9,7 +9,7 @@ use super::head::Head;
 use super::index::{Index, Place};
 use super::types::{LogId, Record, Vote};
 
-/// The readers' side of a shard's log.
+/// The readers' side of the log.
 pub(crate) struct Memory {
     pub last: Option<LogId>,
     pub purged: Option<LogId>,

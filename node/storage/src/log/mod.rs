@@ -6,10 +6,11 @@
 //! ```
 //!
 //! Appends that arrive while a batch is being written share the next batch (group
-//! commit), which costs one synchronous write. A record is readable when [`ShardLog::append`]
-//! returns, and durable when its `done` callback is called. Only [`ShardLog::save_vote`] and
-//! [`ShardLog::truncate_after`] wait for the disk. Purging frees whole segments, which are reused.
+//! commit), which costs one synchronous write. A record is readable when [`Log::append`] returns,
+//! and durable when its `done` callback is called. Only [`Log::save_vote`] and
+//! [`Log::truncate_after`] wait for the disk. Purging frees whole segments, which are reused.
 
+mod api;
 mod batch;
 mod claim;
 mod files;
@@ -26,7 +27,6 @@ mod read;
 pub mod record;
 mod recover;
 mod segment;
-mod shard;
 mod shared;
 mod summary;
 mod survey;
@@ -36,6 +36,8 @@ mod writer;
 
 #[cfg(test)]
 mod damage_tests;
+#[cfg(test)]
+mod format_tests;
 #[cfg(test)]
 mod free_space_tests;
 #[cfg(test)]
@@ -47,7 +49,6 @@ mod tests;
 
 pub use files::SegmentSize;
 pub use options::LogOptions;
-pub use shard::ShardLog;
 pub use shared::Meters;
 pub use types::{Kind, LogId, Record, ShardId, Vote};
 
@@ -64,11 +65,13 @@ use crate::identity::Identity;
 use files::Files;
 use free_space::LogSpace;
 use job::Job;
-use recover::{Recovered, RecoveredShard};
-use shared::{Core, Shard};
+use memory::Memory;
+use recover::Recovered;
+use shared::Core;
 use writer::Writer;
 
-/// The log of a node. Cheap to clone.
+/// The log of a replica. Cheap to clone. Calls that change it come from one place at a time (Raft's
+/// task).
 #[derive(Clone)]
 pub struct Log {
     core: Arc<Core>,
@@ -77,14 +80,16 @@ pub struct Log {
 }
 
 impl Log {
-    /// Opens the log of `dir`, creating it for a new node, and starts its writer. From then on the
-    /// directory counts as used, and a missing log is reported as [`Error::Amnesia`].
+    /// Opens the log of `shard` in `dir`, creating it for a new node, and starts its writer. From
+    /// then on the directory counts as used, and a missing log is reported as [`Error::Amnesia`].
     ///
     /// # Errors
-    /// [`Error::Identity`] if the directory has no owner, [`Error::Amnesia`], [`Error::Foreign`],
-    /// [`Error::Corrupt`], [`Error::NewerFormat`], [`Error::Disk`].
+    /// [`Error::Identity`] if the directory has no owner, [`Error::Foreign`] if the log has data of
+    /// another node or shard, [`Error::Amnesia`], [`Error::Corrupt`], [`Error::NewerFormat`],
+    /// [`Error::Disk`].
     pub fn open(
         dir: &DataDir,
+        shard: ShardId,
         options: LogOptions,
         runner: &Arc<dyn DiskRunner>,
     ) -> Result<Log, Error> {
@@ -105,9 +110,10 @@ impl Log {
             free,
             named,
             chain,
-            shards,
+            head,
+            index,
             torn,
-        } = recover::recover(&path, seed(&identity), &open)?;
+        } = recover::recover(&path, shard, seed(&identity), &open)?;
         if identity.voted && live.last().is_none() {
             return Err(amnesia("the log directory contains no entries"));
         }
@@ -123,16 +129,14 @@ impl Log {
             ..empty
         };
         files.note();
-        let shards = shards
-            .into_iter()
-            .map(|(id, recovered)| (id, Arc::new(Shard::new(id, recovered))))
-            .collect();
         let core = Arc::new(Core {
+            shard,
             live,
             room,
             options,
             _lock: lock,
-            shards: Mutex::new(shards),
+            memory: RwLock::new(Memory::new(&head, index)),
+            durable: watch::Sender::new(head.last.map(|id| id.index)),
             stopped: OnceLock::new(),
             writing: 0.into(),
             queued: watch::Sender::new(0),
@@ -148,6 +152,7 @@ impl Log {
             Arc::clone(&core),
             files,
             chain,
+            head,
             queue,
             Arc::clone(runner),
         );
@@ -165,23 +170,6 @@ impl Log {
         })
     }
 
-    /// The log of one shard, which may be new. Several calls give the same log.
-    ///
-    /// # Errors
-    /// Why the log stopped.
-    pub fn shard(&self, id: ShardId) -> Result<ShardLog, Error> {
-        self.core.check()?;
-        let mut shards = self.core.shards.lock();
-        let shard = shards
-            .entry(id)
-            .or_insert_with(|| Arc::new(Shard::new(id, RecoveredShard::default())));
-        Ok(ShardLog::new(
-            Arc::clone(&self.core),
-            self.jobs.clone(),
-            Arc::clone(shard),
-        ))
-    }
-
     /// Makes writes that lack disk space fail with [`Error::Closed`] instead of waiting. Call it
     /// when the node is about to stop.
     pub fn stop_waiting_for_space(&self) {
@@ -189,7 +177,7 @@ impl Log {
     }
 
     /// Completes the pending writes, then stops. Later calls fail with [`Error::Closed`]. The files
-    /// can be reopened once all clones and every [`ShardLog`] are dropped.
+    /// can be reopened once all clones are dropped.
     pub async fn close(self) {
         // Fails only if the writer has already stopped.
         let _ = self.jobs.send(Job::Close);

@@ -17,18 +17,18 @@ pub struct LogOptions {
     /// The number of records between interim segment summaries; at least 1. Startup scans the
     /// records after the last summary.
     pub summary_records: u64,
-    /// The payload bytes of recent records to cache per shard. Records that are not yet durable are
-    /// always kept.
+    /// The payload bytes of recent records to cache. Records that are not yet durable are always
+    /// kept.
     pub tail_bytes: u64,
     /// The size limit of one write, in encoded bytes. The last append may exceed it.
     pub batch_bytes: u64,
     /// The maximum number of jobs in one write.
     pub batch_jobs: usize,
     /// The write buffer's size in encoded bytes, beyond which
-    /// [`ShardLog::ready`](super::ShardLog::ready) blocks. It bounds memory use while the disk is
+    /// [`Log::ready`](super::Log::ready) blocks. It bounds memory use while the disk is
     /// stalled.
     pub queue_bytes: u64,
-    /// The bytes of the volume that [`ShardLog::room`](super::ShardLog::room) reserves for
+    /// The bytes of the volume that [`Log::room`](super::Log::room) reserves for
     /// operations that free space.
     pub reserve_bytes: u64,
     /// Called once when the log must stop.

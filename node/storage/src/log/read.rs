@@ -7,7 +7,7 @@ use super::index::Place;
 use super::memory::Memory;
 use super::record::{self, HEADER_BYTES};
 use super::segment::BLOCK;
-use super::shared::{Core, Shard};
+use super::shared::Core;
 use super::types::{Record, ShardId};
 use crate::error::Error;
 
@@ -19,40 +19,33 @@ const GAP_BYTES_MAX: u64 = 2 * BLOCK;
 /// The size limit of one read, unless a single record is larger.
 const READ_BYTES_MAX: u64 = 1 << 20;
 
-/// The records of `[from, to)`; see [`ShardLog::read`](super::ShardLog::read).
+/// The records of `[from, to)`; see [`Log::read`](super::Log::read).
 pub(crate) fn records(
     core: &Core,
-    shard: &Shard,
     from: u64,
     to: u64,
     max_bytes: u64,
 ) -> Result<Vec<Record>, Error> {
     for _ in 0..ATTEMPTS {
-        let Plan { stored, recent } = plan(&shard.memory.read(), shard.id, from, to, max_bytes)?;
-        if let Some(mut records) = stored_records(core, shard.id, from, &stored)? {
+        let Plan { stored, recent } = plan(&core.memory.read(), core.shard, from, to, max_bytes)?;
+        if let Some(mut records) = stored_records(core, from, &stored)? {
             records.extend(recent);
             return Ok(records);
         }
     }
     Err(record::damaged(
-        shard.id,
+        core.shard,
         from,
         "it is indexed but missing on disk",
     ))
 }
 
-/// See [`ShardLog::check`](super::ShardLog::check).
-pub(crate) fn check(
-    core: &Core,
-    shard: &Shard,
-    from: u64,
-    to: u64,
-    max_bytes: u64,
-) -> Result<(u64, u64), Error> {
+/// See [`Log::check`](super::Log::check).
+pub(crate) fn check(core: &Core, from: u64, to: u64, max_bytes: u64) -> Result<(u64, u64), Error> {
     let mut places = Vec::new();
     let mut bytes = 0;
     let from = {
-        let memory = shard.memory.read();
+        let memory = core.memory.read();
         let from = from
             .max(memory.start)
             .max(memory.purged.map_or(0, |id| id.index + 1));
@@ -74,7 +67,7 @@ pub(crate) fn check(
     };
     let segment = core.live.read().get(first.segment).cloned();
     segment.inspect(|segment| segment.forget_cached());
-    stored_records(core, shard.id, from, &places)?;
+    stored_records(core, from, &places)?;
     Ok((from + places.len() as u64, bytes))
 }
 
@@ -133,7 +126,6 @@ fn plan(
 /// Reads the records from `from` on; `None` if they were purged meanwhile.
 fn stored_records(
     core: &Core,
-    shard: ShardId,
     from: u64,
     mut places: &[Place],
 ) -> Result<Option<Vec<Record>>, Error> {
@@ -150,7 +142,7 @@ fn stored_records(
         let index = from + records.len() as u64;
         let read = || {
             let bytes = Bytes::from(segment.read(start, (end - start) as usize)?);
-            decode(shard, index, &bytes, group)
+            decode(core.shard, index, &bytes, group)
         };
         let found = read().or_else(|error| {
             // The corruption may be only in the page cache.

@@ -4,7 +4,7 @@
 //! batch. That batch was never acknowledged and is discarded. Any other invalid data is corruption,
 //! and the log is never truncated to hide it.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -22,13 +22,6 @@ use super::survey::{Survey, survey};
 use super::types::ShardId;
 use crate::error::Error;
 
-/// The recovered head and index of one shard's log.
-#[derive(Default)]
-pub(crate) struct RecoveredShard {
-    pub head: Head,
-    pub index: Index,
-}
-
 /// The result of recovery.
 pub(crate) struct Recovered {
     pub live: Live,
@@ -36,21 +29,28 @@ pub(crate) struct Recovered {
     /// The highest number in a segment file's name.
     pub named: u64,
     pub chain: Chain,
-    pub shards: BTreeMap<ShardId, RecoveredShard>,
+    pub head: Head,
+    pub index: Index,
     /// Where a torn batch begins.
     pub torn: Option<(Arc<Segment>, u64)>,
 }
 
-/// Recovers the log from the segments in `dir`.
+/// Recovers the log of `shard` from the segments in `dir`.
 ///
 /// # Errors
-/// [`Error::Corrupt`], [`Error::NewerFormat`], [`Error::Disk`].
-pub(crate) fn recover(dir: &Path, seed: u64, open: &OpenFiles) -> Result<Recovered, Error> {
+/// [`Error::Foreign`] if another shard has data in it, [`Error::Corrupt`], [`Error::NewerFormat`],
+/// [`Error::Disk`].
+pub(crate) fn recover(
+    dir: &Path,
+    shard: ShardId,
+    seed: u64,
+    open: &OpenFiles,
+) -> Result<Recovered, Error> {
     let Survey {
         used: mut numbered,
         mut free,
         named,
-    } = survey(dir, seed, open)?;
+    } = survey(dir, shard, seed, open)?;
     let last = numbered.last_key_value().map_or(0, |(number, _)| *number);
     let first = (0..=last)
         .rev()
@@ -58,7 +58,7 @@ pub(crate) fn recover(dir: &Path, seed: u64, open: &OpenFiles) -> Result<Recover
         .last()
         .unwrap_or(last);
     let run = numbered.split_off(&first);
-    let mut scan = Scan::new(seed);
+    let mut scan = Scan::new(dir, shard, seed);
     let mut run = run.into_iter().peekable();
     while let Some((number, used)) = run.next() {
         let follows = scan.first || used.begins == scan.chain.link();
@@ -68,11 +68,11 @@ pub(crate) fn recover(dir: &Path, seed: u64, open: &OpenFiles) -> Result<Recover
                 .is_some_and(|(_, then)| used.leads_to(then.begins));
         match used.summary {
             Some(summary) if fits => {
-                let end = scan.accept_summary(summary);
+                let end = scan.accept_summary(summary)?;
                 scan.push(used.segment, end);
             }
             Some(summary) if follows && is_continued_within(&summary, number, &used.segment)? => {
-                let end = scan.accept_summary(summary);
+                let end = scan.accept_summary(summary)?;
                 scan.scan_batches(number, used.segment, end)?;
             }
             _ => scan.scan_batches(number, used.segment, 0)?,
@@ -82,14 +82,19 @@ pub(crate) fn recover(dir: &Path, seed: u64, open: &OpenFiles) -> Result<Recover
     // Segments before the last run of consecutive numbers were released.
     let released: Vec<_> = numbered.into_values().map(|used| used.segment).collect();
     scan.check_end(&free, &released)?;
-    for (shard, recovered) in &mut scan.shards {
-        check(*shard, recovered, &scan.segments, first)?;
-    }
+    check(
+        shard,
+        &mut scan.head,
+        &mut scan.index,
+        &scan.segments,
+        first,
+    )?;
     free.extend(released);
     let Scan {
         mut segments,
         chain,
-        shards,
+        head,
+        index,
         ends,
         dropped,
         ..
@@ -110,7 +115,8 @@ pub(crate) fn recover(dir: &Path, seed: u64, open: &OpenFiles) -> Result<Recover
         free,
         named,
         chain,
-        shards,
+        head,
+        index,
         torn,
     })
 }
@@ -124,12 +130,15 @@ fn is_continued_within(summary: &Summary, number: u32, segment: &Segment) -> Res
     Ok(batch.is_some_and(follows))
 }
 
-struct Scan {
+struct Scan<'a> {
+    dir: &'a Path,
+    shard: ShardId,
     chain: Chain,
     segments: VecDeque<Arc<Segment>>,
     /// The offset at which each segment's batches end.
     ends: Vec<u64>,
-    shards: BTreeMap<ShardId, RecoveredShard>,
+    head: Head,
+    index: Index,
     /// The last batch read and its offset. It is accepted only once another batch follows or its
     /// payloads are verified.
     last: Option<(Found, u64)>,
@@ -138,9 +147,11 @@ struct Scan {
     first: bool,
 }
 
-impl Scan {
-    fn new(seed: u64) -> Scan {
+impl<'a> Scan<'a> {
+    fn new(dir: &'a Path, shard: ShardId, seed: u64) -> Scan<'a> {
         Scan {
+            dir,
+            shard,
             chain: Chain {
                 number: 1,
                 prev: 0,
@@ -148,7 +159,8 @@ impl Scan {
             },
             segments: VecDeque::new(),
             ends: Vec::new(),
-            shards: BTreeMap::new(),
+            head: Head::default(),
+            index: Index::default(),
             last: None,
             dropped: None,
             first: true,
@@ -156,26 +168,17 @@ impl Scan {
     }
 
     /// Adds the records that a summary lists. Returns the offset at which its last batch ends.
-    fn accept_summary(&mut self, summary: Summary) -> u64 {
+    fn accept_summary(&mut self, summary: Summary) -> Result<u64, Error> {
         self.first = false;
         if let Some((before, _)) = self.last.take() {
-            self.accept_batch(before);
+            self.accept_batch(before)?;
         }
-        for summary::Part {
-            shard,
-            head,
-            records,
-        } in summary.shards
-        {
-            let recovered = self.shards.entry(shard).or_default();
-            records
-                .into_iter()
-                .for_each(|(id, place)| recovered.index.push(id, place));
-            recovered.index.keep(&head);
-            recovered.head = head;
+        for (id, place) in summary.records {
+            self.index.push(id, place);
         }
+        self.accept_head(summary.head);
         self.chain = summary.next;
-        summary.end
+        Ok(summary.end)
     }
 
     fn push(&mut self, segment: Arc<Segment>, end: u64) {
@@ -213,7 +216,7 @@ impl Scan {
             let from = at;
             let end = batch.end;
             if let Some((before, _)) = self.last.replace((batch, from)) {
-                self.accept_batch(before);
+                self.accept_batch(before)?;
             }
             at = end;
         }
@@ -221,18 +224,34 @@ impl Scan {
         Ok(())
     }
 
-    fn accept_batch(&mut self, batch: Found) {
+    fn accept_batch(&mut self, batch: Found) -> Result<(), Error> {
         for (header, place) in batch.records {
-            self.shards
-                .entry(header.shard)
-                .or_default()
-                .index
-                .push(header.id, place);
+            if header.shard != self.shard {
+                return Err(self.foreign(header.shard));
+            }
+            self.index.push(header.id, place);
         }
         for (shard, head) in batch.heads {
-            let recovered = self.shards.entry(shard).or_default();
-            recovered.index.keep(&head);
-            recovered.head = head;
+            if shard == self.shard {
+                self.accept_head(head);
+            } else if !head.is_blank() {
+                return Err(self.foreign(shard));
+            }
+        }
+        Ok(())
+    }
+
+    fn accept_head(&mut self, head: Head) {
+        self.index.keep(&head);
+        self.head = head;
+    }
+
+    /// The error for data of another shard. Ignoring it would lose it when its segment is reused.
+    fn foreign(&self, found: ShardId) -> Error {
+        Error::Foreign {
+            path: self.dir.to_owned(),
+            found: format!("shard {found}"),
+            expected: format!("shard {}", self.shard),
         }
     }
 
@@ -242,7 +261,7 @@ impl Scan {
             return Ok(None);
         };
         if Window::new(segment).is_whole(&last)? {
-            self.accept_batch(last);
+            self.accept_batch(last)?;
             return Ok(None);
         }
         tracing::warn!(path = %segment.path().display(), from, "discarding a torn final log batch");
@@ -272,7 +291,7 @@ impl Scan {
         let Some(last) = self.segments.back() else {
             return Ok(false);
         };
-        Ok(summary::read(last, 0, self.chain.seed)?
+        Ok(summary::read(last, self.shard, 0, self.chain.seed)?
             .is_some_and(|summary| summary.is_final && summary.next.number >= self.chain.number))
     }
 
@@ -307,21 +326,19 @@ impl Scan {
     }
 }
 
-/// Checks that the recovered records match the shard's head.
+/// Checks that the recovered records match the head.
 fn check(
     shard: ShardId,
-    recovered: &mut RecoveredShard,
+    head: &mut Head,
+    records: &mut Index,
     segments: &VecDeque<Arc<Segment>>,
     first: u32,
 ) -> Result<(), Error> {
-    let head = &recovered.head;
-    let index = &recovered.index;
     let (Some(last), true) = (head.last, head.has_records()) else {
         return Ok(());
     };
     let read = |index: u64| {
-        let place = recovered
-            .index
+        let place = records
             .get(index)
             .ok_or_else(|| damaged(shard, index, "it is missing"))?;
         let segment = place
@@ -336,32 +353,24 @@ fn check(
         let whole = (head.start..=last.index)
             .take_while(|index| read(*index).is_ok())
             .last();
-        let end = whole.and_then(|index| {
-            Some((
-                recovered.index.id(index)?,
-                recovered.index.get(index)?.checksum,
-            ))
-        });
+        let end = whole.and_then(|index| Some((records.id(index)?, records.get(index)?.checksum)));
         let (last, last_sum) =
             end.map_or((head.purged, head.purged_sum), |(id, sum)| (Some(id), sum));
-        recovered.head = Head {
-            last,
-            last_sum,
-            ..recovered.head
-        };
-        recovered.index.keep(&recovered.head);
+        head.last = last;
+        head.last_sum = last_sum;
+        records.keep(head);
         return Ok(());
     }
-    if index.last() != Some(last)
-        || index.get(last.index).map(|place| place.checksum) != Some(head.last_sum)
+    if records.last() != Some(last)
+        || records.get(last.index).map(|place| place.checksum) != Some(head.last_sum)
     {
         let what = format!(
             "the log metadata says this is the last record, but the log ends at {:?}",
-            index.last()
+            records.last()
         );
         return Err(damaged(shard, last.index, what));
     }
-    if index.first().map(|(start, _)| start) != Some(head.start) {
+    if records.first().map(|(start, _)| start) != Some(head.start) {
         return Err(damaged(shard, head.start, "the first record is missing"));
     }
     if head

@@ -15,7 +15,7 @@ const ALL: u64 = u64::MAX;
 const SEGMENT_BYTES: u64 = 128 << 10;
 
 /// Opens the log, runs `work`, then drops the log without closing it, as in a crash.
-fn run_then_crash<T>(dir: &Path, work: impl AsyncFnOnce(&ShardLog) -> T) -> Result<T, Error> {
+fn run_then_crash<T>(dir: &Path, work: impl AsyncFnOnce(&Log) -> T) -> Result<T, Error> {
     runtime().block_on(async {
         let segment = SegmentSize {
             min_bytes: SEGMENT_BYTES,
@@ -27,12 +27,12 @@ fn run_then_crash<T>(dir: &Path, work: impl AsyncFnOnce(&ShardLog) -> T) -> Resu
             summary_records: 2,
             ..LogOptions::default()
         };
-        let log = Log::open(&member(dir), options, &runner)?;
-        Ok(work(&log.shard(0)?).await)
+        let log = Log::open(&member(dir), 0, options, &runner)?;
+        Ok(work(&log).await)
     })
 }
 
-async fn append(log: &ShardLog, record: Record) {
+async fn append(log: &Log, record: Record) {
     let index = record.id.index;
     log.append(vec![record], Box::new(|result| result.unwrap()))
         .unwrap();
@@ -238,13 +238,13 @@ fn descriptors_in(dir: &Path) -> usize {
 fn log_with_many_segments_keeps_a_bounded_number_of_files_open() {
     let tmp = tempfile::tempdir().unwrap();
     let count = 3 * OPEN_SEGMENTS_MAX as u64;
-    let write = async |log: &ShardLog| {
+    let write = async |log: &Log| {
         for index in 0..count {
             append(log, record(1, index, 80_000)).await;
         }
         descriptors_in(tmp.path())
     };
-    let read = async |log: &ShardLog| {
+    let read = async |log: &Log| {
         assert!(
             log.read(0, count, ALL)
                 .unwrap()

@@ -1,31 +1,31 @@
 //! State shared between the log writer and its callers.
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::RwLock;
 use quorate_terms::histogram::Meter;
 use tokio::sync::watch;
 
 use super::free_space::LogSpace;
-use super::head::Head;
 use super::live::Live;
 use super::memory::Memory;
 use super::options::LogOptions;
-use super::recover::RecoveredShard;
 use super::types::ShardId;
 use crate::error::Error;
 
-/// The log state common to all shards.
+/// The state of an open log.
 pub(crate) struct Core {
+    pub shard: ShardId,
     pub live: Arc<RwLock<Live>>,
     pub room: Arc<LogSpace>,
     pub options: LogOptions,
     /// Prevents reopening the log while any handle to it exists.
     pub _lock: File,
-    pub shards: Mutex<BTreeMap<ShardId, Arc<Shard>>>,
+    pub memory: RwLock<Memory>,
+    /// The index of the last record on disk.
+    pub durable: watch::Sender<Option<u64>>,
     /// Why the log stopped; set before any caller is notified.
     pub stopped: OnceLock<Error>,
     /// Encoded bytes that are queued for the disk.
@@ -66,29 +66,6 @@ impl Core {
             return;
         }
         self.queued.send_modify(|_| {});
-        for shard in self.shards.lock().values() {
-            shard.durable.send_modify(|_| {});
-        }
-    }
-}
-
-/// A shard's log, shared by its callers and the writer.
-pub(crate) struct Shard {
-    pub id: ShardId,
-    pub memory: RwLock<Memory>,
-    /// The head on disk. Only the writer changes it.
-    pub head: Mutex<Head>,
-    /// The index of the last record on disk.
-    pub durable: watch::Sender<Option<u64>>,
-}
-
-impl Shard {
-    pub fn new(id: ShardId, RecoveredShard { head, index }: RecoveredShard) -> Shard {
-        Shard {
-            id,
-            memory: RwLock::new(Memory::new(&head, index)),
-            durable: watch::Sender::new(head.last.map(|id| id.index)),
-            head: Mutex::new(head),
-        }
+        self.durable.send_modify(|_| {});
     }
 }

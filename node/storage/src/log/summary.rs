@@ -7,15 +7,18 @@
 //! of the segment. All numbers are little-endian:
 //!
 //! ```text
-//! zeros | for each shard: its head | first index u64 | count u64 | count records
+//! zeros | parts
+//! a part: a head | first index u64 | count u64 | count records
 //! a record: term u64 | node u64 | at u32 | bytes u32 | checksum u64
 //! the last 56 bytes:
 //!  0 magic "QSUM", of an interim one "QINT" | 4 version u16 | 6 zero u16
-//!  8 bytes u64: of the shards
+//!  8 bytes u64: of the parts
 //! 16 end u64: of its last batch | 24 number u64 | 32 checksum u64 of that batch
-//! 40 shards u64
-//! 48 checksum u64, seeded with the directory's incarnation: of the shards, then of bytes 0..48
+//! 40 parts u64
+//! 48 checksum u64, seeded with the directory's incarnation: of the parts, then of bytes 0..48
 //! ```
+//!
+//! One part is written. As in a [batch](super::batch), blank heads of other shards are ignored.
 
 use twox_hash::XxHash3_64;
 
@@ -31,8 +34,8 @@ const INTERIM: &[u8; 4] = b"QINT";
 const VERSION: u16 = 1;
 const FOOTER_BYTES: usize = 56;
 const CHECKSUMMED_BYTES: usize = 48;
-/// The size of one shard's section, excluding its records.
-const SHARD_BYTES: usize = head::BYTES + 16;
+/// The size of a part, excluding its records.
+const PART_BYTES: usize = head::BYTES + 16;
 const RECORD_BYTES: usize = 32;
 
 /// A decoded segment summary.
@@ -44,42 +47,29 @@ pub(crate) struct Summary {
     /// The chain position of the next batch. Only that batch proves that the summary is not left
     /// over from an earlier use of the segment.
     pub next: Chain,
-    pub shards: Vec<Part>,
-}
-
-/// One shard's head and records in a segment.
-pub(crate) struct Part {
-    pub shard: ShardId,
     pub head: Head,
     pub records: Vec<(LogId, Place)>,
 }
 
-/// The size of a summary for these numbers of shards and records, rounded up to whole blocks.
-pub(crate) fn bytes(shards: usize, records: u64) -> u64 {
-    let bytes = shards * SHARD_BYTES + FOOTER_BYTES;
+/// The size of a summary for this number of records, rounded up to whole blocks.
+pub(crate) fn bytes(records: u64) -> u64 {
+    let bytes = PART_BYTES + FOOTER_BYTES;
     (bytes as u64 + records * RECORD_BYTES as u64).next_multiple_of(BLOCK)
 }
 
 impl Summary {
     /// Encodes the summary, padded to whole blocks.
-    pub fn encode(&self) -> Vec<u8> {
-        let mut body = Vec::new();
-        for Part {
-            shard,
-            head,
-            records,
-        } in &self.shards
-        {
-            body.extend(head.encode(*shard));
-            body.extend(records.first().map_or(0, |(id, _)| id.index).to_le_bytes());
-            body.extend((records.len() as u64).to_le_bytes());
-            for (id, place) in records {
-                body.extend(id.term.to_le_bytes());
-                body.extend(id.node.to_le_bytes());
-                body.extend(place.at.to_le_bytes());
-                body.extend(place.bytes.to_le_bytes());
-                body.extend(place.checksum.to_le_bytes());
-            }
+    pub fn encode(&self, shard: ShardId) -> Vec<u8> {
+        let mut body = self.head.encode(shard).to_vec();
+        let first = self.records.first().map_or(0, |(id, _)| id.index);
+        body.extend(first.to_le_bytes());
+        body.extend((self.records.len() as u64).to_le_bytes());
+        for (id, place) in &self.records {
+            body.extend(id.term.to_le_bytes());
+            body.extend(id.node.to_le_bytes());
+            body.extend(place.at.to_le_bytes());
+            body.extend(place.bytes.to_le_bytes());
+            body.extend(place.checksum.to_le_bytes());
         }
         let mut footer = [0; FOOTER_BYTES];
         footer[..4].copy_from_slice(if self.is_final { FINAL } else { INTERIM });
@@ -89,7 +79,7 @@ impl Summary {
             self.end,
             self.next.number - 1,
             self.next.prev,
-            self.shards.len() as u64,
+            1, // parts
         ];
         for (place, word) in footer[8..CHECKSUMMED_BYTES].chunks_exact_mut(8).zip(words) {
             place.copy_from_slice(&word.to_le_bytes());
@@ -116,7 +106,12 @@ fn sum(seed: u64, body: &[u8], footer: &[u8; FOOTER_BYTES]) -> u64 {
 ///
 /// # Errors
 /// [`Error::Disk`].
-pub(crate) fn read(segment: &Segment, number: u32, seed: u64) -> Result<Option<Summary>, Error> {
+pub(crate) fn read(
+    segment: &Segment,
+    shard: ShardId,
+    number: u32,
+    seed: u64,
+) -> Result<Option<Summary>, Error> {
     let Some(at) = segment.len.checked_sub(FOOTER_BYTES as u64) else {
         return Ok(None);
     };
@@ -147,18 +142,27 @@ pub(crate) fn read(segment: &Segment, number: u32, seed: u64) -> Result<Option<S
         prev: word(32),
         seed,
     };
-    Ok(shards(&body, number, word(40)).map(|shards| Summary {
+    let part = own_part(&body, shard, number, word(40));
+    Ok(part.map(|(head, records)| Summary {
         is_final,
         end: word(16),
         next,
-        shards,
+        head,
+        records,
     }))
 }
 
-fn shards(mut body: &[u8], segment: u32, count: u64) -> Option<Vec<Part>> {
-    let mut shards = Vec::new();
-    for _ in 0..count {
-        let (shard, head) = Head::read(take(&mut body)?).ok()?;
+/// The head and records of `shard`. `None` if another shard has data, so that recovery reads the
+/// batches and refuses the log.
+fn own_part(
+    mut body: &[u8],
+    shard: ShardId,
+    segment: u32,
+    parts: u64,
+) -> Option<(Head, Vec<(LogId, Place)>)> {
+    let mut own = None;
+    for _ in 0..parts {
+        let (owner, head) = Head::read(take(&mut body)?).ok()?;
         let first = u64::from_le_bytes(*take(&mut body)?);
         let count = u64::from_le_bytes(*take(&mut body)?);
         let mut records = Vec::new();
@@ -178,13 +182,13 @@ fn shards(mut body: &[u8], segment: u32, count: u64) -> Option<Vec<Part>> {
                 },
             ));
         }
-        shards.push(Part {
-            shard,
-            head,
-            records,
-        });
+        if owner == shard {
+            own = Some((head, records));
+        } else if !head.is_blank() {
+            return None;
+        }
     }
-    Some(shards)
+    own
 }
 
 fn take<'a, const N: usize>(body: &mut &'a [u8]) -> Option<&'a [u8; N]> {

@@ -17,6 +17,7 @@ fn open(dir: &Path) -> Result<Log, Error> {
     };
     Log::open(
         &member(dir),
+        0,
         LogOptions {
             segment,
             tail_bytes: 0,
@@ -29,30 +30,27 @@ fn open(dir: &Path) -> Result<Log, Error> {
 /// Appends records one by one, periodically purging all but the last 40.
 async fn write(dir: &Path, indexes: std::ops::Range<u64>) {
     let log = open(dir).unwrap();
-    let shard = log.shard(0).unwrap();
     for index in indexes {
-        shard
-            .append(
-                vec![record(1, index, 1000)],
-                Box::new(|result| result.unwrap()),
-            )
-            .unwrap();
-        shard.wait_durable(index).await.unwrap();
+        log.append(
+            vec![record(1, index, 1000)],
+            Box::new(|result| result.unwrap()),
+        )
+        .unwrap();
+        log.wait_durable(index).await.unwrap();
         if index % 20 == 0 && index > 60 {
-            shard.purge(id(1, index - 40)).unwrap();
+            log.purge(id(1, index - 40)).unwrap();
         }
     }
     log.close().await;
-    drop(shard);
     wait_until_closed(&dir.join("log")).await;
 }
 
 fn read(dir: &Path) -> Result<Vec<Record>, Error> {
     runtime().block_on(async {
-        let shard = open(dir)?.shard(0)?;
-        let first = shard.purged().map_or(0, |purged| purged.index + 1);
-        let records = shard.read(first, ALL, ALL);
-        drop(shard);
+        let log = open(dir)?;
+        let first = log.purged().map_or(0, |purged| purged.index + 1);
+        let records = log.read(first, ALL, ALL);
+        drop(log);
         wait_until_closed(&dir.join("log")).await;
         records
     })
@@ -172,25 +170,22 @@ fn open_long(dir: &Path) -> Result<Log, Error> {
         summary_records: 8,
         ..LogOptions::default()
     };
-    Log::open(&member(dir), options, &runner(false))
+    Log::open(&member(dir), 0, options, &runner(false))
 }
 
 /// Writes a one-block batch per record. The log's first block is a batch without records.
 fn write_long(dir: &Path, indexes: std::ops::Range<u64>) {
     runtime().block_on(async {
         let log = open_long(dir).unwrap();
-        let shard = log.shard(0).unwrap();
         for index in indexes {
-            shard
-                .append(
-                    vec![record(1, index, 1000)],
-                    Box::new(|result| result.unwrap()),
-                )
-                .unwrap();
-            shard.wait_durable(index).await.unwrap();
+            log.append(
+                vec![record(1, index, 1000)],
+                Box::new(|result| result.unwrap()),
+            )
+            .unwrap();
+            log.wait_durable(index).await.unwrap();
         }
         log.close().await;
-        drop(shard);
         wait_until_closed(&dir.join("log")).await;
     });
 }

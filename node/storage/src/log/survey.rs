@@ -14,6 +14,7 @@ use super::batch::{Link, Window};
 use super::open_files::OpenFiles;
 use super::segment::{self, Segment};
 use super::summary::{self, Summary};
+use super::types::ShardId;
 use crate::error::Error;
 
 /// A segment that begins with a batch.
@@ -48,7 +49,12 @@ pub(crate) struct Survey {
 ///
 /// # Errors
 /// [`Error::Corrupt`], [`Error::NewerFormat`], [`Error::Disk`].
-pub(crate) fn survey(dir: &Path, seed: u64, open: &OpenFiles) -> Result<Survey, Error> {
+pub(crate) fn survey(
+    dir: &Path,
+    shard: ShardId,
+    seed: u64,
+    open: &OpenFiles,
+) -> Result<Survey, Error> {
     let mut survey = Survey::default();
     let mut claims = Vec::new();
     for (name, path) in segment::list(dir)? {
@@ -56,7 +62,7 @@ pub(crate) fn survey(dir: &Path, seed: u64, open: &OpenFiles) -> Result<Survey, 
         let segment = Arc::new(Segment::open(&path, open)?);
         match Window::new(&segment).claim()? {
             Some((number, begins)) => {
-                let summary = summary::read(&segment, number, seed)?;
+                let summary = summary::read(&segment, shard, number, seed)?;
                 claims.push((
                     number,
                     Used {

@@ -1,4 +1,3 @@
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -23,47 +22,27 @@ fn ok() -> Done {
 
 #[derive(Debug, Clone)]
 enum Op {
-    Append {
-        shard: u32,
-        count: u64,
-        bytes: usize,
-    },
-    Truncate {
-        shard: u32,
-        keep: u64,
-    },
-    Purge {
-        shard: u32,
-        upto: u64,
-        beyond: bool,
-    },
-    Vote {
-        shard: u32,
-        term: u64,
-    },
-    Commit {
-        shard: u32,
-    },
-    Reopen {
-        close: bool,
-    },
+    Append { count: u64, bytes: usize },
+    Truncate { keep: u64 },
+    Purge { upto: u64, beyond: bool },
+    Vote { term: u64 },
+    Commit,
+    Reopen { close: bool },
 }
 
 fn ops() -> impl Strategy<Value = Vec<Op>> {
-    let shard = 0u32..3;
     let op = prop_oneof![
-        6 => (shard.clone(), 1..8u64, 0..3000usize).prop_map(|(shard, count, bytes)| Op::Append { shard, count, bytes }),
-        2 => (shard.clone(), 0..6u64).prop_map(|(shard, keep)| Op::Truncate { shard, keep }),
-        2 => (shard.clone(), 0..9u64, prop::bool::weighted(0.2))
-            .prop_map(|(shard, upto, beyond)| Op::Purge { shard, upto, beyond }),
-        1 => (shard.clone(), 1..99u64).prop_map(|(shard, term)| Op::Vote { shard, term }),
-        1 => shard.prop_map(|shard| Op::Commit { shard }),
+        6 => (1..8u64, 0..3000usize).prop_map(|(count, bytes)| Op::Append { count, bytes }),
+        2 => (0..6u64).prop_map(|keep| Op::Truncate { keep }),
+        2 => (0..9u64, prop::bool::weighted(0.2)).prop_map(|(upto, beyond)| Op::Purge { upto, beyond }),
+        1 => (1..99u64).prop_map(|term| Op::Vote { term }),
+        1 => Just(Op::Commit),
         2 => any::<bool>().prop_map(|close| Op::Reopen { close }),
     ];
     prop::collection::vec(op, 1..40)
 }
 
-/// A simple reference model of a shard's log.
+/// A simple reference model of the log.
 #[derive(Default, Clone)]
 struct Model {
     records: Vec<Record>,
@@ -76,7 +55,7 @@ impl Model {
         self.records.last().map(|r| r.id).or(self.purged)
     }
 
-    fn check(&self, log: &ShardLog) {
+    fn check(&self, log: &Log) {
         assert_eq!(log.last(), self.last());
         assert_eq!(log.purged(), self.purged);
         assert_eq!(log.vote(), self.vote);
@@ -124,42 +103,25 @@ async fn run_model(threads: bool, tail_bytes: u64, ops: Vec<Op>) {
         summary_records: 2,
         ..LogOptions::default()
     };
-    let mut log = Log::open(&dir, options.clone(), &runner(threads)).unwrap();
-    let mut models: BTreeMap<u32, Model> = (0..3).map(|shard| (shard, Model::default())).collect();
-    let mut shards: Vec<ShardLog> = (0..3).map(|shard| log.shard(shard).unwrap()).collect();
+    let mut log = Log::open(&dir, 0, options.clone(), &runner(threads)).unwrap();
+    let mut model = Model::default();
     let mut term = 1;
     for op in ops {
         match op {
-            Op::Append {
-                shard,
-                count,
-                bytes,
-            } => {
-                let model = models.get_mut(&shard).unwrap();
+            Op::Append { count, bytes } => {
                 let next = model.last().map_or(0, |id| id.index + 1);
                 let records: Vec<_> = (next..next + count)
                     .map(|i| record(term, i, bytes + i as usize))
                     .collect();
-                shards[shard as usize]
-                    .append(records.clone(), ok())
-                    .unwrap();
+                log.append(records.clone(), ok()).unwrap();
                 model.records.extend(records);
             }
-            Op::Truncate { shard, keep } => {
-                let model = models.get_mut(&shard).unwrap();
+            Op::Truncate { keep } => {
                 model.records.truncate(keep as usize);
-                shards[shard as usize]
-                    .truncate_after(model.last())
-                    .await
-                    .unwrap();
+                log.truncate_after(model.last()).await.unwrap();
                 term += 1;
             }
-            Op::Purge {
-                shard,
-                upto,
-                beyond,
-            } => {
-                let model = models.get_mut(&shard).unwrap();
+            Op::Purge { upto, beyond } => {
                 let target = if beyond {
                     id(term, model.last().map_or(5, |last| last.index + 5))
                 } else if let Some(record) = model.records.get(upto as usize) {
@@ -167,45 +129,38 @@ async fn run_model(threads: bool, tail_bytes: u64, ops: Vec<Op>) {
                 } else {
                     continue;
                 };
-                shards[shard as usize].purge(target).unwrap();
+                log.purge(target).unwrap();
                 model.records.retain(|r| r.id.index > target.index);
                 model.purged = Some(target);
             }
-            Op::Vote { shard, term } => {
+            Op::Vote { term } => {
                 let vote = Vote {
                     term,
                     node: 2,
                     committed: term % 2 == 0,
                 };
-                shards[shard as usize].save_vote(vote).await.unwrap();
-                models.get_mut(&shard).unwrap().vote = Some(vote);
+                log.save_vote(vote).await.unwrap();
+                model.vote = Some(vote);
             }
-            Op::Commit { shard } => {
-                if let Some(last) = models[&shard].last() {
-                    shards[shard as usize].save_committed(last);
-                    assert_eq!(shards[shard as usize].committed(), Some(last));
+            Op::Commit => {
+                if let Some(last) = model.last() {
+                    log.save_committed(last);
+                    assert_eq!(log.committed(), Some(last));
                 }
             }
             Op::Reopen { close } => {
-                shards.clear();
                 if close {
                     log.close().await
                 } else {
                     drop(log)
                 }
                 wait_until_closed(&dir.log_path()).await;
-                log = Log::open(&dir, options.clone(), &runner(threads)).unwrap();
-                shards = (0..3).map(|shard| log.shard(shard).unwrap()).collect();
-                for (shard, model) in shards.iter().zip(models.values()) {
-                    assert_eq!(shard.durable(), model.last());
-                    assert!(shard.committed().map(|c| c.index) <= shard.last().map(|l| l.index));
-                }
+                log = Log::open(&dir, 0, options.clone(), &runner(threads)).unwrap();
+                assert_eq!(log.durable(), model.last());
+                assert!(log.committed().map(|c| c.index) <= log.last().map(|l| l.index));
             }
         }
-        shards
-            .iter()
-            .zip(models.values())
-            .for_each(|(shard, model)| model.check(shard));
+        model.check(&log);
     }
     log.close().await;
 }
@@ -233,6 +188,7 @@ fn append_callbacks_run_in_order_and_only_once_the_write_is_durable() {
         let runner: Arc<dyn DiskRunner> = held.clone();
         let log = Log::open(
             &dir,
+            0,
             LogOptions {
                 batch_jobs: 7,
                 ..LogOptions::default()
@@ -240,36 +196,28 @@ fn append_callbacks_run_in_order_and_only_once_the_write_is_durable() {
             &runner,
         )
         .unwrap();
-        let shards: Vec<_> = (0..3).map(|s| log.shard(s).unwrap()).collect();
         let order = Arc::new(Mutex::new(Vec::new()));
-        for index in 0..20 {
-            for (n, shard) in shards.iter().enumerate() {
-                let order = Arc::clone(&order);
-                let seen = shard.clone();
-                let done = Box::new(move |result: Result<(), Error>| {
-                    result.unwrap();
-                    assert!(seen.durable().unwrap().index >= index);
-                    order.lock().push((index, n));
-                });
-                shard.append(vec![record(1, index, 100)], done).unwrap();
-            }
+        for index in 0..60 {
+            let order = Arc::clone(&order);
+            let seen = log.clone();
+            let done = Box::new(move |result: Result<(), Error>| {
+                result.unwrap();
+                assert!(seen.durable().unwrap().index >= index);
+                order.lock().push(index);
+            });
+            log.append(vec![record(1, index, 100)], done).unwrap();
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
         assert!(order.lock().is_empty());
-        assert_eq!(shards[0].durable(), None);
-        assert_eq!(shards[0].read(0, ALL, ALL).unwrap().len(), 20);
+        assert_eq!(log.durable(), None);
+        assert_eq!(log.read(0, ALL, ALL).unwrap().len(), 60);
         held.0.send_replace(true);
-        for shard in &shards {
-            shard.wait_durable(19).await.unwrap();
-        }
-        log.close().await;
-        let expected: Vec<_> = (0..20).flat_map(|i| (0..3).map(move |n| (i, n))).collect();
+        log.wait_durable(59).await.unwrap();
+        log.clone().close().await;
+        let expected: Vec<_> = (0..60).collect();
         assert_eq!(*order.lock(), expected);
-        assert_eq!(
-            shards[0].append(vec![record(1, 20, 1)], ok()),
-            Err(Error::Closed)
-        );
-        assert_eq!(shards[0].wait_durable(99).await, Err(Error::Closed));
+        assert_eq!(log.append(vec![record(1, 60, 1)], ok()), Err(Error::Closed));
+        assert_eq!(log.wait_durable(99).await, Err(Error::Closed));
     });
 }
 
@@ -277,22 +225,20 @@ fn append_callbacks_run_in_order_and_only_once_the_write_is_durable() {
 fn append_with_an_index_gap_is_rejected_without_effect() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
-        let log = open_log(&member(tmp.path()), true);
-        let shard = log.shard(0).unwrap();
-        shard
-            .append(vec![record(1, 4, 10), record(1, 5, 10)], ok())
+        let log = open_log(&member(tmp.path()), 0, true);
+        log.append(vec![record(1, 4, 10), record(1, 5, 10)], ok())
             .unwrap();
-        assert_eq!(shard.first(), 4);
+        assert_eq!(log.first(), 4);
         let gap = vec![record(1, 6, 10), record(1, 8, 10)];
-        assert!(matches!(shard.append(gap, ok()), Err(Error::Misuse { .. })));
+        assert!(matches!(log.append(gap, ok()), Err(Error::Misuse { .. })));
         assert!(matches!(
-            shard.append(vec![record(1, 5, 10)], ok()),
+            log.append(vec![record(1, 5, 10)], ok()),
             Err(Error::Misuse { .. })
         ));
-        assert!(matches!(shard.purge(id(9, 5)), Err(Error::Misuse { .. })));
-        assert_eq!(shard.last(), Some(id(1, 5)));
-        shard.append(vec![record(1, 6, 10)], ok()).unwrap();
-        shard.wait_durable(6).await.unwrap();
+        assert!(matches!(log.purge(id(9, 5)), Err(Error::Misuse { .. })));
+        assert_eq!(log.last(), Some(id(1, 5)));
+        log.append(vec![record(1, 6, 10)], ok()).unwrap();
+        log.wait_durable(6).await.unwrap();
         log.close().await;
     });
 }
@@ -304,6 +250,7 @@ fn size_based_purge_retains_the_requested_bytes_rounded_up_to_whole_entries() {
         let dir = member(tmp.path());
         let log = Log::open(
             &dir,
+            0,
             LogOptions {
                 tail_bytes: 0,
                 ..LogOptions::default()
@@ -311,24 +258,23 @@ fn size_based_purge_retains_the_requested_bytes_rounded_up_to_whole_entries() {
             &runner(true),
         )
         .unwrap();
-        let shard = log.shard(0).unwrap();
         for index in 0..100 {
-            shard.append(vec![record(1, index, 1000)], ok()).unwrap();
-            shard.wait_durable(index).await.unwrap();
+            log.append(vec![record(1, index, 1000)], ok()).unwrap();
+            log.wait_durable(index).await.unwrap();
         }
-        while shard.queued_bytes() > 0 {
+        while log.queued_bytes() > 0 {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         // Each record occupies its own block.
         let each = 4096;
-        assert_eq!(shard.bytes(), 100 * each);
-        assert_eq!(shard.index_leaving(10 * each), Some(id(1, 89)));
-        assert_eq!(shard.index_leaving(10 * each - 1), Some(id(1, 89)));
-        assert_eq!(shard.index_leaving(10 * each + 1), Some(id(1, 88)));
-        assert_eq!(shard.index_leaving(0), Some(id(1, 99)));
-        assert_eq!(shard.index_leaving(100 * each), None);
-        shard.purge(id(1, 89)).unwrap();
-        assert_eq!(shard.bytes(), 10 * each);
+        assert_eq!(log.bytes(), 100 * each);
+        assert_eq!(log.index_leaving(10 * each), Some(id(1, 89)));
+        assert_eq!(log.index_leaving(10 * each - 1), Some(id(1, 89)));
+        assert_eq!(log.index_leaving(10 * each + 1), Some(id(1, 88)));
+        assert_eq!(log.index_leaving(0), Some(id(1, 99)));
+        assert_eq!(log.index_leaving(100 * each), None);
+        log.purge(id(1, 89)).unwrap();
+        assert_eq!(log.bytes(), 10 * each);
         log.close().await;
     });
 }
@@ -363,29 +309,33 @@ fn purged_segments_are_reused_and_surplus_ones_deleted() {
         let tmp = tempfile::tempdir().unwrap();
         let dir = member(tmp.path());
         let (fatal, count) = counting_on_fatal();
-        let log = Log::open(&dir, small(1 << 30, fatal), &runner(true)).unwrap();
-        let shard = log.shard(0).unwrap();
+        let log = Log::open(&dir, 0, small(1 << 30, fatal), &runner(true)).unwrap();
         let mut most = 0;
         for index in 0..3000 {
-            shard.append(vec![record(1, index, 10_000)], ok()).unwrap();
+            log.append(vec![record(1, index, 10_000)], ok()).unwrap();
             if index % 50 == 49 {
-                shard.wait_durable(index).await.unwrap();
-                assert_eq!(shard.read(index - 40, index - 38, ALL).unwrap().len(), 2);
+                log.wait_durable(index).await.unwrap();
+                assert_eq!(log.read(index - 40, index - 38, ALL).unwrap().len(), 2);
             }
             if index < 1000 || index % 100 > 0 {
                 continue;
             }
-            shard.purge(id(1, index - 100)).unwrap();
+            log.purge(id(1, index - 100)).unwrap();
             if index > 1500 {
                 most = most.max(files(&dir));
             }
         }
         assert!(most < 8 << 20, "{most} bytes for 2 MB");
-        shard.wait_durable(2999).await.unwrap();
+        log.wait_durable(2999).await.unwrap();
         log.close().await;
-        drop(shard);
-        let log = Log::open(&dir, small(1 << 30, counting_on_fatal().0), &runner(true)).unwrap();
-        let records = log.shard(0).unwrap().read(2801, ALL, ALL).unwrap();
+        let log = Log::open(
+            &dir,
+            0,
+            small(1 << 30, counting_on_fatal().0),
+            &runner(true),
+        )
+        .unwrap();
+        let records = log.read(2801, ALL, ALL).unwrap();
         assert_eq!(
             (records.len(), records[0].clone()),
             (199, record(1, 2801, 10_000))
@@ -400,8 +350,7 @@ fn full_log_blocks_until_space_is_freed() {
         let tmp = tempfile::tempdir().unwrap();
         let (fatal, count) = counting_on_fatal();
         let runner: Arc<dyn DiskRunner> = Arc::new(Quick);
-        let log = Log::open(&member(tmp.path()), small(1 << 20, fatal), &runner).unwrap();
-        let shard = log.shard(0).unwrap();
+        let log = Log::open(&member(tmp.path()), 0, small(1 << 20, fatal), &runner).unwrap();
         let done = Arc::new(AtomicUsize::new(0));
         for index in 0..300 {
             let done = Arc::clone(&done);
@@ -409,20 +358,20 @@ fn full_log_blocks_until_space_is_freed() {
                 result.unwrap();
                 done.fetch_add(1, Ordering::SeqCst);
             });
-            shard.append(vec![record(1, index, 8000)], done).unwrap();
+            log.append(vec![record(1, index, 8000)], done).unwrap();
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
         let before = done.load(Ordering::SeqCst);
         assert!((50..300).contains(&before), "{before} of 300 fit");
-        assert_eq!(shard.durable().unwrap().index + 1, before as u64);
+        assert_eq!(log.durable().unwrap().index + 1, before as u64);
         // Nothing is lost, and pending records are readable.
-        assert_eq!(shard.read(0, ALL, ALL).unwrap().len(), 300);
+        assert_eq!(log.read(0, ALL, ALL).unwrap().len(), 300);
         while done.load(Ordering::SeqCst) < 300 {
-            shard.purge(shard.durable().unwrap()).unwrap();
+            log.purge(log.durable().unwrap()).unwrap();
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         assert_eq!(count.load(Ordering::SeqCst), 0);
-        assert_eq!(shard.last(), Some(id(1, 299)));
+        assert_eq!(log.last(), Some(id(1, 299)));
         log.close().await;
     });
 }
@@ -436,26 +385,23 @@ fn all_operations_fail_after_a_fatal_error() {
             on_fatal,
             ..LogOptions::default()
         };
-        let log = Log::open(&member(tmp.path()), options, &runner(true)).unwrap();
-        let shard = log.shard(0).unwrap();
-        shard.append(vec![record(1, 0, 10)], ok()).unwrap();
-        shard.wait_durable(0).await.unwrap();
+        let log = Log::open(&member(tmp.path()), 0, options, &runner(true)).unwrap();
+        log.append(vec![record(1, 0, 10)], ok()).unwrap();
+        log.wait_durable(0).await.unwrap();
         // Bypass the API's checks, so that the writer itself detects the index gap.
-        let inner = Arc::clone(&log.core.shards.lock()[&0]);
         #[expect(clippy::disallowed_methods, reason = "one call, one answer")]
         let (tell, told) = std::sync::mpsc::channel();
         let done = Box::new(move |result| tell.send(result).unwrap());
         assert!(
             log.jobs
                 .send(Job::Append {
-                    shard: inner,
                     records: vec![record(1, 7, 1)],
                     bytes: 65,
                     done
                 })
                 .is_ok()
         );
-        let failed = shard
+        let failed = log
             .save_vote(Vote {
                 term: 2,
                 node: 1,
@@ -466,15 +412,12 @@ fn all_operations_fail_after_a_fatal_error() {
         assert!(matches!(told.recv().unwrap(), Err(Error::Poisoned(_))));
         assert_eq!(count.load(Ordering::SeqCst), 1);
         assert!(matches!(
-            shard.append(vec![record(1, 1, 1)], ok()),
+            log.append(vec![record(1, 1, 1)], ok()),
             Err(Error::Poisoned(_))
         ));
-        assert!(matches!(
-            shard.wait_durable(5).await,
-            Err(Error::Poisoned(_))
-        ));
-        shard.ready().await;
-        assert_eq!(shard.durable(), Some(id(1, 0)));
+        assert!(matches!(log.wait_durable(5).await, Err(Error::Poisoned(_))));
+        log.ready().await;
+        assert_eq!(log.durable(), Some(id(1, 0)));
     });
 }
 

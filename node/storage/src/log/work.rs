@@ -1,88 +1,88 @@
-//! Translates writer jobs into updated shard heads and the records to write.
-
-use std::collections::BTreeMap;
-use std::sync::Arc;
+//! Translates writer jobs into an updated head and the records to write.
 
 use super::head::Head;
 use super::job::Job;
 use super::record::{self, HEADER_BYTES, damaged};
-use super::shared::Shard;
-use super::types::{LogId, Record, ShardId};
+use super::shared::Core;
+use super::types::{LogId, Record};
 use crate::error::Error;
 
-/// A shard that this batch changes.
-pub(crate) struct Touched {
-    pub shard: Arc<Shard>,
-    pub head: Head,
-    /// The records in this batch, with their checksums.
-    new: Vec<(LogId, u64)>,
-}
-
-/// The heads and records of one batch.
-#[derive(Default)]
+/// The head and records of one batch.
 pub(crate) struct Work<'a> {
-    pub touched: BTreeMap<ShardId, Touched>,
+    core: &'a Core,
+    pub head: Head,
+    /// Whether the batch includes the head. Every job that changes the log sets this.
+    pub writes_head: bool,
     pub records: Vec<([u8; HEADER_BYTES], &'a Record)>,
-    /// The shard and the checksum of each record.
-    pub of: Vec<(ShardId, u64)>,
+    /// The checksum of each record.
+    pub checksums: Vec<u64>,
+    /// The records that this batch adds and does not truncate again, with their checksums.
+    new: Vec<(LogId, u64)>,
     /// Whether records are purged or truncated, which may free segments.
     pub frees: bool,
 }
 
 impl<'a> Work<'a> {
+    /// Applies `jobs` to `head`, the head on disk.
+    ///
     /// # Errors
     /// [`Error::Corrupt`] if a job is inconsistent with the log on disk, which the API's checks
     /// should prevent.
-    pub fn of(jobs: &'a [Job]) -> Result<Work<'a>, Error> {
-        let mut work = Work::default();
+    pub fn of(core: &'a Core, head: Head, jobs: &'a [Job]) -> Result<Work<'a>, Error> {
+        let mut work = Work::empty(core, head);
         for job in jobs {
             match job {
-                Job::Append { shard, records, .. } => work.append(shard, records)?,
-                Job::Vote { shard, vote, .. } => work.touch(shard).head.vote = Some(*vote),
-                Job::Truncate { shard, last, .. } => {
-                    work.touch(shard).truncate(*last)?;
+                Job::Append { records, .. } if records.is_empty() => continue,
+                Job::Append { records, .. } => work.append(records)?,
+                Job::Vote { vote, .. } => work.head.vote = Some(*vote),
+                Job::Truncate { last, .. } => {
+                    work.truncate(*last)?;
                     work.frees = true;
                 }
-                Job::Purge { shard, upto } => {
-                    work.touch(shard).purge(*upto)?;
+                Job::Purge { upto } => {
+                    work.purge(*upto)?;
                     work.frees = true;
                 }
-                Job::Seal | Job::Close => {}
+                Job::Seal | Job::Close => continue,
             }
+            work.writes_head = true;
         }
         Ok(work)
     }
 
-    /// Includes the shard's head in this batch.
-    pub fn touch(&mut self, shard: &Arc<Shard>) -> &mut Touched {
-        self.touched.entry(shard.id).or_insert_with(|| Touched {
-            shard: Arc::clone(shard),
-            head: *shard.head.lock(),
+    /// A batch that changes nothing.
+    pub fn empty(core: &'a Core, head: Head) -> Work<'a> {
+        Work {
+            core,
+            head,
+            writes_head: false,
+            records: Vec::new(),
+            checksums: Vec::new(),
             new: Vec::new(),
-        })
+            frees: false,
+        }
     }
 
-    fn append(&mut self, shard: &Arc<Shard>, records: &'a [Record]) -> Result<(), Error> {
+    fn append(&mut self, records: &'a [Record]) -> Result<(), Error> {
+        let head = &mut self.head;
         for record in records {
-            let touched = self.touch(shard);
-            let head = &mut touched.head;
             let index = record.id.index;
             if head.next().is_some_and(|next| next != index) {
                 let what = format!(
                     "it does not directly follow the last entry, {:?}",
                     head.last
                 );
-                return Err(damaged(shard.id, index, what));
+                return Err(damaged(self.core.shard, index, what));
             }
             if !head.has_records() {
                 head.start = index;
             }
-            let (header, checksum) = record::header(shard.id, record, head.last_sum);
+            let (header, checksum) = record::header(self.core.shard, record, head.last_sum);
             head.last = Some(record.id);
             head.last_sum = checksum;
-            touched.new.push((record.id, checksum));
+            self.new.push((record.id, checksum));
             self.records.push((header, record));
-            self.of.push((shard.id, checksum));
+            self.checksums.push(checksum);
         }
         Ok(())
     }
@@ -95,26 +95,15 @@ impl<'a> Work<'a> {
             .sum()
     }
 
-    /// The heads to write.
-    pub fn heads(&mut self) -> Vec<(ShardId, Head)> {
-        let heads = self.touched.iter_mut().map(|(id, touched)| {
-            touched.note_committed();
-            (*id, touched.head)
-        });
-        heads.collect()
-    }
-}
-
-impl Touched {
     /// The checksum of a record of the log.
     fn checksum_of(&self, id: LogId) -> Result<u64, Error> {
         if let Some((new, sum)) = self.new.iter().rev().find(|(new, _)| new.index == id.index) {
             return self.check_id(*new, id).map(|()| *sum);
         }
-        let memory = self.shard.memory.read();
+        let memory = self.core.memory.read();
         let found = memory.index.id(id.index).zip(memory.index.get(id.index));
         let (found, place) = found
-            .ok_or_else(|| damaged(self.shard.id, id.index, "it is indexed but not on disk"))?;
+            .ok_or_else(|| damaged(self.core.shard, id.index, "it is indexed but not on disk"))?;
         self.check_id(found, id).map(|()| place.checksum)
     }
 
@@ -123,7 +112,7 @@ impl Touched {
         if found == id {
             Ok(())
         } else {
-            Err(Error::misuse(self.shard.id, what()))
+            Err(Error::misuse(self.core.shard, what()))
         }
     }
 
@@ -162,8 +151,8 @@ impl Touched {
 
     /// Updates the persisted commit index, but never beyond the log's end: after a crash, every
     /// committed entry must be available to apply.
-    fn note_committed(&mut self) {
-        let committed = self.shard.memory.read().committed;
+    pub fn note_committed(&mut self) {
+        let committed = self.core.memory.read().committed;
         let head = &mut self.head;
         let within = |c: &LogId| Some(c.index) <= head.last.map(|l| l.index);
         head.committed = committed

@@ -5,7 +5,7 @@
 //! written after a vote, after a state flush and when the log is closed, so that later corruption
 //! of the preceding batch is detected.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -17,13 +17,13 @@ use tokio::time::Instant;
 
 use super::batch::{self, Buffer, Chain};
 use super::files::Files;
+use super::head::Head;
 use super::index::Place;
 use super::job::Job;
 use super::record;
 use super::segment::{Cache, Segment};
-use super::shared::{Core, Shard};
-use super::summary::{self, Part, Summary};
-use super::types::{LogId, ShardId};
+use super::shared::Core;
+use super::summary::{self, Summary};
 use super::work::Work;
 use crate::disk::DiskRunner;
 use crate::error::Error;
@@ -41,6 +41,8 @@ pub(crate) struct Writer {
     core: Arc<Core>,
     files: Files,
     chain: Chain,
+    /// The head on disk.
+    head: Head,
     buffer: Buffer,
     /// A summary that is waiting to be written, and its segment.
     summary: Option<(Arc<Segment>, Vec<u8>)>,
@@ -76,6 +78,7 @@ impl Writer {
         core: Arc<Core>,
         files: Files,
         chain: Chain,
+        head: Head,
         queue: mpsc::UnboundedReceiver<Job>,
         runner: Arc<dyn DiskRunner>,
     ) -> Writer {
@@ -87,6 +90,7 @@ impl Writer {
             core,
             files,
             chain,
+            head,
             buffer,
             summary,
             unsummarized,
@@ -102,7 +106,11 @@ impl Writer {
     /// # Errors
     /// [`Error::Disk`], including when the disk is full.
     pub fn begin(&mut self) -> Result<(), Error> {
-        self.write_batch(&mut Work::default())
+        let core = Arc::clone(&self.core);
+        let mut work = Work::empty(&core, self.head);
+        // The log may be older than the identity says, and this batch may start a segment.
+        work.writes_head = !self.head.is_blank();
+        self.write_batch(&mut work)
             .map_err(|failure| match failure {
                 Failure::Fatal(error) => error,
                 Failure::Full | Failure::DiskFull => Error::io(
@@ -217,9 +225,10 @@ impl Writer {
 
     /// Writes one batch and updates the readers' view of the disk.
     fn write_jobs(&mut self, jobs: &[Job]) -> Result<(), Failure> {
-        let mut work = Work::of(jobs).map_err(Failure::Fatal)?;
+        let core = Arc::clone(&self.core);
+        let mut work = Work::of(&core, self.head, jobs).map_err(Failure::Fatal)?;
         let seals = jobs.iter().any(|job| matches!(job, Job::Seal | Job::Close));
-        if !work.touched.is_empty() {
+        if work.writes_head {
             self.write_batch(&mut work)?;
             self.sealed = false;
         } else if seals
@@ -231,18 +240,14 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes an extra batch that only repeats the heads.
+    /// Writes an extra batch that only repeats the head.
     fn seal(&mut self) -> Result<(), Failure> {
-        let shards = self.shards();
-        let mut work = Work::default();
-        shards.iter().for_each(|shard| _ = work.touch(shard));
+        let core = Arc::clone(&self.core);
+        let mut work = Work::empty(&core, self.head);
+        work.writes_head = true;
         self.write_batch(&mut work)?;
         self.sealed = true;
         Ok(())
-    }
-
-    fn shards(&self) -> Vec<Arc<Shard>> {
-        self.core.shards.lock().values().map(Arc::clone).collect()
     }
 
     /// The number of the last segment, and where its batches end.
@@ -251,28 +256,21 @@ impl Writer {
         (live.last_number(), live.at())
     }
 
+    /// Writes `work` as one batch. Earlier segments may be released, so `work` must include the
+    /// head unless that is blank.
     fn write_batch(&mut self, work: &mut Work) -> Result<(), Failure> {
-        let shards = self.shards();
-        let bytes = batch::padded_len(shards.len(), work.record_bytes());
+        let bytes = batch::padded_len(usize::from(work.writes_head), work.record_bytes());
         let before = self.end_of_log();
-        let within = |shard: &Arc<Shard>| shard.memory.read().index.count_within(before.0);
-        let records = shards.iter().map(within).sum::<u64>() + work.records.len() as u64;
-        self.files.place(
-            bytes,
-            summary::bytes(shards.len(), records),
-            work.records.is_empty(),
-        )?;
+        let within = self.core.memory.read().index.count_within(before.0);
+        let summary = summary::bytes(within + work.records.len() as u64);
+        self.files.place(bytes, summary, work.records.is_empty())?;
         let (segment, at) = self.end_of_log();
         if segment > before.0 {
-            self.prepare_summary(before.0, before.1, &shards, true);
+            self.prepare_summary(before.0, before.1, true);
         }
-        // Earlier segments may be released, so each segment starts with the heads of all shards.
-        if at == 0 {
-            shards.iter().for_each(|shard| _ = work.touch(shard));
-        }
-        let (places, checksum) =
-            self.buffer
-                .fill(segment, self.chain, &work.heads(), &work.records);
+        work.note_committed();
+        let head = work.writes_head.then(|| work.head.encode(self.core.shard));
+        let (offsets, checksum) = self.buffer.fill(segment, self.chain, head, &work.records);
         self.files
             .write(self.buffer.bytes(), self.cache_policy(work))?;
         self.buffer.shrink();
@@ -283,9 +281,9 @@ impl Writer {
             ..self.chain
         };
         self.core.room.retry.relieved(&self.files.dir);
-        let mut written: BTreeMap<ShardId, Vec<(LogId, Place)>> = BTreeMap::new();
-        for ((offset, (shard, checksum)), (_, record)) in
-            places.iter().zip(&work.of).zip(&work.records)
+        let mut written = Vec::new();
+        for ((offset, checksum), (_, record)) in
+            offsets.iter().zip(&work.checksums).zip(&work.records)
         {
             let at = at as u32 + *offset as u32;
             let bytes = record::encoded_bytes(record) as u32;
@@ -295,21 +293,18 @@ impl Writer {
                 bytes,
                 checksum: *checksum,
             };
-            written.entry(*shard).or_default().push((record.id, place));
+            written.push((record.id, place));
         }
-        for (id, touched) in &work.touched {
-            let shard = &touched.shard;
-            let head = touched.head;
-            let new = written.remove(id).unwrap_or_default();
-            *shard.head.lock() = head;
-            shard
-                .memory
-                .write()
-                .flushed(&head, new, self.core.options.tail_bytes);
-            shard.durable.send_replace(head.last.map(|id| id.index));
-        }
+        self.head = work.head;
+        self.core
+            .memory
+            .write()
+            .flushed(&self.head, written, self.core.options.tail_bytes);
+        self.core
+            .durable
+            .send_replace(self.head.last.map(|id| id.index));
         if work.frees {
-            self.release(&shards)?;
+            self.release()?;
         }
         Ok(())
     }
@@ -329,24 +324,20 @@ impl Writer {
     }
 
     /// Prepares the summary of segment `number`, whose batches end at offset `end`.
-    fn prepare_summary(&mut self, number: u32, end: u64, shards: &[Arc<Shard>], is_final: bool) {
+    fn prepare_summary(&mut self, number: u32, end: u64, is_final: bool) {
         self.unsummarized = 0;
         let Some(segment) = self.core.live.read().get(number).cloned() else {
             return;
         };
-        let part = |shard: &Arc<Shard>| Part {
-            shard: shard.id,
-            head: *shard.head.lock(),
-            records: shard.memory.read().index.within(number).collect(),
-        };
-        let shards = shards.iter().map(part).collect();
+        let records = self.core.memory.read().index.within(number).collect();
         let summary = Summary {
             is_final,
             end,
             next: self.chain,
-            shards,
+            head: self.head,
+            records,
         }
-        .encode();
+        .encode(self.core.shard);
         self.summary = Some((segment, summary))
             .filter(|(segment, summary)| end + summary.len() as u64 <= segment.len);
     }
@@ -357,7 +348,7 @@ impl Writer {
             || buggify("storage/writer/early_summary")
         {
             let (number, end) = self.end_of_log();
-            self.prepare_summary(number, end, &self.shards(), false);
+            self.prepare_summary(number, end, false);
             self.write_summary();
         }
     }
@@ -376,18 +367,11 @@ impl Writer {
         }
     }
 
-    /// Releases the segments before the first one that any shard needs.
-    fn release(&mut self, shards: &[Arc<Shard>]) -> Result<(), Failure> {
-        let first = |shard: &Arc<Shard>| {
-            shard
-                .memory
-                .read()
-                .index
-                .first()
-                .map(|(_, place)| place.segment)
-        };
+    /// Releases the segments before the one with the first record.
+    fn release(&mut self) -> Result<(), Failure> {
         let last = self.core.live.read().last_number();
-        let needed = shards.iter().filter_map(first).min().unwrap_or(last);
+        let first = self.core.memory.read().index.first();
+        let needed = first.map_or(last, |(_, place)| place.segment);
         let needed = needed + u32::from(planted(Bug::NeededSegmentReleased) && needed < last);
         self.files.release(needed).map_err(Failure::Fatal)
     }
@@ -399,11 +383,7 @@ impl Writer {
         self.drain_queue();
         let (purges, rest): (Vec<Job>, Vec<Job>) =
             self.waiting.drain(..).partition(|job| match job {
-                Job::Purge { shard, upto } => shard
-                    .head
-                    .lock()
-                    .last
-                    .is_some_and(|last| upto.index <= last.index),
+                Job::Purge { upto } => self.head.last.is_some_and(|last| upto.index <= last.index),
                 _ => false,
             });
         self.waiting.extend(rest);

@@ -9,14 +9,14 @@ use parking_lot::Mutex;
 
 use super::in_log::Place;
 use crate::error::Error;
-use crate::log::ShardLog;
+use crate::log::Log;
 
 /// The cache's size limit, which a single record may exceed.
 const CACHE_BYTES: usize = 8 << 20;
 
 /// Reads message bodies from the log.
 pub(crate) struct Bodies {
-    log: ShardLog,
+    log: Log,
     cache: Mutex<Cache>,
 }
 
@@ -29,7 +29,7 @@ struct Cache {
 }
 
 impl Bodies {
-    pub fn new(log: ShardLog) -> Bodies {
+    pub fn new(log: Log) -> Bodies {
         Bodies {
             log,
             cache: Mutex::default(),
@@ -48,7 +48,7 @@ impl Bodies {
         };
         place.of(&payload).ok_or_else(|| {
             let what = format!("log entry {} has no message body at {place:?}", place.index);
-            Error::corrupt(format!("the state of shard {}", self.log.id()), what)
+            Error::corrupt(format!("the state of shard {}", self.log.shard()), what)
         })
     }
 
@@ -58,7 +58,7 @@ impl Bodies {
         }
         let record = self.log.read(index, index + 1, u64::MAX)?.pop();
         let payload = record.map(|record| record.payload).ok_or_else(|| {
-            let place = format!("the state of shard {}", self.log.id());
+            let place = format!("the state of shard {}", self.log.shard());
             Error::corrupt(
                 place,
                 format!("it needs a message body from missing log entry {index}"),

@@ -14,7 +14,7 @@ use quorate_simpoint::buggify;
 use twox_hash::XxHash3_64;
 
 use crate::error::Error;
-use crate::log::ShardLog;
+use crate::log::Log;
 use crate::map::{FillError, Map};
 
 /// The smallest body that stays in the log. A smaller one is stored in its row, because a reference
@@ -102,7 +102,7 @@ pub(crate) struct Needed {
 }
 
 /// Reads and verifies all references, and checks that the log still has their records.
-pub(crate) fn load(map: &Map, txn: &RoTxn, log: &ShardLog) -> Result<Needed, Error> {
+pub(crate) fn load(map: &Map, txn: &RoTxn, log: &Log) -> Result<Needed, Error> {
     let mut needed = Needed::default();
     let mut last = None;
     for row in map.in_log.iter(txn).map_err(|e| failed(map, &e))? {

@@ -15,8 +15,7 @@ use crate::testing::{Quick, id, member, open_log, record, runner, runtime, wait_
 struct Node {
     _tmp: tempfile::TempDir,
     dir: DataDir,
-    _log: Log,
-    shard: ShardLog,
+    log: Log,
     state: State,
 }
 
@@ -24,20 +23,17 @@ impl Node {
     fn new(rows: u64, options: StateOptions, runner: &Arc<dyn DiskRunner>) -> Node {
         let tmp = tempfile::tempdir().unwrap();
         let dir = member(tmp.path());
-        let log = Log::open(&dir, LogOptions::default(), runner).unwrap();
-        let shard = log.shard(0).unwrap();
-        let state = State::open(&dir, &shard, options, runner).unwrap();
+        let log = Log::open(&dir, 0, LogOptions::default(), runner).unwrap();
+        let state = State::open(&dir, &log, options, runner).unwrap();
         for index in 0..rows {
-            shard
-                .append(vec![record(1, index, 10)], Box::new(|r| r.unwrap()))
+            log.append(vec![record(1, index, 10)], Box::new(|r| r.unwrap()))
                 .unwrap();
             put(&state, index, &index.to_be_bytes(), 20_000);
         }
         Node {
             _tmp: tmp,
             dir,
-            _log: log,
-            shard,
+            log,
             state,
         }
     }
@@ -85,8 +81,8 @@ fn copy(from: &Path, to: &Path) {
 /// directories.
 async fn reopen_copy(dir: &Path) -> (Rows, Option<LogId>, Vec<String>) {
     let dir = DataDir::open(dir).unwrap();
-    let log = open_log(&dir, true);
-    let state = open(&dir, &log.shard(0).unwrap(), true, 1 << 20);
+    let log = open_log(&dir, 0, true);
+    let state = open(&dir, &log, true, 1 << 20);
     let found = (all(&state.read()), state.applied().last, states(dir.path()));
     state.close().await.unwrap();
     log.close().await;
@@ -172,7 +168,7 @@ fn outgoing_snapshot_is_unaffected_by_snapshots_installed_meanwhile() {
         let mut sent = to.state.snapshot().await.unwrap();
         for generation in 1..4 {
             let next = 30 + generation;
-            from.shard
+            from.log
                 .append(vec![record(1, next - 1, 10)], Box::new(|r| r.unwrap()))
                 .unwrap();
             put(&from.state, next - 1, &[9, generation as u8], 500);
@@ -187,8 +183,8 @@ fn outgoing_snapshot_is_unaffected_by_snapshots_installed_meanwhile() {
         assert_eq!(rows, 3, "it reads the environment that it began in");
         drop(sent);
         // The state continues in its new environment, where a restart finds it.
-        to.shard.purge(id(1, 32)).unwrap();
-        to.shard
+        to.log.purge(id(1, 32)).unwrap();
+        to.log
             .append(vec![record(1, 33, 10)], Box::new(|r| r.unwrap()))
             .unwrap();
         put(&to.state, 33, b"later", 100);
@@ -196,7 +192,7 @@ fn outgoing_snapshot_is_unaffected_by_snapshots_installed_meanwhile() {
         let expected = all(&to.state.read());
         to.state.close().await.unwrap();
         wait_until_closed(&to.dir.state_path(0, 3)).await;
-        let again = open(&to.dir, &to.shard, true, 1 << 20);
+        let again = open(&to.dir, &to.log, true, 1 << 20);
         assert_eq!(all(&again.read()), expected);
     });
 }
@@ -318,7 +314,7 @@ fn snapshot_without_disk_space_is_rejected_and_the_state_stays_usable() {
         drop(installer);
         assert_eq!((all(&to.state.read()), to.states()), (before, vec!["state-0".to_owned()]));
         put(&to.state, 3, b"goes on", 10);
-        to.shard.append(vec![record(1, 3, 10)], Box::new(|r| r.unwrap())).unwrap();
+        to.log.append(vec![record(1, 3, 10)], Box::new(|r| r.unwrap())).unwrap();
         assert_eq!(to.state.flush().await.unwrap(), Some(id(1, 3)));
     });
 }

@@ -60,7 +60,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::data_dir::DataDir;
 use crate::disk::{DiskRunner, Running, Volume};
 use crate::error::Error;
-use crate::log::{LogId, ShardId, ShardLog};
+use crate::log::{Log, LogId, ShardId};
 use crate::map::Map;
 use crate::space::{FreeSpace, Owed, Quota};
 use bodies::Bodies;
@@ -85,11 +85,11 @@ impl State {
     /// [`Error::Disk`].
     pub fn open(
         dir: &DataDir,
-        log: &ShardLog,
+        log: &Log,
         options: StateOptions,
         runner: &Arc<dyn DiskRunner>,
     ) -> Result<State, Error> {
-        let shard = log.id();
+        let shard = log.shard();
         let generation = dir.state_generation(shard)?;
         dir.remove_other_states(shard, generation)?;
         let path = dir.state_path(shard, generation);

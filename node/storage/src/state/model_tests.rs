@@ -7,7 +7,7 @@ use quorate_machine::store::Store;
 
 use super::tests::{Rows, check, entry, key_of, open, transfer_to_a_new_one};
 use super::*;
-use crate::log::ShardLog;
+use crate::log::Log;
 use crate::testing::{id, member, open_log, runtime, wait_until_closed};
 
 #[derive(Debug, Clone)]
@@ -47,18 +47,17 @@ fn ops() -> impl Strategy<Value = Vec<Op>> {
 /// is truncated again.
 async fn apply(
     state: &State,
-    shard: &ShardLog,
+    log: &Log,
     now: &Rows,
     index: u64,
     changes: Vec<(u8, Option<usize>)>,
     commit: bool,
 ) -> Option<Rows> {
     state.ready().await;
-    let before = shard.last();
+    let before = log.last();
     let mut next = now.clone();
     let entry = entry(index, &changes);
-    shard
-        .append(vec![entry.clone()], Box::new(|r| r.unwrap()))
+    log.append(vec![entry.clone()], Box::new(|r| r.unwrap()))
         .unwrap();
     let mut writer = state.write_entry(index, &entry.payload);
     let mut from = 0;
@@ -82,16 +81,15 @@ async fn apply(
         return Some(next);
     }
     drop(writer);
-    shard.truncate_after(before).await.unwrap();
+    log.truncate_after(before).await.unwrap();
     None
 }
 
 async fn run_model(threads: bool, flush_bytes: u64, ops: Vec<Op>) {
     let tmp = tempfile::tempdir().unwrap();
     let dir = member(tmp.path());
-    let mut log = open_log(&dir, threads);
-    let mut shard = log.shard(3).unwrap();
-    let mut state = open(&dir, &shard, threads, flush_bytes);
+    let mut log = open_log(&dir, 3, threads);
+    let mut state = open(&dir, &log, threads, flush_bytes);
     // The expected rows after each entry.
     let mut history: Vec<Rows> = Vec::new();
     let mut now = Rows::new();
@@ -99,7 +97,7 @@ async fn run_model(threads: bool, flush_bytes: u64, ops: Vec<Op>) {
         match op {
             Op::Entry { changes, commit } => {
                 if let Some(next) =
-                    apply(&state, &shard, &now, history.len() as u64, changes, commit).await
+                    apply(&state, &log, &now, history.len() as u64, changes, commit).await
                 {
                     history.push(next.clone());
                     now = next;
@@ -115,9 +113,9 @@ async fn run_model(threads: bool, flush_bytes: u64, ops: Vec<Op>) {
                 if let Some(upto) = state
                     .needed_from()
                     .checked_sub(1)
-                    .filter(|upto| *upto >= shard.first())
+                    .filter(|upto| *upto >= log.first())
                 {
-                    shard.purge(id(1, upto)).unwrap();
+                    log.purge(id(1, upto)).unwrap();
                 }
             }
             Op::Flush => assert_eq!(state.flush().await.unwrap(), state.applied().last),
@@ -129,16 +127,14 @@ async fn run_model(threads: bool, flush_bytes: u64, ops: Vec<Op>) {
                     drop(state)
                 }
                 wait_until_closed(&dir.state_path(3, 0)).await;
-                drop(shard);
                 log.close().await;
                 wait_until_closed(&dir.log_path()).await;
-                log = open_log(&dir, threads);
-                shard = log.shard(3).unwrap();
-                state = open(&dir, &shard, threads, flush_bytes);
+                log = open_log(&dir, 3, threads);
+                state = open(&dir, &log, threads, flush_bytes);
                 let back = state.applied();
                 assert!(back.last <= applied && (!close || back.last == applied));
                 assert_eq!(state.flushed(), back.last);
-                assert!(back.last.map(|l| l.index) <= shard.last().map(|l| l.index));
+                assert!(back.last.map(|l| l.index) <= log.last().map(|l| l.index));
                 // Roll the model and the log back to the last flushed entry.
                 let kept = back.last.map_or(0, |l| l.index as usize + 1);
                 assert_eq!(
@@ -151,7 +147,7 @@ async fn run_model(threads: bool, flush_bytes: u64, ops: Vec<Op>) {
                     .map_or(Rows::new(), |i| history[i].clone());
                 history.truncate(kept);
                 let last = back.last;
-                shard.truncate_after(last).await.unwrap();
+                log.truncate_after(last).await.unwrap();
             }
             Op::Transfer => transfer_to_a_new_one(&state, &now, threads).await,
         }

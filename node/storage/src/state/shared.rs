@@ -17,14 +17,14 @@ use super::overlay::Overlay;
 use crate::data_dir::DataDir;
 use crate::disk::DiskRunner;
 use crate::error::Error;
-use crate::log::{LogId, ShardId, ShardLog};
+use crate::log::{Log, LogId, ShardId};
 use crate::map::Map;
 
 /// The state that the flush actor and all handles share.
 pub(crate) struct Core {
     pub shard: ShardId,
     pub dir: DataDir,
-    pub log: ShardLog,
+    pub log: Log,
     pub runner: Arc<dyn DiskRunner>,
     pub options: StateOptions,
     pub levels: RwLock<Levels>,

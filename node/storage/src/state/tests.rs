@@ -21,7 +21,7 @@ pub(super) type Rows = BTreeMap<Vec<u8>, Bytes>;
 
 const END: &[u8] = &[0xff; 8];
 
-pub(super) fn open(dir: &DataDir, log: &ShardLog, threads: bool, flush_bytes: u64) -> State {
+pub(super) fn open(dir: &DataDir, log: &Log, threads: bool, flush_bytes: u64) -> State {
     State::open(
         dir,
         log,
@@ -118,8 +118,8 @@ pub(super) async fn transfer_to_a_new_one(state: &State, now: &Rows, threads: bo
     }
     let tmp = tempfile::tempdir().unwrap();
     let dir = member(tmp.path());
-    let log = open_log(&dir, threads);
-    let other = open(&dir, &log.shard(3).unwrap(), threads, 1 << 20);
+    let log = open_log(&dir, 3, threads);
+    let other = open(&dir, &log, threads, 1 << 20);
     let mut writer = other.write();
     writer.put(&[3, 3], Bytes::from_static(b"to go")).unwrap();
     writer.commit(id(0, 0), None).unwrap();
@@ -159,11 +159,9 @@ fn the_state_on_disk_is_never_ahead_of_the_log_on_disk() {
         let dir = member(tmp.path());
         let held = Arc::new(Held(watch::Sender::new(false)));
         let slow: Arc<dyn DiskRunner> = held.clone();
-        let log = Log::open(&dir, LogOptions::default(), &slow).unwrap();
-        let shard = log.shard(0).unwrap();
-        let state = open(&dir, &shard, false, 1);
-        shard
-            .append(vec![record(1, 0, 10)], Box::new(|r| r.unwrap()))
+        let log = Log::open(&dir, 0, LogOptions::default(), &slow).unwrap();
+        let state = open(&dir, &log, false, 1);
+        log.append(vec![record(1, 0, 10)], Box::new(|r| r.unwrap()))
             .unwrap();
         put(&state, 0, b"k", 10);
         assert!(
@@ -178,8 +176,7 @@ fn the_state_on_disk_is_never_ahead_of_the_log_on_disk() {
             state.read().get(b"k").unwrap().is_some() && state.read().get(b"l").unwrap().is_some()
         );
         held.0.send_replace(true);
-        shard
-            .append(vec![record(1, 1, 10)], Box::new(|r| r.unwrap()))
+        log.append(vec![record(1, 1, 10)], Box::new(|r| r.unwrap()))
             .unwrap();
         assert_eq!(state.flush().await.unwrap(), Some(id(1, 1)));
     });
@@ -192,9 +189,8 @@ fn delete_writes_a_tombstone_only_if_it_shadows_a_row() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let dir = member(tmp.path());
-        let log = Log::open(&dir, LogOptions::default(), &runner(false)).unwrap();
-        let shard = log.shard(0).unwrap();
-        let state = open(&dir, &shard, false, 1 << 20);
+        let log = Log::open(&dir, 0, LogOptions::default(), &runner(false)).unwrap();
+        let state = open(&dir, &log, false, 1 << 20);
         let remove = |index: u64, key: &[u8]| {
             let mut writer = state.write();
             writer.delete(key).unwrap();
@@ -202,8 +198,7 @@ fn delete_writes_a_tombstone_only_if_it_shadows_a_row() {
         };
         let rows_in_memory = || state.core.levels.read().active.iter().count();
         for index in 1..=4 {
-            shard
-                .append(vec![record(1, index, 10)], Box::new(|r| r.unwrap()))
+            log.append(vec![record(1, index, 10)], Box::new(|r| r.unwrap()))
                 .unwrap();
         }
         put(&state, 1, b"came and went", 10);
@@ -228,12 +223,10 @@ fn state_writes_wait_for_a_flush_when_the_write_buffers_are_full() {
         let dir = member(tmp.path());
         let held = Arc::new(Held(watch::Sender::new(false)));
         let slow: Arc<dyn DiskRunner> = held.clone();
-        let log = Log::open(&dir, LogOptions::default(), &slow).unwrap();
-        let shard = log.shard(0).unwrap();
-        let state = open(&dir, &shard, false, 10_000);
+        let log = Log::open(&dir, 0, LogOptions::default(), &slow).unwrap();
+        let state = open(&dir, &log, false, 10_000);
         for index in 0..2 {
-            shard
-                .append(vec![record(1, index, 10)], Box::new(|r| r.unwrap()))
+            log.append(vec![record(1, index, 10)], Box::new(|r| r.unwrap()))
                 .unwrap();
             state.ready().await;
             put(&state, index, &[b'k', index as u8], 15_000);
@@ -257,13 +250,12 @@ fn a_damaged_or_incomplete_snapshot_changes_nothing() {
         let two = tempfile::tempdir().unwrap();
         let from_dir = member(one.path());
         let to_dir = member(two.path());
-        let from_log = open_log(&from_dir, true);
-        let to_log = open_log(&to_dir, true);
-        let from_shard = from_log.shard(0).unwrap();
-        let from = open(&from_dir, &from_shard, true, 1 << 20);
-        let to = open(&to_dir, &to_log.shard(0).unwrap(), true, 1 << 20);
+        let from_log = open_log(&from_dir, 0, true);
+        let to_log = open_log(&to_dir, 0, true);
+        let from = open(&from_dir, &from_log, true, 1 << 20);
+        let to = open(&to_dir, &to_log, true, 1 << 20);
         for index in 0..40 {
-            from_shard
+            from_log
                 .append(vec![record(1, index, 10)], Box::new(|r| r.unwrap()))
                 .unwrap();
             put(&from, index, &[1, index as u8], 20_000);
@@ -303,16 +295,14 @@ fn reading_a_corrupt_row_is_a_fatal_error() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let dir = member(tmp.path());
-        let log = open_log(&dir, true);
+        let log = open_log(&dir, 0, true);
         let (on_fatal, count) = counting_on_fatal();
-        let shard = log.shard(0).unwrap();
         let options = StateOptions {
             on_fatal,
             ..StateOptions::default()
         };
-        let state = State::open(&dir, &shard, options, &runner(true)).unwrap();
-        shard
-            .append(vec![record(1, 0, 10)], Box::new(|r| r.unwrap()))
+        let state = State::open(&dir, &log, options, &runner(true)).unwrap();
+        log.append(vec![record(1, 0, 10)], Box::new(|r| r.unwrap()))
             .unwrap();
         put(&state, 0, b"key", 100);
         state.flush().await.unwrap();
@@ -331,7 +321,6 @@ fn reading_a_corrupt_row_is_a_fatal_error() {
         assert_eq!(count.load(Ordering::SeqCst), 1, "told once");
         drop(snapshot);
         assert!(state.close().await.is_err(), "it stopped before");
-        drop(shard);
         log.close().await;
         drop(dir);
         let again = DataDir::open(tmp.path());
@@ -349,10 +338,9 @@ fn gap_between_the_state_and_the_first_log_entry_is_reported_as_corruption() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let dir = member(tmp.path());
-        let log = open_log(&dir, true);
-        let shard = log.shard(0).unwrap();
-        shard.purge(id(1, 7)).unwrap();
-        let opened = State::open(&dir, &shard, StateOptions::default(), &runner(true));
+        let log = open_log(&dir, 0, true);
+        log.purge(id(1, 7)).unwrap();
+        let opened = State::open(&dir, &log, StateOptions::default(), &runner(true));
         assert!(matches!(opened, Err(Error::Corrupt { .. })));
     });
 }
@@ -362,19 +350,17 @@ fn many_small_entries_trigger_a_flush() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let dir = member(tmp.path());
-        let log = open_log(&dir, false);
-        let shard = log.shard(0).unwrap();
+        let log = open_log(&dir, 0, false);
         let options = StateOptions {
             flush_entries: 3,
             ..StateOptions::default()
         };
-        let state = State::open(&dir, &shard, options, &runner(false)).unwrap();
+        let state = State::open(&dir, &log, options, &runner(false)).unwrap();
         let mut flushed = Vec::new();
         for index in 0..7 {
-            shard
-                .append(vec![record(1, index, 10)], Box::new(|r| r.unwrap()))
+            log.append(vec![record(1, index, 10)], Box::new(|r| r.unwrap()))
                 .unwrap();
-            shard.wait_durable(index).await.unwrap();
+            log.wait_durable(index).await.unwrap();
             put(&state, index, b"key", 10);
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
             flushed.push(state.flushed().map(|id| id.index));
@@ -391,8 +377,7 @@ fn memory_map_grows_when_full_without_disturbing_an_open_snapshot() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let dir = member(tmp.path());
-        let log = open_log(&dir, true);
-        let shard = log.shard(0).unwrap();
+        let log = open_log(&dir, 0, true);
         let map = MapSize {
             initial_bytes: 1 << 17,
             max_bytes: 1 << 27,
@@ -402,11 +387,10 @@ fn memory_map_grows_when_full_without_disturbing_an_open_snapshot() {
             flush_bytes: 1 << 20,
             ..StateOptions::default()
         };
-        let state = State::open(&dir, &shard, options, &runner(true)).unwrap();
+        let state = State::open(&dir, &log, options, &runner(true)).unwrap();
         let mut snapshot = None;
         for index in 0..400 {
-            shard
-                .append(vec![record(1, index, 10)], Box::new(|r| r.unwrap()))
+            log.append(vec![record(1, index, 10)], Box::new(|r| r.unwrap()))
                 .unwrap();
             state.ready().await;
             put(&state, index, &index.to_be_bytes(), 20_000);
@@ -475,14 +459,12 @@ fn message_body_stays_in_the_log_until_copied_into_the_state_database() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let dir = member(tmp.path());
-        let log = open_log(&dir, false);
-        let shard = log.shard(0).unwrap();
-        let state = open(&dir, &shard, false, 1 << 20);
+        let log = open_log(&dir, 0, false);
+        let state = open(&dir, &log, false, 1 << 20);
         let body = |index: u64| vec![Table::Body as u8, index as u8];
         for index in 0..4 {
             let entry = entry(index, &[(8, Some(100_000))]);
-            shard
-                .append(vec![entry.clone()], Box::new(|r| r.unwrap()))
+            log.append(vec![entry.clone()], Box::new(|r| r.unwrap()))
                 .unwrap();
             let mut writer = state.write_entry(index, &entry.payload);
             writer.put(&body(index), entry.payload.clone()).unwrap();
@@ -512,10 +494,9 @@ fn message_body_stays_in_the_log_until_copied_into_the_state_database() {
         );
         drop(snapshot);
         assert_eq!(state.needed_from(), 2);
-        shard.purge(id(1, 1)).unwrap();
+        log.purge(id(1, 1)).unwrap();
         let mut writer = state.write_entry(4, &Bytes::new());
-        shard
-            .append(vec![record(1, 4, 0)], Box::new(|r| r.unwrap()))
+        log.append(vec![record(1, 4, 0)], Box::new(|r| r.unwrap()))
             .unwrap();
         (0..3).for_each(|index| writer.delete(&body(index)).unwrap());
         writer.commit(id(1, 4), None).unwrap();
@@ -526,8 +507,8 @@ fn message_body_stays_in_the_log_until_copied_into_the_state_database() {
         assert_eq!(state.read().get(&body(0)).unwrap(), None);
         state.close().await.unwrap();
         wait_until_closed(&dir.state_path(0, 0)).await;
-        shard.truncate_after(Some(id(1, 2))).await.unwrap();
-        let error = State::open(&dir, &shard, StateOptions::default(), &runner(false))
+        log.truncate_after(Some(id(1, 2))).await.unwrap();
+        let error = State::open(&dir, &log, StateOptions::default(), &runner(false))
             .err()
             .unwrap();
         assert!(error.to_string().contains("needs log entries"), "{error}");
@@ -539,8 +520,7 @@ fn message_bodies_stay_in_the_log_while_the_state_database_is_full() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let dir = member(tmp.path());
-        let log = open_log(&dir, true);
-        let shard = log.shard(0).unwrap();
+        let log = open_log(&dir, 0, true);
         let map = MapSize {
             initial_bytes: 1 << 21,
             max_bytes: 1 << 21,
@@ -549,13 +529,12 @@ fn message_bodies_stay_in_the_log_while_the_state_database_is_full() {
             map,
             ..StateOptions::default()
         };
-        let state = State::open(&dir, &shard, options, &runner(true)).unwrap();
+        let state = State::open(&dir, &log, options, &runner(true)).unwrap();
         let body = |index: u64| vec![Table::Body as u8, index as u8];
         let ends = |index: u64| {
-            shard
-                .append(vec![record(1, index, 50_000)], Box::new(|r| r.unwrap()))
+            log.append(vec![record(1, index, 50_000)], Box::new(|r| r.unwrap()))
                 .unwrap();
-            let entry = shard.read(index, index + 1, u64::MAX).unwrap().remove(0);
+            let entry = log.read(index, index + 1, u64::MAX).unwrap().remove(0);
             (state.write_entry(index, &entry.payload), entry.payload)
         };
         for index in 0..160 {

@@ -15,7 +15,7 @@ use crate::testing::{counting_on_fatal, id, member, open_log, record, runner, ru
 const ROW: u8 = Table::Queue as u8;
 
 /// Applies an entry that stores `payload` under `key`, or deletes the key if the payload is empty.
-fn apply(log: &ShardLog, state: &State, key: &[u8], payload: &[u8]) {
+fn apply(log: &Log, state: &State, key: &[u8], payload: &[u8]) {
     let index = log.last().map_or(0, |id| id.index + 1);
     let payload = Bytes::copy_from_slice(payload);
     log.append(
@@ -41,13 +41,12 @@ fn compaction_releases_free_pages_and_preserves_data() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let dir = member(tmp.path());
-        let log = open_log(&dir, true);
-        let shard = log.shard(0).unwrap();
-        let state = open(&dir, &shard, true, 1 << 30);
-        apply(&shard, &state, &[Table::Body as u8, 1], &[7; 50_000]);
-        (0..200).for_each(|n| apply(&shard, &state, &[ROW, n], &vec![n; 100_000]));
+        let log = open_log(&dir, 0, true);
+        let state = open(&dir, &log, true, 1 << 30);
+        apply(&log, &state, &[Table::Body as u8, 1], &[7; 50_000]);
+        (0..200).for_each(|n| apply(&log, &state, &[ROW, n], &vec![n; 100_000]));
         state.flush().await.unwrap();
-        (50..200).for_each(|n| apply(&shard, &state, &[ROW, n], b""));
+        (50..200).for_each(|n| apply(&log, &state, &[ROW, n], b""));
         let rows = all(&state.read());
         let before = state.file_bytes();
         let mut snapshot = state.snapshot().await.unwrap();
@@ -66,7 +65,7 @@ fn compaction_releases_free_pages_and_preserves_data() {
         drop(snapshot);
         let applied = state.applied();
         state.close().await.unwrap();
-        let state = open(&dir, &shard, true, 1 << 30);
+        let state = open(&dir, &log, true, 1 << 30);
         assert!(all(&state.read()) == rows);
         assert_eq!(
             (state.applied(), state.needed_from(), state.bytes_in_log()),
@@ -84,8 +83,8 @@ fn compaction_does_not_use_reserved_space() {
             reserve_bytes: 1 << 50,
             ..LogOptions::default()
         };
-        let log = Log::open(&dir, options, &runner(true)).unwrap();
-        let state = open(&dir, &log.shard(0).unwrap(), true, 1 << 20);
+        let log = Log::open(&dir, 0, options, &runner(true)).unwrap();
+        let state = open(&dir, &log, true, 1 << 20);
         assert!(matches!(
             state.compact().await,
             Err(Error::NotCompacted { .. })
@@ -126,16 +125,15 @@ fn scrub_finds_corruption_in_unread_data() {
         runtime().block_on(async {
             let tmp = tempfile::tempdir().unwrap();
             let dir = member(tmp.path());
-            let log = open_log(&dir, true);
-            let shard = log.shard(0).unwrap();
+            let log = open_log(&dir, 0, true);
             let (on_fatal, ended) = counting_on_fatal();
             let options = StateOptions {
                 on_fatal,
                 ..StateOptions::default()
             };
-            let state = State::open(&dir, &shard, options, &runner(true)).unwrap();
-            (0..30).for_each(|n| apply(&shard, &state, &[ROW, n], &vec![n; 100_000]));
-            apply(&shard, &state, &[ROW, 30], b"the last of all");
+            let state = State::open(&dir, &log, options, &runner(true)).unwrap();
+            (0..30).for_each(|n| apply(&log, &state, &[ROW, n], &vec![n; 100_000]));
+            apply(&log, &state, &[ROW, 30], b"the last of all");
             state.flush().await.unwrap();
             assert_eq!(
                 scrub(&state).await.unwrap() / 100_000,

@@ -261,8 +261,8 @@ mod tests {
         runtime().block_on(async {
             let tmp = tempfile::tempdir().unwrap();
             let dir = member(tmp.path());
-            let shard = open_log(&dir, false).shard(3).unwrap();
-            let state = open(&dir, &shard, false, 1 << 25);
+            let log = open_log(&dir, 3, false);
+            let state = open(&dir, &log, false, 1 << 25);
             let key = |number: u8| [7, number];
             let mut writer = state.write();
             (0..100).for_each(|number| {

@@ -9,7 +9,7 @@ use quorate_machine::{MemoryStore, apply_within};
 use quorate_storage::DataDir;
 use quorate_storage::disk::{DiskRunner, Threads};
 use quorate_storage::identity::{FORMAT, Identity};
-use quorate_storage::log::{Kind, Log, LogId, LogOptions, Record, ShardLog};
+use quorate_storage::log::{Kind, Log, LogId, LogOptions, Record};
 use quorate_storage::state::{State, StateOptions};
 use rustix::time::{ClockId, clock_gettime};
 
@@ -26,7 +26,6 @@ struct OnDisk {
     runtime: tokio::runtime::Runtime,
     state: State,
     log: Log,
-    shard: ShardLog,
     _dir: tempfile::TempDir,
 }
 
@@ -47,7 +46,7 @@ fn thread_cpu_time() -> Duration {
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
-fn append(log: &ShardLog, id: LogId, payload: &Bytes) {
+fn append(log: &Log, id: LogId, payload: &Bytes) {
     let record = Record {
         id,
         kind: Kind::Commands,
@@ -76,10 +75,9 @@ impl OnDisk {
         };
         data.create(identity).expect("it is empty");
         let runner: Arc<dyn DiskRunner> = Arc::new(Threads);
-        let log = Log::open(&data, LogOptions::default(), &runner).expect("a log");
-        let shard = log.shard(1).expect("a shard");
-        let state = State::open(&data, &shard, StateOptions::default(), &runner).expect("a state");
-        append(&shard, FIRST, &Bytes::new());
+        let log = Log::open(&data, 1, LogOptions::default(), &runner).expect("a log");
+        let state = State::open(&data, &log, StateOptions::default(), &runner).expect("a state");
+        append(&log, FIRST, &Bytes::new());
         let mut writer = state.write();
         for (key, value) in rows.rows() {
             writer
@@ -96,7 +94,6 @@ impl OnDisk {
             runtime,
             state,
             log,
-            shard,
             _dir: dir,
         }
     }
@@ -105,7 +102,7 @@ impl OnDisk {
     /// shortest apply time plus the commit time.
     fn run_timed(&self, entry: &Bytes, rows_max: u64) -> Duration {
         let id = LogId { index: 1, ..FIRST };
-        append(&self.shard, id, entry);
+        append(&self.log, id, entry);
         let mut least = Duration::MAX;
         for _ in 1..TIMES {
             let start = thread_cpu_time();

@@ -1,16 +1,15 @@
-//! The API of one shard's log.
+//! The calls that read and change an open log.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use quorate_simpoint::{Bug, planted};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 
 use super::job::{Done, Job};
-use super::read;
 use super::record::encoded_bytes;
-use super::shared::{Core, Meters, Shard};
+use super::shared::Meters;
 use super::types::{LogId, Record, ShardId, Vote};
+use super::{Log, read};
 use crate::disk::Volume;
 use crate::error::Error;
 use crate::space::{FreeSpace, Quota};
@@ -18,33 +17,16 @@ use crate::space::{FreeSpace, Quota};
 /// The maximum record size, including the header.
 const RECORD_BYTES_MAX: u64 = 1 << 30;
 
-/// The log of one shard. Cheap to clone. Calls that change it come from one place at a time (Raft's
-/// task).
-#[derive(Clone)]
-pub struct ShardLog {
-    core: Arc<Core>,
-    jobs: mpsc::UnboundedSender<Job>,
-    shard: Arc<Shard>,
-}
-
-impl ShardLog {
-    pub(crate) fn new(
-        core: Arc<Core>,
-        jobs: mpsc::UnboundedSender<Job>,
-        shard: Arc<Shard>,
-    ) -> ShardLog {
-        ShardLog { core, jobs, shard }
-    }
-
-    /// The shard's id.
-    pub fn id(&self) -> ShardId {
-        self.shard.id
+impl Log {
+    /// The shard that the log belongs to.
+    pub fn shard(&self) -> ShardId {
+        self.core.shard
     }
 
     /// The index of the first record that can be read, or where the next record goes if there is
     /// none.
     pub fn first(&self) -> u64 {
-        let memory = self.shard.memory.read();
+        let memory = self.core.memory.read();
         if memory.has_records() {
             memory.start
         } else {
@@ -54,18 +36,18 @@ impl ShardLog {
 
     /// The last record that was purged.
     pub fn purged(&self) -> Option<LogId> {
-        self.shard.memory.read().purged
+        self.core.memory.read().purged
     }
 
     /// The last appended record, or the last purged one if the log is empty.
     pub fn last(&self) -> Option<LogId> {
-        self.shard.memory.read().last
+        self.core.memory.read().last
     }
 
     /// The last durable record, which may be the last purged one. Never above
-    /// [`last`](ShardLog::last).
+    /// [`last`](Log::last).
     pub fn durable(&self) -> Option<LogId> {
-        let memory = self.shard.memory.read();
+        let memory = self.core.memory.read();
         // While a truncation waits for the disk, the disk still holds what is being cut off.
         if memory.flushed.map(|id| id.index) > memory.last.map(|id| id.index) {
             memory.last
@@ -74,23 +56,23 @@ impl ShardLog {
         }
     }
 
-    /// The last id passed to [`save_committed`](ShardLog::save_committed), or the persisted one
+    /// The last id passed to [`save_committed`](Log::save_committed), or the persisted one
     /// after a restart.
     pub fn committed(&self) -> Option<LogId> {
-        self.shard.memory.read().committed
+        self.core.memory.read().committed
     }
 
     /// The vote on disk.
     pub fn vote(&self) -> Option<Vote> {
-        self.shard.memory.read().vote
+        self.core.memory.read().vote
     }
 
-    /// How full the log is, for all shards of the node together.
+    /// How full the log is.
     pub fn quota(&self) -> Quota {
         self.core.room.quota(self.queued_bytes())
     }
 
-    /// The log's free space, shared by all its shards, as of the last [`look`](ShardLog::look).
+    /// The log's free space as of the last [`look`](Log::look).
     pub fn room(&self) -> FreeSpace {
         self.core
             .room
@@ -102,19 +84,18 @@ impl ShardLog {
         self.core.room.look()
     }
 
-    /// Encoded bytes that were appended and are not on disk yet, for all shards of the node
-    /// together.
+    /// Encoded bytes that were appended and are not on disk yet.
     pub fn queued_bytes(&self) -> u64 {
         *self.core.queued.borrow()
     }
 
-    /// The part of the [queued bytes](ShardLog::queued_bytes) that is being written now.
+    /// The part of the [queued bytes](Log::queued_bytes) that is being written now.
     pub fn writing_bytes(&self) -> u64 {
         self.core.writing.load(Ordering::Relaxed)
     }
 
     /// The number of segments created and summaries written. While it grows, the disk is making
-    /// progress even if [`durable`](ShardLog::durable) does not advance.
+    /// progress even if [`durable`](Log::durable) does not advance.
     pub fn chores(&self) -> u64 {
         self.core.room.chores.load(Ordering::Relaxed)
     }
@@ -129,15 +110,14 @@ impl ShardLog {
         self.core.room.disk_free_bytes()
     }
 
-    /// The write metrics, shared by all shards of the log.
+    /// The write metrics.
     pub fn meters(&self) -> &Meters {
         &self.core.meters
     }
 
-    /// The size of this shard's log on disk plus the queued bytes. Interleaved records of other
-    /// shards count too.
+    /// The size of the log on disk plus the queued bytes.
     pub fn bytes(&self) -> u64 {
-        let memory = self.shard.memory.read();
+        let memory = self.core.memory.read();
         if !memory.has_records() {
             return 0;
         }
@@ -172,16 +152,16 @@ impl ShardLog {
     /// [`Error::Misuse`] for a gap or a record of more than 1 GiB, or why the log stopped.
     pub fn append(&self, records: Vec<Record>, mut done: Done) -> Result<(), Error> {
         self.core.check()?;
-        let mut memory = self.shard.memory.write();
+        let mut memory = self.core.memory.write();
         let mut next = memory.last.map(|id| id.index + 1);
         for record in &records {
             if next.is_some_and(|next| next != record.id.index) {
                 let what = format!("cannot append index {}: expected {next:?}", record.id.index);
-                return Err(Error::misuse(self.shard.id, what));
+                return Err(Error::misuse(self.core.shard, what));
             }
             if encoded_bytes(record) > RECORD_BYTES_MAX {
                 return Err(Error::misuse(
-                    self.shard.id,
+                    self.core.shard,
                     "cannot append a record larger than 1 GiB",
                 ));
             }
@@ -192,7 +172,6 @@ impl ShardLog {
         }
         let bytes: u64 = records.iter().map(encoded_bytes).sum();
         let job = Job::Append {
-            shard: Arc::clone(&self.shard),
             records: records.clone(),
             bytes,
             done,
@@ -204,7 +183,7 @@ impl ShardLog {
         Ok(())
     }
 
-    /// Saves the vote. It is on disk, and seen by [`vote`](ShardLog::vote), when this returns.
+    /// Saves the vote. It is on disk, and seen by [`vote`](Log::vote), when this returns.
     ///
     /// # Errors
     /// Why the log stopped; the vote may or may not be on disk then.
@@ -213,18 +192,14 @@ impl ShardLog {
             return self.core.check();
         }
         let (done, wait) = oneshot::channel();
-        self.send(Job::Vote {
-            shard: Arc::clone(&self.shard),
-            vote,
-            done,
-        })?;
+        self.send(Job::Vote { vote, done })?;
         wait.await.unwrap_or_else(|_| Err(self.closed()))
     }
 
-    /// Records the commit index. It is persisted with this shard's next batch, so after a crash it
-    /// may be stale, but is never ahead of the log.
+    /// Records the commit index. It is persisted with the next batch, so after a crash it may be
+    /// stale, but is never ahead of the log.
     pub fn save_committed(&self, id: LogId) {
-        self.shard.memory.write().committed = Some(id);
+        self.core.memory.write().committed = Some(id);
     }
 
     /// Removes every record after `last` (`None`: all of them). They cannot be read from the moment
@@ -236,24 +211,20 @@ impl ShardLog {
         self.core.check()?;
         let (done, wait) = oneshot::channel();
         {
-            let mut memory = self.shard.memory.write();
+            let mut memory = self.core.memory.write();
             if memory.last.map(|id| id.index) <= last.map(|id| id.index) {
                 return Ok(());
             }
             if last.map(|id| id.index) < memory.purged.map(|id| id.index) {
                 return Err(Error::misuse(
-                    self.shard.id,
+                    self.core.shard,
                     "cannot truncate below the purged index",
                 ));
             }
             if let Some(last) = last {
                 self.check_id(memory.id(last.index), last)?;
             }
-            self.send(Job::Truncate {
-                shard: Arc::clone(&self.shard),
-                last,
-                done,
-            })?;
+            self.send(Job::Truncate { last, done })?;
             memory.cut(last);
         }
         wait.await.unwrap_or_else(|_| Err(self.closed()))
@@ -267,7 +238,7 @@ impl ShardLog {
     /// the log stopped.
     pub fn purge(&self, upto: LogId) -> Result<(), Error> {
         self.core.check()?;
-        let mut memory = self.shard.memory.write();
+        let mut memory = self.core.memory.write();
         if memory
             .purged
             .is_some_and(|purged| purged.index >= upto.index)
@@ -279,10 +250,7 @@ impl ShardLog {
         if inside {
             self.check_id(memory.id(upto.index), upto)?;
         }
-        self.send(Job::Purge {
-            shard: Arc::clone(&self.shard),
-            upto,
-        })?;
+        self.send(Job::Purge { upto })?;
         memory.purge(upto);
         Ok(())
     }
@@ -293,13 +261,13 @@ impl ShardLog {
     /// # Errors
     /// [`Error::Purged`], [`Error::Corrupt`], [`Error::NewerFormat`], [`Error::Disk`].
     pub fn read(&self, from: u64, to_exclusive: u64, max_bytes: u64) -> Result<Vec<Record>, Error> {
-        read::records(&self.core, &self.shard, from, to_exclusive, max_bytes)
+        read::records(&self.core, from, to_exclusive, max_bytes)
     }
 
     /// Verifies about `max_bytes` of the records in `[from, to)` on the disk itself, bypassing all
     /// caches. Returns the next index to check and the bytes checked.
     pub(crate) fn check(&self, from: u64, to: u64, max_bytes: u64) -> Result<(u64, u64), Error> {
-        read::check(&self.core, &self.shard, from, to, max_bytes)
+        read::check(&self.core, from, to, max_bytes)
     }
 
     /// See [`LogOptions::reserve_bytes`](super::LogOptions::reserve_bytes).
@@ -310,12 +278,12 @@ impl ShardLog {
     /// The log id at `index`, which may be the last purged one; `None` if the log has no such
     /// record.
     pub fn id_at(&self, index: u64) -> Option<LogId> {
-        self.shard.memory.read().id(index)
+        self.core.memory.read().id(index)
     }
 
     /// The payload of the record at `index`, if it is still cached in memory.
     pub fn recent(&self, index: u64) -> Option<bytes::Bytes> {
-        self.shard
+        self.core
             .memory
             .read()
             .recent(index)
@@ -327,7 +295,7 @@ impl ShardLog {
     /// # Errors
     /// Why the log stopped.
     pub async fn wait_durable(&self, index: u64) -> Result<(), Error> {
-        let mut durable = self.shard.durable.subscribe();
+        let mut durable = self.core.durable.subscribe();
         let stopped = &self.core.stopped;
         let _ = durable
             .wait_for(|at| *at >= Some(index) || stopped.get().is_some())
@@ -342,7 +310,7 @@ impl ShardLog {
     /// The purge point that leaves about `keep_bytes` on disk, and no less if the log has that
     /// much. `None` if nothing can be purged. Only durable records are candidates.
     pub fn index_leaving(&self, keep_bytes: u64) -> Option<LogId> {
-        let memory = self.shard.memory.read();
+        let memory = self.core.memory.read();
         let queued = self.queued_bytes();
         let (first, _) = memory.index.first().filter(|_| memory.has_records())?;
         let flushed = memory
@@ -379,7 +347,7 @@ impl ShardLog {
             return Ok(());
         }
         Err(Error::misuse(
-            self.shard.id,
+            self.core.shard,
             format!("{id:?} does not match {found:?} in the log"),
         ))
     }
