@@ -15,6 +15,7 @@ pub mod clock;
 pub mod cluster;
 mod context;
 pub mod error;
+pub mod fanout;
 pub mod leader;
 pub mod logs;
 pub mod messages;
@@ -93,6 +94,7 @@ struct ServiceState {
     tracer: Arc<Tracer>,
     gathered: Gathered,
     access_watches: authenticate::Watches,
+    polls: fanout::receive::Polls,
     /// One permit for each additional backup that may start.
     backups: Arc<Semaphore>,
     /// Owns the tasks of open streams.
@@ -143,6 +145,7 @@ impl Service {
             tracer: Arc::new(Tracer::new(traces)),
             gathered,
             access_watches: authenticate::Watches::default(),
+            polls: fanout::receive::Polls::default(),
             backups: Arc::new(Semaphore::new(BACKUPS_MAX)),
             streams: TaskTracker::new(),
         };

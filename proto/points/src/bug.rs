@@ -361,6 +361,8 @@ bugs! {
     DecisionDuringBackup = "decision-during-backup", "P15";
     /// A partition that cannot reach a relay's target does not send it through partition 0.
     NoDetour = "no-detour", "P8";
+    /// A request for a whole queue leaves out its last partition.
+    LastPartitionUnasked = "last-partition-unasked", "P7";
 }
 
 impl Bug {

@@ -8,6 +8,7 @@
 
 mod console;
 mod extract;
+mod forward;
 mod gate;
 #[cfg(test)]
 mod generate_openapi;
@@ -28,23 +29,14 @@ use quorate_net::http::port::Port;
 
 use gate::Gate;
 use problem::Problem;
-use route::Api;
 
 /// All routes, for the server's `Components::http_api`.
 pub fn routes(port: Port) -> Router {
-    let port = Arc::new(port);
-    let operations = Arc::new(openapi::operations());
+    let node = Arc::new(port);
     let api = openapi::router(routes::ALL)
         .merge(rabbitmq::routes())
         .merge(partitions::routes());
-    // Two routers, because one that contained itself would never be dropped.
-    let inner = Api::new(port.clone(), None);
-    let gate = from_fn_with_state(
-        Gate::new(inner.clone(), operations.clone()),
-        gate::handle_subrequest,
-    );
-    let node = Api::new(port, Some(api.clone().route_layer(gate).with_state(inner)));
-    let gate = Gate::new(node.clone(), operations);
+    let gate = Gate::new(node.clone(), Arc::new(openapi::operations()));
     let wrong_method = async |method: Method| {
         let problem = Problem::invalid(format!("this route does not support {method}"));
         problem

@@ -8,6 +8,7 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use quorate_service::error::describe::{Describe, Description};
 use quorate_service::error::reason::Reason;
+use quorate_service::fanout::AskError;
 use quorate_terms::merge::{Failure, PartitionError};
 use serde::{Deserialize, Serialize};
 
@@ -146,7 +147,7 @@ impl Problem {
         self.reason
     }
 
-    /// Wraps the error response of a subrequest.
+    /// Wraps the error response of another node.
     pub fn relayed(status: StatusCode, body: ProblemBody) -> Self {
         let reason = Reason::ALL
             .iter()
@@ -159,14 +160,6 @@ impl Problem {
         }
     }
 
-    pub fn in_partition(mut self, partition: u32) -> Self {
-        self.body.detail = format!("partition {partition}: {}", self.body.detail);
-        self.body
-            .details
-            .insert("partition".into(), partition.to_string());
-        self
-    }
-
     /// The queue's partition count, if the request failed because it named no partition.
     pub fn partitions(&self) -> Option<u32> {
         self.body
@@ -177,15 +170,29 @@ impl Problem {
             .ok()
     }
 
-    pub fn is_temporary(&self) -> bool {
-        self.body.retry || self.reason == Reason::WrongShard
-    }
-
     pub fn into_body(self) -> ProblemBody {
         ProblemBody {
             status: self.status.as_u16(),
             ..*self.body
         }
+    }
+}
+
+impl AskError for Problem {
+    fn reason(&self) -> Reason {
+        self.reason
+    }
+
+    fn is_temporary(&self) -> bool {
+        self.body.retry || self.reason == Reason::WrongShard
+    }
+
+    fn in_partition(mut self, partition: u32) -> Self {
+        self.body.detail = format!("partition {partition}: {}", self.body.detail);
+        self.body
+            .details
+            .insert("partition".into(), partition.to_string());
+        self
     }
 }
 

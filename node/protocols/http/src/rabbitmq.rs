@@ -6,6 +6,9 @@ use axum::extract::{RawPathParams, RawQuery};
 use axum::response::Response;
 use axum::routing::get;
 use quorate_machine::reply::Refusal;
+use quorate_service::fanout::IfUnavailable;
+use quorate_service::fanout::stats::Stats;
+use quorate_service::fanout::summaries::{Selection, Sub, Summary};
 use quorate_service::{Context, FIRST};
 use quorate_terms::names::namespace_of_vhost;
 use quorate_terms::routing::{AMQP_DURABLE_LABEL, AMQP_EXCLUSIVE_LABEL, RABBITMQ_VERSION};
@@ -14,9 +17,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use crate::extract::Caller;
-use crate::json::stats::Stats;
-use crate::partitions::summaries::{self, Selection, Sub, Summary};
-use crate::partitions::{Outcome, Partial, declared};
+use crate::partitions::{Outcome, declared, summaries};
 use crate::problem::{Problem, Result};
 use crate::route::Node;
 
@@ -92,11 +93,10 @@ async fn walk(
             }
             true
         };
-        summaries::walk(
+        walk_queues(
             caller,
             &context,
             Selection::after(String::new()),
-            Partial::NO,
             &mut visit,
         )
         .await?;
@@ -104,9 +104,23 @@ async fn walk(
     Ok(true)
 }
 
+/// Calls `each` for the queues of the context's virtual host, until it returns false.
+async fn walk_queues(
+    caller: &Caller,
+    context: &Context,
+    wanted: Selection<'_>,
+    each: &mut (dyn FnMut(Summary) -> bool + Send),
+) -> Result<()> {
+    let mut caller = caller.clone();
+    caller.context = context.clone();
+    summaries::question(&caller)
+        .walk(context, wanted, IfUnavailable::Fail, each)
+        .await
+}
+
 /// Counts ready messages like the AMQP gateway, which excludes delayed and parked ones.
-fn ready_count(stats: &Stats, unseen: u64) -> u64 {
-    stats.ready + stats.retrying + unseen
+fn ready_count(stats: &Stats) -> u64 {
+    stats.ready + stats.retrying + stats.unseen
 }
 
 fn totals(ready: u64, unacknowledged: u64) -> Value {
@@ -121,8 +135,8 @@ fn message_stats(stats: &Stats) -> Value {
     })
 }
 
-fn queue_json(context: &Context, name: &str, stat: &Stats, unseen: u64) -> Value {
-    let mut queue = totals(ready_count(stat, unseen), stat.leased);
+fn queue_json(context: &Context, name: &str, stat: &Stats) -> Value {
+    let mut queue = totals(ready_count(stat), stat.leased);
     queue["name"] = name.into();
     queue["vhost"] = if context.namespace() == "default" {
         "/"
@@ -139,11 +153,9 @@ fn queue_json(context: &Context, name: &str, stat: &Stats, unseen: u64) -> Value
 
 async fn overview(caller: Caller) -> Result<Response> {
     let mut queues = 0_u64;
-    let mut unseen = 0;
     let mut sum = Stats::default();
     let add = |_: &Context, _: &str, sub: &Sub| {
         queues += 1;
-        unseen += sub.unseen;
         sum = sum.plus(sub.stats);
     };
     let has_totals = walk(&caller, None, add).await?;
@@ -156,7 +168,7 @@ async fn overview(caller: Caller) -> Result<Response> {
     });
     if has_totals {
         shown["object_totals"] = json!({ "queues": queues, "consumers": sum.consumers });
-        shown["queue_totals"] = totals(ready_count(&sum, unseen), sum.leased);
+        shown["queue_totals"] = totals(ready_count(&sum), sum.leased);
         shown["message_stats"] = message_stats(&sum);
     }
     caller.json_response(&shown)
@@ -194,10 +206,8 @@ async fn list_queues(
     let add = |context: &Context, name: &str, sub: &Sub| {
         total += 1;
         if pattern.is_match(name) {
-            items.extend(
-                (matching / size == before)
-                    .then(|| queue_json(context, name, &sub.stats, sub.unseen)),
-            );
+            items
+                .extend((matching / size == before).then(|| queue_json(context, name, &sub.stats)));
             matching += 1;
         }
     };
@@ -230,11 +240,10 @@ async fn show_queue(caller: Caller, path: RawPathParams) -> Result<Response> {
     let context = vhost_context(&caller, vhost).await?;
     let service = caller.service();
     let declared = declared(&caller, &context, name).await?;
-    let (stats, unseen) = match Outcome::of(service.stat(&context, name, String::new()).await)? {
-        Outcome::Done((stat, _)) => (
-            Stats::new(&stat, service.current_rates(&context).of(name, "default")),
-            stat.unseen,
-        ),
+    let stats = match Outcome::of(service.stat(&context, name, String::new()).await)? {
+        Outcome::Done((stat, _)) => {
+            Stats::new(&stat, service.current_rates(&context).of(name, "default"))
+        }
         Outcome::Partitioned(_) => {
             let mut found = None;
             let mut keep = |queue: Summary| {
@@ -248,12 +257,12 @@ async fn show_queue(caller: Caller, path: RawPathParams) -> Result<Response> {
                 names: &|it| it == name,
                 page_size: 1,
             };
-            summaries::walk(&caller, &context, wanted, Partial::NO, &mut keep).await?;
+            walk_queues(&caller, &context, wanted, &mut keep).await?;
             let sub = found.ok_or_else(|| Refusal::UnknownSubscription("default".into()))?;
-            (sub.stats, sub.unseen)
+            sub.stats
         }
     };
-    let mut shown = queue_json(&context, name, &stats, unseen);
+    let mut shown = queue_json(&context, name, &stats);
     let labels = &declared.options.labels;
     let label = |name| {
         labels

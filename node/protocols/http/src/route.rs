@@ -2,39 +2,11 @@
 
 use std::sync::Arc;
 
-use axum::Router;
 use axum::routing::{MethodFilter, MethodRouter};
 use quorate_net::http::port::Port;
 
-use crate::partitions::poll::Polls;
-
 /// The state of every handler.
-pub type Node = Arc<Api>;
-
-pub struct Api {
-    port: Arc<Port>,
-    /// Serves the subrequests that handlers send to partitions. `None` inside a subrequest.
-    pub inner: Option<Router>,
-    pub polls: Polls,
-}
-
-impl Api {
-    pub fn new(port: Arc<Port>, inner: Option<Router>) -> Node {
-        Arc::new(Self {
-            port,
-            inner,
-            polls: Polls::default(),
-        })
-    }
-}
-
-impl std::ops::Deref for Api {
-    type Target = Port;
-
-    fn deref(&self) -> &Port {
-        &self.port
-    }
-}
+pub type Node = Arc<Port>;
 
 pub struct Route {
     pub operation_id: &'static str,

@@ -14,16 +14,15 @@ use quorate_service::{Context, Service, Target};
 use quorate_terms::partitions::split;
 use serde::Serialize;
 
+use crate::forward::{CSRF_HEADER, OriginalRequest};
 use crate::json::respond;
-use crate::partitions::OriginalRequest;
 use crate::problem::{Problem, Result};
 use crate::route::Node;
 
 pub const SESSION_COOKIE: &str = "quorate_session";
-/// The session cookie is accepted only with this header, which a cross-origin page cannot send.
-pub const CSRF_HEADER: &str = "x-requested-with";
 
 /// An authenticated request and its namespace. It is extracted before the body is read.
+#[derive(Clone)]
 pub struct Caller {
     pub node: Node,
     pub context: Context,
@@ -89,6 +88,15 @@ impl Caller {
     pub fn count_connection(&self) -> Result<Vec<Share>> {
         let count = |connection| self.service().count_connection(&self.context, connection);
         Ok(self.connection.map_or(Ok(Vec::new()), count)?)
+    }
+
+    /// Like [`Self::count_connection`], for a request that may not wait.
+    pub fn count_connection_if(&self, waits: bool) -> Result<Vec<Share>> {
+        if waits {
+            self.count_connection()
+        } else {
+            Ok(Vec::new())
+        }
     }
 
     /// Builds a JSON response, which counts against the send budget if it is large.

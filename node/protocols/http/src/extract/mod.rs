@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 
 use crate::problem::{Problem, Result};
 pub use body::{JsonBody, MessagesBody, RawBody, SettingsBody, parse_borrowed, parse_json};
-pub use caller::{CSRF_HEADER, Caller, SESSION_COOKIE};
+pub use caller::{Caller, SESSION_COOKIE};
 
 /// Path parameters.
 pub struct Path<T>(pub T);

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use axum::body::{Body, HttpBody as _};
 use axum::extract::{MatchedPath, Request, State};
 use axum::http::header::{
-    ACCEPT, CACHE_CONTROL, CONNECTION, CONTENT_LENGTH, CONTENT_SECURITY_POLICY, CONTENT_TYPE,
-    EXPECT, X_CONTENT_TYPE_OPTIONS,
+    ACCEPT, CACHE_CONTROL, CONNECTION, CONTENT_SECURITY_POLICY, CONTENT_TYPE, EXPECT,
+    X_CONTENT_TYPE_OPTIONS,
 };
 use axum::http::{HeaderValue, Method};
 use axum::middleware::Next;
@@ -21,6 +21,7 @@ use quorate_net::http::port::{Connection, Forwarded, SHORT_BYTES_MAX};
 use quorate_service::Target;
 use quorate_service::error::reason::Reason;
 
+use crate::forward::buffer_if_short;
 use crate::problem::{Problem, Result};
 use crate::route::Node;
 pub use accepts::Accepts;
@@ -77,14 +78,6 @@ pub async fn handle_request(
         Some(bytes) if bytes <= SHORT_BYTES_MAX as u64 => response,
         _ => gate.node.end_call(response, call),
     }
-}
-
-/// Middleware for a handler's subrequests to partitions. The original request has already passed
-/// the access checks.
-pub async fn handle_subrequest(State(gate): State<Gate>, request: Request, next: Next) -> Response {
-    gate.serve(request, next)
-        .await
-        .unwrap_or_else(Problem::into_response)
 }
 
 impl Gate {
@@ -169,21 +162,4 @@ async fn error_as_event(problem: Response) -> Response {
     ]
     .concat();
     ([(CONTENT_TYPE, EVENT_STREAM)], event).into_response()
-}
-
-/// Buffers a short response, so that the client gets an error instead of a truncated body if the
-/// leader dies.
-async fn buffer_if_short(response: Response) -> Result<Response> {
-    let length = response
-        .headers()
-        .get(CONTENT_LENGTH)
-        .and_then(|value| value.to_str().ok()?.parse().ok());
-    if length.is_none_or(|length: usize| length > SHORT_BYTES_MAX) {
-        return Ok(response);
-    }
-    let (head, body) = response.into_parts();
-    let body = axum::body::to_bytes(body, SHORT_BYTES_MAX)
-        .await
-        .map_err(|_| quorate_net::http::port::Lost)?;
-    Ok(Response::from_parts(head, body.into()))
 }

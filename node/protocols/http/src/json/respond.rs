@@ -8,7 +8,6 @@ use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use quorate_net::http::port::SHORT_BYTES_MAX;
 use quorate_service::budgets::send_budget::Permit;
-use quorate_service::error::reason::Reason;
 use quorate_service::{Context, Service};
 use serde::Serialize;
 
@@ -19,9 +18,11 @@ pub fn large_json(
     context: &Context,
     value: &impl Serialize,
 ) -> Result<Response> {
-    let bytes = serde_json::to_vec(value)
-        .map_err(|error| Problem::new(Reason::Internal, error.to_string()))?;
-    large(service, context, "application/json", bytes.into())
+    large(service, context, "application/json", to_json(value)?)
+}
+
+pub fn to_json(value: &impl Serialize) -> Result<Bytes> {
+    Ok(serde_json::to_vec(value).map_err(Problem::internal)?.into())
 }
 
 pub fn large(

@@ -16,7 +16,7 @@ macro_rules! choice {
         pub enum $name { $($(#[$attr])* $variant),* }
 
         impl $name {
-            fn number(given: Option<Self>) -> i32 {
+            pub fn number(given: Option<Self>) -> i32 {
                 given.map_or(0, |given| match given { $(Self::$variant => command::$name::$variant.into()),* })
             }
 

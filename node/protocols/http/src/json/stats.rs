@@ -1,7 +1,6 @@
 //! Message counts and rates in JSON.
 
-use quorate_machine::read::Stat;
-use quorate_service::rates::Rates;
+use quorate_service::fanout::stats;
 use serde::{Deserialize, Serialize};
 
 /// The backlog and the throughput of one or more subscriptions. Counts are exact. Those of a
@@ -41,77 +40,39 @@ pub struct Stats {
     pub in_transit: Option<u64>,
 }
 
-pub fn rounded(rate: f64) -> f64 {
-    (rate * 100.0).round() / 100.0
+/// Converts between the JSON and the service's type, which has a few more fields.
+macro_rules! convert {
+    ($($field:ident),+) => {
+        impl From<stats::Stats> for Stats {
+            fn from(stats: stats::Stats) -> Self {
+                Self { $($field: stats.$field),+ }
+            }
+        }
+
+        impl From<Stats> for stats::Stats {
+            fn from(Stats { $($field),+ }: Stats) -> Self {
+                Self { $($field,)+ ..Self::default() }
+            }
+        }
+    };
 }
 
-impl Stats {
-    pub fn new(stat: &Stat, rates: Rates) -> Self {
-        Self {
-            length: stat.length,
-            ready: stat.ready,
-            leased: stat.leased,
-            delayed: stat.delayed,
-            retrying: stat.retrying,
-            parked: stat.parked,
-            bytes: stat.bytes,
-            stored_bytes: stat.bytes - stat.saved_bytes,
-            oldest_age_ms: stat.oldest_age_ms,
-            consumers: stat.consumers.into(),
-            published: stat.published,
-            acknowledged: stat.counts.acknowledged,
-            failed: stat.counts.failed,
-            published_per_second: rounded(rates.published),
-            acknowledged_per_second: rounded(rates.acknowledged),
-            failed_per_second: rounded(rates.failed),
-            in_transit: None,
-        }
-    }
-
-    /// Adds the statistics of another queue or partition.
-    pub fn plus(self, other: Self) -> Self {
-        Self {
-            length: self.length + other.length,
-            ready: self.ready + other.ready,
-            leased: self.leased + other.leased,
-            delayed: self.delayed + other.delayed,
-            retrying: self.retrying + other.retrying,
-            parked: self.parked + other.parked,
-            bytes: self.bytes + other.bytes,
-            stored_bytes: self.stored_bytes + other.stored_bytes,
-            oldest_age_ms: self.oldest_age_ms.max(other.oldest_age_ms),
-            consumers: self.consumers + other.consumers,
-            published: self.published + other.published,
-            acknowledged: self.acknowledged + other.acknowledged,
-            failed: self.failed + other.failed,
-            published_per_second: rounded(self.published_per_second + other.published_per_second),
-            acknowledged_per_second: rounded(
-                self.acknowledged_per_second + other.acknowledged_per_second,
-            ),
-            failed_per_second: rounded(self.failed_per_second + other.failed_per_second),
-            in_transit: self
-                .in_transit
-                .into_iter()
-                .chain(other.in_transit)
-                .reduce(|one, other| one + other),
-        }
-    }
-
-    /// Sums a queue's subscriptions. They share the publish counts, which are not added up.
-    pub fn of_queue(subscriptions: impl Iterator<Item = Self>) -> Self {
-        subscriptions.fold(Self::default(), |sum, one| Self {
-            published: one.published,
-            in_transit: one.in_transit,
-            published_per_second: sum.published_per_second.max(one.published_per_second),
-            ..sum.plus(one)
-        })
-    }
-
-    /// Adds another partition of the same subscription.
-    pub fn plus_partition(self, other: Self) -> Self {
-        Self {
-            consumers: quorate_terms::merge::consumers(self.consumers, other.consumers),
-            ..self.plus(other)
-        }
-    }
-}
+convert!(
+    length,
+    ready,
+    leased,
+    delayed,
+    retrying,
+    parked,
+    bytes,
+    stored_bytes,
+    oldest_age_ms,
+    consumers,
+    published,
+    acknowledged,
+    failed,
+    published_per_second,
+    acknowledged_per_second,
+    failed_per_second,
+    in_transit
+);

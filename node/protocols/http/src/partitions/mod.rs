@@ -1,34 +1,104 @@
-//! Makes a partitioned queue look like one queue.
+//! Describes requests for a partitioned queue as [`Question`]s, which the service puts to each
+//! partition.
 //!
 //! A request without `?partition=` arrives at the leader of partition 0, where the service rejects
-//! it with `PARTITION_REQUIRED`. Its handler then sends a [`Subrequest`] to each partition and
-//! merges the responses. An unpartitioned queue therefore has no overhead.
+//! it with `PARTITION_REQUIRED`. Only then does its handler build a question, so an unpartitioned
+//! queue has no overhead.
 
-mod ask;
-pub mod poll;
+pub mod ready;
 pub mod summaries;
 
+use std::sync::Arc;
+
 use axum::Router;
+use axum::http::Method;
 use axum::routing::get;
-use futures::StreamExt as _;
-use futures::stream::BoxStream;
+use bytes::Bytes;
 use quorate_machine::read::Declared;
 use quorate_service::Context;
 use quorate_service::error::reason::Reason;
-use quorate_terms::merge;
+use quorate_service::fanout::{self, Effect, IfUnavailable};
 use quorate_terms::partitions::bind;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 use crate::extract::Caller;
+use crate::forward::{Answer, LeaderRequest};
 use crate::problem::{Problem, Result};
 use crate::route::Node;
-pub use ask::{OriginalRequest, Subrequest, escape};
+
+pub type Question<I, T> = fanout::Question<I, T, Problem>;
 
 /// Internal routes that nodes call with a caller's credentials. They are not part of the API.
 pub fn routes() -> Router<Node> {
     Router::new()
-        .route("/internal/ready/{queue}/{subscription}", get(poll::ready))
+        .route("/internal/ready/{queue}/{subscription}", get(ready::ready))
         .route("/internal/summaries", get(summaries::partition_summaries))
+}
+
+impl Caller {
+    /// A question on the caller's behalf. `answer` gets the caller, admitted to a partition that
+    /// this node leads. `forward` gets a copy of the caller's request for another leader.
+    pub fn question<I, T, A, F>(
+        &self,
+        effect: Effect,
+        answer: impl Fn(Caller, I) -> A + Send + Sync + 'static,
+        forward: impl Fn(LeaderRequest, I) -> F + Send + Sync + 'static,
+    ) -> Question<I, T>
+    where
+        I: Clone + Send + 'static,
+        T: Send + 'static,
+        A: Future<Output = Result<T>> + Send + 'static,
+        F: Future<Output = Answer<T>> + Send + 'static,
+    {
+        let answer = Arc::new(answer);
+        let local = self.clone();
+        let answer_here = move |target, input| {
+            let answer = Arc::clone(&answer);
+            let mut caller = local.clone();
+            async move {
+                let service = caller.service();
+                caller.context = service.admit_for(&caller.credentials, target).await?;
+                answer(caller, input).await
+            }
+        };
+        let remote = self.clone();
+        let send = move |target, shard, input| {
+            let Caller {
+                node,
+                context,
+                origin,
+                ..
+            } = remote.clone();
+            forward(
+                LeaderRequest::new(node, context, origin, target, shard),
+                input,
+            )
+        };
+        let namespace = self.context.namespace();
+        Question::new(self.service(), namespace, effect, answer_here, send)
+    }
+
+    /// The caller's own request as a question, with this body.
+    pub fn same_question<T, A>(
+        &self,
+        body: Bytes,
+        answer: impl Fn(Caller) -> A + Send + Sync + 'static,
+    ) -> Question<(), T>
+    where
+        T: DeserializeOwned + Send + 'static,
+        A: Future<Output = Result<T>> + Send + 'static,
+    {
+        let effect = match self.origin.method {
+            Method::GET => Effect::Read,
+            _ => Effect::Change,
+        };
+        self.question(
+            effect,
+            move |caller, ()| answer(caller),
+            move |request, ()| request.body(body.clone()).parsed(),
+        )
+    }
 }
 
 /// The result of an operation on a queue that may be partitioned.
@@ -59,23 +129,12 @@ pub struct Partial {
 }
 
 impl Partial {
-    pub const YES: Self = Self {
-        partial: Some(true),
-    };
-    pub const NO: Self = Self { partial: None };
-
-    /// Maps a temporary error to `None`, if the caller accepts partial results.
-    pub fn accept<T>(self, answer: Result<T>) -> Result<Option<T>> {
-        match answer {
-            Err(problem) if problem.is_temporary() && self.partial == Some(true) => Ok(None),
-            answer => answer.map(Some),
+    pub fn if_unavailable(self) -> IfUnavailable {
+        match self.partial {
+            Some(true) => IfUnavailable::Skip,
+            _ => IfUnavailable::Fail,
         }
     }
-}
-
-/// Collects the results of a change in every partition. A failure in one does not stop the others.
-pub async fn collect_changes<T>(answers: BoxStream<'_, (u32, Result<T>)>) -> Result<Vec<T>> {
-    merge::changed_all(answers.map(|(_, answer)| answer).collect().await)
 }
 
 /// A queue's options, which are the same in all of its partitions.

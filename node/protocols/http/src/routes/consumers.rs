@@ -2,16 +2,17 @@
 
 use axum::http::Method;
 use axum::response::Response;
-use futures::StreamExt as _;
 use quorate_machine::read::{ConsumerInfo, ProducerInfo};
 use quorate_service::error::reason::Reason;
+use quorate_service::fanout::summaries::{Selection, Summary};
+use quorate_service::fanout::{Effect, IfUnavailable};
 use serde::{Deserialize, Serialize};
 
 use super::subscriptions::Source;
 use crate::extract::{After, Caller, Path, Query};
+use crate::forward::{LeaderRequest, escape};
 use crate::json::values::Time;
-use crate::partitions::summaries::{self, Selection, Summary};
-use crate::partitions::{Outcome, Partial, escape};
+use crate::partitions::{Outcome, summaries};
 use crate::problem::Result;
 use crate::route::{Route, routes};
 
@@ -49,23 +50,10 @@ struct Consumers {
 }
 
 async fn consumers_of(caller: &Caller, queue: &str, subscription: &str) -> Result<Vec<Consumer>> {
-    let to_json = |one: ConsumerInfo| Consumer {
-        queue: queue.into(),
-        subscription: subscription.into(),
-        partition: caller.partition(),
-        name: one.label,
-        connected: !one.is_away,
-        leased: one.outstanding,
-        leased_bytes: one.outstanding_bytes,
-        credit: one.credit,
-    };
-    let partitions = match Outcome::of(
-        caller
-            .service()
-            .consumers(&caller.context, queue, subscription)
-            .await,
-    )? {
-        Outcome::Done((found, _)) => return Ok(found.into_iter().map(to_json).collect()),
+    let source = (queue.to_owned(), subscription.to_owned());
+    let answer = move |caller, ()| local_consumers(caller, source.clone());
+    let partitions = match Outcome::of(answer(caller.clone(), ()).await)? {
+        Outcome::Done(found) => return Ok(found),
         Outcome::Partitioned(partitions) => partitions,
     };
     let path = format!(
@@ -73,14 +61,31 @@ async fn consumers_of(caller: &Caller, queue: &str, subscription: &str) -> Resul
         escape(queue),
         escape(subscription)
     );
-    let mut answers = caller
-        .subrequest(Method::GET, path)
-        .each::<Consumers>(0..partitions);
-    let mut all = Vec::new();
-    while let Some((_, answer)) = answers.next().await {
-        all.extend(answer?.consumers);
-    }
-    Ok(all)
+    let forward = move |request: LeaderRequest, ()| {
+        let request = request.route(Method::GET, path.clone());
+        async { Ok(request.parsed::<Consumers>().await?.consumers) }
+    };
+    let question = caller.question(Effect::Read, answer, forward);
+    question.list_all(partitions).await
+}
+
+async fn local_consumers(caller: Caller, source: (String, String)) -> Result<Vec<Consumer>> {
+    let (queue, subscription) = source;
+    let (found, _) = caller
+        .service()
+        .consumers(&caller.context, &queue, &subscription)
+        .await?;
+    let to_json = |one: ConsumerInfo| Consumer {
+        queue: queue.clone(),
+        subscription: subscription.clone(),
+        partition: caller.partition(),
+        name: one.label,
+        connected: !one.is_away,
+        leased: one.outstanding,
+        leased_bytes: one.outstanding_bytes,
+        credit: one.credit,
+    };
+    Ok(found.into_iter().map(to_json).collect())
 }
 
 /// List a namespace's consumers
@@ -98,14 +103,10 @@ async fn list_consumers(caller: Caller, Query(After { after }): Query<After>) ->
         next = (count >= CONSUMERS_PER_PAGE).then_some(name);
         next.is_none()
     };
-    summaries::walk(
-        &caller,
-        &caller.context,
-        Selection::after(after.unwrap_or_default()),
-        Partial::NO,
-        &mut add,
-    )
-    .await?;
+    let wanted = Selection::after(after.unwrap_or_default());
+    summaries::question(&caller)
+        .walk(&caller.context, wanted, IfUnavailable::Fail, &mut add)
+        .await?;
     let mut consumers = Vec::new();
     for found in futures::future::join_all(
         sources

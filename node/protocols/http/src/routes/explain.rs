@@ -1,21 +1,19 @@
 //! Explains why a subscription is not delivering messages.
 
 use axum::response::Response;
-use futures::StreamExt as _;
+use bytes::Bytes;
 use quorate_machine::read::Obstacle as Found;
+use quorate_service::fanout::explain::{Finding, Kind as MergeKind};
 use serde::{Deserialize, Serialize};
 
 use super::subscriptions::Source;
 use crate::extract::{Caller, Path};
 use crate::json::values::{Time, encode_key, unless_default};
-use crate::partitions::{Outcome, Partial};
+use crate::partitions::Outcome;
 use crate::problem::Result;
 use crate::route::{Route, routes};
 
 pub const ROUTES: &[Route] = routes![explain];
-
-/// The limit for all partitions together.
-const OBSTACLES_MAX: usize = 1000;
 
 /// - `paused`: the subscription is paused.
 /// - `no_consumer`: no consumer is attached.
@@ -248,76 +246,47 @@ fn obstacle(found: Found) -> Obstacle {
 /// Explain why a subscription is not delivering
 #[cfg_attr(test, utoipa::path(get, path = "/v1/queues/{queue}/subscriptions/{subscription}/explain", tag = "subscriptions",
     responses((status = OK, description = "Up to 100 keys and consumers are examined.", body = Explanation))))]
-async fn explain(caller: Caller, Path((queue, subscription)): Source) -> Result<Response> {
-    let service = caller.service();
-    let context = &caller.context;
-    let mut obstacles = match Outcome::of(service.explain(context, &queue, &subscription).await)? {
-        Outcome::Done((found, _)) => found.into_iter().map(obstacle).collect(),
-        Outcome::Partitioned(partitions) => Box::pin(merge_partitions(&caller, partitions)).await?,
+async fn explain(caller: Caller, Path(source): Source) -> Result<Response> {
+    let answer = move |caller| explain_locally(caller, source.clone());
+    let partitions = match Outcome::of(answer(caller.clone()).await)? {
+        Outcome::Done(explanation) => return caller.json_response(&explanation),
+        Outcome::Partitioned(partitions) => partitions,
     };
-    if let Some(partition) = caller.partition() {
-        let count = service.in_transit(context, &queue).await?;
-        obstacles.extend((count > 0).then(|| Obstacle {
-            kind: ObstacleKind::InTransit,
-            count,
-            ..Obstacle::default()
-        }));
-        obstacles
-            .iter_mut()
-            .for_each(|one| one.partition = Some(partition));
-    }
+    let question = caller.same_question(Bytes::new(), answer);
+    let question = question.map(|explanation| explanation.obstacles);
+    let findings = question.explain_all(partitions, merge_kind).await?;
+    let to_json = |finding: Finding<Obstacle>| Obstacle {
+        partition: finding.partition,
+        ..finding
+            .obstacle
+            .unwrap_or_else(|| Obstacle::new(ObstacleKind::Unavailable, 0))
+    };
+    let obstacles = findings.into_iter().map(to_json).collect();
     caller.json_response(&Explanation { obstacles })
 }
 
-async fn merge_partitions(caller: &Caller, partitions: u32) -> Result<Vec<Obstacle>> {
-    use ObstacleKind as Kind;
-    // Each obstacle with its rank in its partition, the most serious first.
-    let mut ranked = Vec::new();
-    // Obstacles that may apply to the whole queue, and how many partitions report each.
-    let mut common = [(Kind::Paused, 0), (Kind::NoConsumer, 0), (Kind::Empty, 0)];
-    let mut answers = caller.same_request().each::<Explanation>(0..partitions);
-    let mut answered = 0;
-    while let Some((partition, answer)) = answers.next().await {
-        let Some(Explanation { obstacles }) = Partial::YES.accept(answer)? else {
-            ranked.push((
-                0,
-                Obstacle {
-                    kind: Kind::Unavailable,
-                    partition: Some(partition),
-                    ..Obstacle::default()
-                },
-            ));
-            continue;
-        };
-        answered += 1;
-        for (kind, count) in &mut common {
-            *count += u32::from(obstacles.iter().any(|one| one.kind == *kind));
-        }
-        ranked.extend(
-            (1..)
-                .zip(obstacles)
-                .take(OBSTACLES_MAX.div_ceil(partitions as usize).max(4)),
-        );
-    }
-    ranked.sort_by_key(|(rank, _)| *rank);
-    let mut all: Vec<_> = ranked.into_iter().map(|(_, one)| one).collect();
-    let is_empty = answered == partitions && all.iter().all(|one| one.kind != Kind::InTransit);
-    for (kind, count) in common {
-        // An idle partition is no obstacle while others have messages.
-        // A consumer may be attached to only the partition that did not answer.
-        let is_known = kind == Kind::Paused || answered == partitions;
-        let is_common = is_known && count == answered && (kind != Kind::Empty || is_empty);
-        if let Some(first) = all
-            .iter_mut()
-            .find(|one| one.kind == kind)
-            .filter(|_| is_common)
-        {
-            first.partition = None;
-        }
-        if is_common || kind == Kind::Empty {
-            all.retain(|one| one.kind != kind || one.partition.is_none());
+async fn explain_locally(caller: Caller, source: (String, String)) -> Result<Explanation> {
+    let (queue, subscription) = source;
+    let service = caller.service();
+    let context = &caller.context;
+    let (found, _) = service.explain(context, &queue, &subscription).await?;
+    let mut obstacles = Vec::from_iter(found.into_iter().map(obstacle));
+    if let Some(partition) = caller.partition() {
+        let count = service.in_transit(context, &queue).await?;
+        obstacles.extend((count > 0).then(|| Obstacle::new(ObstacleKind::InTransit, count)));
+        for one in &mut obstacles {
+            one.partition = Some(partition);
         }
     }
-    all.truncate(OBSTACLES_MAX);
-    Ok(all)
+    Ok(Explanation { obstacles })
+}
+
+fn merge_kind(obstacle: &Obstacle) -> MergeKind {
+    match obstacle.kind {
+        ObstacleKind::Paused => MergeKind::Paused,
+        ObstacleKind::NoConsumer => MergeKind::NoConsumer,
+        ObstacleKind::Empty => MergeKind::Empty,
+        ObstacleKind::InTransit => MergeKind::InTransit,
+        _ => MergeKind::Other,
+    }
 }

@@ -1,22 +1,18 @@
 //! Searches all queues of a namespace for an id, a key or a text.
 
-use std::collections::BTreeMap;
-
 use axum::response::Response;
-use futures::StreamExt as _;
 use quorate_machine::read::Peeked;
+use quorate_service::fanout::Effect;
+use quorate_service::fanout::search::Encoded;
 use quorate_service::messages::find::Matches;
-use quorate_terms::partitions::bind;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::status::{self, MessageStatus};
 use crate::extract::{Caller, Query};
+use crate::forward::LeaderRequest;
 use crate::json::message::Message;
 use crate::json::progress::{Progress, progress};
-use crate::json::respond;
-use crate::partitions::Outcome;
-use crate::partitions::summaries::partitioned_queues;
 use crate::problem::{Problem, Result};
 use crate::route::{Route, routes};
 
@@ -84,79 +80,96 @@ async fn find_messages(
         return Err(Problem::field("text", "must not be empty"));
     }
     let after = after.unwrap_or_default();
+    let context = &caller.context;
     let service = caller.service();
-    let ((found, next), queues) =
-        match Outcome::of(service.find(&caller.context, &text, &after).await)? {
-            Outcome::Done(page) => (page, BTreeMap::new()),
-            Outcome::Partitioned(_) => {
-                let first = service
-                    .admit_another(&caller.context, bind(caller.context.namespace(), 0))
-                    .await?;
-                let page = service.find(&first, &text, &after).await?;
-                let queues = partitioned_queues(&caller, &after, page.1.as_deref()).await?;
-                (page, queues)
-            }
-        };
-    let to_json = |Matches {
-                       queue,
-                       subscription,
-                       status,
-                       messages,
-                       is_complete,
-                   }: Matches| {
-        let partition = caller
-            .partition()
-            .or_else(|| queues.contains_key(&queue).then_some(0));
-        let one = |(peeked, message): (Peeked, _)| Match {
-            message: Message::new(peeked.position, peeked.published_at_ms, message),
-            progress: progress(&queue, &subscription, partition, peeked),
-        };
-        let messages = messages.into_values().map(one).collect();
-        let status =
-            status.map(|found| status::to_message_status(&queue, &subscription, partition, found));
-        let one = SubscriptionMatches {
-            queue,
-            subscription,
-            partition,
-            status,
-            messages,
-            complete: is_complete,
-        };
-        Ok((
-            one.queue.clone(),
-            to_raw_value(&one).map_err(Problem::internal)?,
-        ))
+    let page = service
+        .find_first_page::<Problem>(context, &text, &after)
+        .await?;
+    let encode_first = |found: Matches| {
+        let first = page.partitioned.contains_key(&found.queue).then_some(0);
+        encode(found, caller.partition().or(first))
     };
-    let mut found = found.into_iter().map(to_json).collect::<Result<Vec<_>>>()?;
-    // Partition 0 has every queue, so the other partitions' pages reach at least as far as its
-    // page.
-    let mut answers = caller
-        .same_request()
-        .each::<AllMatches>(1..queues.values().copied().max().unwrap_or(0));
-    let mut bytes = found.iter().map(|(_, one)| one.get().len()).sum();
-    loop {
-        // Many requests can wait here at once, so the matches collected so far count against the
-        // send budget.
-        let _earlier = respond::reserve(service, &caller.context, bytes)?;
-        let Some((_, answer)) = answers.next().await else {
-            break;
-        };
-        for one in answer?.subscriptions {
-            let Named { queue } = serde_json::from_str(one.get()).map_err(Problem::internal)?;
-            if queues.contains_key(&queue) {
-                bytes += one.get().len();
-                found.push((queue, one));
-            }
-        }
-    }
-    found.sort_by(|one, other| one.0.cmp(&other.0));
+    let found = page
+        .found
+        .into_iter()
+        .map(encode_first)
+        .collect::<Result<_>>()?;
+    let answer = move |caller, ()| find_in_partition(caller, text.clone(), after.clone());
+    let forward = async |request: LeaderRequest, ()| {
+        let all: AllMatches = request.parsed().await?;
+        Ok(all
+            .subscriptions
+            .into_iter()
+            .map(with_queue)
+            .collect::<Result<_>>()?)
+    };
+    let subscriptions = caller
+        .question(Effect::Read, answer, forward)
+        .add_matches(context, found, &page.partitioned)
+        .await?;
     caller.json_response(&AllMatches {
-        subscriptions: found.into_iter().map(|(_, one)| one).collect(),
-        next,
+        subscriptions,
+        next: page.next,
     })
 }
 
-#[derive(Deserialize)]
-struct Named {
-    queue: String,
+type EncodedMatches = Encoded<Box<RawValue>>;
+
+async fn find_in_partition(
+    caller: Caller,
+    text: String,
+    after: String,
+) -> Result<Vec<EncodedMatches>> {
+    let (found, _) = caller
+        .service()
+        .find(&caller.context, &text, &after)
+        .await?;
+    found
+        .into_iter()
+        .map(|one| encode(one, caller.partition()))
+        .collect()
+}
+
+fn encode(found: Matches, partition: Option<u32>) -> Result<EncodedMatches> {
+    let Matches {
+        queue,
+        subscription,
+        status,
+        messages,
+        is_complete,
+    } = found;
+    let one = |(peeked, message): (Peeked, _)| Match {
+        message: Message::new(peeked.position, peeked.published_at_ms, message),
+        progress: progress(&queue, &subscription, partition, peeked),
+    };
+    let messages = messages.into_values().map(one).collect();
+    let status =
+        status.map(|found| status::to_message_status(&queue, &subscription, partition, found));
+    let matches = SubscriptionMatches {
+        queue,
+        subscription,
+        partition,
+        status,
+        messages,
+        complete: is_complete,
+    };
+    let value = to_raw_value(&matches).map_err(Problem::internal)?;
+    Ok(Encoded {
+        queue: matches.queue,
+        bytes: value.get().len(),
+        value,
+    })
+}
+
+fn with_queue(value: Box<RawValue>) -> Result<EncodedMatches> {
+    #[derive(Deserialize)]
+    struct Named {
+        queue: String,
+    }
+    let Named { queue } = serde_json::from_str(value.get()).map_err(Problem::internal)?;
+    Ok(Encoded {
+        queue,
+        bytes: value.get().len(),
+        value,
+    })
 }

@@ -5,18 +5,20 @@ use std::collections::BTreeSet;
 
 use axum::Json;
 use axum::response::Response;
-use futures::StreamExt as _;
 use quorate_machine::reply::Refusal;
+use quorate_service::fanout::Effect;
+use quorate_service::fanout::stats::{self, rounded};
+use quorate_service::fanout::summaries::{Selection, Summary};
 use quorate_service::rates;
 use serde::{Deserialize, Serialize};
 
 use super::subscriptions::Source;
 use crate::extract::{Caller, Path, Query};
+use crate::forward::LeaderRequest;
 use crate::json::settings::Order;
-use crate::json::stats::{Stats, rounded};
+use crate::json::stats::Stats;
 use crate::json::values::{Time, unless_default};
-use crate::partitions::summaries::{self, Selection, Summary};
-use crate::partitions::{Outcome, Partial};
+use crate::partitions::{Partial, summaries};
 use crate::problem::Result;
 use crate::route::{Route, routes};
 
@@ -120,10 +122,12 @@ fn to_queue_row(
         .find(|sub| sub.name == "default")
         .or_else(|| subs.first());
     QueueRow {
-        order: main.and_then(|sub| sub.order).unwrap_or(Order::None),
+        order: main
+            .and_then(|sub| Order::of(sub.order))
+            .unwrap_or(Order::None),
         subscriptions: subs.len(),
         paused: subs.iter().filter(|sub| sub.paused).count(),
-        stats: Stats::of_queue(subs.iter().map(|sub| sub.stats)),
+        stats: stats::Stats::of_queue(subs.iter().map(|sub| sub.stats)).into(),
         name,
         partitions: unless_default(partitions),
         unavailable_partitions: unless_default(unavailable),
@@ -169,7 +173,9 @@ async fn list_queues(
         }
         sort != Sort::Name || queues.len() <= limit
     };
-    summaries::walk(&caller, &caller.context, wanted, partial, &mut add).await?;
+    summaries::question(&caller)
+        .walk(&caller.context, wanted, partial.if_unavailable(), &mut add)
+        .await?;
     keep_best(&mut queues);
     let more = queues.len() > limit;
     queues.truncate(limit);
@@ -244,6 +250,7 @@ struct Overview {
     responses((status = OK, description = "Totals, and what needs attention.", body = Overview))))]
 async fn overview(caller: Caller, Query(partial): Query<Partial>) -> Result<Json<Overview>> {
     let mut all = Overview::default();
+    let mut totals = stats::Stats::default();
     let keep_worst = |attention: &mut Vec<Attention>| {
         attention.sort_by_key(|one| (one.trouble, Reverse(one.stats.length)));
         attention.truncate(ATTENTION_MAX);
@@ -255,7 +262,7 @@ async fn overview(caller: Caller, Query(partial): Query<Partial>) -> Result<Json
                 .insert(*partition);
         }
         for sub in &queue.subs {
-            let stats = sub.stats;
+            let stats = sub.stats.into();
             if let Some(trouble) = Trouble::of(sub.paused, &stats) {
                 let queue = queue.name.clone();
                 let subscription = sub.name.clone();
@@ -272,17 +279,16 @@ async fn overview(caller: Caller, Query(partial): Query<Partial>) -> Result<Json
             keep_worst(&mut all.attention);
         }
         all.queues += 1;
-        all.totals = all.totals.plus(to_queue_row(queue).stats);
+        totals = totals.plus(stats::Stats::of_queue(
+            queue.subs.iter().map(|sub| sub.stats),
+        ));
         true
     };
-    summaries::walk(
-        &caller,
-        &caller.context,
-        Selection::after(String::new()),
-        partial,
-        &mut add,
-    )
-    .await?;
+    let wanted = Selection::after(String::new());
+    summaries::question(&caller)
+        .walk(&caller.context, wanted, partial.if_unavailable(), &mut add)
+        .await?;
+    all.totals = totals.into();
     keep_worst(&mut all.attention);
     Ok(Json(all))
 }
@@ -343,86 +349,71 @@ async fn subscription_rates(
     Path((queue, subscription)): Source,
     Query(query): Query<HistoryQuery>,
 ) -> Result<Response> {
-    history(&caller, Some((&queue, &subscription)), query.span).await
+    history(&caller, Some((queue, subscription)), query.span).await
 }
 
 async fn history(
     caller: &Caller,
-    source: Option<(&str, &str)>,
+    source: Option<(String, String)>,
     span: Option<Span>,
 ) -> Result<Response> {
-    let (span, step_ms) = match span {
-        None | Some(Span::Minutes) => (rates::Span::Minutes, 2_000),
-        Some(Span::Hours) => (rates::Span::Hours, 60_000),
+    let span = match span {
+        None | Some(Span::Minutes) => rates::Span::Minutes,
+        Some(Span::Hours) => rates::Span::Hours,
     };
-    let point = |point: rates::Point| RatePoint {
-        at: Time(point.time_ms),
-        published_per_second: rounded(point.rates.published),
-        acknowledged_per_second: rounded(point.rates.acknowledged),
-        failed_per_second: rounded(point.rates.failed),
-        length: point.length,
-        parked: point.parked,
-        partial: point.is_partial,
-    };
-    let found = Outcome::of(
-        caller
-            .service()
-            .rate_history(&caller.context, source, span)
-            .await,
-    )?;
-    let (mut points, partitions): (Vec<_>, _) = match found {
-        Outcome::Done(points) if source.is_some() => (points.into_iter().map(point).collect(), 0),
-        Outcome::Done(points) => {
-            let partitions = summaries::partitioned_queues(caller, "", None)
-                .await?
-                .into_values()
-                .max();
-            (
-                points.into_iter().map(point).collect(),
-                partitions.unwrap_or(0),
-            )
+    let owned_source = source.clone();
+    let answer = move |caller: Caller, ()| {
+        let source = owned_source.clone();
+        async move {
+            let service = caller.service();
+            Ok(service
+                .rate_history(&caller.context, borrow(&source), span)
+                .await?)
         }
-        Outcome::Partitioned(partitions) => (
-            caller.same_request().get::<RateHistory>(0).await?.points,
-            partitions,
-        ),
     };
-    let mut answers = caller.same_request().each::<RateHistory>(1..partitions);
-    while let Some((_, answer)) = answers.next().await {
-        let other = Partial::YES
-            .accept(answer)?
-            .map(|history| history.points)
-            .unwrap_or_default();
-        points
-            .iter_mut()
-            .for_each(|point| point.add_nearest(&other, step_ms));
-    }
+    let forward = async |request: LeaderRequest, ()| {
+        let history: RateHistory = request.parsed().await?;
+        Ok(history.points.into_iter().map(rates::Point::from).collect())
+    };
+    let points = caller
+        .question(Effect::Read, answer, forward)
+        .sum_history(&caller.context, borrow(&source), span)
+        .await?;
+    let points = points.into_iter().map(RatePoint::from).collect();
     caller.json_response(&RateHistory { points })
 }
 
-impl RatePoint {
-    /// Adds the nearest point in time, since each shard's leader samples on its own schedule.
-    fn add_nearest(&mut self, others: &[Self], step_ms: u64) {
-        let distance = |other: &&Self| other.at.0.abs_diff(self.at.0);
-        let around = others.iter().skip(
-            others
-                .partition_point(|other| other.at < self.at)
-                .saturating_sub(1),
-        );
-        let Some(other) = around
-            .take(2)
-            .min_by_key(distance)
-            .filter(|it| distance(it) <= 2 * step_ms)
-        else {
-            self.partial = true;
-            return;
-        };
-        self.published_per_second = rounded(self.published_per_second + other.published_per_second);
-        self.acknowledged_per_second =
-            rounded(self.acknowledged_per_second + other.acknowledged_per_second);
-        self.failed_per_second = rounded(self.failed_per_second + other.failed_per_second);
-        self.length += other.length;
-        self.parked += other.parked;
-        self.partial |= other.partial;
+fn borrow(source: &Option<(String, String)>) -> Option<(&str, &str)> {
+    let (queue, subscription) = source.as_ref()?;
+    Some((queue, subscription))
+}
+
+impl From<rates::Point> for RatePoint {
+    fn from(point: rates::Point) -> Self {
+        Self {
+            at: Time(point.time_ms),
+            published_per_second: rounded(point.rates.published),
+            acknowledged_per_second: rounded(point.rates.acknowledged),
+            failed_per_second: rounded(point.rates.failed),
+            length: point.length,
+            parked: point.parked,
+            partial: point.is_partial,
+        }
+    }
+}
+
+impl From<RatePoint> for rates::Point {
+    fn from(point: RatePoint) -> Self {
+        Self {
+            time_ms: point.at.0,
+            rates: rates::Rates {
+                published: point.published_per_second,
+                acknowledged: point.acknowledged_per_second,
+                failed: point.failed_per_second,
+            },
+            length: point.length,
+            parked: point.parked,
+            is_partial: point.partial,
+        }
     }
 }

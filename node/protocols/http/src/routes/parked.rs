@@ -1,20 +1,19 @@
 //! Groups, redrives and discards parked messages.
 
-use std::time::Duration;
-
 use axum::Json;
 use axum::response::Response;
-use futures::StreamExt as _;
 use quorate_machine::command::{Action, Filter, Selector, Unpark};
+use quorate_service::fanout::{Effect, UnparkCursor, UnparkPage};
 use quorate_service::messages::parked::Group;
 use quorate_service::messages::search::Search;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::subscriptions::Source;
 use crate::extract::{Caller, JsonBody, Path, Query};
+use crate::forward::LeaderRequest;
 use crate::json::headers::Headers;
 use crate::json::values::{Time, decode_bytes, unless_default};
-use crate::partitions::{Outcome, Subrequest, collect_changes};
+use crate::partitions::Outcome;
 use crate::problem::{Problem, Result};
 use crate::route::{Route, routes};
 
@@ -183,7 +182,7 @@ struct UnparkRequest {
     resume: u64,
 }
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Unparked {
     /// How many messages this request affected, or would affect.
@@ -247,11 +246,11 @@ fn selector(given: &UnparkRequest) -> Result<Selector> {
 
 async fn unpark(
     caller: Caller,
-    source: Source,
-    mut given: UnparkRequest,
+    Path(source): Source,
+    given: UnparkRequest,
     action: Action,
 ) -> Result<Unparked> {
-    let done = unpark_locally(&caller, source, given.clone(), action).await;
+    let done = unpark_locally(caller.clone(), source.clone(), given.clone(), action).await;
     if given.from_position.or(given.to_position).is_some()
         || given.positions.is_some()
         || given.resume != 0
@@ -262,65 +261,46 @@ async fn unpark(
         Outcome::Done(done) => return Ok(done),
         Outcome::Partitioned(partitions) => partitions,
     };
-    given.per_second = given.per_second.div_ceil(partitions);
-    let ask = caller.same_request();
-    let is_dry = given.dry_run;
-    let each = move |partition| -> futures::future::BoxFuture<'static, _> {
-        Box::pin(unpark_partition(ask.clone(), given.clone(), partition))
+    let UnparkRequest {
+        per_second,
+        dry_run,
+        ..
+    } = given;
+    let page_at = move |UnparkCursor { resume, per_second }| UnparkRequest {
+        resume,
+        per_second,
+        ..given.clone()
     };
-    let mut answers = Subrequest::each_with(0..partitions, each);
-    if is_dry {
-        // A dry run changes nothing, so it can stop at the first error.
-        let mut sum = Unparked::default();
-        while let Some((_, answer)) = answers.next().await {
-            sum = sum.plus(&answer?);
-        }
-        return Ok(sum);
-    }
-    Ok(collect_changes(answers)
-        .await?
-        .iter()
-        .fold(Unparked::default(), Unparked::plus))
-}
-
-/// Scans a partition to its end, because a single `next` cursor cannot resume several partitions.
-async fn unpark_partition(
-    ask: Subrequest,
-    mut given: UnparkRequest,
-    partition: u32,
-) -> Result<Unparked> {
-    let mut sum = Unparked::default();
-    loop {
-        let page: Unparked = ask
-            .clone()
-            .allow_wait(Duration::ZERO)
-            .json(&given)?
-            .get(partition)
-            .await?;
-        sum = sum.plus(&page);
-        let Some(next) = page.next else {
-            return Ok(sum);
-        };
-        given.resume = next;
-    }
-}
-
-impl Unparked {
-    fn plus(self, other: &Self) -> Self {
-        Self {
-            messages: self.messages + other.messages,
-            background: self.background || other.background,
-            next: None,
-        }
-    }
+    let local_page_at = page_at.clone();
+    let answer =
+        move |caller, cursor| unpark_locally(caller, source.clone(), local_page_at(cursor), action);
+    let forward = move |request: LeaderRequest, cursor| {
+        let request = request.json(&page_at(cursor));
+        async { request?.parsed().await }
+    };
+    let to_page = |page: Unparked| UnparkPage {
+        messages: page.messages,
+        background: page.background,
+        next: page.next,
+    };
+    let question = caller
+        .question(Effect::Change, answer, forward)
+        .map(to_page);
+    let sum = question.unpark_all(partitions, per_second, dry_run).await?;
+    Ok(Unparked {
+        messages: sum.messages,
+        background: sum.background,
+        next: None,
+    })
 }
 
 async fn unpark_locally(
-    caller: &Caller,
-    Path((queue, subscription)): Source,
+    caller: Caller,
+    source: (String, String),
     given: UnparkRequest,
     action: Action,
 ) -> Result<Unparked> {
+    let (queue, subscription) = source;
     let mut selector = selector(&given)?;
     let service = caller.service();
     let UnparkRequest {

@@ -5,11 +5,13 @@ use std::time::Duration;
 use axum::Json;
 use axum::http::Method;
 use quorate_service::error::reason::Reason;
+use quorate_service::fanout::{Effect, TIMEOUT};
+use quorate_service::{FIRST, Target};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::extract::{Caller, JsonBody, Path};
-use crate::partitions::escape;
+use crate::forward::{LeaderRequest, escape};
 use crate::problem::{Problem, Result};
 use crate::route::{Route, routes};
 
@@ -37,7 +39,7 @@ struct Repartition {
     remap_keys: bool,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Copy, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 struct NewPartitions {
@@ -51,7 +53,7 @@ struct NewPartitions {
     shards: u32,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct PartitionCount {
     /// The number that it has now.
@@ -116,14 +118,19 @@ async fn extend_namespace(
     partitions: u32,
     shards: u32,
 ) -> Result<()> {
-    let path = format!(
-        "/v1/namespaces/{}/partitions",
-        escape(caller.context.namespace())
+    let name = caller.context.namespace().to_owned();
+    let path = format!("/v1/namespaces/{}/partitions", escape(&name));
+    let answer = move |caller, wanted| grow(caller, name.clone(), wanted);
+    let forward = move |request: LeaderRequest, wanted| {
+        let request = request.route(Method::PUT, path.clone()).json(&wanted);
+        async { request?.parsed().await }
+    };
+    let grown = caller.question(Effect::Change, answer, forward).ask_leader(
+        Target::Shard(FIRST),
+        NewPartitions { partitions, shards },
+        Instant::now() + ADDING_TIME_MAX + TIMEOUT,
     );
-    let ask = caller
-        .subrequest(Method::PUT, path)
-        .json(&NewPartitions { partitions, shards })?;
-    match ask.allow_wait(ADDING_TIME_MAX).send_global().await {
+    match grown.await {
         Err(denied) if denied.reason() == Reason::PermissionDenied => Err(refusal),
         sent => sent.map(drop),
     }
@@ -139,6 +146,10 @@ async fn add_partitions(
     Path(name): Path<String>,
     JsonBody(wanted): JsonBody<NewPartitions>,
 ) -> Result<Json<PartitionCount>> {
+    grow(caller, name, wanted).await.map(Json)
+}
+
+async fn grow(caller: Caller, name: String, wanted: NewPartitions) -> Result<PartitionCount> {
     let service = caller.service();
     let deadline = Instant::now() + ADDING_TIME_MAX;
     loop {
@@ -146,7 +157,7 @@ async fn add_partitions(
             .add_partitions(&caller.context, &name, wanted.partitions, wanted.shards)
             .await?;
         if partitions >= wanted.partitions {
-            return Ok(Json(PartitionCount { partitions }));
+            return Ok(PartitionCount { partitions });
         }
         if Instant::now() >= deadline {
             let message = format!(

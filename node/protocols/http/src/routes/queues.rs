@@ -3,9 +3,12 @@
 use axum::Json;
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::{IntoResponse as _, Response};
-use futures::StreamExt as _;
+use bytes::Bytes;
 use quorate_machine::command::{CreateQueue, UpdateQueue};
+use quorate_machine::read::QueueInfo;
 use quorate_service::error::reason::Reason;
+use quorate_service::fanout::queue::QueuePart;
+use quorate_service::fanout::{Effect, IfUnavailable};
 use serde::{Deserialize, Serialize};
 
 use super::partitions::with_enough_partitions;
@@ -14,9 +17,10 @@ use super::subscriptions::{self, Subscription};
 use crate::extract::conditions::IfMatch;
 use crate::extract::conditions::{Tag, etag, if_match, try_each_tag};
 use crate::extract::{Caller, JsonBody, Path, Query};
+use crate::forward::{LeaderRequest, escape};
 use crate::json::settings::QueueSettings;
 use crate::json::values::Time;
-use crate::partitions::{Outcome, Partial, collect_changes, escape};
+use crate::partitions::{Outcome, Partial};
 use crate::problem::{Problem, Result};
 use crate::route::{Route, routes};
 
@@ -25,89 +29,88 @@ pub const ROUTES: &[Route] = routes![show_queue, put_queue, delete_queue, purge_
 /// A queue with its subscriptions.
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
-struct Queue {
+pub struct Queue {
     name: String,
     created_at: Time,
     /// Grows with every change of the settings. `If-Match` takes it as well as the ETag.
     revision: u64,
     settings: QueueSettings,
-    subscriptions: Vec<Subscription>,
+    pub subscriptions: Vec<Subscription>,
     /// Problems with its routes and forward rules, and with messages in transit.
     warnings: Vec<String>,
     /// Queues that forward to it.
     forwarded_from: Vec<String>,
 }
 
-async fn queue_response(caller: &Caller, name: &str, partial: Partial) -> Result<Response> {
+async fn queue_response(
+    caller: &Caller,
+    name: &str,
+    if_unavailable: IfUnavailable,
+) -> Result<Response> {
     let (queue, _) = caller.service().queue(&caller.context, name).await?;
     let tag = etag(format!("{}-{}", queue.revision, queue.created_at_ms));
     if queue.partitions > 0 && caller.partition().is_none() {
-        let whole = Box::pin(merge_partitions(caller, name, queue.partitions, partial)).await?;
+        let whole = Box::pin(sum_partitions(
+            caller,
+            name,
+            queue.partitions,
+            if_unavailable,
+        ))
+        .await?;
         return Ok((tag, caller.json_response(&whole)?).into_response());
     }
-    let (warnings, forwarded_from) = caller.service().check_queue(&caller.context, name).await?;
-    let queue = Queue {
+    Ok((tag, Json(describe(caller, queue).await?)).into_response())
+}
+
+/// Describes an unpartitioned queue, or one partition.
+async fn describe(caller: &Caller, queue: QueueInfo) -> Result<Queue> {
+    let (warnings, forwarded_from) = caller
+        .service()
+        .check_queue(&caller.context, &queue.name)
+        .await?;
+    Ok(Queue {
         created_at: Time(queue.created_at_ms),
         revision: queue.revision,
         settings: QueueSettings::of(&queue.queue, queue.routes, queue.partitions),
-        subscriptions: subscriptions::all(caller, name, partial).await?,
+        subscriptions: subscriptions::local_subscriptions(caller, &queue.name).await?,
         name: queue.name,
         warnings,
         forwarded_from,
-    };
-    Ok((tag, Json(queue)).into_response())
+    })
 }
 
-async fn merge_partitions(
+/// A partitioned queue, with statistics summed over its partitions.
+pub async fn sum_partitions(
     caller: &Caller,
     name: &str,
     partitions: u32,
-    partial: Partial,
+    if_unavailable: IfUnavailable,
 ) -> Result<Queue> {
-    let ask = caller.subrequest(Method::GET, format!("/v1/queues/{}", escape(name)));
-    let mut whole: Queue = ask.get(0).await?;
-    whole
-        .subscriptions
-        .iter_mut()
-        .for_each(Subscription::begin_sum);
-    let mut answers = ask.each::<Queue>(1..partitions);
-    while let Some((partition, answer)) = answers.next().await {
-        let part = match answer {
-            Err(problem) if problem.reason() == Reason::UnknownQueue => {
-                whole.warnings.push(format!(
-                    "partition {partition} lacks the queue. If that lasts, as after restoring a shard, run \
-                     `quorate queue update {name} --partitions {partitions}`"
-                ));
-                None
-            }
-            answer => partial
-                .accept(answer)?
-                .map(|part| (part.subscriptions, part.warnings)),
-        };
-        let (subscriptions, warnings) = part.unzip();
-        whole
-            .subscriptions
-            .iter_mut()
-            .for_each(|sum| sum.add(partition, subscriptions.as_deref()));
-        for warning in warnings.into_iter().flatten() {
-            if !whole.warnings.contains(&warning) {
-                whole.warnings.push(warning);
-            }
+    let owned_name = name.to_owned();
+    let answer = move |caller: Caller, ()| {
+        let name = owned_name.clone();
+        async move {
+            let (queue, _) = caller.service().queue(&caller.context, &name).await?;
+            describe(&caller, queue).await
         }
-    }
-    Ok(whole)
-}
-
-/// The subscriptions of a partitioned queue, with statistics summed over its partitions.
-pub async fn summed_subscriptions(
-    caller: &Caller,
-    name: &str,
-    partitions: u32,
-    partial: Partial,
-) -> Result<Vec<Subscription>> {
-    Ok(merge_partitions(caller, name, partitions, partial)
-        .await?
-        .subscriptions)
+    };
+    let path = format!("/v1/queues/{}", escape(name));
+    let forward =
+        move |request: LeaderRequest, ()| request.route(Method::GET, path.clone()).parsed();
+    let to_part = |queue: &Queue| QueuePart {
+        subscriptions: queue.subscriptions.iter().map(Subscription::part).collect(),
+        warnings: queue.warnings.clone(),
+    };
+    let (first, sum) = caller
+        .question(Effect::Read, answer, forward)
+        .sum_queue(name, partitions, if_unavailable, to_part)
+        .await?;
+    let subscriptions = first.subscriptions.into_iter().zip(sum.subscriptions);
+    Ok(Queue {
+        subscriptions: subscriptions.map(|(one, sum)| one.with_sum(sum)).collect(),
+        warnings: sum.warnings,
+        ..first
+    })
 }
 
 /// Show a queue
@@ -118,7 +121,7 @@ async fn show_queue(
     Path(name): Path<String>,
     Query(partial): Query<Partial>,
 ) -> Result<Response> {
-    queue_response(&caller, &name, partial).await
+    queue_response(&caller, &name, partial.if_unavailable()).await
 }
 
 /// Create a queue, or replace its settings
@@ -203,7 +206,7 @@ async fn put_queue(
         } else {
             StatusCode::OK
         },
-        queue_response(&caller, &name, Partial::YES).await?,
+        queue_response(&caller, &name, IfUnavailable::Skip).await?,
     ))
 }
 
@@ -246,9 +249,15 @@ async fn delete_queue(caller: Caller, Path(name): Path<String>) -> Result<Status
 #[cfg_attr(test, utoipa::path(post, path = "/v1/queues/{queue}/purge", tag = "queues",
     responses((status = NO_CONTENT, description = "Purged."))))]
 async fn purge_queue(caller: Caller, Path(name): Path<String>) -> Result<StatusCode> {
-    let purged = caller.service().purge_queue(&caller.context, name).await;
-    if let Outcome::Partitioned(partitions) = Outcome::of(purged)? {
-        collect_changes::<()>(caller.same_request().each(0..partitions)).await?;
+    let answer = move |caller| purge(caller, name.clone());
+    if let Outcome::Partitioned(partitions) = Outcome::of(answer(caller.clone()).await)? {
+        let question = caller.same_question(Bytes::new(), answer);
+        question.change_all(partitions).await?;
     }
     Ok(StatusCode::NO_CONTENT)
+}
+
+async fn purge(caller: Caller, name: String) -> Result<()> {
+    caller.service().purge_queue(&caller.context, name).await?;
+    Ok(())
 }

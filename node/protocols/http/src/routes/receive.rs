@@ -1,14 +1,14 @@
 //! Leases messages with a long poll, and settles the leases.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::Json;
 use axum::response::{IntoResponse as _, Response};
-use futures::StreamExt as _;
 use quorate_machine::limits::SETTLE_RANGES_MAX;
 use quorate_machine::reply::LeftHow;
 use quorate_service::error::CommandError;
+use quorate_service::fanout::Effect;
+use quorate_service::fanout::receive::Polled;
 use quorate_service::messages::consume::Delivery as Leased;
 use quorate_service::messages::receive::{Receive, Received};
 use serde::{Deserialize, Serialize};
@@ -17,15 +17,18 @@ use serde_json::value::RawValue;
 
 use super::subscriptions::Source;
 use crate::extract::{Caller, JsonBody, Path, SettingsBody, parse_json};
+use crate::forward::{LeaderRequest, content_length};
 use crate::json::lease::{Lease, Settlement};
 use crate::json::message::{Message, decode};
 use crate::json::values::unless_default;
 use crate::json::{bounded, respond};
-use crate::partitions::{Outcome, Subrequest, poll};
+use crate::partitions::{Outcome, ready};
 use crate::problem::{Problem, ProblemBody, Result};
 use crate::route::{Route, routes};
 
 pub const ROUTES: &[Route] = routes![receive, receive_from, settle, settle_in];
+
+const NO_MESSAGES: &str = r#"{"messages":[]}"#;
 
 #[derive(Default, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
@@ -103,56 +106,77 @@ async fn receive_from(
     }): JsonBody<ReceiveRequest>,
 ) -> Result<Response> {
     let _counted = caller.count_connection()?;
-    let (queue, subscription) = source.clone();
-    let name = consumer.unwrap_or_else(|| "http".into());
+    let (queue, subscription) = source;
     let wanted = Receive {
         queue,
         subscription,
         count,
         wait_ms,
         lease_ms,
-        name: name.clone(),
+        name: consumer.unwrap_or_else(|| "http".into()),
         ..Receive::default()
     };
+    match Outcome::of(receive_locally(&caller, wanted.clone()).await)? {
+        Outcome::Done(response) => Ok(response),
+        Outcome::Partitioned(partitions) => {
+            Box::pin(receive_from_any(&caller, wanted, partitions)).await
+        }
+    }
+}
+
+async fn receive_locally(caller: &Caller, wanted: Receive) -> Result<Response> {
     let partition = caller.partition();
-    let of = source.clone();
+    let source = (wanted.queue.clone(), wanted.subscription.clone());
     let encode = Box::new(move |received: &Received| {
-        let json = deliveries(&of, partition, received)
+        let json = deliveries(&source, partition, received)
             .ok()
             .and_then(|all| serde_json::to_vec(&all).ok());
         json.map(Into::into)
             .ok_or_else(|| CommandError::Internal("a stored message cannot be decoded".into()))
     });
-    let partitions = match Outcome::of(
-        caller
-            .service()
-            .receive(&caller.context, wanted, encode)
-            .await,
-    )? {
-        Outcome::Done((bytes, permit)) => {
-            return Ok(respond::with_permit("application/json", bytes, permit));
+    let (bytes, permit) = caller
+        .service()
+        .receive(&caller.context, wanted, encode)
+        .await?;
+    Ok(respond::with_permit("application/json", bytes, permit))
+}
+
+async fn receive_from_any(caller: &Caller, wanted: Receive, partitions: u32) -> Result<Response> {
+    let queue = wanted.queue.clone();
+    let subscription = wanted.subscription.clone();
+    let wait = Duration::from_millis(wanted.wait_ms);
+    let body = respond::to_json(&json!({
+        "count": wanted.count,
+        "lease_ms": wanted.lease_ms,
+        "consumer": wanted.name,
+    }))?;
+    let answer = move |caller: Caller, ()| {
+        let wanted = Receive {
+            wait_ms: 0,
+            ..wanted.clone()
+        };
+        async move {
+            let _counted = caller.count_connection()?;
+            receive_locally(&caller, wanted).await
         }
-        Outcome::Partitioned(partitions) => partitions,
     };
-    let take = caller
-        .same_request()
-        .json(&json!({ "count": count, "lease_ms": lease_ms, "consumer": name }))?;
-    let (queue, subscription) = source;
-    let polled = Box::pin(poll::receive(
-        &caller,
-        queue,
-        subscription,
-        take,
-        partitions,
-        Duration::from_millis(wait_ms),
-    ));
-    Ok(polled.await?.unwrap_or_else(|unavailable| {
-        Json(Deliveries {
+    let forward = move |request: LeaderRequest, ()| request.body(body.clone()).send();
+    let unless_empty = |response: Response| {
+        (content_length(&response) != Some(NO_MESSAGES.len())).then_some(response)
+    };
+    let probe = ready::question(caller, (queue.clone(), subscription.clone()), partitions);
+    let polled = caller
+        .question(Effect::Change, answer, forward)
+        .map(unless_empty)
+        .receive_any(probe, queue, subscription, partitions, wait);
+    Ok(match polled.await? {
+        Polled::Messages(response) => response,
+        Polled::Empty { unavailable } => Json(Deliveries {
             messages: Vec::new(),
             unavailable_partitions: unless_default(unavailable),
         })
-        .into_response()
-    }))
+        .into_response(),
+    })
 }
 
 fn deliveries(
@@ -280,21 +304,31 @@ async fn settle_in(
             format!("{} is not of {queue}/{subscription}", other.lease),
         ));
     }
+    let source = (queue, subscription);
+    let is_partitioned = all.iter().any(|one| one.lease.partition.is_some());
+    let results = if is_partitioned && caller.partition().is_none() {
+        let as_given = parse_json(&body.bytes)?;
+        Box::pin(settle_by_partition(&caller, source, all, as_given)).await?
+    } else {
+        settle_locally(&caller, &source, all).await?
+    };
+    Ok(Json(Settled { results }))
+}
+
+async fn settle_locally(
+    caller: &Caller,
+    source: &(String, String),
+    all: Vec<Settlement>,
+) -> Result<Vec<SettleResult>> {
+    let (queue, subscription) = source;
     let ranges = all.iter().map(Settlement::range).collect::<Result<_>>()?;
-    match caller.partition() {
-        Some(partition) => all
-            .iter()
-            .try_for_each(|one| one.lease.check_in(partition))?,
-        None if all.iter().any(|one| one.lease.partition.is_some()) => {
-            return Box::pin(settle_by_partition(&caller, all, parse_json(&body.bytes)?))
-                .await
-                .map(Json);
-        }
-        None => {}
+    if let Some(partition) = caller.partition() {
+        all.iter()
+            .try_for_each(|one| one.lease.check_in(partition))?;
     }
     let results = caller
         .service()
-        .settle_leases(&caller.context, (&queue, &subscription), ranges)
+        .settle_leases(&caller.context, (queue, subscription), ranges)
         .await?;
     let results = all
         .into_iter()
@@ -317,58 +351,39 @@ async fn settle_in(
                 .err()
                 .map(|refusal| Problem::from(refusal).into_body()),
         });
-    Ok(Json(Settled {
-        results: results.collect(),
-    }))
+    Ok(results.collect())
 }
 
-/// Sends each partition its settlements as the client wrote them. Fails only if every partition
-/// fails.
+/// Sends each partition its settlements as the client wrote them.
 async fn settle_by_partition(
     caller: &Caller,
+    source: (String, String),
     all: Vec<Settlement>,
     as_given: Vec<Box<RawValue>>,
-) -> Result<Settled> {
-    let mut groups = BTreeMap::<_, Vec<_>>::new();
-    for (one, given) in all.iter().zip(as_given) {
-        groups
-            .entry(one.lease.partition.unwrap_or(0))
-            .or_default()
-            .push(given);
-    }
-    let mut asks = BTreeMap::new();
-    for (partition, group) in groups {
-        asks.insert(partition, caller.same_request().json(&group)?);
-    }
-    let partitions = Vec::from_iter(asks.keys().copied()).into_iter();
-    let mut answers = BTreeMap::new();
-    let mut sent = Subrequest::each_with(partitions, move |partition| {
-        asks[&partition].get::<Settled>(partition)
-    });
-    while let Some((partition, answer)) = sent.next().await {
-        answers.insert(partition, answer.map(|settled| settled.results.into_iter()));
-    }
-    if let Some(Err(problem)) = answers
-        .values()
-        .find(|it| it.is_ok())
-        .or_else(|| answers.values().next())
-    {
-        return Err(problem.clone());
-    }
-    let result = |lease: Lease| match answers.get_mut(&lease.partition.unwrap_or(0))? {
-        Ok(results) => results.next(),
-        Err(problem) => Some(SettleResult {
-            lease,
+) -> Result<Vec<SettleResult>> {
+    // An invalid settlement fails the request before any partition acts.
+    all.iter().try_for_each(|one| one.range().map(drop))?;
+    let answer = move |caller: Caller, group: Vec<Box<RawValue>>| {
+        let source = source.clone();
+        async move {
+            let group = parse_json(&respond::to_json(&group)?)?;
+            settle_locally(&caller, &source, group).await
+        }
+    };
+    let forward = async |request: LeaderRequest, group: Vec<Box<RawValue>>| {
+        Ok(request.json(&group)?.parsed::<Settled>().await?.results)
+    };
+    let partitions = all.iter().map(|one| one.lease.partition.unwrap_or(0));
+    let items = partitions.zip(as_given).collect();
+    let question = caller.question(Effect::Change, answer, forward);
+    let results = question.change_each(items).await?;
+    let with_lease = |(one, result): (Settlement, Result<SettleResult>)| {
+        result.unwrap_or_else(|problem| SettleResult {
+            lease: one.lease,
             settled: false,
             instead: None,
-            error: Some(problem.clone().into_body()),
-        }),
+            error: Some(problem.into_body()),
+        })
     };
-    Ok(Settled {
-        results: all
-            .into_iter()
-            .map(|one| one.lease)
-            .filter_map(result)
-            .collect(),
-    })
+    Ok(all.into_iter().zip(results).map(with_lease).collect())
 }

@@ -1,21 +1,20 @@
 //! Shows, waits for and cancels a message by its id.
 
-use std::time::Duration;
-
 use axum::http::StatusCode;
 use axum::response::Response;
-use futures::StreamExt as _;
+use bytes::Bytes;
 use quorate_machine::command::Cancel;
 use quorate_machine::read::{Finished, Status};
 use quorate_service::error::reason::Reason;
+use quorate_service::fanout::Effect;
 use quorate_service::messages::transactions::Transaction;
-use quorate_terms::merge;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use tokio::time::Instant;
 
 use crate::extract::{Caller, Path, Query};
+use crate::forward::LeaderRequest;
 use crate::json::progress::{Progress, progress};
+use crate::json::respond;
 use crate::json::values::{Time, json_or_base64, kebab_case};
 use crate::partitions::Outcome;
 use crate::problem::{Problem, Result};
@@ -106,87 +105,90 @@ async fn message_status(
         wait_ms,
     }): Query<StatusQuery>,
 ) -> Result<Response> {
-    let subscription = subscription.as_deref().unwrap_or("default");
-    let source = (&*queue, subscription);
     let wait_ms = wait_ms.unwrap_or(0);
-    let _counted = if wait_ms > 0 {
-        caller.count_connection()?
-    } else {
-        Vec::new()
+    let _counted = caller.count_connection_if(wait_ms > 0)?;
+    let lookup = Lookup {
+        queue,
+        subscription: subscription.unwrap_or_else(|| "default".into()),
+        id,
     };
-    let found = match Outcome::of(
-        caller
-            .service()
-            .message_status(&caller.context, source, &id, wait_ms)
-            .await,
-    )? {
-        Outcome::Done((found, _)) => found,
+    let found = match Outcome::of(lookup.status(&caller, wait_ms).await)? {
+        Outcome::Done(found) => found,
         Outcome::Partitioned(partitions) => {
-            return Box::pin(in_any_partition(&caller, partitions, &id, wait_ms)).await;
+            Box::pin(lookup.in_any_partition(&caller, partitions, wait_ms)).await?
         }
     };
-    let unknown = || {
-        Problem::new(
-            Reason::UnknownMessage,
-            format!("no status is known for the id {id:?}"),
-        )
-        .action(
-            "check the id; a finished message is known only for the subscription's keep_status_ms",
-        )
-    };
-    caller.json_response(&to_message_status(
-        &queue,
-        subscription,
-        caller.partition(),
-        found.ok_or_else(unknown)?,
-    ))
+    let service = caller.service();
+    respond::large(service, &caller.context, "application/json", found.json)
 }
 
-async fn in_any_partition(
-    caller: &Caller,
-    partitions: u32,
-    id: &str,
-    wait_ms: u64,
-) -> Result<Response> {
-    let begun = Instant::now();
-    let ask = |wait_ms: u64| async move {
-        let partition = partition_of_id(caller, partitions).await?;
+#[derive(Clone)]
+struct Lookup {
+    queue: String,
+    subscription: String,
+    id: String,
+}
+
+/// An encoded [`MessageStatus`].
+#[derive(Deserialize)]
+struct Found {
+    published_at: Time,
+    #[serde(skip)]
+    json: Bytes,
+}
+
+impl Lookup {
+    async fn status(&self, caller: &Caller, wait_ms: u64) -> Result<Found> {
+        let Self {
+            queue,
+            subscription,
+            id,
+        } = self;
+        let (found, _) = caller
+            .service()
+            .message_status(&caller.context, (queue, subscription), id, wait_ms)
+            .await?;
+        let unknown = || {
+            Problem::new(
+                Reason::UnknownMessage,
+                format!("no status is known for the id {id:?}"),
+            )
+            .action(
+                "check the id; a finished message is known only for the subscription's keep_status_ms",
+            )
+        };
+        let found = found.ok_or_else(unknown)?;
+        let status = to_message_status(queue, subscription, caller.partition(), found);
+        Ok(Found {
+            published_at: status.published_at,
+            json: respond::to_json(&status)?,
+        })
+    }
+
+    async fn in_any_partition(
+        self,
+        caller: &Caller,
+        partitions: u32,
+        wait_ms: u64,
+    ) -> Result<Found> {
+        let id = self.id.clone();
+        let answer = move |caller: Caller, wait_ms| {
+            let lookup = self.clone();
+            async move {
+                let _counted = caller.count_connection_if(wait_ms > 0)?;
+                lookup.status(&caller, wait_ms).await
+            }
+        };
+        let forward = async |request: LeaderRequest, wait_ms: u64| {
+            let json = request.with_query("wait_ms", wait_ms).bytes().await?;
+            let found = serde_json::from_slice(&json).map_err(Problem::internal)?;
+            Ok(Found { json, ..found })
+        };
         caller
-            .same_request()
-            .with_query("wait_ms", wait_ms)
-            .allow_wait(Duration::from_millis(wait_ms))
-            .send(partition)
+            .question(Effect::Read, answer, forward)
+            .latest_status(partitions, &id, wait_ms, |found| found.published_at.0)
             .await
-    };
-    match ask(wait_ms).await {
-        Err(problem) if problem.reason() == Reason::UnknownMessage && merge::may_have_moved(id) => {
-            ask(wait_ms.saturating_sub(begun.elapsed().as_millis() as u64)).await
-        }
-        answer => answer,
     }
-}
-
-/// Finds the partition with the latest message that has the request's id. The message's key may
-/// have placed it in any partition.
-async fn partition_of_id(caller: &Caller, partitions: u32) -> Result<u32> {
-    #[derive(Deserialize)]
-    struct Found {
-        published_at: Time,
-    }
-    let mut answers = caller
-        .same_request()
-        .with_query("wait_ms", 0)
-        .each::<Found>(0..partitions);
-    let mut found = Vec::new();
-    while let Some((_, answer)) = answers.next().await {
-        found.push(match answer {
-            Err(problem) if problem.reason() == Reason::UnknownMessage => None,
-            answer => Some(answer?),
-        });
-    }
-    // Without a match, partition 0 reports that the id is unknown.
-    let latest = merge::latest(found, |message| message.published_at.0);
-    Ok(latest.map_or(0, |(partition, _)| partition))
 }
 
 /// Cancel a message by its id
@@ -199,25 +201,28 @@ async fn cancel_by_id(
     caller: Caller,
     Path((queue, id)): Path<(String, String)>,
 ) -> Result<StatusCode> {
-    let cancel = vec![Cancel {
+    let cancel = move |caller| cancel(caller, queue.clone(), id.clone());
+    if let Outcome::Partitioned(partitions) = Outcome::of(cancel(caller.clone()).await)? {
+        let question = caller.same_question(Bytes::new(), cancel);
+        question.change_any(partitions).await?;
+    }
+    Ok(StatusCode::NO_CONTENT)
+}
+
+async fn cancel(caller: Caller, queue: String, id: String) -> Result<()> {
+    let cancel = Cancel {
         queue,
         id,
         in_any_state: true,
         ..Cancel::default()
-    }];
-    let done = caller
+    };
+    let transaction = Transaction {
+        cancel: vec![cancel],
+        ..Transaction::default()
+    };
+    caller
         .service()
-        .transact(
-            &caller.context,
-            Transaction {
-                cancel,
-                ..Transaction::default()
-            },
-        )
-        .await;
-    if let Outcome::Partitioned(partitions) = Outcome::of(done)? {
-        let answers = caller.same_request().each(0..partitions);
-        merge::changed_any(answers.map(|(_, answer)| answer).collect().await)?;
-    }
-    Ok(StatusCode::NO_CONTENT)
+        .transact(&caller.context, transaction)
+        .await?;
+    Ok(())
 }

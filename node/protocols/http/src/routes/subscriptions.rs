@@ -6,7 +6,8 @@ use axum::response::{IntoResponse as _, Response};
 use quorate_machine::command::{CreateSub, Pause, Seek, StartKind, UpdateSub};
 use quorate_machine::read::SubInfo;
 use quorate_machine::reply::Refusal;
-use serde::de::IgnoredAny;
+use quorate_service::fanout::queue::SubscriptionSum;
+use quorate_service::fanout::{IfUnavailable, stats};
 use serde::{Deserialize, Serialize};
 
 use super::options::SubscriptionOptions;
@@ -14,10 +15,11 @@ use super::options::SubscriptionOptions;
 use crate::extract::conditions::IfMatch;
 use crate::extract::conditions::{etag, if_match, try_each_tag};
 use crate::extract::{Caller, JsonBody, Path, Query};
+use crate::json::respond;
 use crate::json::settings::SubscriptionSettings;
 use crate::json::stats::Stats;
 use crate::json::values::{Start, unless_default};
-use crate::partitions::{Outcome, Partial, collect_changes};
+use crate::partitions::{Outcome, Partial};
 use crate::problem::{Problem, Result};
 use crate::route::{Route, routes};
 
@@ -76,36 +78,35 @@ struct PartitionStats {
 }
 
 impl Subscription {
-    /// Starts a sum over partitions from the subscription of partition 0.
-    pub fn begin_sum(&mut self) {
-        self.first_position = None;
-        self.last_position = 0;
-        self.by_partition = Some(vec![PartitionStats {
-            partition: 0,
-            stats: Some(self.stats),
-        }]);
+    /// The subscription's name, and its part of a sum over partitions.
+    pub fn part(&self) -> (String, stats::Stats) {
+        let stats = stats::Stats {
+            expired: self.expired,
+            discarded: self.discarded,
+            dropped: self.dropped,
+            ..self.stats.into()
+        };
+        (self.name.clone(), stats)
     }
 
-    /// Adds a partition's subscription of the same name. `found` is `None` if the partition did not
-    /// respond.
-    pub fn add(&mut self, partition: u32, found: Option<&[Self]>) {
-        let part = found.map(|all| all.iter().find(|one| one.name == self.name));
-        let stats = part.map(|part| part.map(|it| it.stats).unwrap_or_default());
-        self.by_partition
-            .get_or_insert_default()
-            .push(PartitionStats { partition, stats });
-        match part {
-            None => self
-                .unavailable_partitions
-                .get_or_insert_default()
-                .push(partition),
-            Some(None) => {}
-            Some(Some(part)) => {
-                self.stats = self.stats.plus_partition(part.stats);
-                self.expired += part.expired;
-                self.discarded += part.discarded;
-                self.dropped += part.dropped;
-            }
+    /// Replaces the statistics of partition 0 with those of all partitions.
+    pub fn with_sum(self, sum: SubscriptionSum) -> Self {
+        let part = |(partition, stats): (u32, Option<stats::Stats>)| PartitionStats {
+            partition,
+            stats: stats.map(Stats::from),
+        };
+        let parts = Vec::from_iter((0..).zip(sum.parts).map(part));
+        let unavailable = parts.iter().filter(|part| part.stats.is_none());
+        Self {
+            stats: sum.total.into(),
+            first_position: None,
+            last_position: 0,
+            expired: sum.total.expired,
+            discarded: sum.total.discarded,
+            dropped: sum.total.dropped,
+            unavailable_partitions: unless_default(unavailable.map(|it| it.partition).collect()),
+            by_partition: Some(parts),
+            ..self
         }
     }
 }
@@ -116,16 +117,22 @@ struct Subscriptions {
     subscriptions: Vec<Subscription>,
 }
 
-pub async fn all(caller: &Caller, queue: &str, partial: Partial) -> Result<Vec<Subscription>> {
-    let found = match Outcome::of(caller.service().subs(&caller.context, queue).await)? {
-        Outcome::Done((found, _)) => found,
-        Outcome::Partitioned(count) => {
-            return Box::pin(super::queues::summed_subscriptions(
-                caller, queue, count, partial,
-            ))
-            .await;
+async fn all(
+    caller: &Caller,
+    queue: &str,
+    if_unavailable: IfUnavailable,
+) -> Result<Vec<Subscription>> {
+    match Outcome::of(local_subscriptions(caller, queue).await)? {
+        Outcome::Done(found) => Ok(found),
+        Outcome::Partitioned(partitions) => {
+            let sum = super::queues::sum_partitions(caller, queue, partitions, if_unavailable);
+            Ok(Box::pin(sum).await?.subscriptions)
         }
-    };
+    }
+}
+
+pub async fn local_subscriptions(caller: &Caller, queue: &str) -> Result<Vec<Subscription>> {
+    let (found, _) = caller.service().subs(&caller.context, queue).await?;
     let in_transit = match caller.partition() {
         Some(_) => Some(caller.service().in_transit(&caller.context, queue).await?),
         None => None,
@@ -143,7 +150,7 @@ pub async fn all(caller: &Caller, queue: &str, partial: Partial) -> Result<Vec<S
                    }| Subscription {
         stats: Stats {
             in_transit,
-            ..Stats::new(&stat, rates.of(queue, &name))
+            ..stats::Stats::new(&stat, rates.of(queue, &name)).into()
         },
         name,
         revision,
@@ -165,9 +172,9 @@ async fn subscription_response(
     caller: &Caller,
     queue: &str,
     name: String,
-    partial: Partial,
+    if_unavailable: IfUnavailable,
 ) -> Result<Response> {
-    let found = all(caller, queue, partial)
+    let found = all(caller, queue, if_unavailable)
         .await?
         .into_iter()
         .find(|one| one.name == name);
@@ -184,7 +191,7 @@ async fn list_subscriptions(
     Query(partial): Query<Partial>,
 ) -> Result<Response> {
     caller.json_response(&Subscriptions {
-        subscriptions: all(&caller, &queue, partial).await?,
+        subscriptions: all(&caller, &queue, partial.if_unavailable()).await?,
     })
 }
 
@@ -196,7 +203,7 @@ async fn show_subscription(
     Path((queue, name)): Source,
     Query(partial): Query<Partial>,
 ) -> Result<Response> {
-    subscription_response(&caller, &queue, name, partial).await
+    subscription_response(&caller, &queue, name, partial.if_unavailable()).await
 }
 
 /// Create a subscription, or replace its settings
@@ -273,7 +280,7 @@ async fn put_subscription(
     };
     Ok((
         status,
-        subscription_response(&caller, &source.0, source.1, Partial::YES).await?,
+        subscription_response(&caller, &source.0, source.1, IfUnavailable::Skip).await?,
     ))
 }
 
@@ -329,7 +336,7 @@ struct SeekRequest {
     to: Start,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Sought {
     /// Where the subscription continues. Absent if it was moved in all partitions of a queue.
@@ -354,18 +361,22 @@ async fn seek(
         to: given.to.0,
         ..Seek::default()
     };
-    let position = match caller.service().seek_sub(&caller.context, seek).await {
-        sought if given.to.0.kind() == StartKind::Position => Some(sought?),
-        sought => match Outcome::of(sought)? {
-            Outcome::Done(position) => Some(position),
-            Outcome::Partitioned(partitions) => {
-                collect_changes::<IgnoredAny>(
-                    caller.same_request().json(&given)?.each(0..partitions),
-                )
-                .await?;
-                None
-            }
-        },
-    };
-    Ok(Json(Sought { position }))
+    let answer = move |caller| seek_locally(caller, seek.clone());
+    let sought = answer(caller.clone()).await;
+    if given.to.0.kind() == StartKind::Position {
+        return sought.map(Json);
+    }
+    match Outcome::of(sought)? {
+        Outcome::Done(sought) => Ok(Json(sought)),
+        Outcome::Partitioned(partitions) => {
+            let question = caller.same_question(respond::to_json(&given)?, answer);
+            question.map(drop).change_all(partitions).await?;
+            Ok(Json(Sought { position: None }))
+        }
+    }
+}
+
+async fn seek_locally(caller: Caller, seek: Seek) -> Result<Sought> {
+    let position = Some(caller.service().seek_sub(&caller.context, seek).await?);
+    Ok(Sought { position })
 }

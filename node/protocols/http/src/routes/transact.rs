@@ -1,6 +1,7 @@
 //! Atomic transactions.
 
 use axum::Json;
+use axum::http::HeaderMap;
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use quorate_machine::check_queue_name;
@@ -8,6 +9,7 @@ use quorate_machine::command::{
     self, Condition, LeaseRange, Require, RequireLengthBelow, RequireTail, RequireVersion,
 };
 use quorate_machine::limits::{SETTLE_RANGES_MAX, TRANSACTION_MESSAGES_MAX, TRANSACTION_PARTS_MAX};
+use quorate_service::fanout::Effect;
 use quorate_service::messages::transactions::Transaction;
 use quorate_terms::partitions::REPLY_PREFIX;
 use serde::{Deserialize, Serialize};
@@ -17,6 +19,7 @@ use super::publish::{Placement, placements};
 use crate::extract::conditions::IdempotencyKey;
 use crate::extract::conditions::{idempotency, replayed_header};
 use crate::extract::{Caller, MessagesBody, parse_json};
+use crate::forward::LeaderRequest;
 use crate::json::bounded;
 use crate::json::lease::{Lease, Settlement};
 use crate::json::message::{NewMessage, encode};
@@ -145,14 +148,32 @@ struct Committed {
     request_body = TransactRequest, responses((status = OK, description = "Committed.", body = Committed))))]
 async fn transact(caller: Caller, body: MessagesBody) -> Result<Response> {
     let given: TransactRequest = parse_json(&body.bytes)?;
-    if let Some(partition) = given.target_partition(caller.partition())? {
-        drop(given);
-        let ask = caller
-            .same_request()
-            .header("idempotency-key", &body.headers)
-            .body(body.bytes.clone());
-        return ask.send(partition).await;
-    }
+    let Some(partition) = given.target_partition(caller.partition())? else {
+        return commit(&caller, given, &body.headers, &body.bytes).await;
+    };
+    drop(given);
+    let answer = async |caller: Caller, (headers, bytes): (HeaderMap, Bytes)| {
+        commit(&caller, parse_json(&bytes)?, &headers, &bytes).await
+    };
+    let forward = |request: LeaderRequest, (headers, bytes): (HeaderMap, Bytes)| {
+        request
+            .header("idempotency-key", &headers)
+            .body(bytes)
+            .send()
+    };
+    let question = caller.question(Effect::Change, answer, forward);
+    question
+        .ask(partition, (body.headers.clone(), body.bytes.clone()))
+        .await
+}
+
+/// `bytes` is the JSON of `given`.
+async fn commit(
+    caller: &Caller,
+    given: TransactRequest,
+    headers: &HeaderMap,
+    bytes: &[u8],
+) -> Result<Response> {
     let TransactRequest {
         require,
         settle,
@@ -161,7 +182,7 @@ async fn transact(caller: Caller, body: MessagesBody) -> Result<Response> {
         publish,
         put,
     } = given;
-    let once = idempotency(&caller, &body.headers, [b"transact", &body.bytes[..]])?;
+    let once = idempotency(caller, headers, [b"transact", bytes])?;
     let lease = |one: Settlement| {
         Ok((
             one.lease.queue.clone(),
@@ -202,7 +223,7 @@ async fn transact(caller: Caller, body: MessagesBody) -> Result<Response> {
         take_parked: take_parked.into_iter().map(taken).collect(),
         publish,
         put: put.into_iter().map(to_put).collect::<Result<_>>()?,
-        bytes: body.bytes.len(),
+        bytes: bytes.len(),
         ..Transaction::default()
     };
     let done = caller

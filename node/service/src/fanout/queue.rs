@@ -1,0 +1,97 @@
+//! Sums a queue's subscriptions over its partitions.
+
+use futures::StreamExt as _;
+
+use super::stats::Stats;
+use super::{AskError, IfUnavailable, Question};
+use crate::error::reason::Reason;
+
+/// A queue in one partition.
+pub struct QueuePart {
+    /// Each subscription's name and statistics.
+    pub subscriptions: Vec<(String, Stats)>,
+    /// Problems with its routes, forward rules and messages in transit.
+    pub warnings: Vec<String>,
+}
+
+/// A queue over all of its partitions.
+pub struct QueueSum {
+    /// In the order of partition 0.
+    pub subscriptions: Vec<SubscriptionSum>,
+    /// The partitions' warnings, without repeats.
+    pub warnings: Vec<String>,
+}
+
+/// A subscription over all partitions.
+pub struct SubscriptionSum {
+    name: String,
+    /// The sum over the partitions that answered.
+    pub total: Stats,
+    /// By partition; `None` for one that did not answer.
+    pub parts: Vec<Option<Stats>>,
+}
+
+impl<T: Send + 'static, E: AskError> Question<(), T, E> {
+    /// Returns partition 0's description of a queue, and the sums over all partitions.
+    ///
+    /// # Errors
+    /// Partition 0 failed, or another one that may not be skipped.
+    pub async fn sum_queue(
+        &self,
+        name: &str,
+        partitions: u32,
+        if_unavailable: IfUnavailable,
+        to_part: fn(&T) -> QueuePart,
+    ) -> Result<(T, QueueSum), E> {
+        let first = self.ask(0, ()).await?;
+        let mut sum = QueueSum::new(to_part(&first));
+        let mut answers = self.ask_each(1..partitions, ());
+        while let Some((partition, answer)) = answers.next().await {
+            let part = match answer {
+                Err(error) if error.reason() == Reason::UnknownQueue => {
+                    sum.warnings.push(format!(
+                        "partition {partition} lacks the queue. If that lasts, as after restoring \
+                         a shard, run `quorate queue update {name} --partitions {partitions}`"
+                    ));
+                    None
+                }
+                answer => if_unavailable.accept(answer)?,
+            };
+            sum.add(part.as_ref().map(to_part));
+        }
+        Ok((first, sum))
+    }
+}
+
+impl QueueSum {
+    fn new(first: QueuePart) -> Self {
+        let begin = |(name, total)| SubscriptionSum {
+            name,
+            total,
+            parts: vec![Some(total)],
+        };
+        Self {
+            subscriptions: first.subscriptions.into_iter().map(begin).collect(),
+            warnings: first.warnings,
+        }
+    }
+
+    fn add(&mut self, part: Option<QueuePart>) {
+        for sum in &mut self.subscriptions {
+            let stats = part.as_ref().map(|part| {
+                let found = part
+                    .subscriptions
+                    .iter()
+                    .find(|(name, _)| *name == sum.name);
+                found.map(|(_, stats)| *stats).unwrap_or_default()
+            });
+            sum.total = sum.total.plus_partition(stats.unwrap_or_default());
+            sum.parts.push(stats);
+        }
+        for warning in part.into_iter().flat_map(|part| part.warnings) {
+            if !self.warnings.contains(&warning) {
+                self.warnings.push(warning);
+            }
+        }
+    }
+}

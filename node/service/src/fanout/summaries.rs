@@ -1,0 +1,240 @@
+//! The statistics of a namespace's queues, summed over their partitions.
+
+use std::collections::BTreeMap;
+
+use futures::StreamExt as _;
+use futures::future::join_all;
+use quorate_machine::command::Order;
+use quorate_machine::read::QueueSummary;
+use quorate_terms::partitions::split;
+
+use super::stats::Stats;
+use super::{AskError, IfUnavailable, Question};
+use crate::error::QueryError;
+use crate::{Context, Service};
+
+/// A page ends with the queue that reaches this many subscriptions.
+const PAGE_SUBSCRIPTIONS: usize = 2000;
+
+/// A queue with the statistics of its subscriptions.
+pub struct Summary {
+    /// The queue's name.
+    pub name: String,
+    /// 0 if it is not partitioned.
+    pub partitions: u32,
+    /// Partitions that the statistics leave out.
+    pub unavailable: Vec<u32>,
+    /// Sorted by name.
+    pub subs: Vec<Sub>,
+}
+
+/// A subscription in a [`Summary`].
+pub struct Sub {
+    /// The subscription's name.
+    pub name: String,
+    /// Its delivery order.
+    pub order: Order,
+    /// Whether it is paused.
+    pub paused: bool,
+    /// Its statistics.
+    pub stats: Stats,
+}
+
+/// Which of the visible queues to read.
+pub struct Selection<'a> {
+    /// Only names after this one.
+    pub after: String,
+    /// Whether to read the queue of this name.
+    pub names: &'a (dyn Fn(&str) -> bool + Sync),
+    /// The most queues to read per page, for a caller that needs only a few.
+    pub page_size: usize,
+}
+
+impl Selection<'_> {
+    /// All queues after a name.
+    pub fn after(after: String) -> Self {
+        Self {
+            after,
+            names: &|_| true,
+            page_size: usize::MAX,
+        }
+    }
+}
+
+/// A range of queue names.
+#[derive(Clone)]
+pub struct Names {
+    /// The exclusive start.
+    pub after: String,
+    /// The inclusive end.
+    pub last: String,
+}
+
+/// A partition answers with [`Service::partition_summaries`].
+impl<E: AskError> Question<Names, Vec<Summary>, E> {
+    /// Calls `each` for the queues in order of name, until it returns false.
+    ///
+    /// # Errors
+    /// The context's partition failed, or another one that may not be skipped.
+    pub async fn walk(
+        &self,
+        context: &Context,
+        mut wanted: Selection<'_>,
+        if_unavailable: IfUnavailable,
+        each: &mut (dyn FnMut(Summary) -> bool + Send),
+    ) -> Result<(), E> {
+        loop {
+            let (mut page, more) = self.service.summary_page(context, &wanted).await?;
+            if split(context.namespace()).1.is_none() {
+                self.add_other_partitions(&wanted.after, &mut page, if_unavailable)
+                    .await?;
+            }
+            wanted.after = page.last().map_or(wanted.after, |last| last.name.clone());
+            if !page.into_iter().all(&mut *each) || !more {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn add_other_partitions(
+        &self,
+        after: &str,
+        page: &mut [Summary],
+        if_unavailable: IfUnavailable,
+    ) -> Result<(), E> {
+        let Some(last) = page.iter().rfind(|queue| queue.partitions > 0) else {
+            return Ok(());
+        };
+        let names = Names {
+            after: after.into(),
+            last: last.name.clone(),
+        };
+        let partitions = page.iter().map(|queue| queue.partitions).max();
+        let mut answers = self.ask_each(1..partitions.unwrap_or(0), names);
+        while let Some((partition, answer)) = answers.next().await {
+            let found = if_unavailable.accept(answer)?.unwrap_or_default();
+            for queue in page.iter_mut().filter(|queue| partition < queue.partitions) {
+                match found.binary_search_by(|it| it.name.cmp(&queue.name)) {
+                    Ok(at) => found[at].subs.iter().for_each(|part| queue.add(part)),
+                    // The partition is down, the queue has not reached it yet, or a restore has
+                    // lost it there.
+                    Err(_) => queue.unavailable.push(partition),
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Summary {
+    fn add(&mut self, part: &Sub) {
+        if let Ok(at) = self.subs.binary_search_by(|sub| sub.name.cmp(&part.name)) {
+            self.subs[at].stats = self.subs[at].stats.plus_partition(part.stats);
+        }
+    }
+}
+
+impl Service {
+    /// The queues of the context's partition in a range of names.
+    ///
+    /// # Errors
+    /// See [`QueryError`].
+    pub async fn partition_summaries(
+        &self,
+        context: &Context,
+        Names { after, last }: Names,
+    ) -> Result<Vec<Summary>, QueryError> {
+        let mut wanted = Selection {
+            after,
+            names: &|name| *name <= *last,
+            page_size: usize::MAX,
+        };
+        let mut found = Vec::new();
+        loop {
+            let (page, more) = self.summary_page(context, &wanted).await?;
+            found.extend(page);
+            match found.last() {
+                Some(Summary { name, .. }) if more => wanted.after.clone_from(name),
+                _ => return Ok(found),
+            }
+        }
+    }
+
+    /// The visible partitioned queues in a range of names, with their partition counts. Empty if
+    /// the context names a partition.
+    pub(super) async fn partitioned_queues(
+        &self,
+        context: &Context,
+        after: &str,
+        last: Option<&str>,
+    ) -> Result<BTreeMap<String, u32>, QueryError> {
+        let mut found = BTreeMap::new();
+        let add = |queue: QueueSummary| {
+            let is_within = last.is_none_or(|last| *queue.name <= *last);
+            if is_within && queue.partitions > 0 {
+                found.insert(queue.name, queue.partitions);
+            }
+            is_within
+        };
+        if split(context.namespace()).1.is_none() {
+            self.summaries(context, after, add).await?;
+        }
+        Ok(found)
+    }
+
+    /// Reads a page of queues with the statistics of the context's partition. Also returns whether
+    /// there may be more.
+    async fn summary_page(
+        &self,
+        context: &Context,
+        wanted: &Selection<'_>,
+    ) -> Result<(Vec<Summary>, bool), QueryError> {
+        let rates = self.current_rates(context);
+        let mut page = Vec::new();
+        let mut count = 0;
+        let add = |queue: QueueSummary| {
+            if (wanted.names)(&queue.name) {
+                count += queue.subs.len();
+                let subs = queue.subs.into_iter().map(|sub| Sub {
+                    stats: Stats::new(&sub.stat, rates.of(&queue.name, &sub.name)),
+                    name: sub.name,
+                    order: sub.order,
+                    paused: sub.paused,
+                });
+                let subs = subs.collect();
+                page.push(Summary {
+                    name: queue.name,
+                    partitions: queue.partitions,
+                    unavailable: Vec::new(),
+                    subs,
+                });
+            }
+            count < PAGE_SUBSCRIPTIONS && page.len() < wanted.page_size
+        };
+        self.summaries(context, &wanted.after, add).await?;
+        self.add_in_transit(context, &mut page).await?;
+        let more = count >= PAGE_SUBSCRIPTIONS || page.len() >= wanted.page_size;
+        Ok((page, more))
+    }
+
+    async fn add_in_transit(
+        &self,
+        context: &Context,
+        page: &mut [Summary],
+    ) -> Result<(), QueryError> {
+        let mut reads = Vec::new();
+        for queue in page.iter_mut().filter(|queue| queue.partitions > 0) {
+            reads.push(async {
+                let count = match self.in_transit(context, &queue.name).await {
+                    Err(QueryError::Refused(_)) => 0, // deleted meanwhile
+                    count => count?,
+                };
+                for sub in &mut queue.subs {
+                    sub.stats.in_transit = Some(count);
+                }
+                Ok(())
+            });
+        }
+        join_all(reads).await.into_iter().collect()
+    }
+}
