@@ -25,6 +25,7 @@ pub mod random;
 pub mod rates;
 pub mod schedules;
 mod served;
+mod serving;
 pub mod shards;
 pub mod traces;
 
@@ -63,7 +64,7 @@ pub use access::admit::Target;
 pub use budgets::rate_limit::{RateLimiter, UserLimits};
 pub use context::Context;
 pub use partitions::relay::Purpose;
-pub use served::Chores;
+pub use serving::Chores;
 
 /// The maximum number of concurrent backups per node. Each backup pins state pages and records, so
 /// their disk space cannot be reused.

@@ -5,8 +5,6 @@
 //! the receipt. A repeat fails because the record exists, and is answered from the receipt. See
 //! `docs/adr/016-http-api.md`.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::command::{
@@ -19,11 +17,9 @@ use quorate_machine::versions::OUTBOXES;
 use quorate_raft::hex;
 use quorate_storage::state::StateReader;
 use sha2::{Digest as _, Sha256};
-use tokio::sync::Mutex;
 
-use super::kv::check_key;
 use super::settle::at_most;
-use super::transactions::Transaction;
+use super::transactions::{Transaction, check_key};
 use crate::access::Need;
 use crate::error::{CommandError, Overload};
 use crate::{Context, Service};
@@ -56,10 +52,6 @@ struct Record {
     #[prost(uint64, tag = "3")]
     seq: u64,
 }
-
-/// This node's current producer session in each namespace, with the last sequence number used.
-#[derive(Default)]
-pub(crate) struct Sessions(Mutex<BTreeMap<String, (ProducerOpened, u64)>>);
 
 impl Service {
     /// Executes a transaction. With a key, a repeat returns the first result, marked as a
@@ -106,7 +98,6 @@ impl Service {
             context
                 .served()?
                 .idempotency
-                .0
                 .lock()
                 .await
                 .remove(context.namespace());
@@ -186,7 +177,7 @@ impl Service {
         context: &Context,
         ttl_ms: u64,
     ) -> Result<(ProducerOpened, u64), CommandError> {
-        let mut sessions = context.served()?.idempotency.0.lock().await;
+        let mut sessions = context.served()?.idempotency.lock().await;
         if let Some((opened, seq)) = sessions.get_mut(context.namespace())
             && *seq < TRANSACTIONS_UNACKED_MAX
         {

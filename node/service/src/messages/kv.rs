@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_machine::command::{IDEMPOTENCY_PREFIX, Permission, Put, SCHEDULE_PREFIX};
+use quorate_machine::command::{IDEMPOTENCY_PREFIX, Permission, Put};
 use quorate_machine::limits::{PAGE_MAX, TRANSACTION_PARTS_MAX};
 use quorate_machine::read::{self, KvEntry};
 use quorate_machine::reply::Refusal;
@@ -17,26 +17,6 @@ use crate::{Context, Service, bounded};
 pub const WAIT_MS_MAX: u64 = 60_000;
 /// One call of [`Service::delete_keys`] runs at most this many transactions.
 const DELETE_BATCHES_MAX: usize = 64;
-
-/// Rejects a reserved key, which only the node may write.
-pub(crate) fn check_key(key: &str) -> Result<(), Refusal> {
-    let problem = match key {
-        _ if key.starts_with(SCHEDULE_PREFIX) => {
-            format!("{key:?} is reserved for a schedule; use the schedule API to change it")
-        }
-        _ if key.starts_with(IDEMPOTENCY_PREFIX) => {
-            format!("{key:?} is reserved for an idempotency key")
-        }
-        _ if key.starts_with(quorate_terms::names::KAFKA_PREFIX) => {
-            format!("{key:?} is reserved for Kafka groups and transactions")
-        }
-        _ => return Ok(()),
-    };
-    Err(Refusal::Invalid {
-        field: "key",
-        problem: problem.into(),
-    })
-}
 
 impl Service {
     /// Reads keys, and returns the entries that exist, in request order.

@@ -1,11 +1,8 @@
 //! Completes transactions that publish through exchanges. One entry does only a limited amount of
 //! routing per namespace, so a transaction may be postponed, or leave copies to later entries.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use quorate_machine::command::{Measured, Transact};
 use quorate_machine::read;
 use quorate_machine::reply::{Refusal, Transacted};
@@ -15,24 +12,6 @@ use crate::{Context, Service};
 
 const FAN_OUT_INTERVAL: Duration = Duration::from_millis(10);
 const FAN_OUT_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// One lock per namespace, which its postponed transactions take in turn, so that each transaction
-/// is proposed only about twice.
-#[derive(Default)]
-pub(crate) struct Turns(Mutex<BTreeMap<String, Weak<tokio::sync::Mutex<()>>>>);
-
-impl Turns {
-    fn of(&self, namespace: &str) -> Arc<tokio::sync::Mutex<()>> {
-        let mut all = self.0.lock();
-        all.retain(|_, turn| turn.strong_count() > 0);
-        let turn = all
-            .get(namespace)
-            .and_then(Weak::upgrade)
-            .unwrap_or_default();
-        all.insert(namespace.into(), Arc::downgrade(&turn));
-        turn
-    }
-}
 
 impl Service {
     /// Proposes a postponed transaction until it is no longer postponed. `cost` is the

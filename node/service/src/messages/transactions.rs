@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_machine::command::{
-    Cancel, Join, Op, Publish, PublishTo, Put, Report, Require, SettleLease, TakeParked, Transact,
+    Cancel, IDEMPOTENCY_PREFIX, Join, Op, Publish, PublishTo, Put, Report, Require,
+    SCHEDULE_PREFIX, SettleLease, TakeParked, Transact,
 };
 use quorate_machine::limits::{SETTLE_RANGES_MAX, TRANSACTION_MESSAGES_MAX, TRANSACTION_PARTS_MAX};
 use quorate_machine::read;
@@ -13,7 +14,6 @@ use quorate_machine::versions::OUTBOXES;
 use quorate_simpoint::buggify;
 use tokio::time::Instant;
 
-use super::kv::check_key;
 use super::produce::pack;
 use super::settle::{Range, Reasons, at_most, to_command_range};
 use crate::error::CommandError;
@@ -70,6 +70,26 @@ pub struct Transaction {
     pub tolerance: i32,
     /// The encoded size of the request, in bytes.
     pub bytes: usize,
+}
+
+/// Rejects a reserved key, which only the node may write.
+pub(crate) fn check_key(key: &str) -> Result<(), Refusal> {
+    let problem = match key {
+        _ if key.starts_with(SCHEDULE_PREFIX) => {
+            format!("{key:?} is reserved for a schedule; use the schedule API to change it")
+        }
+        _ if key.starts_with(IDEMPOTENCY_PREFIX) => {
+            format!("{key:?} is reserved for an idempotency key")
+        }
+        _ if key.starts_with(quorate_terms::names::KAFKA_PREFIX) => {
+            format!("{key:?} is reserved for Kafka groups and transactions")
+        }
+        _ => return Ok(()),
+    };
+    Err(Refusal::Invalid {
+        field: "key",
+        problem: problem.into(),
+    })
 }
 
 /// How many parts a transaction has.

@@ -1,7 +1,6 @@
 //! Adds partitions to namespaces and queues. Partition `k` of `shop` is the hidden namespace
 //! `shop@k`.
 
-pub(crate) mod key_use;
 pub(crate) mod locate;
 pub(crate) mod relay;
 

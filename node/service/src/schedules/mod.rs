@@ -10,10 +10,7 @@ mod publish;
 mod row;
 mod timetable;
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
-use parking_lot::Mutex;
 use prost::Message as _;
 use quorate_machine::check_name;
 use quorate_machine::command::{Permission, SCHEDULE_PREFIX};
@@ -22,7 +19,6 @@ use quorate_machine::read::{self, KvEntry, ReadError};
 use quorate_machine::reply::Refusal;
 use quorate_machine::versions::OWNERS;
 use quorate_storage::state::StateReader;
-use tokio::sync::Notify;
 
 use super::access::{Need, Subject};
 use super::error::{CommandError, QueryError};
@@ -61,20 +57,6 @@ pub struct Schedule {
     pub problem: String,
     /// A paused schedule publishes nothing until it is resumed, even if it is replaced.
     pub paused: bool,
-}
-
-/// The failed schedules, by namespace and name, each with the due time that it missed and the
-/// cause.
-type Failures = BTreeMap<(String, String), (u64, String)>;
-
-/// The state that the API shares with the leader's publishing task.
-#[derive(Default)]
-pub(super) struct SchedulerState {
-    changed: Notify,
-    /// The failures from the task's last round.
-    failures: Mutex<Failures>,
-    /// How many schedules are due and could not publish.
-    pub(super) late: std::sync::atomic::AtomicUsize,
 }
 
 impl Service {

@@ -13,13 +13,13 @@ use quorate_machine::read::{self, KvEntry, ReadError};
 use quorate_machine::reply::Refusal;
 use quorate_simpoint::{Bug, buggify, planted};
 
+use super::access;
 use super::row::{Row, write};
 use super::timetable::Timetable;
-use super::{Failures, access};
 use crate::access::Principal;
 use crate::error::CommandError;
 use crate::error::describe::Describe as _;
-use crate::served::Served;
+use crate::served::{Failures, Served};
 use crate::shards::{Shard, ShardId};
 use crate::{Context, Service};
 

@@ -3,10 +3,8 @@
 //! One broken link between two leaders causes no election, so their partitions would otherwise
 //! stall until it is repaired.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use quorate_machine::command::Relay;
 use quorate_raft::directory::{RelayRequest, RelayResponse};
 use quorate_simpoint::{Bug, planted};
@@ -21,11 +19,6 @@ use crate::shards::ShardId;
 /// How long relays use a working detour before they try the direct route again.
 const DETOUR_TTL: Duration = Duration::from_secs(5);
 
-/// For each target shard: the peer address of the node that forwards its relays, and when that
-/// detour began.
-#[derive(Default)]
-pub(super) struct Detours(Mutex<BTreeMap<ShardId, (String, Instant)>>);
-
 impl Service {
     /// Like [`Self::deliver`], but may send through another node. It searches for a new detour only
     /// if `may_search` is set, because a search would delay the first report that a target is down.
@@ -38,7 +31,7 @@ impl Service {
     ) -> Result<RelayResponse, String> {
         let directory = &self.0.directory;
         let target = directory.catalogue().shard_of(&command.namespace);
-        let detours = &served.relays.detours.0;
+        let detours = &served.relays.detours;
         let known = detours.lock().get(&target).cloned();
         if !may_search && known.is_none() || planted(Bug::NoDetour) {
             return self.deliver(command, purpose).await;

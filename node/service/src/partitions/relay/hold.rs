@@ -18,10 +18,10 @@ use quorate_terms::partitions::bind;
 use tokio::time::timeout;
 
 use super::Purpose;
-use super::silence::Silence;
 use crate::Service;
 use crate::error::CommandError;
 use crate::served::Served;
+use crate::served::silence::Silence;
 
 /// The value of a probe's `source` if the held message has no target partition yet. Only messages
 /// that also have no target partition yet then count as earlier.

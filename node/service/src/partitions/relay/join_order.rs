@@ -5,11 +5,9 @@
 //! earlier messages are stuck, the step goes ahead, because other fan-ins and events would stall
 //! behind it; see [`super::hold`].
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use quorate_machine::command::Cargo;
 use quorate_machine::read::{self, Outbound};
 use quorate_machine::reply::Refusal;
@@ -28,23 +26,6 @@ const STUCK_AFTER: Duration = Duration::from_secs(2);
 /// How long a transaction waits for earlier relayed steps. It is short because the other
 /// transactions on the same stream wait too.
 const JOIN_WAIT: Duration = Duration::from_millis(50);
-const AWAITED_MAX: usize = 4096;
-
-/// For each relayed step, by number, the time at which it first caused a transaction to be
-/// postponed.
-#[derive(Default)]
-pub(super) struct Awaited(Mutex<BTreeMap<u64, Instant>>);
-
-impl Awaited {
-    fn age(&self, step: u64) -> Duration {
-        let mut all = self.0.lock();
-        let age = all.entry(step).or_insert_with(Instant::now).elapsed();
-        if all.len() > AWAITED_MAX {
-            all.clear();
-        }
-        age
-    }
-}
 
 impl Served {
     /// Waits until the partition that owns the outbox `joins` has relayed its messages in the range

@@ -20,12 +20,12 @@ use quorate_raft::directory::RelayResponse;
 use quorate_terms::partitions::{bind, split, stored};
 use tokio::time::timeout;
 
-use super::silence::Silence;
 use super::{Purpose, probe, removals};
 use crate::error::{CommandError, Unavailable};
 use crate::messages::produce::pack;
 use crate::messages::transactions::Transaction;
 use crate::served::Served;
+use crate::served::silence::Silence;
 use crate::shards::{FIRST, Shard, ShardId};
 use crate::{Context, Service};
 

@@ -15,26 +15,19 @@ mod onward;
 mod probe;
 mod removals;
 mod send;
-mod silence;
 mod take;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use parking_lot::Mutex;
 use quorate_machine::command::Cargo;
 use quorate_machine::read::{self, ReadError};
 use quorate_machine::reply::Span;
 use quorate_simpoint::{Bug, planted};
-use tokio::sync::{RwLock, Semaphore};
 use tokio::time::Instant;
 
 use crate::access::Need;
 use crate::error::{CatalogueError, CommandError, QueryError};
 use crate::served::Served;
-use crate::shards::ShardId;
 use crate::{Context, Service};
 pub use take::Purpose;
 
@@ -46,30 +39,6 @@ pub(crate) const STREAM_WAIT: Duration = Duration::from_secs(5);
 /// An outbox that has been blocked for this long gets a warning.
 const WARN_AFTER: Duration = Duration::from_secs(1);
 const WARNINGS_MAX: usize = 16;
-
-/// What a shard's leader knows about its relays.
-#[derive(Default)]
-pub(crate) struct Relays {
-    /// The blocked relays, by outbox and target partition: when each became blocked, and why.
-    blocked: Mutex<BTreeMap<(Bytes, u32), (Instant, String)>>,
-    /// The blocked outboxes whose target is at a quota.
-    at_quota: Mutex<BTreeSet<Bytes>>,
-    /// Limits the relays in flight to each shard, so that a stalled shard delays no other shard.
-    turns: Mutex<BTreeMap<ShardId, Arc<Semaphore>>>,
-    /// For each outbox, the number below which partition 0 has accepted all parcels and is passing
-    /// them on.
-    taken: Mutex<BTreeMap<Bytes, u64>>,
-    detours: detour::Detours,
-    probed: probe::Cache,
-    awaited: join_order::Awaited,
-    /// The shards that failed to answer a probe about a join.
-    silent: silence::SilentShards,
-    /// The shards that failed to answer a probe about whether a held message may be sent.
-    silent_sources: silence::SilentShards,
-    /// Incoming relays hold a read lock while they are proposed. A backup takes the write lock to
-    /// pause them.
-    pub(crate) gate: RwLock<()>,
-}
 
 impl Served {
     /// Waits up to `patience` for this shard's messages in `span` to reach their partitions.

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _};
-use parking_lot::Mutex;
 use prost::Message as _;
 use quorate_machine::command::{Cargo, ExchangeRoute, Parcel, Publish, Relay, SubjectRoute};
 use quorate_machine::message::{Message, attributes};
@@ -59,10 +58,6 @@ pub(super) const AWAITS_STEP: u64 = 10;
 
 /// The routes of a transaction's subjects and exchanges.
 pub(crate) type Routes = (Vec<SubjectRoute>, Vec<ExchangeRoute>);
-
-/// When each combination of namespace, queue and message outline last passed a probe.
-#[derive(Default)]
-pub(super) struct Cache(Mutex<BTreeMap<(String, String, Bytes), Instant>>);
 
 impl Service {
     /// Refuses a transaction with messages that partition 0 could not pass on. Otherwise applies
@@ -208,7 +203,7 @@ impl Service {
         message: Message,
     ) -> Result<Option<SubjectRoute>, CommandError> {
         let namespace = bind(context.namespace(), 0);
-        let cache = &context.served()?.relays.probed.0;
+        let cache = &context.served()?.relays.probed;
         let key = (namespace, queue.clone(), messages.clone());
         if cache
             .lock()

@@ -18,10 +18,10 @@ use quorate_terms::partitions::{bind, split};
 use tokio::time::{Instant, sleep};
 
 use super::probe;
-use super::silence::Silence;
 use crate::error::CommandError;
 use crate::messages::transactions::Transaction;
 use crate::served::Served;
+use crate::served::silence::Silence;
 use crate::shards::ShardId;
 use crate::{Context, Service};
 

@@ -15,7 +15,7 @@ const TRANSIENT_MAX: Duration = Duration::from_secs(10);
 
 /// Why a shard has not answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Silence {
+pub(crate) enum Silence {
     /// The shard should answer again soon.
     Transient,
     Down,
@@ -29,29 +29,29 @@ struct Failures {
 }
 
 #[derive(Default)]
-pub(super) struct SilentShards(Mutex<BTreeMap<ShardId, Failures>>);
+pub(crate) struct SilentShards(Mutex<BTreeMap<ShardId, Failures>>);
 
 impl SilentShards {
     /// Whether the shard was down at its last probe.
-    pub(super) fn is_down(&self, shard: ShardId) -> bool {
+    pub(crate) fn is_down(&self, shard: ShardId) -> bool {
         self.0
             .lock()
             .get(&shard)
             .is_some_and(|it| it.silence == Silence::Down)
     }
 
-    pub(super) fn is_skipped(&self, shard: ShardId) -> bool {
+    pub(crate) fn is_skipped(&self, shard: ShardId) -> bool {
         self.0
             .lock()
             .get(&shard)
             .is_some_and(|it| it.silence == Silence::Down && it.last.elapsed() < SKIPPED_FOR)
     }
 
-    pub(super) fn answered(&self, shard: ShardId) {
+    pub(crate) fn answered(&self, shard: ShardId) {
         self.0.lock().remove(&shard);
     }
 
-    pub(super) fn failed(&self, shard: ShardId, has_majority: bool) -> Silence {
+    pub(crate) fn failed(&self, shard: ShardId, has_majority: bool) -> Silence {
         let last = Instant::now();
         let mut all = self.0.lock();
         let first = all

@@ -58,10 +58,10 @@ pub struct Point {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Name {
-    pub(super) namespace: String,
-    pub(super) queue: String,
-    pub(super) subscription: String,
+pub(crate) struct Name {
+    pub(crate) namespace: String,
+    pub(crate) queue: String,
+    pub(crate) subscription: String,
 }
 
 type Key<'a> = (&'a str, &'a str, &'a str);
@@ -73,7 +73,7 @@ impl Name {
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Counters {
+pub(crate) struct Counters {
     /// The counts of published messages, acknowledged messages and failed attempts.
     totals: [u64; 3],
     length: u64,
@@ -81,7 +81,7 @@ pub(super) struct Counters {
 }
 
 impl Counters {
-    pub(super) fn of(stat: &Stat) -> Self {
+    pub(crate) fn of(stat: &Stat) -> Self {
         let totals = [stat.published, stat.counts.acknowledged, stat.counts.failed];
         Self {
             totals,
@@ -107,7 +107,7 @@ impl Counters {
 
 /// All subscriptions at one time, sorted by name, with their smoothed rates.
 #[derive(Default)]
-pub(super) struct Sample {
+pub(crate) struct Sample {
     time_ms: u64,
     all: Vec<(Arc<Name>, Counters, [f64; 3])>,
 }
@@ -120,7 +120,7 @@ impl Sample {
             .map(|at| &self.all[at])
     }
 
-    pub(super) fn rates(&self, key: Key<'_>) -> Rates {
+    pub(crate) fn rates(&self, key: Key<'_>) -> Rates {
         let [published, acknowledged, failed] =
             self.find(key).map_or([0.0; 3], |(_, _, rates)| *rates);
         Rates {
@@ -153,7 +153,7 @@ impl Sample {
 }
 
 /// What happened between two samples.
-pub(super) struct Step {
+pub(crate) struct Step {
     time_ms: u64,
     millis: u64,
     /// The change in each subscription's counters, sorted by name.
@@ -191,7 +191,7 @@ impl Step {
 
     /// Sums the step over the wanted subscriptions. A queue's publishes count once, however many
     /// subscriptions it has.
-    pub(super) fn point(&self, is_wanted: impl Fn(&Name) -> bool) -> Point {
+    pub(crate) fn point(&self, is_wanted: impl Fn(&Name) -> bool) -> Point {
         let mut sum = Point {
             time_ms: self.time_ms,
             is_partial: self.is_partial,
@@ -220,23 +220,23 @@ struct Ring {
 }
 
 #[derive(Default)]
-pub(super) struct History {
+pub(crate) struct History {
     latest: Arc<Sample>,
     /// One for each [`Span`].
     rings: [Ring; 2],
 }
 
 impl History {
-    pub(super) fn latest(&self) -> Arc<Sample> {
+    pub(crate) fn latest(&self) -> Arc<Sample> {
         self.latest.clone()
     }
 
-    pub(super) fn steps(&self, span: Span) -> Vec<Arc<Step>> {
+    pub(crate) fn steps(&self, span: Span) -> Vec<Arc<Step>> {
         self.rings[span as usize].steps.iter().cloned().collect()
     }
 
     /// Adds a sample to the history. `counters` must be sorted by name.
-    pub(super) fn add(&mut self, time_ms: u64, counters: &[(Arc<Name>, Counters)]) {
+    pub(crate) fn add(&mut self, time_ms: u64, counters: &[(Arc<Name>, Counters)]) {
         if time_ms <= self.latest.time_ms {
             return;
         }

@@ -1,39 +1,12 @@
-//! The service's state for each local replica. Shards share none of this state, so a stalled shard
-//! does not delay the others.
+//! Starts and stops serving the local replicas, with their background tasks.
 
-use std::fmt;
 use std::sync::Arc;
 
-use tokio_util::sync::CancellationToken;
-
-use super::{Service, rates, schedules};
-use crate::budgets::admission::Admission;
 use crate::cluster::Members;
 use crate::cluster::directory::is_listed;
-use crate::messages::{idempotency, publish, routed};
-use crate::partitions::{key_use, relay};
+use crate::served::Served;
 use crate::shards::{Shard, ShardId};
-
-pub(super) struct Served {
-    pub(super) shard: Shard,
-    pub(super) members: Members,
-    pub(super) admission: Admission,
-    pub(super) schedules: schedules::SchedulerState,
-    pub(super) rates: rates::RateHistory,
-    pub(super) lanes: publish::Lanes,
-    pub(super) turns: routed::Turns,
-    pub(super) relays: relay::Relays,
-    pub(super) idempotency: idempotency::Sessions,
-    pub(super) key_use: key_use::KeyUse,
-    /// Stops the replica's background tasks.
-    pub(super) stop: CancellationToken,
-}
-
-impl fmt::Debug for Served {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "shard {}", self.shard.id())
-    }
-}
+use crate::{Service, rates, schedules};
 
 /// The optional background tasks of a shard's leader.
 #[derive(Clone, Copy)]
@@ -47,19 +20,9 @@ pub struct Chores {
 impl Service {
     /// Starts serving a replica.
     pub fn serve(&self, shard: Shard, members: Members, chores: Chores) {
-        let served = Arc::new(Served {
-            admission: self.0.admission.of_shard(shard.replica.refusal()),
-            shard,
-            members,
-            schedules: schedules::SchedulerState::default(),
-            rates: rates::RateHistory::default(),
-            lanes: publish::Lanes::default(),
-            turns: routed::Turns::default(),
-            relays: relay::Relays::default(),
-            idempotency: idempotency::Sessions::default(),
-            key_use: key_use::KeyUse::default(),
-            stop: self.0.stopping.child_token(),
-        });
+        let admission = self.0.admission.of_shard(shard.replica.refusal());
+        let stop = self.0.stopping.child_token();
+        let served = Arc::new(Served::new(shard, members, admission, stop));
         self.0.directory.add(served.shard.clone());
         self.0
             .served
@@ -90,12 +53,12 @@ impl Service {
     }
 
     /// The local replica of a shard, if it belongs to the Raft group that the catalogue names.
-    pub(super) fn served(&self, id: ShardId) -> Option<Arc<Served>> {
+    pub(crate) fn served(&self, id: ShardId) -> Option<Arc<Served>> {
         let served = self.0.served.read().get(&id).cloned()?;
         is_listed(&self.0.directory.catalogue(), &served.shard).then_some(served)
     }
 
-    pub(super) fn all_served(&self) -> Vec<Arc<Served>> {
+    pub(crate) fn all_served(&self) -> Vec<Arc<Served>> {
         let catalogue = self.0.directory.catalogue();
         let all = self.0.served.read();
         all.values()

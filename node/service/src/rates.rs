@@ -1,8 +1,6 @@
 //! Message rates and their recent history. The leader samples the replicated counters into its
 //! memory, so the history starts again when the leader changes.
 
-mod history;
-
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,9 +12,9 @@ use super::error::QueryError;
 use super::served::Served;
 use super::{Context, Service};
 use crate::admin::summaries::walk;
+use crate::served::rate_history::{Counters, History, Name, Sample};
+pub use crate::served::rate_history::{Point, Rates, Span};
 use crate::shards::Shard;
-use history::{Counters, History, Name, Sample};
-pub use history::{Point, Rates, Span};
 
 const INTERVAL: Duration = Duration::from_secs(2);
 /// The sampling interval grows by `INTERVAL` for every this many subscriptions, so that sampling
@@ -24,9 +22,6 @@ const INTERVAL: Duration = Duration::from_secs(2);
 const SUBSCRIPTIONS_PER_INTERVAL: usize = 2000;
 /// Subscriptions beyond this many have no rates.
 const SUBSCRIPTIONS_MAX: usize = 100_000;
-
-#[derive(Default)]
-pub(super) struct RateHistory(Mutex<History>);
 
 /// The rates of all subscriptions at one moment.
 pub struct CurrentRates {
@@ -46,7 +41,7 @@ impl Service {
     pub fn current_rates(&self, context: &Context) -> CurrentRates {
         let sample = context
             .served()
-            .map(|served| served.rates.0.lock().latest())
+            .map(|served| served.rates.lock().latest())
             .unwrap_or_default();
         CurrentRates {
             namespace: context.namespace().into(),
@@ -75,7 +70,7 @@ impl Service {
                 && source.is_none_or(|source| source == (&name.queue, &name.subscription))
                 && context.permit(Need::Any(&name.queue)).is_ok()
         };
-        let steps = context.served()?.rates.0.lock().steps(span);
+        let steps = context.served()?.rates.lock().steps(span);
         Ok(steps.iter().map(|step| step.point(is_wanted)).collect())
     }
 }
@@ -90,11 +85,11 @@ pub(super) async fn sample_while_leader(served: Arc<Served>) {
             _ = shard.lost_leadership() => {}
             () = sample_forever(&served.rates, shard) => {}
         }
-        *served.rates.0.lock() = History::default();
+        *served.rates.lock() = History::default();
     }
 }
 
-async fn sample_forever(rates: &RateHistory, shard: &Shard) {
+async fn sample_forever(rates: &Mutex<History>, shard: &Shard) {
     let mut counters = Vec::new();
     let mut read_at = None;
     loop {
@@ -108,7 +103,7 @@ async fn sample_forever(rates: &RateHistory, shard: &Shard) {
         }
         // Until the leader knows the replicated time, a sample would get a wrong timestamp.
         if let Some(now_ms) = shard.time.known_ms() {
-            rates.0.lock().add(now_ms, &counters);
+            rates.lock().add(now_ms, &counters);
         }
         tokio::time::sleep(INTERVAL * (1 + counters.len() / SUBSCRIPTIONS_PER_INTERVAL) as u32)
             .await;

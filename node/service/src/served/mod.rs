@@ -1,0 +1,82 @@
+//! The service's state for each local replica. Shards share none of this state, so a stalled shard
+//! does not delay the others.
+
+mod key_use;
+pub(crate) mod lanes;
+pub(crate) mod rate_history;
+pub(crate) mod relays;
+pub(crate) mod silence;
+mod turns;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::atomic::AtomicUsize;
+
+use parking_lot::Mutex;
+use quorate_machine::reply::ProducerOpened;
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+
+use crate::budgets::admission::Admission;
+use crate::cluster::Members;
+use crate::shards::Shard;
+
+pub(crate) struct Served {
+    pub(crate) shard: Shard,
+    pub(crate) members: Members,
+    pub(crate) admission: Admission,
+    pub(crate) schedules: SchedulerState,
+    pub(crate) rates: Mutex<rate_history::History>,
+    pub(crate) lanes: lanes::Lanes,
+    pub(crate) turns: turns::Turns,
+    pub(crate) relays: relays::Relays,
+    /// For idempotency keys: this node's current producer session in each namespace, with the last
+    /// sequence number used.
+    pub(crate) idempotency: tokio::sync::Mutex<BTreeMap<String, (ProducerOpened, u64)>>,
+    pub(crate) key_use: key_use::KeyUse,
+    /// Stops the replica's background tasks.
+    pub(crate) stop: CancellationToken,
+}
+
+/// The failed schedules, by namespace and name, each with the due time that it missed and the
+/// cause.
+pub(crate) type Failures = BTreeMap<(String, String), (u64, String)>;
+
+/// The state that the API shares with the leader's publishing task.
+#[derive(Default)]
+pub(crate) struct SchedulerState {
+    pub(crate) changed: Notify,
+    /// The failures from the task's last round.
+    pub(crate) failures: Mutex<Failures>,
+    /// How many schedules are due and could not publish.
+    pub(crate) late: AtomicUsize,
+}
+
+impl Served {
+    pub(crate) fn new(
+        shard: Shard,
+        members: Members,
+        admission: Admission,
+        stop: CancellationToken,
+    ) -> Self {
+        Self {
+            shard,
+            members,
+            admission,
+            schedules: Default::default(),
+            rates: Default::default(),
+            lanes: Default::default(),
+            turns: Default::default(),
+            relays: Default::default(),
+            idempotency: Default::default(),
+            key_use: Default::default(),
+            stop,
+        }
+    }
+}
+
+impl fmt::Debug for Served {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "shard {}", self.shard.id())
+    }
+}

@@ -1,0 +1,58 @@
+//! The in-memory state of the relays between partitions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::{RwLock, Semaphore};
+use tokio::time::Instant;
+
+use super::silence::SilentShards;
+use crate::shards::ShardId;
+
+const AWAITED_MAX: usize = 4096;
+
+/// What a shard's leader knows about its relays.
+#[derive(Default)]
+pub(crate) struct Relays {
+    /// The blocked relays, by outbox and target partition: when each became blocked, and why.
+    pub(crate) blocked: Mutex<BTreeMap<(Bytes, u32), (Instant, String)>>,
+    /// The blocked outboxes whose target is at a quota.
+    pub(crate) at_quota: Mutex<BTreeSet<Bytes>>,
+    /// Limits the relays in flight to each shard, so that a stalled shard delays no other shard.
+    pub(crate) turns: Mutex<BTreeMap<ShardId, Arc<Semaphore>>>,
+    /// For each outbox, the number below which partition 0 has accepted all parcels and is passing
+    /// them on.
+    pub(crate) taken: Mutex<BTreeMap<Bytes, u64>>,
+    /// For each target shard: the peer address of the node that forwards its relays, and when that
+    /// detour began.
+    pub(crate) detours: Mutex<BTreeMap<ShardId, (String, Instant)>>,
+    /// When each combination of namespace, queue and message outline last passed a probe.
+    pub(crate) probed: Mutex<BTreeMap<(String, String, Bytes), Instant>>,
+    pub(crate) awaited: Awaited,
+    /// The shards that failed to answer a probe about a join.
+    pub(crate) silent: SilentShards,
+    /// The shards that failed to answer a probe about whether a held message may be sent.
+    pub(crate) silent_sources: SilentShards,
+    /// Incoming relays hold a read lock while they are proposed. A backup takes the write lock to
+    /// pause them.
+    pub(crate) gate: RwLock<()>,
+}
+
+/// For each relayed step, by number, the time at which it first caused a transaction to be
+/// postponed.
+#[derive(Default)]
+pub(crate) struct Awaited(Mutex<BTreeMap<u64, Instant>>);
+
+impl Awaited {
+    pub(crate) fn age(&self, step: u64) -> Duration {
+        let mut all = self.0.lock();
+        let age = all.entry(step).or_insert_with(Instant::now).elapsed();
+        if all.len() > AWAITED_MAX {
+            all.clear();
+        }
+        age
+    }
+}
