@@ -4,7 +4,10 @@
 //! budget, and each further owner three quarters of the rest. An owner that holds nothing may take
 //! whatever is free. Requests of one owner wait in order, and never behind those of another.
 
+pub mod node;
+
 use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
@@ -47,6 +50,13 @@ struct Waiter {
 
 /// A place in an owner's queue, until it is dropped.
 struct Place<'a>(&'a Share, u64);
+
+impl fmt::Debug for Budget {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let state = self.0.lock();
+        write!(f, "{} of {} used", state.used, state.total)
+    }
+}
 
 impl Budget {
     /// A budget of this many bytes. A larger request counts as all of it.

@@ -35,6 +35,7 @@ use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
+use quorate_budget::node::{RequestBudgets, SessionBudgets};
 use quorate_machine::command::{Ask, Command, Measured, Op};
 use quorate_machine::read::ReadError;
 use quorate_machine::reply::{Refusal, Reply};
@@ -89,6 +90,8 @@ struct ServiceState {
     proofs: Proofs,
     rate_limiter: RateLimiter,
     send_budget: SendBudget,
+    request_budgets: RequestBudgets,
+    session_budgets: SessionBudgets,
     connections: Arc<connections::StreamCounts>,
     stopping: CancellationToken,
     meters: Arc<Meters>,
@@ -129,6 +132,7 @@ impl Service {
         traces: Option<Arc<dyn Traces>>,
         stopping: CancellationToken,
     ) -> Self {
+        let workers = tokio::runtime::Handle::current().metrics().num_workers();
         let state = ServiceState {
             is_member: AtomicBool::new(false),
             process: OnceLock::new(),
@@ -140,6 +144,8 @@ impl Service {
             proofs,
             rate_limiter,
             send_budget: SendBudget::default(),
+            request_budgets: RequestBudgets::new(workers),
+            session_budgets: SessionBudgets::default(),
             connections: Arc::default(),
             stopping,
             meters: Arc::default(),
@@ -166,6 +172,16 @@ impl Service {
     /// The memory budget for responses that clients have not read yet.
     pub fn send_budget(&self) -> &SendBudget {
         &self.0.send_budget
+    }
+
+    /// The budgets for gateways that call the service.
+    pub fn request_budgets(&self) -> &RequestBudgets {
+        &self.0.request_budgets
+    }
+
+    /// The budgets for gateways that run on the client.
+    pub fn session_budgets(&self) -> &SessionBudgets {
+        &self.0.session_budgets
     }
 
     /// Whether the node is a member with a recovered state.

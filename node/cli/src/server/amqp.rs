@@ -72,6 +72,7 @@ impl Amqp {
     pub(super) fn start(node: &Node, name: &str, config: &Config) -> Self {
         let config = Config {
             node: name.into(),
+            budgets: node.service().session_budgets().clone(),
             ..config.clone()
         };
         Self(

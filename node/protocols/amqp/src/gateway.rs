@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use quorate_budget::node::SessionBudgets;
 use quorate_client::{BoxedIo, ClientBuilder, Random};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio_util::sync::CancellationToken;
@@ -12,7 +13,7 @@ use crate::declare::Policies;
 use crate::exception::NOT_ALLOWED;
 use crate::limits::{CONNECTIONS_DEFAULT, REFUSAL_TIMEOUT, REFUSALS_MAX};
 use crate::login::Logins;
-use crate::shared::{Budgets, Process};
+use crate::shared::Process;
 use crate::wire::frame;
 
 /// The gateway's settings.
@@ -25,6 +26,8 @@ pub struct Config {
     /// The node's name. A restarted gateway releases the exclusive queues of its predecessor with
     /// this name.
     pub node: String,
+    /// The node's memory budgets.
+    pub budgets: SessionBudgets,
 }
 
 impl Default for Config {
@@ -33,6 +36,7 @@ impl Default for Config {
             connections_max: CONNECTIONS_DEFAULT,
             policies: Arc::default(),
             node: String::new(),
+            budgets: SessionBudgets::default(),
         }
     }
 }
@@ -56,7 +60,7 @@ impl Gateway {
             logins: Logins::new(Box::new(builder)),
             policies: config.policies,
             process: Arc::new(Process::new(config.node, &*random)),
-            budgets: Budgets::default(),
+            budgets: config.budgets,
             random,
             stopping: CancellationToken::new(),
         };

@@ -30,15 +30,6 @@ pub const REQUEST_OVERHEAD_BYTES: usize = 512;
 pub const BUFFERED_BYTES_MAX: usize = 32 << 20;
 /// Publishes up to this size are small, and do not wait behind large ones.
 pub const SMALL_BYTES_MAX: usize = 64 << 10;
-/// Per-node byte budget for small publishes, held from the content header until the message is
-/// stored.
-pub const SMALL_BUDGET_BYTES: usize = 96 << 20;
-/// Per-node byte budget for large publishes.
-pub const LARGE_BUDGET_BYTES: usize = 96 << 20;
-/// Per-node byte budget for open transactions.
-pub const TRANSACTION_BUDGET_BYTES: usize = 256 << 20;
-/// Per-node byte budget for deliveries not yet written to their clients.
-pub const DELIVERY_BUDGET_BYTES: usize = 384 << 20;
 /// While others wait for memory, a partly sent message may take this long, and one second more for
 /// each [`UPLOAD_BYTES_PER_SECOND_MIN`] that has arrived.
 pub const UPLOAD_TIMEOUT: Duration = Duration::from_secs(10);

@@ -6,6 +6,7 @@ use quorate_service::access::Denied;
 use quorate_service::error::describe::Describe;
 use quorate_service::error::reason::Reason;
 use quorate_service::error::{AdmitError, CommandError, QueryError, Unavailable};
+use quorate_service::fanout::Late;
 
 const MESSAGE_BYTES_MAX: usize = 512;
 
@@ -137,7 +138,7 @@ macro_rules! from_node_error {
         }
     )*};
 }
-from_node_error!(AdmitError, CommandError, QueryError, Unavailable);
+from_node_error!(AdmitError, CommandError, Late, QueryError, Unavailable);
 
 /// Converts a result to the error fields of a response.
 pub(crate) trait ErrorFields {

@@ -3,7 +3,7 @@
 //! `connection` reads requests and authenticates. `log` produces and fetches on the leader of a
 //! partition. `topics`, `groups` and `transactions` run on the leader of the namespace's first
 //! shard, its *home*, and keep their state in its `ledger`. `share` serves share groups. `cluster`
-//! calls other nodes.
+//! calls other nodes, and `peer_calls` answers them. All of these use `state`.
 
 /// Builds a protocol message with some fields set, since the library's structs allow no literals.
 macro_rules! build {
@@ -16,20 +16,25 @@ macro_rules! build {
     (@value $field:ident $value:expr) => { $value };
 }
 
-mod budget;
 mod caller;
 mod cluster;
 mod connection;
 mod fault;
+mod frame;
 mod gateway;
 mod groups;
 mod ledger;
 pub mod limits;
 mod log;
 mod operations;
+mod peer_calls;
+mod settings;
 mod share;
+mod state;
 mod topics;
 mod transactions;
 pub mod wire;
 
-pub use gateway::{Config, Gateway};
+pub use connection::dispatch::decode_only;
+pub use gateway::Gateway;
+pub use state::Config;

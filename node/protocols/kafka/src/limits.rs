@@ -10,18 +10,7 @@ pub const REQUEST_BYTES_MAX: usize = 1 << 20;
 pub const DECODED_FACTOR: usize = 64;
 /// Maximum size of a request before authentication. Allocations up to this size need no budget.
 pub const SMALL_BYTES_MAX: usize = 64 << 10;
-/// Per-node budget for requests being read or handled. Each namespace gets a fair share of this and
-/// the next four budgets.
-pub const REQUEST_BUDGET_BYTES: usize = 256 << 20;
-/// Per-node budget for requests that wait for records.
-pub const WAITING_BUDGET_BYTES: usize = 512 << 20;
-/// Per-node budget for requests other than Produce that are still arriving.
-pub const UPLOAD_BUDGET_BYTES: usize = 64 << 20;
-/// Per-node budget for data that throttled connections send during their pauses.
-pub const READ_AHEAD_BUDGET_BYTES: usize = 128 << 20;
-/// Per-node budget for responses, except those covered by the send budget.
-pub const RESPONSE_BUDGET_BYTES: usize = 256 << 20;
-/// The most that one request may take from [`RESPONSE_BUDGET_BYTES`].
+/// The most that one request may take from the node's budget for responses.
 pub const RESPONSE_BYTES_MAX: usize = 128 << 20;
 /// The memory charged for a partition, a setting or a similar item of a response.
 pub const ITEM_BYTES: usize = 256;
@@ -57,8 +46,6 @@ pub const ID_BYTES_MAX: usize = 1024;
 pub const MEMBERS_MAX: usize = 2000;
 /// Maximum size of the stored state of a group or a transaction.
 pub const STATE_BYTES_MAX: usize = 3 << 20;
-/// Per-node budget for groups in memory, with a fair share for each namespace.
-pub const GROUP_BUDGET_BYTES: usize = 256 << 20;
 /// Maximum size of a committed offset's metadata.
 pub const OFFSET_METADATA_BYTES_MAX: usize = 4096;
 /// Offsets of an empty group, and an idle transactional id, are kept this long.

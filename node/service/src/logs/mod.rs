@@ -1,8 +1,9 @@
 //! Serves queues as logs of records with offsets, for the Kafka gateway.
 //!
-//! `ledger` stores the state of the gateway's coordinators, and `peers` connects the gateways of
-//! all nodes.
+//! `ledger` stores the state of the gateway's coordinators, `brokers` finds the gateways of all
+//! nodes, and `peers` connects them.
 
+pub mod brokers;
 mod ledger;
 mod peers;
 
@@ -27,7 +28,7 @@ use crate::shards::proposal::Urgency;
 
 pub use crate::shards::delivery::Watch;
 pub use ledger::{LedgerPage, LedgerWrite};
-pub use peers::{Gateway, GatewayNode, GroupOffset, OpenTransaction};
+pub use peers::{Gateway, GatewayError, GroupOffset, OpenTransaction};
 
 impl Service {
     /// Admits a namespace request that any node can serve, even one without a replica of the

@@ -1,4 +1,4 @@
-//! Lets the gateways of a cluster find and call each other over the peer port.
+//! Lets the gateways of a cluster call each other over the peer port.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -14,6 +14,7 @@ use quorate_terms::names::KAFKA_PREFIX;
 use crate::access::Need;
 use crate::cluster::directory::hosts;
 use crate::error::{CommandError, QueryError};
+use crate::fanout::ForwardError;
 use crate::shards::ShardId;
 use crate::{Context, FIRST, Service};
 
@@ -76,13 +77,17 @@ pub struct GroupOffset {
     pub lag: Option<u64>,
 }
 
-/// A node that may have a gateway.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GatewayNode {
-    /// The node's id in the cluster.
-    pub id: u64,
-    /// `host:port` for other nodes.
-    pub peer_addr: String,
+/// Why the gateway of a shard's leader did not answer.
+pub enum GatewayError {
+    /// The call was not sent.
+    NoLeader,
+    /// The call may still have taken effect.
+    Unanswered {
+        /// The leader's name.
+        node: String,
+        /// The cause.
+        why: String,
+    },
 }
 
 impl Service {
@@ -209,29 +214,62 @@ impl Service {
         Ok(gateway)
     }
 
-    /// Calls the gateway of another node.
+    /// Calls the gateway of the node that leads a shard, unless that is this node.
     ///
     /// # Errors
-    /// Why there was no response. The call may still have taken effect.
-    pub async fn call_gateway(
+    /// See [`GatewayError`].
+    pub async fn forward_to_gateway<E: From<GatewayError>>(
         &self,
-        peer_addr: &str,
+        shard: ShardId,
         call: Bytes,
         timeout: Duration,
-    ) -> Result<Bytes, String> {
-        self.0
-            .directory
-            .call_gateway(peer_addr, call, timeout)
-            .await
+    ) -> Result<Bytes, ForwardError<E>> {
+        let error = match self.other_leader(shard).await.filter(|host| host.leads) {
+            Some(leader) => {
+                match self
+                    .0
+                    .directory
+                    .call_gateway(&leader.peer_addr, call, timeout)
+                    .await
+                {
+                    Ok(answer) => return Ok(answer),
+                    Err(why) => GatewayError::Unanswered {
+                        node: leader.name,
+                        why,
+                    },
+                }
+            }
+            None if self.is_follower(shard) => GatewayError::NoLeader,
+            None => return Err(ForwardError::Unsent),
+        };
+        Err(ForwardError::Failed(error.into()))
     }
 
-    /// All nodes, this one included.
-    pub fn gateway_nodes(&self) -> Vec<GatewayNode> {
-        let node = |it: quorate_raft::Member| GatewayNode {
-            id: it.id,
-            peer_addr: it.peer.peer_addr,
-        };
-        self.nodes().members.into_iter().map(node).collect()
+    /// Calls this node's gateway, and then those of the shard's replicas, until `read` accepts an
+    /// answer.
+    pub async fn ask_any_gateway<T>(
+        &self,
+        shard: ShardId,
+        call: Bytes,
+        timeout: Duration,
+        read: impl Fn(Bytes) -> Option<T>,
+    ) -> Option<T> {
+        if let Some(found) = self.answer_gateway(call.clone()).await.and_then(&read) {
+            return Some(found);
+        }
+        let replicas = self.replica_nodes(shard);
+        for node in self.nodes().members {
+            if replicas.contains(&node.id) {
+                let answer =
+                    self.0
+                        .directory
+                        .call_gateway(&node.peer.peer_addr, call.clone(), timeout);
+                if let Some(found) = answer.await.ok().and_then(&read) {
+                    return Some(found);
+                }
+            }
+        }
+        None
     }
 
     /// The ids of the nodes that hold a shard.

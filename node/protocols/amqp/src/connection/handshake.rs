@@ -6,6 +6,7 @@ use std::time::Duration;
 use amq_protocol::protocol::AMQPClass;
 use amq_protocol::protocol::connection::{AMQPMethod, TuneOk};
 use amq_protocol::types::AMQPValue;
+use quorate_budget::node::SessionBudgets;
 use quorate_client::{Occupation, Random, Reason};
 use tokio_util::sync::CancellationToken;
 
@@ -16,7 +17,7 @@ use crate::exception::{ACCESS_REFUSED, COMMAND_INVALID, Exception, NOT_ALLOWED};
 use crate::limits::{CHANNELS_MAX, FRAME_BYTES_MAX, FRAME_BYTES_MIN, HEARTBEAT_SECONDS};
 use crate::login::{Credentials, Logins, refused};
 use crate::method;
-use crate::shared::{Budgets, ConnectionState, Outbox, Process};
+use crate::shared::{ConnectionState, Outbox, Process};
 use crate::wire::frame::Frame;
 use crate::wire::table::{self, string};
 
@@ -39,7 +40,7 @@ pub(crate) struct GatewayState {
     pub(crate) logins: Logins,
     pub(crate) policies: Arc<Policies>,
     pub(crate) process: Arc<Process>,
-    pub(crate) budgets: Budgets,
+    pub(crate) budgets: SessionBudgets,
     pub(crate) random: Arc<dyn Random>,
     pub(crate) stopping: CancellationToken,
 }

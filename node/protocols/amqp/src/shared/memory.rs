@@ -1,20 +1,16 @@
-//! The gateway's memory budgets. Each namespace has a fair share of each.
+//! A connection's use of the node's memory budgets.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use quorate_budget::{Budget, Permit, Share};
+use quorate_budget::node::SessionBudgets;
+use quorate_budget::{Permit, Share};
 use quorate_client::BufferLimit;
 
-use crate::limits::{
-    DELIVERY_BUDGET_BYTES, LARGE_BUDGET_BYTES, PREFETCH_BYTES, SMALL_BUDGET_BYTES, SMALL_BYTES_MAX,
-    TRANSACTION_BUDGET_BYTES,
-};
+use crate::limits::{PREFETCH_BYTES, SMALL_BYTES_MAX};
 
 /// A connection that buffers less than this counts as keeping up with its deliveries.
 const KEEPS_UP_BYTES: usize = 1 << 20;
-
-pub(crate) struct Budgets([Budget; 4]);
 
 /// One connection's access to the budgets.
 pub(crate) struct Memory {
@@ -32,33 +28,17 @@ struct Charge {
     undelivered: Arc<AtomicUsize>,
 }
 
-impl Default for Budgets {
-    fn default() -> Self {
-        let sizes = [
-            SMALL_BUDGET_BYTES,
-            LARGE_BUDGET_BYTES,
-            TRANSACTION_BUDGET_BYTES,
-            DELIVERY_BUDGET_BYTES,
-        ];
-        Self(sizes.map(Budget::new))
-    }
-}
-
-impl Budgets {
-    pub(crate) fn of(&self, namespace: &str) -> Memory {
-        let [small, large, transactions, deliveries] =
-            self.0.each_ref().map(|all| all.share(namespace));
-        Memory {
-            small,
-            large,
-            transactions,
-            deliveries,
+impl Memory {
+    pub(crate) fn new(budgets: &SessionBudgets, namespace: &str) -> Self {
+        Self {
+            small: budgets.small.share(namespace),
+            large: budgets.large.share(namespace),
+            transactions: budgets.transactions.share(namespace),
+            deliveries: budgets.deliveries.share(namespace),
             undelivered: Arc::default(),
         }
     }
-}
 
-impl Memory {
     /// The budget for a publish of this size.
     pub(crate) fn publishes(&self, bytes: usize) -> &Share {
         if bytes <= SMALL_BYTES_MAX {
@@ -112,7 +92,8 @@ mod tests {
 
     #[test]
     fn stalled_connections_leave_delivery_memory_for_other_connections() {
-        let budgets = Budgets::default();
+        let budgets = SessionBudgets::default();
+        let of = |namespace| Memory::new(&budgets, namespace);
         let fill = |memory: Memory| -> Vec<_> {
             std::iter::from_fn(|| {
                 memory
@@ -121,10 +102,12 @@ mod tests {
             })
             .collect()
         };
-        let mut held: Vec<_> = (0..10).map(|_| fill(budgets.of("shop"))).collect();
-        assert!(budgets.of("shop").has_room(false) && !budgets.of("shop").are_consumers_waiting());
-        held.extend((0..1000).map(|_| fill(budgets.of("shop"))));
-        assert!(held.iter().flatten().count() * KEEPS_UP_BYTES < DELIVERY_BUDGET_BYTES / 5 * 4);
-        assert!(budgets.of("shop").are_consumers_waiting() && budgets.of("bank").has_room(false));
+        let mut held: Vec<_> = (0..10).map(|_| fill(of("shop"))).collect();
+        assert!(of("shop").has_room(false) && !of("shop").are_consumers_waiting());
+        held.extend((0..1000).map(|_| fill(of("shop"))));
+        assert!(
+            held.iter().flatten().count() * KEEPS_UP_BYTES < SessionBudgets::DELIVERY_BYTES / 5 * 4
+        );
+        assert!(of("shop").are_consumers_waiting() && of("bank").has_room(false));
     }
 }

@@ -15,7 +15,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use barrier::{Barrier, Ticket};
-pub(crate) use memory::{Budgets, Memory};
+pub(crate) use memory::Memory;
 pub(crate) use outbox::Outbox;
 pub(crate) use process::Process;
 
@@ -64,7 +64,7 @@ impl ConnectionState {
     ) -> Self {
         Self {
             id: host.process.owner(host.random.next_u64()),
-            memory: Arc::new(host.budgets.of(&vhost.client.namespace())),
+            memory: Arc::new(Memory::new(&host.budgets, &vhost.client.namespace())),
             process: Arc::clone(&host.process),
             user,
             vhost,

@@ -6,12 +6,14 @@ use kafka_protocol::ResponseError as Code;
 use quorate_machine::command::Mark;
 use quorate_service::access::credentials::{Credentials, Secret};
 
-use crate::caller::Login;
 use crate::fault::Fault;
+use crate::state::connection::Login;
+use crate::state::offsets::End;
+use crate::state::topics::Topic;
 
 #[derive(Clone, prost::Message)]
 #[prost(skip_debug)]
-pub(super) struct Call {
+pub(crate) struct Call {
     #[prost(string, tag = "1")]
     namespace: String,
     #[prost(uint32, tag = "2")]
@@ -24,7 +26,7 @@ pub(super) struct Call {
     #[prost(bytes = "bytes", optional, tag = "5")]
     scram_key: Option<Bytes>,
     #[prost(oneof = "Kind", tags = "10, 11, 12, 13, 14, 15, 16, 17, 18")]
-    pub(super) kind: Option<Kind>,
+    pub(crate) kind: Option<Kind>,
 }
 
 impl std::fmt::Debug for Call {
@@ -36,8 +38,8 @@ impl std::fmt::Debug for Call {
 }
 
 #[derive(Clone, prost::Oneof)]
-pub(super) enum Kind {
-    /// Returns [`Hello`].
+pub(crate) enum Kind {
+    /// Returns a [`Hello`](quorate_service::logs::brokers::Hello).
     #[prost(message, tag = "10")]
     Hello(()),
     /// A forwarded client request. Returns its response.
@@ -63,70 +65,51 @@ pub(super) enum Kind {
 }
 
 #[derive(Clone, prost::Message)]
-pub(super) struct Names {
+pub(crate) struct Names {
     #[prost(string, repeated, tag = "1")]
-    pub(super) names: Vec<String>,
+    pub(crate) names: Vec<String>,
     #[prost(bool, tag = "2")]
-    pub(super) is_all: bool,
+    pub(crate) is_all: bool,
     /// A follower may answer.
     #[prost(bool, tag = "3")]
-    pub(super) may_be_stale: bool,
+    pub(crate) may_be_stale: bool,
 }
 
 #[derive(Clone, prost::Message)]
-pub(super) struct Widen {
+pub(crate) struct Widen {
     #[prost(uint32, tag = "1")]
-    pub(super) partitions: u32,
-    #[prost(uint32, tag = "2")]
-    pub(super) shards: u32,
-}
-
-#[derive(Clone, prost::Message)]
-pub(super) struct Marks {
-    #[prost(message, repeated, tag = "1")]
-    pub(super) all: Vec<Mark>,
-}
-
-#[derive(Clone, prost::Message)]
-pub(super) struct Hello {
-    #[prost(string, repeated, tag = "1")]
-    pub(super) listeners: Vec<String>,
-    /// The shards that the node leads, each with its term.
-    #[prost(btree_map = "uint32, uint64", tag = "2")]
-    pub(super) leads: std::collections::BTreeMap<u32, u64>,
-}
-
-#[derive(Clone, prost::Message)]
-pub(super) struct Topics {
-    #[prost(message, repeated, tag = "1")]
-    pub(super) all: Vec<Topic>,
-}
-
-/// What Metadata says about a queue.
-#[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct Topic {
-    #[prost(string, tag = "1")]
-    pub(crate) name: String,
-    /// See [`quorate_machine::read::LogInfo::origin`].
-    #[prost(uint64, tag = "2")]
-    pub(crate) origin: u64,
-    #[prost(uint32, tag = "3")]
     pub(crate) partitions: u32,
+    #[prost(uint32, tag = "2")]
+    pub(crate) shards: u32,
 }
 
 #[derive(Clone, prost::Message)]
-pub(super) struct Answer {
+pub(crate) struct Marks {
+    #[prost(message, repeated, tag = "1")]
+    pub(crate) all: Vec<Mark>,
+}
+
+#[derive(Clone, prost::Message)]
+pub(crate) struct Topics {
+    #[prost(message, repeated, tag = "1")]
+    pub(crate) all: Vec<Topic>,
+}
+
+#[derive(Clone, prost::Message)]
+pub(crate) struct Answer {
     #[prost(bytes = "bytes", tag = "1")]
     data: Bytes,
     #[prost(sint32, tag = "2")]
     code: i32,
     #[prost(string, tag = "3")]
     message: String,
+    #[prost(bool, tag = "4")]
+    lacks_namespace: bool,
 }
 
 impl Call {
     /// A call on behalf of a client, which the other node authenticates again.
-    pub(super) fn new(login: &Login, kind: Kind) -> Self {
+    pub(crate) fn new(login: &Login, kind: Kind) -> Self {
         let (user, secret, scram_key) = match &login.credentials {
             Credentials::None | Credentials::Unreadable => (None, None, None),
             Credentials::Token(token) => (None, Some(token), None),
@@ -145,7 +128,7 @@ impl Call {
         }
     }
 
-    pub(super) fn from_node(namespace: &str, kind: Kind) -> Self {
+    pub(crate) fn from_node(namespace: &str, kind: Kind) -> Self {
         Self {
             namespace: namespace.into(),
             kind: Some(kind),
@@ -153,7 +136,7 @@ impl Call {
         }
     }
 
-    pub(super) fn login(&self) -> Login {
+    pub(crate) fn login(&self) -> Login {
         let credentials = match (
             self.user.clone(),
             self.secret.clone().map(Secret::new),
@@ -180,7 +163,13 @@ impl From<Result<Bytes, Fault>> for Answer {
                 data,
                 ..Self::default()
             },
-            Err(Fault { code, message, .. }) => Self {
+            Err(Fault {
+                code,
+                message,
+                lacks_namespace,
+                ..
+            }) => Self {
+                lacks_namespace,
                 code: code.code().into(),
                 message,
                 data: Bytes::new(),
@@ -190,49 +179,19 @@ impl From<Result<Bytes, Fault>> for Answer {
 }
 
 impl From<Answer> for Result<Bytes, Fault> {
-    fn from(
-        Answer {
-            data,
-            code,
-            message,
-        }: Answer,
-    ) -> Self {
-        Code::try_from_code(code as i16).map_or(Ok(data), |code| Err(Fault::new(code, message)))
+    fn from(answer: Answer) -> Self {
+        let Some(code) = Code::try_from_code(answer.code as i16) else {
+            return Ok(answer.data);
+        };
+        Err(Fault {
+            lacks_namespace: answer.lacks_namespace,
+            ..Fault::new(code, answer.message)
+        })
     }
 }
 
 #[derive(Clone, prost::Message)]
-pub(super) struct Ends {
+pub(crate) struct Ends {
     #[prost(message, repeated, tag = "1")]
-    pub(super) all: Vec<End>,
-}
-
-#[derive(Clone, prost::Message)]
-pub(crate) struct End {
-    #[prost(string, tag = "1")]
-    pub(super) topic: String,
-    #[prost(uint32, tag = "2")]
-    pub(super) partition: u32,
-    #[prost(uint64, tag = "3")]
-    pub(crate) start: u64,
-    #[prost(uint64, tag = "4")]
-    pub(crate) end: u64,
-    /// The start and the end of each range of offsets that a restore has left out.
-    #[prost(uint64, repeated, tag = "5")]
-    pub(crate) skipped: Vec<u64>,
-    #[prost(uint64, tag = "6")]
-    pub(crate) created_at_ms: u64,
-}
-
-impl End {
-    /// Counts the offsets in use from `offset` on, excluding those that retention has deleted.
-    pub(crate) fn lag(&self, offset: u64) -> u64 {
-        let from = offset.max(self.start);
-        let skipped = self
-            .skipped
-            .chunks_exact(2)
-            .map(|it| it[1].saturating_sub(it[0].max(from)))
-            .sum();
-        self.end.saturating_sub(from).saturating_sub(skipped)
-    }
+    pub(crate) all: Vec<End>,
 }

@@ -1,17 +1,16 @@
 //! The request table: the advertised versions of each request, and its handler.
 
-use bytes::{BufMut as _, Bytes, BytesMut};
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use kafka_protocol::messages::api_versions_response::ApiVersion;
-use kafka_protocol::messages::{ApiKey, ApiVersionsResponse, RequestHeader, ResponseHeader};
-use kafka_protocol::protocol::{Decodable, Encodable};
+use kafka_protocol::messages::{ApiKey, ApiVersionsResponse, RequestHeader};
+use kafka_protocol::protocol::Decodable;
 use kafka_protocol::{ResponseError as Code, messages as wire};
 use quorate_service::FIRST;
-use quorate_service::budgets::send_budget::Permit;
 
-use super::old_versions::Translation;
 use super::scram;
 use crate::caller::Caller;
+use crate::frame::{Head, Response, decode};
 use crate::{cluster, groups, log, share, topics, transactions};
 
 /// Which node handles a request.
@@ -23,31 +22,6 @@ enum Route {
     Home,
     /// The leader of shard 0. Clients may send the request to any node.
     First,
-}
-
-/// A request's header.
-#[derive(Clone, Copy)]
-pub(crate) struct Head {
-    pub(crate) key: ApiKey,
-    version: i16,
-    correlation_id: i32,
-}
-
-/// A response frame, which is empty if the client expects no response.
-#[derive(Default)]
-pub(crate) struct Response {
-    pub(crate) frame: Bytes,
-    _permits: Vec<Permit>,
-    pub(crate) memory: Vec<quorate_budget::Permit>,
-}
-
-impl From<Bytes> for Response {
-    fn from(frame: Bytes) -> Self {
-        Self {
-            frame,
-            ..Self::default()
-        }
-    }
 }
 
 macro_rules! requests {
@@ -134,15 +108,6 @@ const CONNECTION_REQUESTS: [(ApiKey, i16, i16, Route); 4] = [
     (ApiKey::SaslAuthenticate, 0, 2, Route::Here),
 ];
 
-fn decode<T: Decodable>(key: ApiKey, version: i16, mut body: Bytes) -> Option<T> {
-    let Some(old) = Translation::of(key, version) else {
-        return T::decode(&mut body, version).ok();
-    };
-    let mut upgraded = Vec::new();
-    old.upgrade(version, &body, &mut upgraded)?;
-    T::decode(&mut Bytes::from(upgraded), old.version).ok()
-}
-
 fn find(key: ApiKey, version: i16) -> Option<Route> {
     CONNECTION_REQUESTS
         .iter()
@@ -151,68 +116,37 @@ fn find(key: ApiKey, version: i16) -> Option<Route> {
         .map(|it| it.3)
 }
 
-impl Head {
-    /// Splits a frame into header and body, and sets the caller's version and client id. `None` if
-    /// the gateway cannot serve it.
-    pub(crate) fn read(mut frame: Bytes, caller: &mut Caller) -> Option<(Self, Bytes)> {
-        let number = |at: usize| Some(i16::from_be_bytes(*frame.get(at..)?.first_chunk()?));
-        let key = ApiKey::try_from(number(0)?).ok()?;
-        let version = number(2)?;
-        if find(key, version).is_none() && key != ApiKey::ApiVersions {
-            // Log only once per request type, because such a client retries immediately.
-            if caller.gateway.unsupported.lock().insert(key as i16) {
-                tracing::warn!(
-                    "closing a Kafka connection: version {version} of {key:?} is not supported"
-                );
-            }
-            return None;
-        }
-        let header = RequestHeader::decode(&mut frame, key.request_header_version(version)).ok()?;
-        caller.version = version;
-        caller.client_id = header
-            .client_id
-            .iter()
-            .flat_map(|id| id.chars())
-            .take(255)
-            .collect();
-        Some((
-            Self {
-                key,
-                version,
-                correlation_id: header.correlation_id,
-            },
-            frame,
-        ))
-    }
-
-    pub(crate) fn respond(self, body: &impl Encodable) -> Option<Response> {
-        let old = Translation::of(self.key, self.version);
-        let version = old.as_ref().map_or(self.version, |old| old.version);
-        let header = build!(ResponseHeader {
-            correlation_id: self.correlation_id
-        });
-        let mut frame = BytesMut::with_capacity(16 + body.compute_size(version).unwrap_or(0));
-        frame.put_i32(0);
-        let encoded = header.encode(&mut frame, self.key.response_header_version(self.version));
-        if let Err(error) = encoded.and_then(|()| body.encode(&mut frame, version)) {
-            tracing::error!(
-                "cannot encode version {} of a Kafka {:?} response: {error}",
-                self.version,
-                self.key
+/// Splits a frame into header and body, and sets the caller's version and client id. `None` if
+/// the gateway cannot serve it.
+pub(crate) fn read_head(mut frame: Bytes, caller: &mut Caller) -> Option<(Head, Bytes)> {
+    let number = |at: usize| Some(i16::from_be_bytes(*frame.get(at..)?.first_chunk()?));
+    let key = ApiKey::try_from(number(0)?).ok()?;
+    let version = number(2)?;
+    if find(key, version).is_none() && key != ApiKey::ApiVersions {
+        // Log only once per request type, because such a client retries immediately.
+        if caller.gateway.unsupported.lock().insert(key as i16) {
+            tracing::warn!(
+                "closing a Kafka connection: version {version} of {key:?} is not supported"
             );
-            return None;
         }
-        if let Some(old) = old {
-            // The length and the correlation id.
-            let (head, body) = frame.split_at(8);
-            let mut downgraded = head.to_vec();
-            old.downgrade(self.version, body, &mut downgraded)?;
-            frame = Bytes::from(downgraded).into();
-        }
-        let length = frame.len() as u32 - 4;
-        frame[..4].copy_from_slice(&length.to_be_bytes());
-        Some(frame.freeze().into())
+        return None;
     }
+    let header = RequestHeader::decode(&mut frame, key.request_header_version(version)).ok()?;
+    caller.version = version;
+    caller.client_id = header
+        .client_id
+        .iter()
+        .flat_map(|id| id.chars())
+        .take(255)
+        .collect();
+    Some((
+        Head {
+            key,
+            version,
+            correlation_id: header.correlation_id,
+        },
+        frame,
+    ))
 }
 
 /// Handles a request. If its whole `frame` is given, it may be forwarded to another node.

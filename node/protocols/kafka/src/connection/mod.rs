@@ -5,7 +5,6 @@
 
 pub(crate) mod dispatch;
 mod input;
-mod old_versions;
 mod revocation;
 mod sasl;
 pub(crate) mod scram;
@@ -23,8 +22,8 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-use crate::caller::{Caller, Peer};
-use crate::gateway::GatewayState;
+use crate::caller::Caller;
+use crate::frame::Response;
 use crate::limits::{
     DECODED_FACTOR, IN_FLIGHT_MAX, PRODUCE_BYTES_MAX, REQUEST_BYTES_MAX, SMALL_BYTES_MAX,
     TRANSFER_TIMEOUT,
@@ -32,8 +31,10 @@ use crate::limits::{
 use crate::log::produce;
 use crate::log::unconfirmed::Unconfirmed;
 use crate::share;
-use crate::transactions::stalls::{self, Announcement};
-use dispatch::{Head, Response};
+use crate::state::GatewayState;
+use crate::state::connection::Peer;
+use crate::state::transactions::Announcement;
+use crate::transactions::stalls;
 use input::Input;
 use sasl::Authentication;
 
@@ -145,6 +146,7 @@ impl Connection {
         if !pause.is_zero() {
             let budget = self
                 .gateway
+                .budgets()
                 .read_ahead
                 .share(self.authentication.owner().unwrap_or_default());
             if from.pause(pause, &budget).await {
@@ -166,7 +168,7 @@ impl Connection {
                 .await?;
             return Some(std::future::ready(Some(answer)).boxed());
         }
-        let (head, body) = Head::read(frame.clone(), caller)?;
+        let (head, body) = dispatch::read_head(frame.clone(), caller)?;
         let is_login = matches!(head.key, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate);
         if head.key != ApiKey::ApiVersions && !is_login {
             self.authentication
@@ -224,9 +226,9 @@ impl Connection {
         }
         // A slow sender must not hold the memory for decoding.
         let budget = if factor == 1 {
-            &self.gateway.requests
+            &self.gateway.budgets().requests
         } else {
-            &self.gateway.uploads
+            &self.gateway.budgets().uploads
         };
         let mut permit = None;
         if length > SMALL_BYTES_MAX {
@@ -247,6 +249,7 @@ impl Connection {
         if factor > 1 && length * factor > SMALL_BYTES_MAX {
             permit = Some(
                 self.gateway
+                    .budgets()
                     .requests
                     .share(owner.unwrap_or_default())
                     .acquire(length * factor)

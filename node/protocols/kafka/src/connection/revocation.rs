@@ -7,9 +7,10 @@ use std::time::Duration;
 use kafka_protocol::ResponseError as Code;
 use tokio::sync::watch;
 
-use crate::caller::{Caller, Login};
+use crate::caller::Caller;
 use crate::cluster;
-use crate::gateway::GatewayState;
+use crate::state::GatewayState;
+use crate::state::connection::Login;
 
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 

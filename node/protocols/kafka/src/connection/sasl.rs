@@ -20,12 +20,13 @@ use quorate_service::budgets::connections::Share;
 use quorate_terms::names::is_name;
 use tokio::sync::watch;
 
-use super::dispatch::{Head, Response};
 use super::scram::Exchange;
-use crate::caller::{Caller, Login};
+use crate::caller::Caller;
 use crate::cluster;
 use crate::fault::{ErrorFields as _, Fault};
-use crate::gateway::GatewayState;
+use crate::frame::{Head, Response};
+use crate::state::GatewayState;
+use crate::state::connection::Login;
 use crate::wire::text;
 
 const MECHANISMS: [&str; 4] = ["PLAIN", "OAUTHBEARER", "SCRAM-SHA-256", "SCRAM-SHA-512"];

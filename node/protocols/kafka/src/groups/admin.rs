@@ -18,13 +18,13 @@ use quorate_machine::command::{LogConfig, Permission};
 use quorate_service::Context;
 
 use super::heartbeats::by_topic;
-use super::state::{Group, Kind, LiveGroup, Member, Partition};
 use super::{KIND, VIEW_PERMISSIONS, admit, offsets, permit, with_group};
-use crate::budget::distinct;
 use crate::caller::Caller;
+use crate::caller::usage::distinct;
 use crate::fault::{ErrorFields as _, Fault};
 use crate::limits::ITEM_BYTES;
 use crate::operations::{self, NOT_ASKED};
+use crate::state::group::{Group, Kind, LiveGroup, Member, Partition};
 use crate::wire::{text, topic_name};
 use crate::{ledger, share};
 
@@ -60,7 +60,6 @@ pub(crate) async fn list(caller: &Caller, request: ListGroupsRequest) -> ListGro
             caller
                 .gateway
                 .groups
-                .slots
                 .lock()
                 .keys()
                 .filter(|it| it.0 == context.namespace())
@@ -107,7 +106,6 @@ async fn read_group(
     let slot = caller
         .gateway
         .groups
-        .slots
         .lock()
         .get(&(
             context.namespace().to_owned(),
@@ -130,7 +128,7 @@ async fn read_group(
         name,
         group,
         place.version != 0,
-        caller.gateway.groups.budget.share(context.namespace()),
+        caller.gateway.budgets().groups.share(context.namespace()),
     )))
 }
 
@@ -141,7 +139,7 @@ async fn is_missing(caller: &Caller, context: &Context, name: &str) -> Result<bo
         name.to_owned(),
         context.shard(),
     );
-    if caller.gateway.groups.slots.lock().contains_key(&key) {
+    if caller.gateway.groups.lock().contains_key(&key) {
         return Ok(false);
     }
     caller.catch_up(context).await?;

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use quorate_service::Context;
 
-use super::state::{Group, Kind, LiveGroup};
 use super::{KIND, offsets, with_group};
 use crate::fault::Fault;
-use crate::gateway::GatewayState;
 use crate::ledger;
 use crate::limits::RETENTION_MS;
+use crate::state::GatewayState;
+use crate::state::group::{Group, Kind, LiveGroup};
 
 const INTERVAL: Duration = Duration::from_secs(600);
 

@@ -12,14 +12,14 @@ use quorate_machine::command::LogConfig;
 use quorate_service::Context;
 use uuid::Uuid;
 
-use super::assign::ASSIGNORS;
-use super::state::{Created, Kind, LiveGroup, Member, Partition};
 use super::{USE_PERMISSIONS, admit, matching, with_group};
 use crate::caller::Caller;
-use crate::cluster::Topic;
 use crate::fault::{ErrorFields as _, Fault};
 use crate::limits::ID_BYTES_MAX;
 use crate::share;
+use crate::state::group::assign::ASSIGNORS;
+use crate::state::group::{Created, Kind, LiveGroup, Member, Partition};
+use crate::state::topics::Topic;
 use crate::wire::text;
 
 const LEAVE_EPOCH: i32 = -1;

@@ -11,7 +11,7 @@ use quorate_terms::names::KAFKA_OFFSET_PREFIX;
 use super::offsets::{Offset, committed};
 use super::{VIEW_PERMISSIONS, permit, restored};
 use crate::cluster;
-use crate::gateway::GatewayState;
+use crate::state::GatewayState;
 
 const OFFSETS_MAX: usize = 20_000;
 

@@ -10,9 +10,10 @@ use regex_lite::{Regex, RegexBuilder};
 use twox_hash::XxHash3_128;
 
 use crate::caller::{Caller, permit};
-use crate::cluster::Topic;
 use crate::fault::Fault;
-use crate::topics::{self, is_name};
+use crate::state::connection::Matches;
+use crate::state::topics::{Topic, is_name};
+use crate::topics;
 
 /// Size limits to try in turn, since the library does not report a pattern's compiled size. Each
 /// comes with its cost in steps per [`NAME_BYTES_PER_STEP`] of a name.
@@ -22,13 +23,6 @@ const NAME_BYTES_PER_STEP: usize = 16;
 const SHORT_BYTES_MAX: usize = 1 << 10;
 const PATTERN_BYTES_MAX: usize = 64 << 10;
 const CAPTURE_BYTES_MAX: usize = 128 << 20;
-
-/// Cached results of a connection's last pattern. The pattern and the names are stored as hashes.
-#[derive(Default)]
-pub(crate) struct Matches {
-    pattern: u128,
-    by_name: BTreeMap<u128, bool>,
-}
 
 fn hash(text: &str) -> u128 {
     XxHash3_128::oneshot(text.as_bytes())
@@ -126,6 +120,7 @@ async fn on_thread<T: Send + 'static>(
 ) -> Result<T, Fault> {
     let permit = caller
         .gateway
+        .budgets()
         .pattern_threads
         .share(&*caller.owner)
         .acquire(1)

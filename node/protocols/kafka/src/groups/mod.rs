@@ -1,12 +1,10 @@
 //! The group coordinator, which runs on the leader of the namespace's home shard.
 //!
 //! Heartbeats stay in memory. Members and assignments are stored before any client learns of them,
-//! so a new leader continues without a rebalance. `classic` and `heartbeats` implement the two
+//! so a new leader continues without a rebalance. `requests` and `heartbeats` serve the two
 //! protocols.
 
 pub(crate) mod admin;
-mod assign;
-mod classic;
 mod expiry;
 pub(crate) mod heartbeats;
 pub(crate) mod lag;
@@ -14,30 +12,27 @@ pub(crate) mod matching;
 pub(crate) mod offsets;
 pub(crate) mod requests;
 pub(crate) mod restored;
-mod state;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{Either, select};
 use kafka_protocol::ResponseError as Code;
 use prost::Message as _;
-use quorate_budget::{Budget, Permit};
 use quorate_machine::command::{Permission, QuotaUse};
 use quorate_service::Context;
 use quorate_service::logs::LedgerWrite;
-use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use crate::caller::{Caller, permit_key};
 use crate::fault::Fault;
-use crate::gateway::GatewayState;
-use crate::ledger::{self, StateLocation};
-use crate::limits::{GROUP_BUDGET_BYTES, ID_BYTES_MAX};
+use crate::ledger;
+use crate::limits::ID_BYTES_MAX;
+use crate::state::GatewayState;
+use crate::state::group::{Group, Kind, LiveGroup};
+use crate::state::loaded_groups::{Held, Slot, SlotKey};
+
 pub(crate) use expiry::expiry_loop;
-pub(crate) use state::Committer;
-use state::LiveGroup;
 
 /// The kind of state in the ledger.
 const KIND: &str = "group";
@@ -50,41 +45,6 @@ const OVERHEAD_BYTES: usize = 4096;
 pub(crate) const USE_PERMISSIONS: &[Permission] = &[Permission::Consume];
 const VIEW_PERMISSIONS: &[Permission] =
     &[Permission::Consume, Permission::Peek, Permission::Manage];
-
-/// Namespace, name and shard. A namespace that is created again may be in another shard.
-type SlotKey = (String, String, u32);
-
-/// The groups in memory.
-pub(crate) struct Loaded {
-    slots: parking_lot::Mutex<BTreeMap<SlotKey, Arc<Slot>>>,
-    budget: Budget,
-    known_ends: parking_lot::Mutex<restored::KnownEnds>,
-}
-
-impl Default for Loaded {
-    fn default() -> Self {
-        Self {
-            slots: Default::default(),
-            budget: Budget::new(GROUP_BUDGET_BYTES),
-            known_ends: Default::default(),
-        }
-    }
-}
-
-#[derive(Default)]
-struct Slot {
-    /// The loaded group, or `None` unless it is known to match the stored state.
-    held: tokio::sync::Mutex<Option<Held>>,
-    changed: Notify,
-}
-
-struct Held {
-    /// The shard and the term in which it was loaded.
-    term: (u32, u64),
-    place: StateLocation,
-    live: LiveGroup,
-    permit: Permit,
-}
 
 /// The key and version of a group's state. A write that requires them fails once the group has
 /// changed.
@@ -134,7 +94,7 @@ fn slot(gateway: &Arc<GatewayState>, context: &Context, name: &str) -> Result<Ar
         name.to_owned(),
         context.shard(),
     );
-    let mut slots = gateway.groups.slots.lock();
+    let mut slots = gateway.groups.lock();
     if let Some(slot) = slots.get(&key) {
         return Ok(Arc::clone(slot));
     }
@@ -156,14 +116,13 @@ async fn load(
     known: Option<Held>,
 ) -> Result<Held, Fault> {
     let service = &gateway.service;
-    let share = gateway.groups.budget.share(context.namespace());
+    let share = gateway.budgets().groups.share(context.namespace());
     let term = (context.shard(), service.term(context)?);
     let mut held = match known.filter(|held| held.term == term) {
         Some(held) => held,
         None => {
             service.catch_up(context).await?;
-            let (place, group, _) =
-                ledger::load::<state::Group>(service, context, KIND, name).await?;
+            let (place, group, _) = ledger::load::<Group>(service, context, KIND, name).await?;
             let permit = share
                 .try_acquire(OVERHEAD_BYTES + group.encoded_len())
                 .ok_or(Code::CoordinatorLoadInProgress)?;
@@ -185,15 +144,15 @@ async fn save(gateway: &GatewayState, context: &Context, held: &mut Held) -> Res
     let live = &mut held.live;
     if std::mem::take(&mut live.has_grown) || live.is_dirty {
         held.permit = gateway
+            .budgets()
             .groups
-            .budget
             .share(context.namespace())
             .charge(OVERHEAD_BYTES + live.group.encoded_len());
     }
     if std::mem::take(&mut live.is_dirty) {
         // Use the quota reserve: members must be able to rejoin at a quota, and a share group frees
         // what it consumes.
-        let drains = held.place.version != 0 || live.group.kind() == state::Kind::Share;
+        let drains = held.place.version != 0 || live.group.kind() == Kind::Share;
         let quota_use = if drains {
             QuotaUse::Reserve
         } else {
@@ -235,7 +194,7 @@ async fn run_timers(gateway: Arc<GatewayState>, context: Context, key: SlotKey, 
             .await
             .is_err()
         {
-            let mut slots = gateway.groups.slots.lock();
+            let mut slots = gateway.groups.lock();
             // Only the map and this task hold a reference.
             if Arc::strong_count(&slot) == 2
                 && slot

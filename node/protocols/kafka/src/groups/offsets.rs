@@ -29,15 +29,13 @@ use quorate_service::{Context, Service};
 use quorate_terms::names::KAFKA_OFFSET_PREFIX;
 use tokio::task::coop::consume_budget;
 
-use super::state::{Kind, LiveGroup};
-use super::{
-    Committer, Fence, USE_PERMISSIONS, VIEW_PERMISSIONS, admit, permit, restored, with_group,
-};
+use super::{Fence, USE_PERMISSIONS, VIEW_PERMISSIONS, admit, permit, restored, with_group};
 use crate::caller::{self, Caller};
 use crate::fault::{ErrorFields as _, Fault};
 use crate::ledger::{self, hashed};
 use crate::limits::{ITEM_BYTES, OFFSET_METADATA_BYTES_MAX};
-use crate::topics::is_name;
+use crate::state::group::{Committer, Kind, LiveGroup};
+use crate::state::topics::is_name;
 use crate::wire::{text, topic_name};
 
 /// Maximum offsets per write. Each may also delete a pending key, and the conditions count towards

@@ -11,12 +11,12 @@ use kafka_protocol::messages::{
 };
 use tokio::sync::oneshot::Receiver;
 
-use super::classic::{Join, Joined};
-use super::state::{LiveGroup, Member, Protocol};
 use super::{USE_PERMISSIONS, admit, with_group};
 use crate::caller::Caller;
 use crate::fault::{ErrorFields as _, Fault};
 use crate::limits::{ID_BYTES_MAX, MEMBERS_MAX, SESSION_TIMEOUT_MS};
+use crate::state::group::classic::{Join, Joined};
+use crate::state::group::{LiveGroup, Member, Protocol};
 use crate::wire::text;
 
 /// Admits a member's request, and runs `work` on its group.

@@ -11,40 +11,12 @@ use quorate_service::{Context, Service};
 
 use super::offsets::Offset;
 use crate::caller::Caller;
-use crate::cluster::{self, End};
+use crate::cluster;
 use crate::fault::Fault;
+use crate::state::offsets::{End, EndKey};
 
 /// How far the clock of the machine that ran a restore may differ from the cluster's.
 const SKEW_MS: u64 = 3_600_000;
-const KNOWN_ENDS_MAX: usize = 4096;
-
-/// The last known bounds of each partition, so that a shard that goes down later does not stop a
-/// running group at its next rebalance.
-#[derive(Default)]
-pub(super) struct KnownEnds(BTreeMap<EndKey, End>);
-
-/// The cache key. An entry is valid only for one data loss, and not for a later topic of the same
-/// name.
-#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct EndKey {
-    lost_at_ms: u64,
-    namespace: String,
-    place: (String, u32),
-    origin: u64,
-}
-
-impl KnownEnds {
-    /// Caches new bounds if there are any, and returns the latest known.
-    fn update(&mut self, key: EndKey, answer: Option<End>) -> Option<&End> {
-        if let Some(end) = answer {
-            if self.0.len() == KNOWN_ENDS_MAX && !self.0.contains_key(&key) {
-                self.0.pop_first();
-            }
-            self.0.insert(key.clone(), end);
-        }
-        self.0.get(&key)
-    }
-}
 
 /// Corrects the offsets of an `OffsetFetch` response. `oldest` maps each topic to the time of the
 /// group's oldest commit.
@@ -77,7 +49,7 @@ pub(super) async fn correct_all(
     }
     let wanted = suspects.keys().cloned().collect();
     let mut ends = cluster::ends(&caller.gateway, context.namespace(), wanted).await;
-    let mut known = caller.gateway.groups.known_ends.lock();
+    let mut known = caller.gateway.known_ends.lock();
     for (place, (commit, lost_at_ms, origin)) in suspects {
         let was_reading = |end: &End| {
             oldest
@@ -176,56 +148,4 @@ fn may_precede(commit: &Offset, lost_at_ms: u64) -> bool {
 /// Whether all records of a partition are from after this loss, or after one shortly before it.
 fn is_new(created_at_ms: u64, has_jumped: bool, lost_at_ms: u64) -> bool {
     created_at_ms >= lost_at_ms || has_jumped && created_at_ms + LOST_OFFSETS_MS >= lost_at_ms
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn known_ends_are_bounded_and_apply_only_to_their_own_loss_and_topic() {
-        let mut known = KnownEnds::default();
-        let about = |partition: usize| EndKey {
-            place: ("t".into(), partition as u32),
-            ..EndKey::default()
-        };
-        for partition in 0..=KNOWN_ENDS_MAX {
-            known.update(about(partition), Some(End::default()));
-        }
-        assert_eq!(known.0.len(), KNOWN_ENDS_MAX);
-        assert!(known.update(about(1), None).is_some());
-        assert!(
-            known
-                .update(
-                    EndKey {
-                        lost_at_ms: 1,
-                        ..about(1)
-                    },
-                    None
-                )
-                .is_none()
-        );
-        assert!(
-            known
-                .update(
-                    EndKey {
-                        origin: 1,
-                        ..about(1)
-                    },
-                    None
-                )
-                .is_none()
-        );
-        assert!(
-            known
-                .update(
-                    EndKey {
-                        namespace: "other".into(),
-                        ..about(1)
-                    },
-                    None
-                )
-                .is_none()
-        );
-    }
 }

@@ -14,11 +14,11 @@ use quorate_service::logs::Watch;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::caller::Caller;
-use crate::cluster::Topic;
 use crate::fault::{ErrorFields as _, Fault};
 use crate::limits::{FETCH_BYTES_MAX, FETCH_WAIT_MAX, ITEM_BYTES, REQUEST_PARTITIONS_MAX};
+use crate::settings::Configs;
+use crate::state::topics::Topic;
 use crate::topics::names_in_replicas;
-use crate::topics::settings::Configs;
 use crate::wire::encode::{Writer, messages};
 use crate::wire::{message_sets, topic_name};
 
@@ -39,10 +39,6 @@ const GAPS_MAX: usize = 64;
 const BY_ID: i16 = 13;
 /// Clients that send an older version may mistake a commit marker for a record.
 const SKIPS_MARKERS: i16 = 11;
-
-/// Offset ranges without records, by shard and queue. The oldest formats cannot tell a client to
-/// skip them.
-pub(crate) type Gaps = BTreeMap<(u32, u64), std::ops::Range<u64>>;
 
 type Source = Result<(Context, Option<Watch>), Fault>;
 

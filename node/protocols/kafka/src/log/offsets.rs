@@ -20,7 +20,7 @@ use quorate_service::Context;
 use super::LEADER_EPOCH;
 use crate::caller::Caller;
 use crate::fault::{ErrorFields as _, Fault};
-use crate::topics::settings::Configs;
+use crate::settings::Configs;
 use crate::wire::encode::{Record, messages};
 
 const LATEST: i64 = -1;

@@ -20,10 +20,10 @@ use quorate_terms::limits::QUEUE_NAME_BYTES_MAX;
 
 use super::unconfirmed::Unconfirmed;
 use crate::caller::{Caller, Partitions, permit};
-use crate::connection::dispatch::{Head, Response};
 use crate::fault::{ErrorFields as _, Fault};
+use crate::frame::{Head, Response};
 use crate::limits::{DECOMPRESSED_BYTES_MAX, ITEM_BYTES, SMALL_BYTES_MAX, THROTTLE_MAX};
-use crate::topics::settings::Configs;
+use crate::settings::Configs;
 use crate::transactions;
 use crate::wire::decode::Batch;
 use crate::wire::{self, message_sets, topic_name};
@@ -65,6 +65,7 @@ pub(crate) async fn start(
         // Waiting cannot deadlock, since responses need no further memory to be sent.
         let permit = caller
             .gateway
+            .budgets()
             .responses
             .share(&*caller.owner)
             .acquire(response_bytes)
@@ -224,6 +225,7 @@ impl BatchProposer<'_> {
         let thread = self
             .caller
             .gateway
+            .budgets()
             .threads
             .share(context.owner())
             .acquire(1)
@@ -263,6 +265,7 @@ impl BatchProposer<'_> {
         let _thread = self
             .caller
             .gateway
+            .budgets()
             .threads
             .share(&*self.caller.owner)
             .acquire(1)

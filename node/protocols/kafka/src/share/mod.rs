@@ -3,7 +3,7 @@
 
 mod partition;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -27,9 +27,10 @@ use uuid::Uuid;
 use crate::caller::Caller;
 use crate::fault::{ErrorFields as _, Fault};
 use crate::limits::{FETCH_BYTES_MAX, FETCH_WAIT_MAX, ID_BYTES_MAX, REQUEST_PARTITIONS_MAX};
-use crate::topics::settings::{self, Configs};
+use crate::settings::{self, Configs};
+use crate::state::connection::{Key, Leases, Session};
 use crate::{groups, ledger};
-use partition::{Acks, Leases, Source};
+use partition::{Acks, Source};
 
 /// How many partitions a request acknowledges concurrently.
 const CONCURRENCY: usize = 64;
@@ -39,25 +40,6 @@ const CLOSE_EPOCH: i32 = -1;
 /// A waiting fetch also polls, since messages can become ready without a change to their queue. The
 /// interval doubles within this range.
 const POLL_INTERVAL: RangeInclusive<Duration> = Duration::from_millis(200)..=Duration::from_secs(4);
-
-/// A topic id and a partition.
-type Key = (Uuid, i32);
-
-/// The share session of a connection.
-#[derive(Default)]
-pub(crate) struct Sessions(parking_lot::Mutex<Option<Session>>);
-
-#[derive(Default)]
-struct Session {
-    group: String,
-    member: String,
-    /// The expected epoch of the next request.
-    epoch: i32,
-    wanted: BTreeSet<Key>,
-    leases: BTreeMap<Key, Leases>,
-    /// Rotates the partition that is read first.
-    turn: usize,
-}
 
 /// The name of a group's subscription: the group's own name if that is valid, otherwise a hash.
 pub(crate) fn subscription(group: &str) -> String {
@@ -165,10 +147,10 @@ async fn take_session(
         group,
     )?;
     let is_own = |it: &Session| it.group == group.as_str() && it.member == member.as_str();
-    if epoch == OPEN_EPOCH && !caller.peer.share.0.lock().as_ref().is_none_or(is_own) {
+    if epoch == OPEN_EPOCH && !caller.peer.share.lock().as_ref().is_none_or(is_own) {
         release_all(caller).await;
     }
-    let mut held = caller.peer.share.0.lock();
+    let mut held = caller.peer.share.lock();
     match held.as_ref().filter(|it| is_own(it)).map(|it| it.epoch) {
         _ if epoch == OPEN_EPOCH => {
             let leases = held.take().map(|old| old.leases).unwrap_or_default();
@@ -190,7 +172,7 @@ async fn take_session(
 }
 
 async fn put_back_session(caller: &Caller, session: Session, epoch: i32) {
-    *caller.peer.share.0.lock() = Some(session);
+    *caller.peer.share.lock() = Some(session);
     if epoch == CLOSE_EPOCH {
         release_all(caller).await;
     }
@@ -198,7 +180,7 @@ async fn put_back_session(caller: &Caller, session: Session, epoch: i32) {
 
 /// Ends the connection's session, and returns its records to the group.
 pub(crate) async fn release_all(caller: &Caller) {
-    let Some(mut session) = caller.peer.share.0.lock().take() else {
+    let Some(mut session) = caller.peer.share.lock().take() else {
         return;
     };
     let release = |leases: &Leases| {

@@ -18,12 +18,13 @@ use quorate_service::messages::settle::Range;
 use quorate_service::{Context, Service};
 use tokio::time::Instant;
 
-use super::{Key, subscription};
+use super::subscription;
 use crate::caller::Caller;
-use crate::cluster::Topic;
 use crate::fault::Fault;
+use crate::settings::Configs;
+use crate::state::connection::{Key, Leases};
+use crate::state::topics::Topic;
 use crate::topics::names_in_replicas;
-use crate::topics::settings::Configs;
 use crate::wire::encode::Writer;
 
 const GAP: i8 = 0;
@@ -31,8 +32,6 @@ const ACCEPT: i8 = 1;
 pub(super) const RELEASE: i8 = 2;
 const REJECT: i8 = 3;
 
-/// The token and expiry time of each lease, by offset.
-pub(super) type Leases = BTreeMap<i64, (u64, Instant)>;
 /// Offset ranges as first and last offset, with one acknowledgement type for the whole range or one
 /// per offset.
 pub(super) type Acks = Vec<(i64, i64, Vec<i8>)>;
@@ -105,7 +104,7 @@ impl Source {
         }
         // Do not wait for more memory while holding an earlier partition's send budget, which could
         // deadlock.
-        let memory = caller.gateway.responses.share(&*caller.owner);
+        let memory = caller.gateway.budgets().responses.share(&*caller.owner);
         let reserved = if needs_one {
             None
         } else {

@@ -23,13 +23,14 @@ use quorate_terms::partitions::PARTITIONS_MAX;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use super::settings::{self, Configs};
-use super::withheld::{self, WithholdReason};
-use super::{is_name, names_of};
+use super::names_of;
+use super::withheld;
 use crate::caller::{Caller, permit};
-use crate::cluster::{self, Topic};
+use crate::cluster;
 use crate::fault::{ErrorFields as _, Fault};
 use crate::limits::{CALL_TIMEOUT, ITEM_BYTES};
+use crate::settings::{self, Configs};
+use crate::state::topics::{Topic, WithholdReason, is_name};
 use crate::wire::{text, topic_name};
 
 const PLACEMENT: &str = "replicas cannot be assigned by hand: Quorate places its shards itself";

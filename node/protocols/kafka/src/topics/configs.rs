@@ -13,12 +13,12 @@ use kafka_protocol::protocol::StrBytes;
 use quorate_machine::command::{LogConfig, Permission};
 use quorate_service::Context;
 
-use super::settings::{self, Configs, Table, Values};
-use crate::budget::distinct;
+use crate::caller::usage::distinct;
 use crate::caller::{Caller, permit};
-use crate::cluster::brokers;
+use crate::cluster::broker_id;
 use crate::fault::{ErrorFields as _, Fault};
 use crate::limits::{ITEM_BYTES, RETENTION_MS, SESSION_TIMEOUT_MS, TRANSACTION_TIMEOUT_MS_MAX};
+use crate::settings::{self, Configs, Table, Values};
 use crate::wire::text;
 use crate::{groups, topics};
 
@@ -79,8 +79,15 @@ async fn broker_configs(
     context: &Context,
     id: &str,
 ) -> Vec<DescribeConfigsResourceResult> {
-    let view = brokers::view(&caller.gateway, caller.login.listener, &[]).await;
-    let broker = view.brokers.iter().find(|it| id.parse() == Ok(it.id));
+    let view = caller
+        .gateway
+        .brokers
+        .view(caller.login.listener, &[])
+        .await;
+    let broker = view
+        .brokers
+        .iter()
+        .find(|it| id.parse() == Ok(broker_id(it.node)));
     let listener = broker
         .map(|it| format!("CLIENT://{}:{}", it.host, it.port))
         .unwrap_or_default();

@@ -14,18 +14,19 @@ use kafka_protocol::messages::{
     FindCoordinatorResponse, MetadataRequest, MetadataResponse,
 };
 use kafka_protocol::protocol::StrBytes;
+use quorate_service::logs::brokers::{Broker, View};
 use quorate_service::{Context, Target};
 use quorate_terms::partitions::bind;
 use tokio::task::coop::consume_budget;
 
-use super::{find, is_name, names_of};
-use crate::budget::distinct;
+use super::{find, names_of};
+use crate::caller::usage::distinct;
 use crate::caller::{Caller, permit_any};
-use crate::cluster::brokers::{self, View, broker_id};
-use crate::cluster::{self, Topic};
+use crate::cluster::{self, broker_id};
 use crate::limits::ITEM_BYTES;
 use crate::log::LEADER_EPOCH;
 use crate::operations;
+use crate::state::topics::{Topic, is_name};
 use crate::wire::{text, topic_name};
 
 /// Maximum topics that one request auto-creates. Clients ask again for the others.
@@ -49,7 +50,7 @@ fn cluster_id(caller: &Caller) -> StrBytes {
 fn controller(caller: &Caller, view: &View) -> BrokerId {
     let me = || broker_id(caller.service().member_id().map_or(0, |it| it.node_id));
     view.leader(caller.home_shard())
-        .map_or_else(me, |leader| leader.id)
+        .map_or_else(me, |leader| broker_id(leader.node))
         .into()
 }
 
@@ -102,7 +103,11 @@ pub(crate) async fn metadata(caller: &Caller, request: MetadataRequest) -> Metad
             .shard_for(&Target::Namespace(bind(&caller.login.namespace, partition)))
     };
     let shards = Vec::from_iter((0..widest).map(shard_of));
-    let view = brokers::view(&caller.gateway, caller.login.listener, &shards).await;
+    let view = caller
+        .gateway
+        .brokers
+        .view(caller.login.listener, &shards)
+        .await;
     let partitions = Vec::from_iter(
         (0..)
             .zip(shards)
@@ -131,13 +136,6 @@ pub(crate) async fn metadata(caller: &Caller, request: MetadataRequest) -> Metad
         }
         topics.push(one);
     }
-    let listed = |it: &brokers::Broker| {
-        build!(MetadataResponseBroker {
-            node_id: it.id.into(),
-            host: text(&it.host),
-            port: it.port
-        })
-    };
     let brokers = view.brokers.iter().map(listed).collect();
     let controller_id = controller(caller, &view);
     let cluster_authorized_operations =
@@ -148,6 +146,14 @@ pub(crate) async fn metadata(caller: &Caller, request: MetadataRequest) -> Metad
         controller_id,
         topics,
         cluster_authorized_operations
+    })
+}
+
+fn listed(broker: &Broker) -> MetadataResponseBroker {
+    build!(MetadataResponseBroker {
+        node_id: broker_id(broker.node).into(),
+        host: text(&broker.host),
+        port: broker.port.into()
     })
 }
 
@@ -240,14 +246,14 @@ fn partition(
     let is_up = |id: &BrokerId| {
         view.brokers
             .iter()
-            .any(|broker| broker.id == id.0 && broker.is_up)
+            .any(|broker| broker_id(broker.node) == id.0 && broker.is_up)
     };
     let (isr_nodes, offline_replicas) = replica_nodes.iter().copied().partition(is_up);
     let leader = view.leader(shard);
     build!(MetadataResponsePartition {
         error_code: leader.map_or(Code::LeaderNotAvailable.code(), |_| 0),
         partition_index,
-        leader_id: leader.map_or(-1, |leader| leader.id).into(),
+        leader_id: leader.map_or(-1, |leader| broker_id(leader.node)).into(),
         leader_epoch: LEADER_EPOCH,
         replica_nodes,
         isr_nodes,
@@ -273,12 +279,16 @@ pub(crate) async fn describe_cluster(
             error_code: Code::MismatchedEndpointType.code()
         });
     }
-    let view = brokers::view(&caller.gateway, caller.login.listener, &[]).await;
-    let listed = |it: &brokers::Broker| {
+    let view = caller
+        .gateway
+        .brokers
+        .view(caller.login.listener, &[])
+        .await;
+    let listed = |it: &Broker| {
         build!(DescribeClusterBroker {
-            broker_id: it.id.into(),
+            broker_id: broker_id(it.node).into(),
             host: text(&it.host),
-            port: it.port
+            port: it.port.into()
         })
     };
     let brokers = view.brokers.iter().map(listed).collect();
@@ -297,9 +307,18 @@ pub(crate) async fn find_coordinator(
     request: FindCoordinatorRequest,
 ) -> FindCoordinatorResponse {
     let home = caller.home_shard();
-    let view = brokers::view(&caller.gateway, caller.login.listener, &[home]).await;
+    let view = caller
+        .gateway
+        .brokers
+        .view(caller.login.listener, &[home])
+        .await;
     let (error_code, node_id, host, port) = match view.leader(home) {
-        Some(leader) => (0, BrokerId(leader.id), text(&leader.host), leader.port),
+        Some(leader) => (
+            0,
+            BrokerId(broker_id(leader.node)),
+            text(&leader.host),
+            leader.port.into(),
+        ),
         None => (
             Code::CoordinatorNotAvailable.code(),
             BrokerId(-1),

@@ -4,54 +4,19 @@ pub(crate) mod acls;
 pub(crate) mod admin;
 pub(crate) mod configs;
 pub(crate) mod metadata;
-pub(crate) mod settings;
 pub(crate) mod withheld;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use parking_lot::Mutex;
-use quorate_machine::read::LogInfo;
 use quorate_service::{Context, Service};
-use quorate_terms::limits::QUEUE_NAME_BYTES_MAX;
-use twox_hash::XxHash3_64;
 use uuid::Uuid;
 
 use crate::caller::Caller;
-use crate::cluster::{self, Topic};
+use crate::cluster;
 use crate::fault::Fault;
+use crate::state::topics::{Topic, hash, is_name};
 
 const KNOWN_MAX: usize = 200_000;
-
-/// The last topic metadata from the home shards, by namespace and by the hash in a topic's id. It
-/// lets clients find the leaders of other shards while a home shard is down.
-#[derive(Default)]
-pub(crate) struct TopicCache(Mutex<BTreeMap<(String, u64), Topic>>);
-
-pub(crate) fn is_name(name: &str) -> bool {
-    let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
-    (1..=QUEUE_NAME_BYTES_MAX).contains(&name.len())
-        && name.bytes().all(is_legal)
-        && ![".", ".."].contains(&name)
-}
-
-fn hash(name: &str) -> u64 {
-    XxHash3_64::oneshot(name.as_bytes())
-}
-
-impl Topic {
-    pub(crate) fn of(log: &LogInfo) -> Self {
-        Self {
-            name: log.name.clone(),
-            origin: log.origin,
-            partitions: log.partitions,
-        }
-    }
-
-    /// The topic id. A recreated queue gets a new one.
-    pub(crate) fn id(&self) -> Uuid {
-        Uuid::from_u64_pair(self.origin, hash(&self.name))
-    }
-}
 
 /// Lists the named topics, or all of them. Runs on the home shard.
 pub(crate) async fn list(

@@ -1,43 +1,22 @@
 //! Aborts transactions that have timed out, and completes decided ones that no request completed.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::StreamExt as _;
-use parking_lot::Mutex;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::{KIND, State, Transaction};
 use crate::fault::Fault;
-use crate::gateway::GatewayState;
 use crate::ledger;
+use crate::state::GatewayState;
+use crate::state::transactions::CHECK_INTERVAL;
 
-const INTERVAL: Duration = Duration::from_millis(500);
 const CONCURRENCY: usize = 64;
-
-/// When to check each transactional id, keyed by namespace and id. A deadline may be early, but
-/// never late.
-#[derive(Default)]
-pub(crate) struct Deadlines(Mutex<BTreeMap<(String, String), Instant>>);
-
-impl Deadlines {
-    pub(super) fn add(&self, key: (String, String), in_ms: u64) {
-        // Wait at least `INTERVAL`, since the deciding request usually completes the transaction by
-        // then.
-        let at = Instant::now() + Duration::from_millis(in_ms).max(INTERVAL);
-        self.0
-            .lock()
-            .entry(key)
-            .and_modify(|known| *known = at.min(*known))
-            .or_insert(at);
-    }
-}
 
 pub(crate) async fn deadline_loop(gateway: Arc<GatewayState>) {
     let mut searched = Vec::new();
     loop {
-        sleep(INTERVAL).await;
+        sleep(CHECK_INTERVAL).await;
         let led = gateway.service.led_shards();
         searched.retain(|known| led.contains(known));
         for term in led {
@@ -45,15 +24,7 @@ pub(crate) async fn deadline_loop(gateway: Arc<GatewayState>) {
                 searched.push(term);
             }
         }
-        let now = Instant::now();
-        let due = Vec::from_iter(
-            gateway
-                .deadlines
-                .0
-                .lock()
-                .extract_if(.., |_, at| *at <= now)
-                .map(|(key, _)| key),
-        );
+        let due = gateway.deadlines.take_due();
         if !due.is_empty() {
             // Spawn a task, so that a transaction waiting for a shard does not delay later
             // deadlines.

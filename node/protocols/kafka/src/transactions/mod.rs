@@ -24,11 +24,12 @@ use quorate_service::logs::LedgerWrite;
 use quorate_terms::partitions::bind;
 
 use crate::fault::Fault;
-use crate::gateway::GatewayState;
 use crate::ledger::{self, StateLocation};
 use crate::limits::RETENTION_MS;
+use crate::state::GatewayState;
 use crate::{cluster, groups};
-pub(crate) use deadlines::{Deadlines, deadline_loop};
+
+pub(crate) use deadlines::deadline_loop;
 
 /// The kind of state in the ledger.
 const KIND: &str = "transaction";

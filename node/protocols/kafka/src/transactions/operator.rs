@@ -12,8 +12,8 @@ use super::admin::VIEW_PERMISSIONS;
 use super::requests::permit;
 use super::{KIND, Phase, State, Transaction};
 use crate::caller::permit_any;
-use crate::gateway::GatewayState;
 use crate::ledger;
+use crate::state::GatewayState;
 
 const LISTED_MAX: usize = 1000;
 const TOPICS_MAX: usize = 10;

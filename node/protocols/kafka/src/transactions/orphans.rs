@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{KIND, Phase, Transaction, owner};
 use crate::fault::Fault;
-use crate::gateway::GatewayState;
+use crate::state::GatewayState;
 use crate::{cluster, ledger};
 
 const INTERVAL: Duration = Duration::from_secs(5);

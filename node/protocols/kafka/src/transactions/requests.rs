@@ -24,11 +24,12 @@ use twox_hash::XxHash3_64;
 use super::{Partition, Phase, Transaction, stalls};
 use crate::caller::{self, Caller, permit_key};
 use crate::fault::{ErrorFields as _, Fault};
+use crate::groups;
 use crate::groups::offsets::{self, Offset};
-use crate::groups::{self, Committer};
 use crate::ledger;
 use crate::limits::{ID_BYTES_MAX, TRANSACTION_TIMEOUT_MS_MAX};
-use crate::topics::is_name;
+use crate::state::group::Committer;
+use crate::state::topics::is_name;
 
 pub(crate) fn permit(context: &Context, any_of: &[Permission], id: &str) -> Result<(), Fault> {
     if !(1..=ID_BYTES_MAX).contains(&id.len()) {

@@ -9,7 +9,6 @@ pub(crate) mod reader;
 #[cfg(test)]
 mod tests;
 
-pub use crate::connection::dispatch::decode_only;
 pub use crate::fault::Fault;
 
 use kafka_protocol::messages::TopicName;

@@ -12,7 +12,8 @@ use quorate_machine::message::{Header, Message, RecordFields};
 use quorate_machine::read::Stretch;
 
 use super::encode::{Record, Writer, messages};
-use super::{CHECKED_FROM, CRC_AT, HEADER_BYTES, checksum, decode, decode_only, produce};
+use super::{CHECKED_FROM, CRC_AT, HEADER_BYTES, checksum, decode, produce};
+use crate::decode_only;
 use crate::limits::{BATCH_BYTES_MAX, DECOMPRESSED_BYTES_MAX};
 
 type Nullable = Option<Vec<u8>>;

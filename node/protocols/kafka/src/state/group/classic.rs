@@ -10,13 +10,13 @@ use kafka_protocol::ResponseError as Code;
 use tokio::sync::oneshot::{self, Receiver, Sender};
 use tokio::time::Instant;
 
-use super::state::{Kind, LiveGroup, Member, millis};
+use super::{Kind, LiveGroup, Member, millis};
 use crate::fault::Fault;
 use crate::limits::{INITIAL_REBALANCE_DELAY, STATE_BYTES_MAX};
 use crate::wire::reader::Reader;
 
 #[derive(Clone, Copy, Default, PartialEq)]
-pub(super) enum Phase {
+pub(crate) enum Phase {
     /// The group is stable or empty.
     #[default]
     Stable,
@@ -28,27 +28,27 @@ pub(super) enum Phase {
 
 /// The response to a join.
 #[derive(Default)]
-pub(super) struct Joined {
-    pub(super) member: String,
-    pub(super) generation: i32,
-    pub(super) protocol: String,
-    pub(super) leader: String,
+pub(crate) struct Joined {
+    pub(crate) member: String,
+    pub(crate) generation: i32,
+    pub(crate) protocol: String,
+    pub(crate) leader: String,
     /// For the leader: each member's id, instance id and metadata.
-    pub(super) members: Vec<(String, Option<String>, Bytes)>,
-    pub(super) skips_assignment: bool,
+    pub(crate) members: Vec<(String, Option<String>, Bytes)>,
+    pub(crate) skips_assignment: bool,
 }
 
-pub(super) struct Join {
-    pub(super) id: String,
+pub(crate) struct Join {
+    pub(crate) id: String,
     /// Whether the coordinator has just generated the id.
-    pub(super) is_new: bool,
-    pub(super) member: Member,
-    pub(super) protocol_type: String,
-    pub(super) version: i16,
+    pub(crate) is_new: bool,
+    pub(crate) member: Member,
+    pub(crate) protocol_type: String,
+    pub(crate) version: i16,
 }
 
 #[derive(Default)]
-pub(super) struct Waiters {
+pub(crate) struct Waiters {
     joining: BTreeMap<String, Sender<Result<Joined, Code>>>,
     syncing: BTreeMap<String, Sender<Result<Bytes, Code>>>,
     /// Member ids that were handed out, each with its deadline for joining.
@@ -56,22 +56,22 @@ pub(super) struct Waiters {
 }
 
 impl Waiters {
-    pub(super) fn has(&self, id: &str) -> bool {
+    pub(crate) fn has(&self, id: &str) -> bool {
         self.joining.contains_key(id) || self.syncing.contains_key(id)
     }
 
-    pub(super) fn promised(&self) -> usize {
+    pub(crate) fn promised(&self) -> usize {
         self.promised.len()
     }
 
-    pub(super) fn fail(&mut self, id: &str, code: Code) {
+    pub(crate) fn fail(&mut self, id: &str, code: Code) {
         drop(self.joining.remove(id).map(|it| it.send(Err(code))));
         drop(self.syncing.remove(id).map(|it| it.send(Err(code))));
     }
 }
 
 impl Member {
-    pub(super) fn metadata(&self, protocol: &str) -> Option<&Bytes> {
+    pub(crate) fn metadata(&self, protocol: &str) -> Option<&Bytes> {
         self.protocols
             .iter()
             .find(|it| it.name == protocol)
@@ -79,7 +79,7 @@ impl Member {
     }
 
     /// The topics in its metadata, if it is a consumer.
-    pub(super) fn subscription(&self) -> Option<Vec<&str>> {
+    pub(crate) fn subscription(&self) -> Option<Vec<&str>> {
         let mut from = Reader(&self.protocols.first()?.metadata);
         let _version = from.i16()?;
         let count = from.i32()?;
@@ -100,7 +100,7 @@ fn ready<T>(answer: Result<T, Code>) -> Receiver<Result<T, Code>> {
 }
 
 impl LiveGroup {
-    pub(super) fn join(&mut self, join: Join) -> Result<Receiver<Result<Joined, Code>>, Fault> {
+    pub(crate) fn join(&mut self, join: Join) -> Result<Receiver<Result<Joined, Code>>, Fault> {
         let Join {
             id,
             is_new,
@@ -263,12 +263,12 @@ impl LiveGroup {
         }
     }
 
-    pub(super) fn rebalance(&mut self) {
+    pub(crate) fn rebalance(&mut self) {
         self.begin_rebalance();
         self.advance_rebalance();
     }
 
-    pub(super) fn rebalance_deadline(&self) -> Option<Instant> {
+    pub(crate) fn rebalance_deadline(&self) -> Option<Instant> {
         let of_phase = match self.phase {
             Phase::Stable => None,
             Phase::Joining { earliest, latest } => Some(if earliest > self.now {
@@ -284,7 +284,7 @@ impl LiveGroup {
             .min()
     }
 
-    pub(super) fn advance_rebalance(&mut self) {
+    pub(crate) fn advance_rebalance(&mut self) {
         let now = self.now;
         self.waiters.promised.retain(|_, until| *until > now);
         let have_joined = self.waiters.joining.len() == self.group.members.len()
@@ -365,7 +365,7 @@ impl LiveGroup {
     }
 
     /// Checks a member of the current generation, and renews its session.
-    pub(super) fn check_member(
+    pub(crate) fn check_member(
         &mut self,
         id: &str,
         instance: Option<&str>,
@@ -383,7 +383,7 @@ impl LiveGroup {
     }
 
     /// Waits for a member's assignment. The leader's request supplies all assignments.
-    pub(super) fn sync(
+    pub(crate) fn sync(
         &mut self,
         id: &str,
         mut assignments: BTreeMap<&str, &[u8]>,
@@ -410,7 +410,7 @@ impl LiveGroup {
     }
 
     /// Sends the waiting members their assignments. Call this once the group is stored.
-    pub(super) fn answer_syncs(&mut self) {
+    pub(crate) fn answer_syncs(&mut self) {
         if self.phase == Phase::Stable {
             for (id, waiter) in std::mem::take(&mut self.waiters.syncing) {
                 drop(
@@ -424,7 +424,7 @@ impl LiveGroup {
         }
     }
 
-    pub(super) fn leave(&mut self, id: &str, instance: Option<&str>) -> Result<(), Fault> {
+    pub(crate) fn leave(&mut self, id: &str, instance: Option<&str>) -> Result<(), Fault> {
         if self.waiters.promised.remove(id).is_some() {
             self.advance_rebalance();
             return Ok(());

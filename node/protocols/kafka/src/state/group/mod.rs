@@ -1,5 +1,8 @@
 //! A group's stored form, and its in-memory state on the coordinator. Tags are frozen.
 
+pub(crate) mod assign;
+pub(crate) mod classic;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -11,15 +14,15 @@ use quorate_machine::command::LogConfig;
 use quorate_simpoint::{Bug, planted};
 use tokio::time::Instant;
 
-use super::classic::{Phase, Waiters};
-use crate::cluster::Topic;
 use crate::fault::Fault;
 use crate::limits::{MEMBERS_MAX, STATE_BYTES_MAX};
-use crate::topics::settings::{self, Configs};
+use crate::settings::{self, Configs};
+use crate::state::topics::Topic;
+use classic::{Phase, Waiters};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
 #[repr(i32)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     /// A member assigns the partitions.
     Classic = 0,
     /// The coordinator assigns the partitions (KIP-848).
@@ -29,111 +32,111 @@ pub(super) enum Kind {
 }
 
 #[derive(Clone, prost::Message)]
-pub(super) struct Group {
+pub(crate) struct Group {
     #[prost(string, tag = "1")]
-    pub(super) name: String,
+    pub(crate) name: String,
     #[prost(enumeration = "Kind", tag = "2")]
-    pub(super) kind: i32,
+    pub(crate) kind: i32,
     /// A classic group's generation, or another group's epoch.
     #[prost(int32, tag = "3")]
-    pub(super) generation: i32,
+    pub(crate) generation: i32,
     #[prost(string, tag = "4")]
-    pub(super) protocol_type: String,
+    pub(crate) protocol_type: String,
     /// A classic group's protocol, or another group's assignor.
     #[prost(string, tag = "5")]
-    pub(super) protocol: String,
+    pub(crate) protocol: String,
     #[prost(string, tag = "6")]
-    pub(super) leader: String,
+    pub(crate) leader: String,
     #[prost(btree_map = "string, message", tag = "7")]
-    pub(super) members: BTreeMap<String, Member>,
+    pub(crate) members: BTreeMap<String, Member>,
     /// Whether the classic members' assignments are outdated.
     #[prost(bool, tag = "8")]
-    pub(super) is_rebalancing: bool,
+    pub(crate) is_rebalancing: bool,
     /// When it was last stored.
     #[prost(uint64, tag = "9")]
-    pub(super) changed_at_ms: u64,
+    pub(crate) changed_at_ms: u64,
     #[prost(message, repeated, tag = "10")]
-    pub(super) configs: Vec<LogConfig>,
+    pub(crate) configs: Vec<LogConfig>,
     /// The topics for which the coordinator has assigned partitions, by name.
     #[prost(message, repeated, tag = "11")]
-    pub(super) topics: Vec<Topic>,
+    pub(crate) topics: Vec<Topic>,
     /// The topics in which a share group has created its subscription.
     #[prost(string, repeated, tag = "12")]
-    pub(super) shared: Vec<String>,
+    pub(crate) shared: Vec<String>,
     /// The identity of each of those subscriptions, by topic. Older releases did not store it.
     #[prost(btree_map = "string, message", tag = "13")]
-    pub(super) created: BTreeMap<String, Created>,
+    pub(crate) created: BTreeMap<String, Created>,
 }
 
 /// See [`quorate_machine::read::sub_identity`].
 #[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct Created {
+pub(crate) struct Created {
     #[prost(uint64, repeated, tag = "1")]
-    pub(super) identity: Vec<u64>,
+    pub(crate) identity: Vec<u64>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct Member {
+pub(crate) struct Member {
     #[prost(string, optional, tag = "1")]
-    pub(super) instance: Option<String>,
+    pub(crate) instance: Option<String>,
     #[prost(string, tag = "2")]
-    pub(super) client_id: String,
+    pub(crate) client_id: String,
     #[prost(uint32, tag = "3")]
-    pub(super) session_ms: u32,
+    pub(crate) session_ms: u32,
     #[prost(uint32, tag = "4")]
-    pub(super) rebalance_ms: u32,
+    pub(crate) rebalance_ms: u32,
     /// A classic member's protocols, in order of preference.
     #[prost(message, repeated, tag = "5")]
-    pub(super) protocols: Vec<Protocol>,
+    pub(crate) protocols: Vec<Protocol>,
     #[prost(bytes = "bytes", tag = "6")]
-    pub(super) assignment: Bytes,
+    pub(crate) assignment: Bytes,
     /// This and the following fields, except `host`, are for consumer and share groups.
     #[prost(sint32, tag = "7")]
-    pub(super) epoch: i32,
+    pub(crate) epoch: i32,
     #[prost(sint32, tag = "8")]
-    pub(super) previous_epoch: i32,
+    pub(crate) previous_epoch: i32,
     #[prost(string, repeated, tag = "9")]
-    pub(super) topics: Vec<String>,
+    pub(crate) topics: Vec<String>,
     #[prost(string, tag = "10")]
-    pub(super) regex: String,
+    pub(crate) regex: String,
     /// The subscribed topics that exist and are visible to the member's user.
     #[prost(string, repeated, tag = "11")]
-    pub(super) matched: Vec<String>,
+    pub(crate) matched: Vec<String>,
     #[prost(string, tag = "12")]
-    pub(super) assignor: String,
+    pub(crate) assignor: String,
     /// The target partitions, the assigned ones, and those still to be released. All are sorted.
     #[prost(message, repeated, tag = "13")]
-    pub(super) target: Vec<Partition>,
+    pub(crate) target: Vec<Partition>,
     #[prost(message, repeated, tag = "14")]
-    pub(super) assigned: Vec<Partition>,
+    pub(crate) assigned: Vec<Partition>,
     #[prost(message, repeated, tag = "15")]
-    pub(super) revoking: Vec<Partition>,
+    pub(crate) revoking: Vec<Partition>,
     /// Set for members of every kind of group.
     #[prost(string, tag = "16")]
-    pub(super) host: String,
+    pub(crate) host: String,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct Protocol {
+pub(crate) struct Protocol {
     #[prost(string, tag = "1")]
-    pub(super) name: String,
+    pub(crate) name: String,
     #[prost(bytes = "bytes", tag = "2")]
-    pub(super) metadata: Bytes,
+    pub(crate) metadata: Bytes,
 }
 
 /// The two halves of a topic id, and a partition.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
-pub(super) struct Partition {
+pub(crate) struct Partition {
     #[prost(uint64, tag = "1")]
-    pub(super) origin: u64,
+    pub(crate) origin: u64,
     #[prost(fixed64, tag = "2")]
-    pub(super) name: u64,
+    pub(crate) name: u64,
     #[prost(int32, tag = "3")]
-    pub(super) index: i32,
+    pub(crate) index: i32,
 }
 
 impl Partition {
-    pub(super) fn new(topic: uuid::Uuid, index: i32) -> Self {
+    pub(crate) fn new(topic: uuid::Uuid, index: i32) -> Self {
         let (origin, name) = topic.as_u64_pair();
         Self {
             origin,
@@ -142,7 +145,7 @@ impl Partition {
         }
     }
 
-    pub(super) fn topic(&self) -> uuid::Uuid {
+    pub(crate) fn topic(&self) -> uuid::Uuid {
         uuid::Uuid::from_u64_pair(self.origin, self.name)
     }
 }
@@ -156,31 +159,31 @@ pub(crate) struct Committer<'a> {
     pub(crate) is_transactional: bool,
 }
 
-pub(super) struct LiveGroup {
-    pub(super) group: Group,
+pub(crate) struct LiveGroup {
+    pub(crate) group: Group,
     /// Whether the group is stored, or is about to be.
-    pub(super) exists: bool,
-    pub(super) phase: Phase,
-    pub(super) waiters: Waiters,
+    pub(crate) exists: bool,
+    pub(crate) phase: Phase,
+    pub(crate) waiters: Waiters,
     /// Each member's session deadline, and its deadline for releasing revoked partitions.
-    pub(super) sessions: BTreeMap<String, Instant>,
-    pub(super) revocations: BTreeMap<String, Instant>,
-    pub(super) is_dirty: bool,
-    pub(super) has_grown: bool,
+    pub(crate) sessions: BTreeMap<String, Instant>,
+    pub(crate) revocations: BTreeMap<String, Instant>,
+    pub(crate) is_dirty: bool,
+    pub(crate) has_grown: bool,
     /// The current time, set before each request.
-    pub(super) now: Instant,
-    pub(super) now_ms: u64,
+    pub(crate) now: Instant,
+    pub(crate) now_ms: u64,
     /// The namespace's share of the memory for groups.
-    pub(super) share: Share,
+    pub(crate) share: Share,
 }
 
-pub(super) fn millis(ms: u32) -> Duration {
+pub(crate) fn millis(ms: u32) -> Duration {
     Duration::from_millis(ms.into())
 }
 
 impl LiveGroup {
     /// Restarts all session timers, since the members may have been searching for this coordinator.
-    pub(super) fn new(name: &str, group: Group, exists: bool, share: Share) -> Self {
+    pub(crate) fn new(name: &str, group: Group, exists: bool, share: Share) -> Self {
         let now = Instant::now();
         let sessions = group
             .members
@@ -219,12 +222,12 @@ impl LiveGroup {
     }
 
     /// Marks the group to be stored before the request is answered.
-    pub(super) fn mark_dirty(&mut self) {
+    pub(crate) fn mark_dirty(&mut self) {
         self.is_dirty = true;
         self.exists = true;
     }
 
-    pub(super) fn delete(&mut self) {
+    pub(crate) fn delete(&mut self) {
         *self = Self {
             is_dirty: true,
             ..Self::new(
@@ -236,7 +239,7 @@ impl LiveGroup {
         };
     }
 
-    pub(super) fn stored(&mut self) -> Vec<u8> {
+    pub(crate) fn stored(&mut self) -> Vec<u8> {
         self.group.is_rebalancing = self.phase != Phase::Stable;
         self.group.changed_at_ms = self.now_ms;
         if self.exists {
@@ -246,12 +249,12 @@ impl LiveGroup {
         }
     }
 
-    pub(super) fn configs(&self) -> Configs<'_> {
+    pub(crate) fn configs(&self) -> Configs<'_> {
         Configs::new(settings::GROUP, &self.group.configs)
     }
 
     /// Switches the group to this kind if that is allowed. Returns whether it now has this kind.
-    pub(super) fn try_set_kind(&mut self, kind: Kind) -> bool {
+    pub(crate) fn try_set_kind(&mut self, kind: Kind) -> bool {
         let was = self.group.kind();
         let is_bound = self.group.generation > 0 && [kind, was].contains(&Kind::Share);
         if kind != was && self.group.members.is_empty() && !is_bound {
@@ -262,7 +265,7 @@ impl LiveGroup {
     }
 
     /// Rejects a member that would exceed the group's member or size limit.
-    pub(super) fn check_capacity(&self, id: &str, member: &Member) -> Result<(), Fault> {
+    pub(crate) fn check_capacity(&self, id: &str, member: &Member) -> Result<(), Fault> {
         let known = self.group.members.get(id).map(Member::encoded_len);
         if known.is_none() && self.group.members.len() + self.waiters.promised() >= MEMBERS_MAX {
             return Err(Code::GroupMaxSizeReached.into());
@@ -274,7 +277,7 @@ impl LiveGroup {
         )
     }
 
-    pub(super) fn check_growth(&self, more: usize, bytes_max: usize) -> Result<(), Fault> {
+    pub(crate) fn check_growth(&self, more: usize, bytes_max: usize) -> Result<(), Fault> {
         let fits =
             more == 0 || self.group.encoded_len() + more <= bytes_max && self.share.fits(more);
         if fits {
@@ -285,7 +288,7 @@ impl LiveGroup {
     }
 
     /// The id of the static member with this instance id.
-    pub(super) fn static_member_id(&self, instance: Option<&str>) -> Option<String> {
+    pub(crate) fn static_member_id(&self, instance: Option<&str>) -> Option<String> {
         instance?;
         self.group
             .members
@@ -295,7 +298,7 @@ impl LiveGroup {
     }
 
     /// Checks that the member belongs to the group, and renews its session.
-    pub(super) fn touch(&mut self, id: &str, instance: Option<&str>) -> Result<&Member, Fault> {
+    pub(crate) fn touch(&mut self, id: &str, instance: Option<&str>) -> Result<&Member, Fault> {
         if self
             .static_member_id(instance)
             .is_some_and(|holder| holder != id)
@@ -309,7 +312,7 @@ impl LiveGroup {
     }
 
     /// Removes a member, and lets the others take over.
-    pub(super) fn remove(&mut self, id: &str) {
+    pub(crate) fn remove(&mut self, id: &str) {
         self.remove_without_rebalance(id, Code::UnknownMemberId);
         match self.group.kind() {
             Kind::Classic => self.rebalance(),
@@ -318,7 +321,7 @@ impl LiveGroup {
     }
 
     /// Removes a member without rebalancing. Its waiting requests fail with `code`.
-    pub(super) fn remove_without_rebalance(&mut self, id: &str, code: Code) -> Option<Member> {
+    pub(crate) fn remove_without_rebalance(&mut self, id: &str, code: Code) -> Option<Member> {
         self.sessions.remove(id);
         self.revocations.remove(id);
         self.waiters.fail(id, code);
@@ -333,7 +336,7 @@ impl LiveGroup {
     }
 
     /// Removes the members whose timers have expired, and advances the rebalance.
-    pub(super) fn advance(&mut self) {
+    pub(crate) fn advance(&mut self) {
         for id in Vec::from_iter(
             self.timers()
                 .filter(|(_, at)| **at <= self.now)
@@ -344,14 +347,14 @@ impl LiveGroup {
         self.advance_rebalance();
     }
 
-    pub(super) fn deadline(&self) -> Option<Instant> {
+    pub(crate) fn deadline(&self) -> Option<Instant> {
         self.timers()
             .map(|(_, at)| *at)
             .chain(self.rebalance_deadline())
             .min()
     }
 
-    pub(super) fn check_commit(&mut self, by: Committer<'_>) -> Result<(), Fault> {
+    pub(crate) fn check_commit(&mut self, by: Committer<'_>) -> Result<(), Fault> {
         let kind = self.group.kind();
         let is_anonymous = by.generation < 0 && by.member.is_empty() && by.instance.is_none();
         if kind == Kind::Share {
@@ -386,7 +389,7 @@ impl LiveGroup {
     }
 
     /// The group's state, as Kafka names it.
-    pub(super) fn state_name(&self) -> &'static str {
+    pub(crate) fn state_name(&self) -> &'static str {
         let is_settled =
             |it: &Member| it.epoch == self.group.generation && it.assigned == it.target;
         match self.phase {

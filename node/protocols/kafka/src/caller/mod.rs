@@ -1,5 +1,7 @@
 //! The sender of a request, and its admission to the node's service.
 
+pub(crate) mod usage;
+
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,40 +12,18 @@ use parking_lot::Mutex;
 use quorate_machine::command::{Permission, Subject};
 use quorate_machine::read::LogInfo;
 use quorate_service::access::Need;
-use quorate_service::access::credentials::Credentials;
 use quorate_service::budgets::send_budget::Permit;
 use quorate_service::{Context, Service, Target};
 use quorate_terms::partitions::{PARTITIONS_MAX, bind};
 
-use crate::budget::Usage;
 use crate::fault::Fault;
-use crate::gateway::GatewayState;
-use crate::groups::matching::Matches;
-use crate::log::fetch::Gaps;
-use crate::share;
-use crate::transactions::stalls::Announcement;
+use crate::state::GatewayState;
+use crate::state::connection::{Login, Peer};
+use crate::state::topics::is_name;
+use crate::state::transactions::Announcement;
+use usage::Usage;
 
 const ADMISSION_STEPS: usize = 4;
-
-/// A connection's namespace, credentials and listener.
-#[derive(Clone, Default)]
-pub(crate) struct Login {
-    pub(crate) namespace: String,
-    pub(crate) credentials: Credentials,
-    pub(crate) listener: usize,
-}
-
-/// State that a connection keeps between requests.
-#[derive(Default)]
-pub(crate) struct Peer {
-    /// The client's address, as Kafka shows it.
-    pub(crate) host: String,
-    pub(crate) share: share::Sessions,
-    pub(crate) matches: Mutex<Matches>,
-    pub(crate) gaps: Mutex<Gaps>,
-    /// The client has closed the connection while it was throttled.
-    pub(crate) is_gone: AtomicBool,
-}
 
 /// The context of one request on a connection.
 pub(crate) struct Caller {
@@ -196,7 +176,7 @@ impl Partitions<'_> {
         } = &*self.caller.login;
         let partition = u32::try_from(partition)
             .ok()
-            .filter(|it| *it < PARTITIONS_MAX && crate::topics::is_name(topic));
+            .filter(|it| *it < PARTITIONS_MAX && is_name(topic));
         let partition = partition.ok_or(Code::UnknownTopicOrPartition)?;
         let bound = bind(namespace, partition);
         let admitted = match self

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::state::{Group, Kind, LiveGroup, Member, Partition, millis};
-use crate::cluster::Topic;
+use super::{Group, Kind, LiveGroup, Member, Partition, millis};
+use crate::state::topics::Topic;
 
-pub(super) const ASSIGNORS: [&str; 2] = ["uniform", "range"];
+pub(crate) const ASSIGNORS: [&str; 2] = ["uniform", "range"];
 
 fn partitions(topic: &Topic) -> impl Iterator<Item = Partition> {
     let id = topic.id();
@@ -14,7 +14,7 @@ fn partitions(topic: &Topic) -> impl Iterator<Item = Partition> {
 
 impl LiveGroup {
     /// Starts a new epoch with new targets.
-    pub(super) fn reassign(&mut self) {
+    pub(crate) fn reassign(&mut self) {
         let group = &mut self.group;
         let wanted = BTreeSet::from_iter(group.members.values().flat_map(|it| it.matched.clone()));
         group.topics.retain(|topic| wanted.contains(&topic.name));
@@ -42,7 +42,7 @@ impl LiveGroup {
 
     /// Moves a member one step towards its target. It gets a partition only after the previous
     /// owner has reported releasing it.
-    pub(super) fn reconcile(&mut self, id: &str, owned: Option<&BTreeSet<Partition>>) {
+    pub(crate) fn reconcile(&mut self, id: &str, owned: Option<&BTreeSet<Partition>>) {
         let Some(before) = self.group.members.get(id) else {
             return;
         };

@@ -11,9 +11,9 @@ use tokio::task::coop::consume_budget;
 use tokio::time::Instant;
 use twox_hash::XxHash3_128;
 
-use crate::caller::Caller;
-use crate::connection::dispatch::Response;
+use super::Caller;
 use crate::fault::Fault;
+use crate::frame::Response;
 use crate::limits::{
     ITEM_BYTES, REQUEST_STEPS_MAX, REQUEST_TIME_MAX, RESPONSE_BYTES_MAX, SMALL_BYTES_MAX,
     THROTTLE_MAX,
@@ -107,6 +107,7 @@ impl Caller {
         if missing > 0 {
             let permit = self
                 .gateway
+                .budgets()
                 .responses
                 .share(&*self.owner)
                 .try_acquire(missing);
@@ -126,7 +127,13 @@ impl Caller {
             return work();
         }
         self.move_to_waiting_budget();
-        let _thread = self.gateway.threads.share(&*self.owner).acquire(1).await;
+        let _thread = self
+            .gateway
+            .budgets()
+            .threads
+            .share(&*self.owner)
+            .acquire(1)
+            .await;
         self.service().run_blocking(work).await?
     }
 
@@ -160,6 +167,7 @@ impl Caller {
             return true;
         };
         self.gateway
+            .budgets()
             .waiting
             .share(&*self.owner)
             .try_acquire(*bytes)

@@ -1,0 +1,71 @@
+//! The budgets of a node's protocol gateways. Each namespace gets a fair share of each.
+
+use crate::Budget;
+
+const MIB: usize = 1 << 20;
+const PATTERN_THREADS: usize = 2;
+
+/// For a protocol that calls the service once per request, such as Kafka's.
+pub struct RequestBudgets {
+    /// Requests being read or handled.
+    pub requests: Budget,
+    /// Requests without messages that are still arriving.
+    pub uploads: Budget,
+    /// Requests that wait for messages.
+    pub waiting: Budget,
+    /// Data that throttled connections send during their pauses.
+    pub read_ahead: Budget,
+    /// Responses, except those covered by the send budget.
+    pub responses: Budget,
+    /// Consumer groups in memory.
+    pub groups: Budget,
+    /// Threads that compress, decompress or encode a large response.
+    pub threads: Budget,
+    /// Threads that compile or match a large pattern.
+    pub pattern_threads: Budget,
+}
+
+impl RequestBudgets {
+    /// The budgets of a node with this many worker threads.
+    pub fn new(workers: usize) -> Self {
+        Self {
+            requests: Budget::new(256 * MIB),
+            uploads: Budget::new(64 * MIB),
+            waiting: Budget::new(512 * MIB),
+            read_ahead: Budget::new(128 * MIB),
+            responses: Budget::new(256 * MIB),
+            groups: Budget::new(256 * MIB),
+            threads: Budget::new(workers.max(2)),
+            pattern_threads: Budget::new(PATTERN_THREADS),
+        }
+    }
+}
+
+/// For protocols that run on the client, such as AMQP. Clones share the budgets.
+#[derive(Clone, Debug)]
+pub struct SessionBudgets {
+    /// Small publishes, from their first byte until they are stored.
+    pub small: Budget,
+    /// Large publishes.
+    pub large: Budget,
+    /// Open transactions.
+    pub transactions: Budget,
+    /// Deliveries not yet written to their clients.
+    pub deliveries: Budget,
+}
+
+impl SessionBudgets {
+    /// The size of [`Self::deliveries`].
+    pub const DELIVERY_BYTES: usize = 384 * MIB;
+}
+
+impl Default for SessionBudgets {
+    fn default() -> Self {
+        Self {
+            small: Budget::new(96 * MIB),
+            large: Budget::new(96 * MIB),
+            transactions: Budget::new(256 * MIB),
+            deliveries: Budget::new(Self::DELIVERY_BYTES),
+        }
+    }
+}

@@ -1,0 +1,31 @@
+//! The groups that this node has loaded as their coordinator.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use quorate_budget::Permit;
+use tokio::sync::Notify;
+
+use super::group::LiveGroup;
+use crate::ledger::StateLocation;
+
+/// Namespace, name and shard. A namespace that is created again may be in another shard.
+pub(crate) type SlotKey = (String, String, u32);
+
+/// The groups in memory.
+pub(crate) type Slots = parking_lot::Mutex<BTreeMap<SlotKey, Arc<Slot>>>;
+
+#[derive(Default)]
+pub(crate) struct Slot {
+    /// The loaded group, or `None` unless it is known to match the stored state.
+    pub(crate) held: tokio::sync::Mutex<Option<Held>>,
+    pub(crate) changed: Notify,
+}
+
+pub(crate) struct Held {
+    /// The shard and the term in which it was loaded.
+    pub(crate) term: (u32, u64),
+    pub(crate) place: StateLocation,
+    pub(crate) live: LiveGroup,
+    pub(crate) permit: Permit,
+}
