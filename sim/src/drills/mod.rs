@@ -13,6 +13,7 @@ mod failover;
 mod forward;
 mod founder;
 mod harness;
+mod http;
 mod install;
 mod jobs;
 mod kafka;
@@ -74,7 +75,7 @@ pub(crate) enum Drill {
     Stale,
     /// AMQP confirms and transactions, while leaders and the gateway die.
     Amqp,
-    /// Dead letters, fan-outs and one-shot calls, while targets fill, an owner is deleted and
+    /// Dead letters, fan-outs and HTTP requests, while targets fill, an owner is deleted and
     /// leaders die.
     Conservation,
     /// Rate limits, statuses and a fan-in, while leaders and workers die.
@@ -87,6 +88,8 @@ pub(crate) enum Drill {
     LostDefinitions,
     /// Relays and a fan-in while the leaders of two partitions cannot reach each other.
     BrokenLink,
+    /// HTTP requests to a partitioned queue, while leaders move and nodes crash.
+    Http,
     /// Kafka transactions, compaction and a group while nodes fail, then a backup and its restore.
     Kafka,
     /// A Kafka transaction's partition, and then its coordinator, is recovered from a lagging
@@ -120,7 +123,7 @@ pub(crate) fn run(
     let shape = match drill {
         Drill::Catalogue => shards::catalogue::SHAPE,
         Drill::ShardLoss | Drill::LostDefinitions | Drill::KafkaRecovery => shards::loss::SHAPE,
-        Drill::BrokenLink => shards::broken_link::SHAPE,
+        Drill::BrokenLink | Drill::Http => shards::broken_link::SHAPE,
         Drill::Kafka => kafka::SHAPE,
         _ => Shape::ONE_SHARD,
     };
@@ -150,6 +153,7 @@ pub(crate) fn run(
         Drill::ShardLoss => shards::loss::run(stage),
         Drill::LostDefinitions => shards::lost_definitions::run(stage),
         Drill::BrokenLink => shards::broken_link::run(stage),
+        Drill::Http => http::run(stage),
         Drill::Kafka => kafka::run(stage),
         Drill::KafkaRecovery => kafka::recovery::run(stage),
         Drill::Year => year::run(stage, days).map(|months| table = months),

@@ -36,6 +36,7 @@ use crate::seed::Rng;
 use reachability::Reach;
 
 pub(crate) const KAFKA_PORT: u16 = 9092;
+pub(crate) const HTTP_PORT: u16 = 7402;
 
 /// The length of a tick, which is the resolution of message delivery and timers.
 pub(crate) const TICK: Duration = Duration::from_millis(1);

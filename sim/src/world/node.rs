@@ -57,6 +57,8 @@ pub(crate) struct NodeHost {
     pub(crate) shard_backup: RefCell<Option<(u32, Vec<Bytes>)>>,
     /// Whether it serves Kafka clients from its next start on.
     pub(crate) has_kafka: Cell<bool>,
+    /// Whether it serves the HTTP API from its next start on.
+    pub(crate) has_http: Cell<bool>,
     /// The backups that it writes from its next start on.
     pub(crate) scheduled_backups: RefCell<Option<Schedule>>,
     /// The runtime of the current process.
@@ -68,8 +70,8 @@ pub(crate) struct NodeHost {
     medium: RefCell<Rc<RefCell<Medium>>>,
     /// The disk's contents while no process runs.
     image: RefCell<Option<Image>>,
-    /// The replica of shard 0, the service and the runtime, while the node runs.
-    shard: RefCell<Option<(Option<Shard>, Service, tokio::runtime::Handle)>>,
+    /// The replica of shard 0 and the service, while the node runs.
+    shard: RefCell<Option<(Option<Shard>, Service)>>,
     stop: RefCell<Rc<Notify>>,
     orders: RefCell<Option<mpsc::UnboundedSender<Order>>>,
     reach: Arc<Reach>,
@@ -102,6 +104,7 @@ impl NodeHost {
             backup: RefCell::default(),
             shard_backup: RefCell::default(),
             has_kafka: Cell::new(false),
+            has_http: Cell::new(false),
             scheduled_backups: RefCell::default(),
             runtime: Cell::new(None),
             phase: RefCell::new(Phase::Down),
@@ -162,7 +165,7 @@ impl NodeHost {
         self.shard
             .borrow()
             .as_ref()
-            .and_then(|(shard, ..)| shard.clone())
+            .and_then(|(shard, _)| shard.clone())
     }
 
     /// The running node's service, which knows all its replicas.
@@ -170,18 +173,7 @@ impl NodeHost {
         self.shard
             .borrow()
             .as_ref()
-            .map(|(_, service, _)| service.clone())
-    }
-
-    /// Starts a task in the node's process, if it runs.
-    pub(crate) fn spawn<F: Future<Output: Send> + Send + 'static>(
-        &self,
-        task: impl FnOnce(Service) -> F,
-    ) -> Option<tokio::task::JoinHandle<F::Output>> {
-        self.shard
-            .borrow()
-            .as_ref()
-            .map(|(_, service, runtime)| runtime.spawn(task(service.clone())))
+            .map(|(_, service)| service.clone())
     }
 
     /// The current process's data directory.
@@ -395,11 +387,7 @@ impl NodeHost {
             .await
             .map_err(|e| Ended::from_start_error(&e))?;
         let _kafka = quorate_kafka::Gateway::start(&node, Default::default());
-        *self.shard.borrow_mut() = Some((
-            node.replica(0),
-            node.service().clone(),
-            tokio::runtime::Handle::current(),
-        ));
+        *self.shard.borrow_mut() = Some((node.replica(0), node.service().clone()));
         *self.phase.borrow_mut() = Phase::Running;
         #[expect(clippy::disallowed_methods, reason = "the plan bounds the orders")]
         let (give, orders) = mpsc::unbounded_channel();
@@ -455,7 +443,7 @@ impl NodeHost {
         let config = Config {
             client_addr: format!("0.0.0.0:{clients}"),
             peer_addr: format!("0.0.0.0:{peers}"),
-            http_addr: "0.0.0.0:7402".into(),
+            http_addr: format!("0.0.0.0:{}", super::HTTP_PORT),
             insecure: true,
             kafka: quorate_node::config::KafkaListeners {
                 addrs: self
@@ -522,7 +510,7 @@ impl NodeHost {
             }),
             versions: self.program.get(),
             fetch_keys: None,
-            http_api: None,
+            http_api: self.has_http.get().then_some(quorate_http::routes),
             backups: self.scheduled_backups.borrow().clone(),
         };
         (config, parts)

@@ -5,7 +5,7 @@ use libtest_mimic::Trial;
 
 use crate::child::{sim, sim_ok, slow_test, test, text};
 
-pub const DRILLS: [(&str, &[&str]); 25] = [
+pub const DRILLS: [(&str, &[&str]); 26] = [
     ("neighbours", &["request-budget-shared"]),
     (
         "amqp",
@@ -50,6 +50,7 @@ pub const DRILLS: [(&str, &[&str]); 25] = [
     ),
     ("kafka-recovery", &["lost-numbers-reused"]),
     ("broken-link", &["no-detour"]),
+    ("http", &["last-partition-unasked"]),
     ("shard-loss", &["lost-numbers-reused"]),
     ("lost-definitions", &["stale-definition-adopted"]),
     (

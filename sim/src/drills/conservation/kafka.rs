@@ -4,8 +4,7 @@
 use quorate_client::{Forward, NewQueue, OnFull, SubscriptionSettings};
 
 use super::limited;
-use crate::disk::Loss;
-use crate::drills::harness::{NODES, Outcome, Stage};
+use crate::drills::harness::{Outcome, Stage};
 use crate::drills::kafka::peer::{Peer, Producer};
 use crate::drills::kafka::{describe_error, operator_call};
 use crate::drills::orders::bodies;
@@ -17,15 +16,6 @@ pub(super) const TARGET: &str = "from-kafka";
 fn as_root(mut peer: Peer) -> Peer {
     peer.token = Some(token_of(ROOT).as_str().into());
     peer
-}
-
-/// Restarts the nodes with a Kafka port.
-pub(super) fn listen(stage: &mut Stage) -> Outcome {
-    for node in NODES {
-        stage.world.nodes[node].has_kafka.set(true);
-        stage.world.crash(node, Loss::Nothing);
-    }
-    stage.heal()
 }
 
 pub(super) fn declare(stage: &mut Stage) -> Outcome<Producer> {

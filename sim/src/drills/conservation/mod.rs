@@ -8,7 +8,6 @@
 
 mod by_key;
 mod kafka;
-mod one_shot;
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -21,7 +20,8 @@ use quorate_client::{
     NewUser, OnFull, Permission, QueueOptions, QueueSettings, Reason, SubscriptionSettings,
 };
 
-use super::harness::{LOAD, OPERATOR, Outcome, Stage, ms};
+use super::harness::{LOAD, NODES, OPERATOR, Outcome, Stage, ms};
+use super::http::Ledger;
 use super::orders::bodies;
 use crate::disk::Loss;
 use crate::world::{GUEST, ROOT, Seeded, token_of};
@@ -39,7 +39,7 @@ const DIRECT: [&str; 4] = ["direct-a", "direct-b", "direct-c", "direct-d"];
 const ROUNDS: u64 = 24;
 
 pub(super) fn run(stage: &mut Stage) -> Outcome {
-    kafka::listen(stage)?;
+    restart_with_gateways(stage)?;
     let ledger = prepare(stage)?;
     let producer = kafka::declare(stage)?;
     let owner_leaves = stage.rng.below(ROUNDS / 2);
@@ -108,11 +108,20 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
         .try_for_each(|queue| check(stage, queue, &confirmed))?;
     by_key::finish(stage, &confirmed)?;
     kafka::check(stage, ROUNDS)?;
-    ledger.check(stage)
+    ledger.check(stage).map(drop)
 }
 
-/// Creates users and topology, and starts the one-shot calls.
-fn prepare(stage: &mut Stage) -> Outcome<Rc<one_shot::Ledger>> {
+fn restart_with_gateways(stage: &mut Stage) -> Outcome {
+    for node in NODES {
+        stage.world.nodes[node].has_kafka.set(true);
+        stage.world.nodes[node].has_http.set(true);
+        stage.world.crash(node, Loss::Nothing);
+    }
+    stage.heal()
+}
+
+/// Creates users and topology, and starts the HTTP requests.
+fn prepare(stage: &mut Stage) -> Outcome<Rc<Ledger>> {
     let application = Grant::queue(
         "*",
         [Permission::Manage, Permission::Publish, Permission::Consume],
@@ -137,15 +146,13 @@ fn prepare(stage: &mut Stage) -> Outcome<Rc<one_shot::Ledger>> {
         )
     })?;
     by_key::declare(stage)?;
-    stage.operator_call("create the queue for requests", one_shot::declare)?;
-    let ledger = Rc::<one_shot::Ledger>::default();
+    let ledger = Ledger::open(stage, 1)?;
     let books = Rc::clone(&stage.books);
     let own = Rc::clone(&ledger);
-    let nodes = stage.world.nodes.clone();
     let host = Rc::clone(&stage.world.clients[LOAD]);
     stage.world.kill_client(LOAD);
     stage.assign(LOAD, move |client| {
-        let requests = Rc::clone(&own).work(nodes.clone(), host.rng());
+        let requests = Rc::clone(&own).work(Rc::clone(&host));
         futures::FutureExt::map(
             futures::future::join(Rc::clone(&books).work(client), requests),
             drop,

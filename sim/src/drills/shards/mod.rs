@@ -36,7 +36,7 @@ const NAMES: [&str; 3] = ["shop", "bank", "mail"];
 pub(super) const SLOW: Duration = ms(20_000);
 
 /// Creates the administrator whose token all clients use.
-fn create_admin(stage: &mut Stage) -> Outcome {
+pub(super) fn create_admin(stage: &mut Stage) -> Outcome {
     stage.operator_call("create the first user", async |client| {
         let user = NewUser {
             password: None,
@@ -184,7 +184,7 @@ pub(super) fn settle(stage: &mut Stage) -> Outcome {
 }
 
 /// Ends a drill: no order is missing, and all replicas of each shard are equal and undamaged.
-fn audit(stage: &mut Stage) -> Outcome {
+pub(super) fn audit(stage: &mut Stage) -> Outcome {
     settle(stage)?;
     for Tenant { name, books, .. } in stage.tenants.clone() {
         books.is_closed.set(true);

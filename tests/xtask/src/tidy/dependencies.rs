@@ -225,6 +225,7 @@ fn simulator_and_workspace_tests_enable_the_same_cargo_features() {
         "futures ",
         "rand v0.9",
         "regex-",
+        "tower-http ",
         "tracing-subscriber ",
     ];
     let differing: Vec<String> = resolved(&format!("--manifest-path sim/Cargo.toml {edges}"))

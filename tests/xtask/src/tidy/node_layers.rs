@@ -61,6 +61,30 @@ fn protocols_use_only_the_service() {
 }
 
 #[test]
+fn protocols_neither_merge_partitions_nor_create_budgets() {
+    let mut found = uses(
+        &[
+            "merge::changed",
+            "merge::latest",
+            "merge::consumers",
+            "Budget::new",
+        ],
+        &[],
+    );
+    assert!(!found.is_empty(), "the rule sees the service's code");
+    found.retain(|place| place.starts_with("node/protocols/"));
+    assert_none(&found, "use the service's `fanout` module and its budgets");
+}
+
+#[test]
+fn replica_state_imports_no_request_handler() {
+    assert_none(
+        &imports_outside("served", &["budgets", "cluster", "error", "shards"]),
+        "the handlers use `served`, so an import in the other direction is a cycle",
+    );
+}
+
+#[test]
 fn service_knows_no_protocol() {
     let needs = dependencies("node/service");
     for name in ["tonic", "quorate-proto", "axum", "http"] {
