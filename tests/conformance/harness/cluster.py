@@ -17,7 +17,8 @@ from .common import ENVIRONMENT, PATIENCE, until
 
 def free_addresses():
     # Below the ephemeral ports, so that no outgoing connection takes the port of a killed node.
-    for port in random.sample(range(10_000, 20_000), 1000):
+    first = int(os.environ.get("TEST_FIRST_PORT", "10000"))
+    for port in random.sample(range(first, first + 10_000), 1000):
         with suppress(OSError):
             socket.create_server(("127.0.0.1", port)).close()
             yield f"127.0.0.1:{port}"

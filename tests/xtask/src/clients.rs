@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::SystemTime;
 
-use crate::run::{cargo, command, root, run};
+use crate::run::{both, cargo, command, root, run};
 use crate::summary::step;
 use crate::unchanged::skip_or_run;
 
@@ -36,11 +36,20 @@ pub fn lint() -> bool {
     !folders.map(|folder| check(folder, "lint")).contains(&false)
 }
 
-/// Runs the non-Rust suites. Call [`build`] first.
+/// Runs the non-Rust suites, two at a time. Call [`build`] first.
 pub fn test() -> bool {
-    ![PYTHON, TYPESCRIPT, CONFORMANCE, AMQP, KAFKA, CHAOS]
-        .map(|folder| skip_or_run(folder, UNREAD, || check(folder, "test")))
-        .contains(&false)
+    let all = |folders: &[&str]| {
+        let run = |folder: &&str| skip_or_run(folder, UNREAD, || check(folder, "test"));
+        folders
+            .iter()
+            .map(run)
+            .fold(true, |all, passed| all & passed)
+    };
+    // The first four share the files of the native modules.
+    both(
+        || all(&[PYTHON, TYPESCRIPT, CONFORMANCE, CHAOS]),
+        || all(&[AMQP, KAFKA]),
+    )
 }
 
 pub fn packages() -> bool {
@@ -95,5 +104,9 @@ pub fn check_with(profile: &str, folder: &str, what: &str) -> bool {
         .arg(what)
         .env("QUORATE_BIN", built(profile).join("quorate"));
     script.env("QUORATE_NATIVE_DIR", built("debug"));
+    // These run beside other suites, which must not take the port of a killed node.
+    if [AMQP, KAFKA].contains(&folder) {
+        script.env("TEST_FIRST_PORT", "20000");
+    }
     step(&format!("{folder} {what}"), || run(&mut script))
 }

@@ -21,9 +21,9 @@ const USAGE: &str = "\
 usage: cargo xtask COMMAND [ARGUMENT…]
 
   check            formatting, source rules, unit and state-machine tests: the edit loop
-  test             the product's tests and short simulations; needs only Rust, a C compiler and curl
+  test             most product tests and short simulations; needs only Rust, a C compiler and curl
   test NAME        the Rust tests whose names contain NAME
-  suites           the suites that need Python, Node.js or Helm, and the remaining simulations
+  suites           the suites that need Python, Node.js or Helm, and the remaining tests and simulations
   full             the slow tests: chaos, drills, planted bugs, fresh seeds, fuzzers; needs root
     --resume       skips the steps that passed on this commit
     --skip STEPS   skips these steps, separated by commas

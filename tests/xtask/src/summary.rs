@@ -10,6 +10,8 @@ static SUMMARY: Mutex<Summary> = Mutex::new(Summary::EMPTY);
 
 struct Summary {
     steps: Vec<String>,
+    /// How many test runs have finished building.
+    started: u64,
     passed: u64,
     failed: u64,
     failures: Vec<String>,
@@ -18,6 +20,7 @@ struct Summary {
 impl Summary {
     const EMPTY: Self = Self {
         steps: Vec::new(),
+        started: 0,
         passed: 0,
         failed: 0,
         failures: Vec::new(),
@@ -37,6 +40,7 @@ impl Summary {
         };
         match words[..] {
             ["test", ..] if line.starts_with(' ') => {}
+            ["Starting" | "running", ..] => self.started += 1,
             ["Summary", ..] | ["test", "result:", ..] => {
                 self.passed += count("passed").unwrap_or(0);
                 self.failed += count("failed").unwrap_or(0) + count("timed").unwrap_or(0);
@@ -97,6 +101,10 @@ pub fn run_tests(mut command: Command) -> bool {
     })
 }
 
+pub fn runs_started() -> u64 {
+    summary().started
+}
+
 pub fn tests_run() -> u64 {
     let summary = summary();
     summary.passed + summary.failed
@@ -108,6 +116,7 @@ pub fn print(done: bool) {
         passed,
         failed,
         failures,
+        ..
     } = &*summary();
     if steps.len() < 2 {
         return;

@@ -1,19 +1,44 @@
 //! The test tiers for local editing and for CI. Tests marked `ignore` run only in the full tier.
 
 use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use crate::run::{PRODUCT, SIMULATOR, both, cargo, command, succeeds};
-use crate::summary::{run_tests, step, tests_run};
+use crate::summary::{run_tests, runs_started, step, tests_run};
 use crate::unchanged::skip_or_run;
 use crate::{clients, lint};
 
 /// Excludes xtask, whose tests are the source rules that `tidy` runs.
 const PACKAGES: &str = "--workspace --exclude xtask --locked";
+const NO_CHART: &str = "--exclude quorate-chart-tests";
 /// The simulations that `test` runs. `suites` runs the others.
 const SHORT_SIMULATIONS: [&str; 3] = [
     "determinism::short",
     "drills::failover",
     "regressions::torn_batches",
+];
+/// The modules of the slowest tests with real processes. `suites` runs them instead of `test`.
+const SLOW_MODULES: [&str; 5] = [
+    "http_api::",
+    "manual::",
+    "overload::",
+    "shards::",
+    "storage::",
+];
+/// The packages that contain or use the AMQP, HTTP and Kafka crates, as a nextest filter.
+const GATEWAY_PACKAGES: &str = "rdeps(quorate-amqp)+rdeps(quorate-http)+rdeps(quorate-kafka)";
+/// Paths that the tests of all other packages neither build nor read.
+const ABOVE_THE_CORE: &[&str] = &[
+    "node/cli/src",
+    "node/console",
+    "node/protocols/amqp/src",
+    "node/protocols/http/src",
+    "node/protocols/kafka/src",
+    "sim/src",
+    "sim/tests",
+    "tests/blackbox",
+    "CHANGELOG.md",
 ];
 /// Paths that the simulator neither builds nor reads, so changes there need no rerun.
 const NOT_SIMULATED: &[&str] = &[
@@ -24,7 +49,6 @@ const NOT_SIMULATED: &[&str] = &[
     "helm",
     "node/cli",
     "node/console",
-    "node/protocols/http",
     "tests/amqp",
     "tests/blackbox",
     "tests/conformance",
@@ -59,19 +83,59 @@ pub fn test() -> bool {
         eprintln!("the tests need curl");
         return false;
     }
-    let product = || {
-        // nextest does not run doc tests, so run them separately. They are selected by name,
-        // because `--doc` would rebuild the node.
-        let doc_tests = !has_nextest()
-            || step("doc tests", || {
-                cargo_tests(&format!("test --quiet {PACKAGES} -- .rs"))
-            });
-        doc_tests & tests("product tests", PRODUCT, "--exclude quorate-chart-tests")
-    };
     let short = format!("-- {}", SHORT_SIMULATIONS.join(" "));
     tidy()
-        & (build(PRODUCT) && product())
+        & (build(PRODUCT) && doc_tests() & build_simulator_during(product_tests))
         & (build(SIMULATOR) && tests("short simulations", SIMULATOR, &short))
+}
+
+/// nextest does not run doc tests. They are selected by name, because `--doc` rebuilds the node.
+fn doc_tests() -> bool {
+    !has_nextest()
+        || step("doc tests", || {
+            cargo_tests(&format!("test --quiet {PACKAGES} -- .rs"))
+        })
+}
+
+fn product_tests() -> bool {
+    let args = format!("{NO_CHART} -- --skip {}", SLOW_MODULES.join(" --skip "));
+    let mut has_run = false;
+    let passed = skip_or_run("core tests", ABOVE_THE_CORE, || {
+        has_run = true;
+        tests("product tests", PRODUCT, &args)
+    });
+    match (has_run, has_nextest()) {
+        (true, _) => passed,
+        (false, true) => tests(
+            "product tests",
+            PRODUCT,
+            &format!("-E {GATEWAY_PACKAGES} {args}"),
+        ),
+        (false, false) => tests("product tests", PRODUCT, &args),
+    }
+}
+
+/// The product's tests often wait, which leaves CPU time for a build at a lower priority. A failed
+/// build is reported when it is repeated.
+fn build_simulator_during(tests: impl FnOnce() -> bool) -> bool {
+    let is_over = AtomicBool::new(false);
+    let before = runs_started();
+    let build = || {
+        // Until the tests have started, their Cargo needs the lock on the build directory.
+        while runs_started() == before && !is_over.load(Ordering::Relaxed) {
+            #[expect(clippy::disallowed_methods, reason = "no simulation runs this")]
+            std::thread::sleep(Duration::from_millis(200));
+        }
+        let args = format!("-n 15 cargo test --quiet --no-run {}", packages(SIMULATOR));
+        let _ = command("nice").args(args.split(' ')).output();
+        true
+    };
+    let run = || {
+        let passed = tests();
+        is_over.store(true, Ordering::Relaxed);
+        passed
+    };
+    both(run, build)
 }
 
 /// Runs the Rust tests whose names contain one of `parts`.
@@ -85,19 +149,23 @@ pub fn named(parts: &[&str]) -> bool {
     done
 }
 
-/// The suites that CI runs in addition to `test`. The clients' tests mostly wait, so the
+/// The suites that CI runs in addition to `test`. Those with real processes often wait, so the
 /// simulations run in parallel with them.
 pub fn suites() -> bool {
+    let slow = format!("{NO_CHART} -- {}", SLOW_MODULES.join(" "));
+    let processes = || tests("slow product tests", PRODUCT, &slow) & clients::test();
     let others = format!("-- --skip {}", SHORT_SIMULATIONS.join(" --skip "));
-    clients::build()
+    let simulations = || {
+        let name = "simulator tests";
+        skip_or_run(name, NOT_SIMULATED, || tests(name, SIMULATOR, &others))
+    };
+    build(PRODUCT)
+        && clients::build()
         && build(SIMULATOR)
         && step("CI cache", || {
             cargo_tests("test --quiet --locked --package xtask -- --ignored")
         }) & tests("chart", PRODUCT, "--test chart")
-            & both(clients::test, || {
-                let name = "simulator tests";
-                skip_or_run(name, NOT_SIMULATED, || tests(name, SIMULATOR, &others))
-            })
+            & both(processes, simulations)
 }
 
 pub fn sim(args: &[&str]) -> bool {
