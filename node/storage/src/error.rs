@@ -54,19 +54,33 @@ pub enum Error {
         /// What is wrong.
         what: String,
     },
-    /// The directory contains an environment or a log of another cluster, node or shard.
+    /// The directory contains an environment of another cluster or node.
     #[error(
         "{} was written by {found}, but this directory belongs to {expected}: restore the correct files, or \
          {REJOIN}",
         .path.display()
     )]
     Foreign {
-        /// The environment or log.
+        /// The environment.
         path: PathBuf,
-        /// The cluster and node, or the shard, that wrote it.
+        /// The cluster and node that wrote it.
         found: String,
-        /// The cluster and node, or the shard, that owns the directory.
+        /// The cluster and node that owns the directory.
         expected: String,
+    },
+    /// The log is intact, but was opened as that of another shard.
+    #[error(
+        "{} is the log of shard {found}, not of shard {expected}: name the node's data directory, not one \
+         of its shards",
+        .path.display()
+    )]
+    OtherShard {
+        /// The log.
+        path: PathBuf,
+        /// The shard that has data in it.
+        found: u32,
+        /// The shard that it was opened for.
+        expected: u32,
     },
     /// Written by a newer build.
     #[error(

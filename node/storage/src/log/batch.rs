@@ -10,13 +10,8 @@
 //! 48 heads | records | zeros up to the next block
 //! ```
 //!
-//! The first batch of a new log has no head, and every other has one. Recovery also accepts blank
-//! heads of other shards, which release `63de46c` added when it inspected a replica under the wrong
-//! shard id.
-//!
-//! A reused segment still contains old batches. Their segment and batch numbers are lower, so they
-//! cannot be mistaken for new ones. A payload cannot be mistaken for a batch either, because the
-//! checksum seed is unique to the directory.
+//! The first batch of a new log has no head, and every other has one. Older releases could add a
+//! blank head of another shard, or [stray](super::types::is_stray) data, which recovery ignores.
 
 use std::ops::Range;
 

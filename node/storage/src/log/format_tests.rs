@@ -59,8 +59,8 @@ fn segments(dir: &Path) -> Vec<u8> {
 fn assert_refused(dir: &Path, shard: ShardId, other: ShardId) {
     let before = segments(dir);
     let error = count_records(dir, shard).unwrap_err();
-    assert!(matches!(error, Error::Foreign { .. }), "{error}");
-    let expected = format!("written by shard {other}, but this directory belongs to shard {shard}");
+    assert!(!error.is_loss(), "{error}");
+    let expected = format!("is the log of shard {other}, not of shard {shard}");
     assert!(error.to_string().contains(&expected), "{error}");
     assert!(segments(dir) == before);
 }
@@ -100,13 +100,13 @@ fn add_to_seal(dir: &Path, head: Head, record: Option<Record>) {
     });
 }
 
-/// Adds a part of shard 0 without records to the summary of [`five_records`], and corrupts a batch
+/// Adds a part of `shard` without records to the summary of [`five_records`], and corrupts a batch
 /// that the summary covers. The log then opens only if the summary is used.
-fn add_to_summary(dir: &Path, head: Head) {
+fn add_to_summary(dir: &Path, shard: ShardId, head: Head) {
     change_first_segment(dir, |bytes| {
         bytes[2 * BLOCK as usize] ^= 1;
         let (rest, footer) = bytes.split_last_chunk_mut::<56>().unwrap();
-        let part = [&head.encode(0)[..], &[0; 16]].concat();
+        let part = [&head.encode(shard)[..], &[0; 16]].concat();
         let len = part.len() + u64::from_le_bytes(footer[8..16].try_into().unwrap()) as usize;
         let start = rest.len() - len;
         let body = &mut rest[start..];
@@ -155,7 +155,7 @@ fn log_is_refused_under_another_shard_id() {
 }
 
 #[test]
-fn log_with_data_of_a_second_shard_is_refused() {
+fn data_shard_log_with_stray_data_of_shard_0_opens_only_as_its_own() {
     let purged = Head {
         last: Some(id(1, 7)),
         purged: Some(id(1, 7)),
@@ -169,7 +169,10 @@ fn log_with_data_of_a_second_shard_is_refused() {
     ] {
         let tmp = five_records();
         add_to_seal(tmp.path(), head, record);
-        assert_refused(tmp.path(), SHARD, 0);
+        assert_refused(tmp.path(), 0, SHARD);
+        assert_eq!(count_records(tmp.path(), SHARD), Ok(5));
+        with_log(tmp.path(), SHARD, async |log| append(log, 1, 5..30).await).unwrap();
+        assert_eq!(count_records(tmp.path(), SHARD), Ok(30));
     }
 }
 
@@ -183,16 +186,18 @@ fn blank_head_of_another_shard_is_ignored() {
 }
 
 #[test]
-fn summary_with_a_blank_head_of_another_shard_is_used() {
-    let tmp = five_records();
-    add_to_summary(tmp.path(), Head::default());
-    assert_eq!(count_records(tmp.path(), SHARD), Ok(5));
+fn summary_with_a_blank_or_stray_part_is_used() {
+    for (shard, head) in [(1, Head::default()), (0, voted())] {
+        let tmp = five_records();
+        add_to_summary(tmp.path(), shard, head);
+        assert_eq!(count_records(tmp.path(), SHARD), Ok(5));
+    }
 }
 
 #[test]
 fn summary_with_data_of_a_second_shard_is_not_used() {
     let tmp = five_records();
-    add_to_summary(tmp.path(), voted());
+    add_to_summary(tmp.path(), 1, voted());
     let found = count_records(tmp.path(), SHARD);
     assert!(matches!(found, Err(Error::Corrupt { .. })), "{found:?}");
 }

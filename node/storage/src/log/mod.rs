@@ -84,7 +84,7 @@ impl Log {
     /// then on the directory counts as used, and a missing log is reported as [`Error::Amnesia`].
     ///
     /// # Errors
-    /// [`Error::Identity`] if the directory has no owner, [`Error::Foreign`] if the log has data of
+    /// [`Error::Identity`] if the directory has no owner, [`Error::OtherShard`] if it has data of
     /// another node or shard, [`Error::Amnesia`], [`Error::Corrupt`], [`Error::NewerFormat`],
     /// [`Error::Disk`].
     pub fn open(

@@ -19,7 +19,7 @@ use super::record::{self, damaged};
 use super::segment::Segment;
 use super::summary::{self, Summary};
 use super::survey::{Survey, survey};
-use super::types::ShardId;
+use super::types::{ShardId, is_stray};
 use crate::error::Error;
 
 /// The result of recovery.
@@ -38,8 +38,7 @@ pub(crate) struct Recovered {
 /// Recovers the log of `shard` from the segments in `dir`.
 ///
 /// # Errors
-/// [`Error::Foreign`] if another shard has data in it, [`Error::Corrupt`], [`Error::NewerFormat`],
-/// [`Error::Disk`].
+/// [`Error::OtherShard`], [`Error::Corrupt`], [`Error::NewerFormat`], [`Error::Disk`].
 pub(crate) fn recover(
     dir: &Path,
     shard: ShardId,
@@ -226,16 +225,17 @@ impl<'a> Scan<'a> {
 
     fn accept_batch(&mut self, batch: Found) -> Result<(), Error> {
         for (header, place) in batch.records {
-            if header.shard != self.shard {
-                return Err(self.foreign(header.shard));
+            if header.shard == self.shard {
+                self.index.push(header.id, place);
+            } else {
+                self.check_is_stray(header.shard)?;
             }
-            self.index.push(header.id, place);
         }
         for (shard, head) in batch.heads {
             if shard == self.shard {
                 self.accept_head(head);
             } else if !head.is_blank() {
-                return Err(self.foreign(shard));
+                self.check_is_stray(shard)?;
             }
         }
         Ok(())
@@ -246,13 +246,16 @@ impl<'a> Scan<'a> {
         self.head = head;
     }
 
-    /// The error for data of another shard. Ignoring it would lose it when its segment is reused.
-    fn foreign(&self, found: ShardId) -> Error {
-        Error::Foreign {
-            path: self.dir.to_owned(),
-            found: format!("shard {found}"),
-            expected: format!("shard {}", self.shard),
+    /// Refuses the data of another shard, which would be lost when its segment is reused.
+    fn check_is_stray(&self, found: ShardId) -> Result<(), Error> {
+        if is_stray(found, self.shard) {
+            return Ok(());
         }
+        Err(Error::OtherShard {
+            path: self.dir.to_owned(),
+            found,
+            expected: self.shard,
+        })
     }
 
     /// Accepts the last batch if it is intact. Otherwise discards it and returns its location.

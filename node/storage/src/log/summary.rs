@@ -18,7 +18,7 @@
 //! 48 checksum u64, seeded with the directory's incarnation: of the parts, then of bytes 0..48
 //! ```
 //!
-//! One part is written. As in a [batch](super::batch), blank heads of other shards are ignored.
+//! One part is written. Blank and [stray](is_stray) parts of other shards are ignored.
 
 use twox_hash::XxHash3_64;
 
@@ -26,7 +26,7 @@ use super::batch::Chain;
 use super::head::{self, Head};
 use super::index::Place;
 use super::segment::{BLOCK, Segment};
-use super::types::{LogId, ShardId};
+use super::types::{LogId, ShardId, is_stray};
 use crate::error::Error;
 
 const FINAL: &[u8; 4] = b"QSUM";
@@ -184,7 +184,7 @@ fn own_part(
         }
         if owner == shard {
             own = Some((head, records));
-        } else if !head.is_blank() {
+        } else if !head.is_blank() && !is_stray(owner, shard) {
             return None;
         }
     }

@@ -57,3 +57,9 @@ pub struct Vote {
     /// Whether a majority granted it.
     pub committed: bool,
 }
+
+/// Whether data of `owner` may be ignored in the log of `shard`. Older releases wrote data of
+/// shard 0 into a data shard's log when a node was started on that shard's own directory.
+pub(crate) fn is_stray(owner: ShardId, shard: ShardId) -> bool {
+    owner == 0 && shard != 0
+}
