@@ -228,6 +228,10 @@ fn transaction_runs_in_the_partition_of_the_messages_it_settles() {
     assert_eq!(api.get("/v1/kv/k?partition=1")["value"], "v");
     api.call("GET /v1/kv/k", "").fails(404, "UNKNOWN_KEY");
     let step = json!({ "settle": [leases[2]], "publish": [{ "queue": "plain", "message": { "body": "x" } }] });
+    api.header("Idempotency-Key: step")
+        .header("Idempotency-Key: other")
+        .call("POST /v1/transact", step.to_string())
+        .fails(422, "INVALID");
     for is_repeat in [false, true] {
         let reply = api
             .header("Idempotency-Key: step")

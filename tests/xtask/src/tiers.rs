@@ -1,7 +1,7 @@
 //! The test tiers for local editing and for CI. Tests marked `ignore` run only in the full tier.
 
 use std::process::Command;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use crate::run::{PRODUCT, SIMULATOR, both, cargo, command, succeeds};
@@ -11,6 +11,7 @@ use crate::{clients, lint};
 
 /// Excludes xtask, whose tests are the source rules that `tidy` runs.
 const PACKAGES: &str = "--workspace --exclude xtask --locked";
+const POLL: Duration = Duration::from_millis(200);
 const NO_CHART: &str = "--exclude quorate-chart-tests";
 /// The simulations that `test` runs. `suites` runs the others.
 const SHORT_SIMULATIONS: [&str; 3] = [
@@ -48,7 +49,6 @@ const NOT_SIMULATED: &[&str] = &[
     "client/typescript",
     "helm",
     "node/cli",
-    "node/console",
     "tests/amqp",
     "tests/blackbox",
     "tests/conformance",
@@ -118,22 +118,20 @@ fn product_tests() -> bool {
 /// The product's tests often wait, which leaves CPU time for a build at a lower priority. A failed
 /// build is reported when it is repeated.
 fn build_simulator_during(tests: impl FnOnce() -> bool) -> bool {
-    let is_over = AtomicBool::new(false);
     let before = runs_started();
-    let build = || {
+    let (running, ended) = mpsc::sync_channel::<()>(0);
+    let build = move || {
         // Until the tests have started, their Cargo needs the lock on the build directory.
-        while runs_started() == before && !is_over.load(Ordering::Relaxed) {
-            #[expect(clippy::disallowed_methods, reason = "no simulation runs this")]
-            std::thread::sleep(Duration::from_millis(200));
+        while runs_started() == before && ended.recv_timeout(POLL) == Err(RecvTimeoutError::Timeout)
+        {
         }
         let args = format!("-n 15 cargo test --quiet --no-run {}", packages(SIMULATOR));
         let _ = command("nice").args(args.split(' ')).output();
         true
     };
-    let run = || {
-        let passed = tests();
-        is_over.store(true, Ordering::Relaxed);
-        passed
+    let run = move || {
+        let _running = running;
+        tests()
     };
     both(run, build)
 }

@@ -10,9 +10,9 @@ use axum::response::Response;
 use bytes::Bytes;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use quorate_net::http::port::{Connection, Forwarded, Lost, SHORT_BYTES_MAX};
+use quorate_service::Target;
 use quorate_service::error::reason::Reason;
 use quorate_service::fanout::ForwardError;
-use quorate_service::{Context, Target};
 use quorate_terms::partitions::split;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -67,7 +67,6 @@ impl OriginalRequest {
 /// A request for a shard's leader. It begins as the caller's request without its body.
 pub struct LeaderRequest {
     node: Node,
-    context: Context,
     target: Target,
     shard: u32,
     method: Method,
@@ -84,17 +83,10 @@ pub fn escape(name: &str) -> impl std::fmt::Display {
 }
 
 impl LeaderRequest {
-    pub fn new(
-        node: Node,
-        context: Context,
-        origin: OriginalRequest,
-        target: Target,
-        shard: u32,
-    ) -> Self {
+    pub fn new(node: Node, origin: OriginalRequest, target: Target, shard: u32) -> Self {
         let query = origin.uri.query().unwrap_or_default().as_bytes();
         Self {
             node,
-            context,
             target,
             shard,
             method: origin.method,
@@ -144,14 +136,9 @@ impl LeaderRequest {
         Ok(parse(&self.bytes().await?)?)
     }
 
-    /// Sends the request, and reads the response within the send budget.
+    /// Sends the request, and reads the response.
     pub async fn bytes(self) -> Answer<Bytes> {
-        let node = self.node.clone();
-        let context = self.context.clone();
-        let response = self.send().await?;
-        let length = content_length(&response).unwrap_or(0);
-        let _memory = respond::reserve(&node.service, &context, length)?;
-        Ok(read(response).await?)
+        Ok(read(self.send().await?).await?)
     }
 
     /// Sends the request. The response body may still be streaming.

@@ -3,6 +3,7 @@
 use futures::StreamExt as _;
 use quorate_machine::reply::Refusal;
 
+use super::stats::rounded;
 use super::{AskError, IfUnavailable, Question};
 use crate::Context;
 use crate::error::QueryError;
@@ -56,9 +57,11 @@ fn add_nearest(point: &mut Point, others: &[Point], distance_max_ms: u64) {
         point.is_partial = true;
         return;
     };
-    point.rates.published += other.rates.published;
-    point.rates.acknowledged += other.rates.acknowledged;
-    point.rates.failed += other.rates.failed;
+    // Other nodes send rounded rates, and the sum must not depend on which node leads.
+    let add = |sum: &mut f64, rate| *sum = rounded(*sum) + rounded(rate);
+    add(&mut point.rates.published, other.rates.published);
+    add(&mut point.rates.acknowledged, other.rates.acknowledged);
+    add(&mut point.rates.failed, other.rates.failed);
     point.length += other.length;
     point.parked += other.parked;
     point.is_partial |= other.is_partial;

@@ -204,15 +204,19 @@ where
         }
     }
 
-    /// Asks the leader of the target's shard.
+    /// Asks the leader of the target's shard. Without a deadline, the question must bound its own
+    /// time.
     pub fn ask_leader(
         &self,
         target: Target,
         input: I,
-        deadline: Instant,
+        deadline: Option<Instant>,
     ) -> BoxFuture<'static, Result<T, E>> {
         let question = self.clone();
         Box::pin(async move {
+            let Some(deadline) = deadline else {
+                return question.ask_until_led(target, input).await;
+            };
             if Instant::now() >= deadline {
                 return Err(Late::Unasked.into());
             }
@@ -254,7 +258,6 @@ where
     pub fn ask_each_shard(
         &self,
         items: impl IntoIterator<Item = (String, Item)>,
-        deadline: Instant,
     ) -> BoxFuture<'static, Vec<Result<T, E>>> {
         let mut by_shard = BTreeMap::new();
         for (namespace, item) in items {
@@ -264,7 +267,7 @@ where
                 .or_insert_with(|| (target, Vec::new()));
             group.push(item);
         }
-        let ask = |(target, group)| self.ask_leader(target, group, deadline);
+        let ask = |(target, group)| self.ask_leader(target, group, None);
         futures::future::join_all(by_shard.into_values().map(ask)).boxed()
     }
 }
@@ -282,18 +285,26 @@ impl<I: Clone + Send + 'static, T: Send + 'static, E: AskError> Question<I, T, E
         deadline: Instant,
     ) -> BoxFuture<'static, Result<T, E>> {
         let target = Target::Namespace(bind(&self.namespace, partition));
-        self.ask_leader(target, input, deadline)
+        self.ask_leader(target, input, Some(deadline))
             .map_err(move |error| error.in_partition(partition))
             .boxed()
     }
 
     /// Asks each partition, and yields the answers in order.
-    fn ask_each(&self, mut partitions: Range<u32>, input: I) -> Answers<T, E> {
+    fn ask_each(&self, partitions: Range<u32>, input: I) -> Answers<T, E> {
+        self.ask_each_by(partitions, input, Instant::now() + TIMEOUT)
+    }
+
+    fn ask_each_by(
+        &self,
+        mut partitions: Range<u32>,
+        input: I,
+        deadline: Instant,
+    ) -> Answers<T, E> {
         if planted(Bug::LastPartitionUnasked) {
             partitions.next_back();
         }
         let question = self.clone();
-        let deadline = Instant::now() + TIMEOUT;
         concurrently(partitions, move |partition| {
             question.ask_by(partition, input.clone(), deadline)
         })

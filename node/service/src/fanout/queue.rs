@@ -1,9 +1,10 @@
 //! Sums a queue's subscriptions over its partitions.
 
 use futures::StreamExt as _;
+use tokio::time::Instant;
 
 use super::stats::Stats;
-use super::{AskError, IfUnavailable, Question};
+use super::{AskError, IfUnavailable, Question, TIMEOUT};
 use crate::error::reason::Reason;
 
 /// A queue in one partition.
@@ -43,9 +44,10 @@ impl<T: Send + 'static, E: AskError> Question<(), T, E> {
         if_unavailable: IfUnavailable,
         to_part: fn(&T) -> QueuePart,
     ) -> Result<(T, QueueSum), E> {
-        let first = self.ask(0, ()).await?;
+        let deadline = Instant::now() + TIMEOUT;
+        let first = self.ask_by(0, (), deadline).await?;
         let mut sum = QueueSum::new(to_part(&first));
-        let mut answers = self.ask_each(1..partitions, ());
+        let mut answers = self.ask_each_by(1..partitions, (), deadline);
         while let Some((partition, answer)) = answers.next().await {
             let part = match answer {
                 Err(error) if error.reason() == Reason::UnknownQueue => {

@@ -62,16 +62,11 @@ impl Caller {
                 answer(caller, input).await
             }
         };
-        let remote = self.clone();
+        let node = self.node.clone();
+        let origin = self.origin.clone();
         let send = move |target, shard, input| {
-            let Caller {
-                node,
-                context,
-                origin,
-                ..
-            } = remote.clone();
             forward(
-                LeaderRequest::new(node, context, origin, target, shard),
+                LeaderRequest::new(node.clone(), origin.clone(), target, shard),
                 input,
             )
         };

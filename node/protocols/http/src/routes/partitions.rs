@@ -128,7 +128,7 @@ async fn extend_namespace(
     let grown = caller.question(Effect::Change, answer, forward).ask_leader(
         Target::Shard(FIRST),
         NewPartitions { partitions, shards },
-        Instant::now() + ADDING_TIME_MAX + TIMEOUT,
+        Some(Instant::now() + ADDING_TIME_MAX + TIMEOUT),
     );
     match grown.await {
         Err(denied) if denied.reason() == Reason::PermissionDenied => Err(refusal),

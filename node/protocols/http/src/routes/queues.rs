@@ -49,17 +49,16 @@ async fn queue_response(
 ) -> Result<Response> {
     let (queue, _) = caller.service().queue(&caller.context, name).await?;
     let tag = etag(format!("{}-{}", queue.revision, queue.created_at_ms));
-    if queue.partitions > 0 && caller.partition().is_none() {
-        let whole = Box::pin(sum_partitions(
-            caller,
-            name,
-            queue.partitions,
-            if_unavailable,
-        ))
-        .await?;
-        return Ok((tag, caller.json_response(&whole)?).into_response());
-    }
-    Ok((tag, Json(describe(caller, queue).await?)).into_response())
+    let partitions = match queue.partitions {
+        count @ 1.. if caller.partition().is_none() => count,
+        // The queue may become partitioned between the two reads.
+        _ => match Outcome::of(describe(caller, queue).await)? {
+            Outcome::Done(queue) => return Ok((tag, Json(queue)).into_response()),
+            Outcome::Partitioned(count) => count,
+        },
+    };
+    let whole = Box::pin(sum_partitions(caller, name, partitions, if_unavailable)).await?;
+    Ok((tag, caller.json_response(&whole)?).into_response())
 }
 
 /// Describes an unpartitioned queue, or one partition.

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use super::publish::{Placement, placements};
 #[cfg(test)]
 use crate::extract::conditions::IdempotencyKey;
-use crate::extract::conditions::{idempotency, replayed_header};
+use crate::extract::conditions::{idempotency, replayed_header, single_header};
 use crate::extract::{Caller, MessagesBody, parse_json};
 use crate::forward::LeaderRequest;
 use crate::json::bounded;
@@ -152,6 +152,8 @@ async fn transact(caller: Caller, body: MessagesBody) -> Result<Response> {
         return commit(&caller, given, &body.headers, &body.bytes).await;
     };
     drop(given);
+    // Only one value could be forwarded.
+    single_header(&body.headers, "Idempotency-Key")?;
     let answer = async |caller: Caller, (headers, bytes): (HeaderMap, Bytes)| {
         commit(&caller, parse_json(&bytes)?, &headers, &bytes).await
     };

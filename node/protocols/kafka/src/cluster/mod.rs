@@ -16,11 +16,10 @@ use quorate_service::logs::GatewayError;
 use quorate_service::logs::brokers::Brokers;
 use quorate_service::{FIRST, Service, Target};
 use quorate_terms::partitions::bind;
-use tokio::time::Instant;
 
 use crate::caller::Caller;
 use crate::fault::Fault;
-use crate::limits::{CALL_TIMEOUT, REQUEST_TIME_MAX};
+use crate::limits::CALL_TIMEOUT;
 use crate::state::GatewayState;
 use crate::state::offsets::End;
 use crate::state::topics::Topic;
@@ -101,11 +100,6 @@ fn to_fault(error: GatewayError, call: &Call) -> Fault {
     }
 }
 
-/// The deadline of a call that runs on this node, which may be a whole request.
-fn deadline() -> Instant {
-    Instant::now() + REQUEST_TIME_MAX + CALL_TIMEOUT
-}
-
 /// Runs a call on a shard's leader, whether that is this node or another.
 async fn call_leader(
     service: &Service,
@@ -114,9 +108,7 @@ async fn call_leader(
     timeout: Duration,
 ) -> Result<Bytes, Fault> {
     let question = question(service, timeout, |call| call);
-    question
-        .ask_leader(Target::Shard(shard), call, deadline())
-        .await
+    question.ask_leader(Target::Shard(shard), call, None).await
 }
 
 async fn call_for_client(caller: &Caller, shard: u32, kind: Kind) -> Result<Bytes, Fault> {
@@ -190,8 +182,7 @@ pub(crate) async fn mark(
     let to_call =
         |all: Vec<Mark>| Call::from_node(&all[0].namespace.clone(), Kind::Marks(Marks { all }));
     let marks = marks.map(|mark| (mark.namespace.clone(), mark));
-    let answers =
-        question(&gateway.service, CALL_TIMEOUT, to_call).ask_each_shard(marks, deadline());
+    let answers = question(&gateway.service, CALL_TIMEOUT, to_call).ask_each_shard(marks);
     answers
         .await
         .into_iter()
@@ -232,8 +223,7 @@ pub(crate) async fn ends(
         };
         (namespace.clone(), (namespace, end))
     });
-    let answers =
-        question(&gateway.service, LIST_TIMEOUT, to_call).ask_each_shard(wanted, deadline());
+    let answers = question(&gateway.service, LIST_TIMEOUT, to_call).ask_each_shard(wanted);
     let answers = answers.await.into_iter().flatten();
     let ends = answers.flat_map(decode::<Ends>).flat_map(|ends| ends.all);
     ends.map(|end| ((end.topic.clone(), end.partition), end))
