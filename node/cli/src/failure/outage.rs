@@ -102,6 +102,7 @@ pub(crate) fn partition_failure(client: &Client) -> Option<Failure> {
 }
 
 /// A failure that names a shard known to be down, for commands that need all shards.
+#[cfg(feature = "node")]
 pub(crate) fn any_shard_failure(client: &Client) -> Option<Failure> {
     let layout = OUTAGE_LAYOUT.get()?;
     let shard = layout
