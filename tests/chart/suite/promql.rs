@@ -477,15 +477,13 @@ fn metrics() -> BTreeMap<String, Vec<String>> {
     let quoted = |text: &str| -> Vec<String> {
         text.split('"').skip(1).step_by(2).map(Into::into).collect()
     };
-    let mut lists = BTreeMap::new();
+    let constants = text.split("\nconst ").skip(1);
+    let lists: BTreeMap<_, _> = constants
+        .filter_map(|rest| rest.split(';').next()?.split_once(": &[&str] ="))
+        .map(|(name, list)| (name, quoted(list)))
+        .collect();
     let mut found = BTreeMap::new();
     for line in text.lines().map(str::trim) {
-        if let Some((name, list)) = line
-            .strip_prefix("const ")
-            .and_then(|rest| rest.split_once(": &[&str] = "))
-        {
-            lists.insert(name, quoted(list));
-        }
         let Some((_, row)) = line.split_once(" = \"").filter(|_| line.ends_with("\";")) else {
             continue;
         };
@@ -514,6 +512,7 @@ fn metrics() -> BTreeMap<String, Vec<String>> {
         }
     }
     assert!(found.len() > 40, "the table is found: {found:?}");
+    assert!(lists.values().all(|labels| !labels.is_empty()), "{lists:?}");
     found
 }
 
