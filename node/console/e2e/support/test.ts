@@ -40,7 +40,11 @@ interface Fixtures {
 /* eslint-disable no-empty-pattern -- Playwright reads a fixture's dependencies from the pattern */
 export const test = base.extend<Fixtures, { cluster: Cluster }>({
   cluster: [({}, use) => withCluster(use), { scope: 'worker' }],
-  ownCluster: ({}, use) => withCluster(use),
+  ownCluster: ({ page }, use) =>
+    withCluster(async (cluster) => {
+      await use(cluster);
+      await page.close(); // a poll would fail when the nodes are killed
+    }),
   expectedErrors: ({}, use) => use([]),
 
   async api({ cluster }, use, { testId }) {
