@@ -1,7 +1,9 @@
 //! Checks that every subcommand's help has examples, and runs them.
 
 use std::fs;
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
+use std::process::Stdio;
 
 use rustix::process::Signal;
 
@@ -27,6 +29,7 @@ const POSITION_PAGES: [&str; 6] = [
 const RECOVER_PAGE: &str = "quorate cluster recover apply";
 const MOVE_PAGE: &str = "quorate shard move";
 const REFOUND_PAGE: &str = "quorate shard refound";
+const TRANSACTIONS_PAGE: &str = "quorate transactions";
 /// This benchmark would time out next to the shards and the stopped node that other examples leave
 /// behind.
 const BENCH_PAGE: &str = "quorate bench pipeline";
@@ -111,8 +114,14 @@ fn every_help_example_runs() {
     pages.sort_by_key(turn);
     let apart = |page: &&Page| {
         let name = page.name();
-        let needs_own =
-            [RECOVER_PAGE, MOVE_PAGE, REFOUND_PAGE, BENCH_PAGE].contains(&name.as_str());
+        let needs_own = [
+            RECOVER_PAGE,
+            MOVE_PAGE,
+            REFOUND_PAGE,
+            BENCH_PAGE,
+            TRANSACTIONS_PAGE,
+        ]
+        .contains(&name.as_str());
         POSITION_PAGES.contains(&name.as_str()) || needs_own || is_about_users(&name)
     };
     let (apart, together): (Vec<&Page>, Vec<&Page>) = pages.iter().partition(apart);
@@ -135,8 +144,37 @@ fn cluster_for(page: &Page) -> Cluster {
     match page.name().as_str() {
         MOVE_PAGE => with_shard_on(1, [0, 1, 2]),
         REFOUND_PAGE => with_shard_on(3, [3, 4, 5]),
+        TRANSACTIONS_PAGE => with_open_transaction(),
         _ => Cluster::start(3, &[]),
     }
+}
+
+/// A Kafka producer has died in the middle of a transaction.
+fn with_open_transaction() -> Cluster {
+    let kafka = free_addr();
+    let cluster = Cluster::start(1, &["--kafka-addr", &kafka]);
+    cluster.quorate(&["queue", "create", "invoices"]).ok();
+    let mut producer = std::process::Command::new("kcat")
+        .args(["-P", "-b", &kafka, "-t", "invoices"])
+        .args(["-X", "transactional.id=billing-1"])
+        .args(["-X", "transaction.timeout.ms=600000"])
+        .stdin(Stdio::piped())
+        .spawn()
+        .expect("this test needs kcat");
+    // kcat reads in blocks, and commits when its input ends.
+    let input = producer.stdin.as_mut().expect("a pipe");
+    input
+        .write_all("invoice\n".repeat(1000).as_bytes())
+        .expect("a running producer");
+    until("an open transaction", s(60), || {
+        let listed = cluster.quorate(&["transactions"]).stdout;
+        listed.contains("billing-1").then_some(())
+    });
+    producer
+        .kill()
+        .and_then(|()| producer.wait())
+        .expect("its end");
+    cluster
 }
 
 /// Creating the first user turns on authentication, which would break the other pages' examples.
@@ -194,6 +232,8 @@ impl Sandbox {
             [0, 2]
                 .into_iter()
                 .for_each(|index| self.cluster.kill(index));
+        }
+        if [RECOVER_PAGE, TRANSACTIONS_PAGE].contains(&page.name().as_str()) {
             return page
                 .examples()
                 .iter()
