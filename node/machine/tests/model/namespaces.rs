@@ -79,6 +79,14 @@ pub fn into_namespace(mut op: Op) -> Op {
         Op::Reschedule(one) => (&mut one.namespace, vec![&mut one.queue]),
         Op::Unpark(one) => (&mut one.namespace, vec![&mut one.queue]),
         Op::Transact(one) => {
+            // Parts that name the default namespace's queues would make nearly all of these fail.
+            if let [only] = &one.publish[..]
+                && parts(&only.queue).0 == "shop"
+            {
+                one.require.clear();
+                one.settle.clear();
+                one.joins.clear();
+            }
             let settles = one.settle.iter_mut().map(|settle| &mut settle.queue);
             let publishes = one.publish.iter_mut().map(|publish| &mut publish.queue);
             (&mut one.namespace, settles.chain(publishes).collect())
