@@ -153,7 +153,6 @@ fn cluster_for(page: &Page) -> Cluster {
 fn with_open_transaction() -> Cluster {
     let kafka = free_addr();
     let cluster = Cluster::start(1, &["--kafka-addr", &kafka]);
-    cluster.quorate(&["queue", "create", "invoices"]).ok();
     let mut producer = std::process::Command::new("kcat")
         .args(["-P", "-b", &kafka, "-t", "invoices"])
         .args(["-X", "transactional.id=billing-1"])
